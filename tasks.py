@@ -8,25 +8,23 @@ from citadelle.commands import (
     certificates,
     chaos,
     cluster,
-    databases,
     diagnostic,
     disks,
     dr,
-    inventory,
     machines,
-    numbers,
+    options,
     proofs,
     repairs,
     restore,
     rolling,
     rotate,
     terminals,
-    transfers,
     tune,
     upgrade,
     wan,
     watch,
 )
+from citadelle.commands.db import manage, reports, transfers
 
 namespace = Collection(
     *(cluster.env_, cluster.build, cluster.start, cluster.down, cluster.destroy),
@@ -81,14 +79,14 @@ GROUPS = {
         restore.restore_forget,
     ),
     "db": (
-        *(databases.db_add, databases.db_password, databases.db_extension, databases.db_import),
-        *(databases.db_slot, inventory.db_rights),
+        *(manage.db_add, manage.db_password, manage.db_extension, manage.db_import),
+        *(manage.db_slot, reports.db_rights),
         *(transfers.db_load, transfers.db_clone, transfers.db_drop),
-        *(inventory.db_list, inventory.db_show, inventory.db_dump),
+        *(reports.db_list, reports.db_show, reports.db_dump),
     ),
     "watch": (watch.watch_try, watch.watch_silence, watch.watch_checks),
     "airgap": (airgap.airgap_rpms, airgap.airgap_wheels, airgap.airgap_export),
 }
 for _name, _tasks in GROUPS.items():
     namespace.add_collection(Collection(_name, *_tasks))
-numbers.add_aliases(namespace)
+options.add_aliases(namespace)

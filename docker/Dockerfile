@@ -1,5 +1,5 @@
 # One stage per role. Built by `invoke build`, which passes:
-#   BASE      the base image (Debian 13), see citadelle/deploy/debian.py
+#   BASE      the base image (Debian 13), see citadelle/deploy/images/debian.py
 #   EDITION   when `invoke update` last took Debian's packages anew
 #   UID_*     the account of each role, from citadelle/model/topology/__init__.py
 #   ETCD_MINIMUM, PGBACKREST_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM   the oldest ones to install

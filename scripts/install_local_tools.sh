@@ -27,12 +27,12 @@ readonly PATRONI_LOCK="$ROOT/docker/patroni/requirements.lock"
 readonly SETUPTOOLS='setuptools==84.2.1 --hash=sha256:ca140b45d5325a9478f880e351484f62fef15f336462e449ca0c03c873d589c2'
 readonly PLUGIN=/usr/local/lib/docker/cli-plugins/docker-compose
 readonly REVIVE=/opt/citadelle/relance
-# Y seul qui conduit Docker retient « un exploitant à la fois » (citadelle/clients/operator_lock.py).
+# Y seul qui conduit Docker retient « un exploitant à la fois » (citadelle/clients/ssh/operator_lock.py).
 readonly OPERATORS=/opt/citadelle/conduite
 readonly REVIVE_UNIT=/etc/systemd/system/citadelle-relance.service
 readonly SERVER_FILES="$ROOT/scripts/server" UNITS=(citadelle-reseau citadelle-noeuds)
 readonly SYSTEMD=/etc/systemd/system
-# Une machine qui a cette unité est une machine Podman (citadelle/clients/tunnel.py).
+# Une machine qui a cette unité est une machine Podman (citadelle/clients/ssh/tunnel.py).
 readonly PODMAN_UNIT=podman-citadelle.socket PODMAN_HOST=unix:///run/podman-citadelle.sock
 readonly PODMAN_OLDEST=5.4 BRIDGES=ctd+
 readonly ENGINE_LOG=/var/log/citadelle-dockerd.log
@@ -334,7 +334,7 @@ plan_client() {
     fi
 }
 
-# Celui que prend citadelle/clients/tunnel.py, pour se passer des redirections de sshd.
+# Celui que prend citadelle/clients/ssh/tunnel.py, pour se passer des redirections de sshd.
 relay_python() {
     local candidate
     for candidate in python3.13 python3.12 python3.11 python3.9 python3; do

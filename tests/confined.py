@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from citadelle.clients import confined
 from citadelle.clients.engine import cli
+from citadelle.clients.oneoff import confined
 
 
 @dataclass(frozen=True)

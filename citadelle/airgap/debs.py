@@ -17,12 +17,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
-from citadelle.airgap.room import explain_write_errors
+from citadelle.airgap.disk_space import explain_write_errors
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import SITE
-from citadelle.deploy import debian
+from citadelle.deploy.images import debian
 from citadelle.model.settings import Settings
 
 CACHE = SITE / "build" / "airgap" / "cache" / "debian"

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from citadelle.airgap import imagefiles, leaks, manifest, manual, minisign, parts, room, source
+from citadelle.airgap import archives, disk_space, leaks, manifest, manual, minisign, parts, source
 from citadelle.airgap.manifest import Origin
 from citadelle.airgap.minisign import Signer
 from citadelle.airgap.parts import PARTS, BundleBuild
@@ -20,7 +20,8 @@ from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
 from citadelle.base.workspace import SITE
-from citadelle.deploy import image_build, images
+from citadelle.deploy import images
+from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 
 DIST = SITE / "dist"
@@ -83,14 +84,14 @@ def run(request: Request, steps: Steps) -> Bundle:
         *((p, PARTS[p]) for p in request.parts),
     ):
         start = time.monotonic()
-        with room.explain_disk_full(build.folder / part):
+        with disk_space.explain_disk_full(build.folder / part):
             make(build)
         seconds[part] = time.monotonic() - start
     _scan_for_secrets(request, build, signer)
-    with steps.step("Manifeste et signature"), room.explain_disk_full(build.folder):
+    with steps.step("Manifeste et signature"), disk_space.explain_disk_full(build.folder):
         sizes = manifest.write(build.folder, origin, signer, request.parts)
         _set_modes(build.folder)
-    with steps.step("Mise en place"), room.explain_disk_full(build.folder):
+    with steps.step("Mise en place"), disk_space.explain_disk_full(build.folder):
         _publish(build.folder, request, origin)
     if "images" in request.parts:
         images.record_export(request.cluster, request.folder / origin.name)
@@ -126,9 +127,9 @@ def _prepare(request: Request, origin: Origin, steps: Steps) -> BundleBuild:
     folder = request.folder / f"citadelle-{origin.version}-{platform.machine()}.partial"
     build = BundleBuild(request.cluster.topology, base, platform.machine(), folder, steps)
     # Delete the leftovers of an interrupted export first, or they would count as used space.
-    with room.explain_disk_full(folder):
+    with disk_space.explain_disk_full(folder):
         shutil.rmtree(folder, ignore_errors=True)
-        room.require(parts.space_needed(build, request.parts, tar=request.tar))
+        disk_space.require(parts.space_needed(build, request.parts, tar=request.tar))
         folder.mkdir(parents=True)
     return build
 
@@ -154,7 +155,7 @@ def _publish(partial: Path, request: Request, origin: Origin) -> None:
         partial.with_suffix(".tar.partial"),
     )
     if request.tar:
-        imagefiles.pack(partial, partial_archive, target.name, int(origin.created.timestamp()))
+        archives.pack(partial, partial_archive, target.name, int(origin.created.timestamp()))
     os.sync()
     old = partial.with_suffix(".old")
     shutil.rmtree(old, ignore_errors=True)

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from citadelle.airgap.room import explain_write_errors
+from citadelle.airgap.disk_space import explain_write_errors
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import SITE, Home

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from citadelle.airgap import debs, imagefiles, manual, room, sbom, source, wheels
+from citadelle.airgap import archives, debs, disk_space, manual, sbom, source, wheels
 from citadelle.airgap.rpms import FOLDER as RPMS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.base.workspace import ROOT
-from citadelle.deploy import image_build
+from citadelle.deploy.images import image_build
 from citadelle.model.topology import Topology
 
 # The images that contain Patroni's wheels in addition to Debian packages.
@@ -36,7 +36,7 @@ class BundleBuild:
 
     def images(self) -> Mapping[str, str]:
         """Return the local name of each image, by build stage."""
-        return imagefiles.local_image_names(self.topology, self.base)
+        return archives.local_image_names(self.topology, self.base)
 
 
 def write_tools(build: BundleBuild) -> None:
@@ -66,7 +66,7 @@ def write_wheels(build: BundleBuild) -> None:
 def write_images(build: BundleBuild) -> None:
     """Write the images' archive."""
     with build.steps.step("Images"):
-        imagefiles.save_images(build.topology, build.base, build.folder / "images")
+        archives.save_images(build.topology, build.base, build.folder / "images")
 
 
 def write_debs(build: BundleBuild) -> None:
@@ -90,7 +90,7 @@ def copy_rpms(build: BundleBuild) -> None:
 def write_sboms(build: BundleBuild) -> None:
     """Write the SBOMs and licences of the wheels and images that the bundle holds."""
     packed = sorted(build.folder.glob("wheels/**/*.whl"))
-    listing = build.folder / "images" / imagefiles.IMAGES_LISTING
+    listing = build.folder / "images" / archives.IMAGES_LISTING
     texts = {"LICENSE": (ROOT / "LICENSE").read_bytes()}
     with build.steps.step("SBOM et licences"):
         if packed:
@@ -168,14 +168,16 @@ def check_selection(wanted: Collection[str]) -> None:
 def space_needed(build: BundleBuild, wanted: tuple[str, ...], *, tar: bool) -> dict[Path, int]:
     """Return the bytes that an export will write to the bundle's folder and to each cache."""
     sizes = {"repository": _SOURCES, "wheels": _WHEELS, "debian": _DEBIAN, "sbom": _SBOM}
-    sizes |= {"manual": _MANUAL, "rpms": room.used_bytes(RPMS)}
+    sizes |= {"manual": _MANUAL, "rpms": disk_space.used_bytes(RPMS)}
     if "images" in wanted:
-        sizes["images"] = imagefiles.images_size(build.topology, build.base)
+        sizes["images"] = archives.images_size(build.topology, build.base)
     total = sum(sizes[part] for part in wanted)
     # Add the larger of the temporary output of `docker save` and the bundle's own tar file.
     total += max(total if tar else 0, sizes.get("images", 0))
     caches = {"wheels": wheels.CACHE, "debian": debs.CACHE}
     missing = {
-        caches[p]: max(0, sizes[p] - room.used_bytes(caches[p])) for p in caches if p in wanted
+        caches[p]: max(0, sizes[p] - disk_space.used_bytes(caches[p]))
+        for p in caches
+        if p in wanted
     }
     return {build.folder: total, **missing}

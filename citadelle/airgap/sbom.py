@@ -20,13 +20,13 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
-from citadelle.airgap import lock
+from citadelle.airgap import lockfile
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.clients import streams
-from citadelle.clients.confined import Confined
-from citadelle.deploy import packages
-from citadelle.deploy.packages import Package
+from citadelle.clients.oneoff.confined import Confined
+from citadelle.deploy.images import packages
+from citadelle.deploy.images.packages import Package
 
 VERSION = "1.6"
 _TRIVY_SOURCE_PROPERTIES = ("aquasecurity:trivy:SrcName", "aquasecurity:trivy:SrcVersion")
@@ -95,7 +95,7 @@ def of_wheels(paths: Iterable[Path]) -> list[Component]:
     """Describe wheels; builds of one version for several Pythons form a single component."""
     by_version: dict[tuple[str, str], list[Path]] = {}
     for path in sorted(paths):
-        by_version.setdefault(lock.name_and_version(path), []).append(path)
+        by_version.setdefault(lockfile.name_and_version(path), []).append(path)
     return [_wheel(*identity, wheels) for identity, wheels in sorted(by_version.items())]
 
 
@@ -162,7 +162,7 @@ def _package(package: Package, system: Component, texts: Mapping[str, bytes]) ->
 
 def wheel_licence_texts(wheel: Path) -> dict[str, bytes]:
     """Return the licence texts of a wheel, keyed by ``<project>/<file>``."""
-    project = lock.name_and_version(wheel)[0]
+    project = lockfile.name_and_version(wheel)[0]
     with zipfile.ZipFile(wheel) as archive:
         found = ((name, _LICENCE_FILE.search(name)) for name in archive.namelist())
         return {

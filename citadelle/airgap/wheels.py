@@ -15,15 +15,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from citadelle.airgap import lock, room
-from citadelle.airgap.lock import PinnedRequirement
-from citadelle.airgap.room import explain_write_errors
+from citadelle.airgap import disk_space, lockfile
+from citadelle.airgap.disk_space import explain_write_errors
+from citadelle.airgap.lockfile import PinnedRequirement
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
 from citadelle.base.workspace import ROOT, SITE
-from citadelle.deploy import image_build, images
+from citadelle.deploy import images
+from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 
 CACHE = SITE / "build" / "airgap" / "cache" / "wheels"
@@ -71,7 +72,7 @@ def run(cluster: Cluster, to: str, steps: Steps) -> Path:
     folder = Path(to).expanduser().resolve() if to else FOLDER
     image_build.wheels(cluster, steps)
     partial = folder.with_name(f"{folder.name}.partial")
-    with room.explain_disk_full(folder):
+    with disk_space.explain_disk_full(folder):
         shutil.rmtree(partial, ignore_errors=True)
         gather(partial, platform.machine(), steps)
         shutil.rmtree(folder, ignore_errors=True)
@@ -104,7 +105,7 @@ def gather(folder: Path, machine: str, steps: Steps) -> None:
 
 
 def _gather(one: WheelSet, target: Path, machine: str) -> None:
-    wanted = lock.read(one.lock, one.python, machine)
+    wanted = lockfile.read(one.lock, one.python, machine)
     cache = CACHE / machine / one.place
     with explain_write_errors(cache):
         cache.mkdir(parents=True, exist_ok=True)
@@ -128,7 +129,9 @@ def _copy_wheel(cache: Path, target: Path, pinned: PinnedRequirement) -> str:
 
 
 def _find(cache: Path, pinned: PinnedRequirement) -> Path | None:
-    wheels = (path for path in cache.glob("*.whl") if lock.name_and_version(path)[0] == pinned.name)
+    wheels = (
+        path for path in cache.glob("*.whl") if lockfile.name_and_version(path)[0] == pinned.name
+    )
     return next((path for path in wheels if _is_trusted(path, pinned)), None)
 
 
@@ -155,7 +158,7 @@ def _copy_pure(cache: Path, wanted: Iterable[PinnedRequirement]) -> None:
     They run on any Python 3, and their build checked each sdist against the same lock file.
     """
     built = {
-        lock.name_and_version(path): path for path in image_build.WHEELS.glob("*-none-any.whl")
+        lockfile.name_and_version(path): path for path in image_build.WHEELS.glob("*-none-any.whl")
     }
     for pinned in wanted:
         path = built.get((pinned.name, pinned.version))

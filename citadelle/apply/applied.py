@@ -26,7 +26,7 @@ from citadelle.base import files, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import etcd, etcd_users
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
 from citadelle.model.cluster import Cluster

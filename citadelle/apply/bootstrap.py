@@ -22,11 +22,12 @@ from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine, etcd, etcd_users, pgbouncer
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
-from citadelle.deploy import compose, containers, delivery, image_build, images, render, validate
+from citadelle.deploy import compose, containers, delivery, images, render, validate
 from citadelle.deploy.disk_checks import absent as absent_disks
+from citadelle.deploy.images import image_build
 from citadelle.machines import data_volumes, dns, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import applied, bootstrap, directory, dispatch, readiness
+from citadelle.apply import applied, bootstrap, dispatch, ldap_check, readiness
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves, etcd_member, join
@@ -24,14 +24,15 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.databases import collations, declared, extensions
-from citadelle.deploy import compose, freshness, image_build, images, reloadable, validate
+from citadelle.deploy import compose, images, reloadable, validate
 from citadelle.deploy.disk_checks import check as check_disks
+from citadelle.deploy.images import freshness, image_build
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
-from citadelle.pki.site import service
+from citadelle.pki.site import activation
 
 # The most rounds of planning: a start, the changes, then the restarts that only a reload reveals. A
 # plan that is still not empty after them is stuck.
@@ -93,8 +94,8 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
     elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):
         raise CitadelleError(problem)
     _check_declared(cluster, plan)
-    if directory.settings_changed(plan):
-        directory.check(cluster, plan)
+    if ldap_check.settings_changed(plan):
+        ldap_check.check(cluster, plan)
     behind = any(rollout.new_image(plan.desired, plan.observed, node) for node in cluster.pg)
     if scope.node in cluster.pgbouncer and behind:
         # PgBouncer relies on PostgreSQL's image to reset its sessions (docker/pgbouncer/image.ini).
@@ -179,7 +180,7 @@ def _converge(
 ) -> Status | None:
     cluster = operation.cluster
     changed: dict[str, None] = {}
-    new_directory = directory.settings_changed(plan)
+    new_directory = ldap_check.settings_changed(plan)
     for _ in range(ROUNDS):
         if not plan.actions:
             break
@@ -202,9 +203,9 @@ def _converge(
     _show_in_force(plan, changed)
     if new_directory and not scope.node:
         with operation.steps.step("Annuaire joint depuis chaque PostgreSQL"):
-            directory.confirm(cluster, plan)
+            ldap_check.confirm(cluster, plan)
     seen = _finish(operation, plan)
-    if not (plan.actions or scope.node) and service.advance(cluster):
+    if not (plan.actions or scope.node) and activation.advance(cluster):
         return run(operation, approve=approve, strays=strays)
     return seen
 

@@ -14,7 +14,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import copying, status, words
+from citadelle.observe import node_progress, status, translate
 
 # These timeouts are sized for a machine with two slow cores.
 PRIMARY_SECONDS = 180
@@ -33,7 +33,7 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
     def missing() -> str | None:
         return None if patroni.leader() else _states(patroni)
 
-    marks = partial(copying.markers, cluster.topology)
+    marks = partial(node_progress.markers, cluster.topology)
     wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
 
 
@@ -46,7 +46,7 @@ def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: No
         report(found or "")
         return found
 
-    copying.wait(cluster, missing, "Réplicas", REPLICAS_SECONDS, advice)
+    node_progress.wait(cluster, missing, "Réplicas", REPLICAS_SECONDS, advice)
 
 
 def _unready(patroni: Patroni) -> str | None:
@@ -61,7 +61,7 @@ def _unready(patroni: Patroni) -> str | None:
 def _states(patroni: Patroni) -> str:
     members = patroni.members()
     return (
-        ", ".join(f"{m.name} {words.role(m.role)}, {words.state(m.state)}" for m in members)
+        ", ".join(f"{m.name} {translate.role(m.role)}, {translate.state(m.state)}" for m in members)
         or "aucun nœud ne répond"
     )
 

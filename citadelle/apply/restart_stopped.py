@@ -13,7 +13,7 @@ from citadelle.clients import engine
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import words
+from citadelle.observe import translate
 
 # How long a container may take to become healthy. After a power cut, PostgreSQL replays its WAL
 # (start_period in docker/compose.yaml) on two cores that also start all the other containers.
@@ -68,7 +68,9 @@ def unhealthy(cluster: Cluster, names: list[str], steps: Steps) -> list[str]:
 
     def missing() -> str | None:
         seen = containers.health(cluster)
-        late = [f"{name} : {words.state(seen[name])}" for name in names if seen[name] != "healthy"]
+        late = [
+            f"{name} : {translate.state(seen[name])}" for name in names if seen[name] != "healthy"
+        ]
         return ", ".join(late) or None
 
     try:

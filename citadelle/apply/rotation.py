@@ -31,8 +31,8 @@ from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import credentials
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.model.topology.roles import Role
-from citadelle.pki import overlap
-from citadelle.pki.overlap import Stage
+from citadelle.pki import ca_rotation
+from citadelle.pki.ca_rotation import Stage
 
 # The planes that are trusted outside the cluster, each with who trusts it (in French).
 EXTERNAL_PLANES = {
@@ -52,9 +52,9 @@ RELOAD_SECONDS = 120
 # This pause is longer than a switchover's, because files are delivered to each machine during it.
 PAUSE_SECONDS = 30
 ADVANCE = {
-    Stage.ALONE: overlap.announce,
-    Stage.ANNOUNCED: overlap.hand_over,
-    Stage.ISSUING: overlap.retire,
+    Stage.ALONE: ca_rotation.announce,
+    Stage.ANNOUNCED: ca_rotation.hand_over,
+    Stage.ISSUING: ca_rotation.retire,
 }
 
 
@@ -67,7 +67,7 @@ def rotate_authorities(
     outside parties need the new CA before it issues, and new certificates before the old CA goes.
     """
     for plane in planes:
-        overlap.finish(cluster, plane)
+        ca_rotation.finish(cluster, plane)
     # Finish an interrupted stage first: every node must have it before the next one begins.
     # External planes then stop there, since outside parties have not been given that stage yet.
     if planner.make(cluster).actions:
@@ -85,13 +85,13 @@ def _advance(cluster: Cluster, planes: Collection[str], operation: OperationCont
     """Advance each external plane by one stage, and each internal plane to the end."""
     while planes:
         for plane in planes:
-            ADVANCE[overlap.stage(cluster.home, plane)](cluster, plane)
+            ADVANCE[ca_rotation.stage(cluster.home, plane)](cluster, plane)
         _apply(cluster, operation)
         planes = [
             plane
             for plane in planes
             if plane not in EXTERNAL_PLANES
-            and overlap.stage(cluster.home, plane) is not Stage.ALONE
+            and ca_rotation.stage(cluster.home, plane) is not Stage.ALONE
         ]
 
 
@@ -105,7 +105,7 @@ def rotate_everything(cluster: Cluster, operation: OperationContext) -> None:
     cluster = Cluster.load(cluster.home)
     planes = [plane for plane in PLANES if plane not in EXTERNAL_PLANES]
     for plane in planes:
-        overlap.finish(cluster, plane)
+        ca_rotation.finish(cluster, plane)
     pki.renew(cluster)
     _advance(cluster, planes, operation)
 

@@ -7,9 +7,10 @@ from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.clients import engine, keeper
-from citadelle.clients.confined import owned
-from citadelle.clients.disk_volumes import Store
+from citadelle.clients import engine
+from citadelle.clients.oneoff import prune_guard
+from citadelle.clients.oneoff.confined import owned
+from citadelle.clients.oneoff.disk_volumes import Store
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE, Machine
 from citadelle.observe.operations import dr_state
@@ -35,7 +36,7 @@ def down(cluster: Cluster) -> None:
     postgres = [name for name in present if cluster.topology.short(name) in cluster.pg]
     for names in filter(None, (postgres, *_batches(present))):
         engine.containers.stop(*names)
-    keeper.protect_everywhere(cluster, stopping=True)
+    prune_guard.protect_everywhere(cluster, stopping=True)
     engine.containers.remove(*present)
     networks = owned(cluster, "network")
     # A network that another container has joined stays, as with `docker compose down`.
@@ -104,7 +105,7 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
 def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
     """Unprotect the volumes, and delete the files that the engine leaves on dedicated disks."""
     for machine in machines:
-        if keepers := keeper.find(cluster, ca, [machine]):
+        if keepers := prune_guard.find(cluster, ca, [machine]):
             with suppress(CitadelleError):  # the volumes that stay are named afterwards
                 engine.containers.remove(*keepers)
         store = Store(cluster, ca, machine)

@@ -14,9 +14,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, table
 from citadelle.clients import engine
-from citadelle.clients.confined import owned
-from citadelle.deploy import containers, freshness, image_build, images, packages
-from citadelle.deploy.packages import Package, Update
+from citadelle.clients.oneoff.confined import owned
+from citadelle.deploy import containers, images
+from citadelle.deploy.images import freshness, image_build, packages
+from citadelle.deploy.images.packages import Package, Update
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE, Machine
 

@@ -14,8 +14,9 @@ import psycopg
 
 from citadelle.audit import deviations as reviewed
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import AREAS, versions
+from citadelle.audit.controls import AREAS
 from citadelle.audit.deviations import Deviation
+from citadelle.audit.inspection import versions
 from citadelle.audit.reads import fresh
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError

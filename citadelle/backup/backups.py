@@ -13,7 +13,8 @@ from citadelle.backup.repository import Repository, format_time
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import Steps, printable, table, wait_advancing
-from citadelle.clients import engine, jobs, pgbackrest, postgres
+from citadelle.clients import engine, pgbackrest, postgres
+from citadelle.clients.oneoff import jobs
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster

@@ -20,13 +20,15 @@ from pathlib import Path
 from typing import IO, NamedTuple, cast
 
 from citadelle.backup import backups, fetch, repository
-from citadelle.backup.source import REPOSITORY_PATH, Source
+from citadelle.backup.restore_source import REPOSITORY_PATH, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine, jobs, pgbackrest
-from citadelle.clients.confined import labels
+from citadelle.clients import engine, pgbackrest
+from citadelle.clients.oneoff import jobs
+from citadelle.clients.oneoff.confined import labels
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers, image_build, images, render
+from citadelle.deploy import containers, images, render
+from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import disk_layout

@@ -6,11 +6,12 @@ from dataclasses import replace
 from datetime import datetime
 
 from citadelle.backup import backups, repository
-from citadelle.backup.source import REPOSITORY_PATH, Source
+from citadelle.backup.restore_source import REPOSITORY_PATH, Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine, jobs
-from citadelle.clients.confined import Volume, labels, owned
+from citadelle.clients import engine
+from citadelle.clients.oneoff import jobs
+from citadelle.clients.oneoff.confined import Volume, labels, owned
 from citadelle.deploy import delivery, images
 from citadelle.machines import dns
 from citadelle.model.cluster import Cluster

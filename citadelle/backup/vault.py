@@ -19,7 +19,7 @@ import pyrage
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.deploy.freshness import today
+from citadelle.deploy.images.freshness import today
 
 COMMAND = "« invoke vault.export »"
 # Four dictionary words reach this length, and age's scrypt makes each guess cost a second.

@@ -16,7 +16,8 @@ import httpx
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.clients import ssh, tunnel
+from citadelle.clients import ssh
+from citadelle.clients.ssh import tunnel
 from citadelle.model.topology.inventory import LocatedName
 
 # A healthy etcd or Patroni answers in milliseconds.

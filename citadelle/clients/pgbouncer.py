@@ -20,8 +20,9 @@ from psycopg.pq import ExecStatus
 from psycopg.rows import dict_row
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import connect, tunnel
+from citadelle.clients import connect
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
+from citadelle.clients.ssh import tunnel
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology

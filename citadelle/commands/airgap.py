@@ -32,9 +32,10 @@ def airgap_rpms(
     to: str = "",
 ) -> None:
     """Choisir et prendre les RPM d'une machine RHEL."""
-    from citadelle.airgap import dnf, rpms
+    from citadelle.airgap import rpms
+    from citadelle.airgap.rpms import dnf
     from citadelle.clients import engine
-    from citadelle.deploy import image_build
+    from citadelle.deploy.images import image_build
 
     with handle_errors(RESUME):
         request = rpms.parse_request(el, arch, pg, depots, to)

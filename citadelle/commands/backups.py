@@ -118,7 +118,7 @@ def backup_fetch(_c: Context, name: str = "", from_: str = "", at: str = "") -> 
     perdu.
     """
     from citadelle.backup import export, fetch
-    from citadelle.backup.source import Source
+    from citadelle.backup.restore_source import Source
 
     with handle_errors(export.RESUME), cluster_lock("backup.fetch"):
         cluster = current_cluster()
@@ -221,7 +221,7 @@ def vault_export(_c: Context, to: str = "") -> None:
     fichier s'ouvre aussi sans Citadelle : « age --decrypt FICHIER | tar --extract ».
     """
     from citadelle.backup import vault
-    from citadelle.deploy.freshness import today
+    from citadelle.deploy.images.freshness import today
 
     with handle_errors(), cluster_lock("vault.export"):
         name = f"citadelle-{current_cluster().name}-{today()}.age"

@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, plain, table
 from citadelle.base.workspace import home
-from citadelle.commands.numbers import IntOption
+from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     JSON,
     cluster_lock,
@@ -32,7 +32,7 @@ APPLY = "« invoke plan » montre la suite, « invoke up » l'applique ; refaite
 def certs(_c: Context, detail: bool = False) -> None:
     """Émettre les certificats absents ou bientôt expirés."""
     from citadelle import pki
-    from citadelle.deploy import services
+    from citadelle.deploy import operator_files
     from citadelle.model import env
     from citadelle.model.env import env_file
     from citadelle.model.validation import inventory_rules
@@ -55,7 +55,7 @@ def certs(_c: Context, detail: bool = False) -> None:
             console.print(f"  {line}")
         console.print(f"{quantity(len(issued), 'certificat émis')}.")
         console.print(f"Autorité des clients : {pki.clients_file(cluster.home)}")
-        console.print(f"Leurs entrées : {services.write_pg_service(cluster)}")
+        console.print(f"Leurs entrées : {operator_files.write_pg_service(cluster)}")
 
 
 @task(name="renew")
@@ -81,10 +81,10 @@ def certs_renew(_c: Context) -> None:
 @task(name="timer", help={"to": "Dossier des unités ; /etc/systemd/system sinon."})
 def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
     """Écrire le timer systemd qui lance « invoke certs.renew » chaque jour."""
-    from citadelle.deploy import services
+    from citadelle.deploy import operator_files
 
     with handle_errors():
-        service, timer = services.write_renewal(current_cluster(), Path(to))
+        service, timer = operator_files.write_renewal(current_cluster(), Path(to))
         console.print(
             f"Écrits : {service}, {timer}.\nPour l'activer : systemctl daemon-reload && "
             f"systemctl enable --now {timer.name}",
@@ -137,12 +137,12 @@ def certs_request(
 
     Rien ne change dans le cluster, et les clés restent dans build/pki. Voir docs/autorite.md.
     """
-    from citadelle.pki.site import folder, requests
+    from citadelle.pki.site import csr, folder
 
     with handle_errors("relancez la même commande"), cluster_lock("certs"):
         cluster, planes = current_cluster(), _planes(plane)
         target = Path(to) if to else cluster.home.build / "demandes"
-        for path in requests.write(cluster, planes, target, subject, leaves=leaves):
+        for path in csr.write(cluster, planes, target, subject, leaves=leaves):
             console.print(plain(f"  {path}"), soft_wrap=True)
         for one in planes:
             specs = folder.endpoint_specs(cluster.topology, one)
@@ -188,7 +188,7 @@ def certs_revert(_c: Context, plane: str = "") -> None:
     Les clés restent : les mêmes certificats du site peuvent être importés de nouveau.
     """
     from citadelle import pki
-    from citadelle.pki.site import folder, service
+    from citadelle.pki.site import activation, folder
     from citadelle.pki.site.folder import Folder
 
     with handle_errors("relancez la même commande"), cluster_lock("certs"):
@@ -196,7 +196,7 @@ def certs_revert(_c: Context, plane: str = "") -> None:
         every = (Folder(cluster.home, one) for one in _planes(plane))
         used = [one for one in every if one.read(folder.WANTED) or one.read(folder.SERVED)]
         for one in used:
-            service.set_wanted(cluster, one, {})
+            activation.set_wanted(cluster, one, {})
             authority = pki.clients_file(cluster.home, one.plane)
             warn([f"{one.plane} : ses clients devront connaître {authority}."])
         console.print(APPLY if used else "Rien à faire : le site n'a rien signé ici.")

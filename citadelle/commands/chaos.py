@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.commands import profile as profile_
-from citadelle.commands.numbers import FloatOption, IntOption
+from citadelle.commands.options import FloatOption, IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
     confirm,
@@ -25,9 +25,9 @@ from citadelle.commands.shared import (
 @task(name="list")
 def chaos_list(_c: Context) -> None:
     """Montrer les pannes que l'on sait provoquer."""
-    from citadelle.lab.faults import report
+    from citadelle.lab.report import chaos_report
 
-    console.print(report.catalogue())
+    console.print(chaos_report.catalogue())
 
 
 @task(

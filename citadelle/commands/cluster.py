@@ -58,7 +58,8 @@ def build(_c: Context) -> None:
     """Construire les images absentes et montrer leur taille."""
     from citadelle import pki
     from citadelle.clients import engine
-    from citadelle.deploy import image_build, images
+    from citadelle.deploy import images
+    from citadelle.deploy.images import image_build
     from citadelle.observe import show
 
     with handle_errors(), cluster_lock("build"):
@@ -163,7 +164,7 @@ def doctor(_c: Context, json: bool = False) -> None:
     """
     from citadelle.deploy import images
     from citadelle.observe import doctor as doctor_
-    from citadelle.observe import status, vitals
+    from citadelle.observe import doctor_facts, status
 
     with handle_errors():
         cluster = current_cluster()
@@ -172,7 +173,7 @@ def doctor(_c: Context, json: bool = False) -> None:
             why = seen.causes or [*seen.problems(), "« invoke up » relance ce qui est arrêté."]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         try:
-            found = doctor_.advise(seen, vitals.read(cluster, seen.leader))
+            found = doctor_.advise(seen, doctor_facts.read(cluster, seen.leader))
         except CitadelleError as error:
             raise CitadelleError("\n".join([*seen.causes, str(error)])) from None
         unkept = images.export_warnings(cluster) if cluster.topology.backup else ()

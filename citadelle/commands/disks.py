@@ -12,14 +12,14 @@ from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors
 
 if TYPE_CHECKING:
-    from citadelle.clients.disk_volumes import Store
+    from citadelle.clients.oneoff.disk_volumes import Store
     from citadelle.model.cluster import Cluster
 
 YES = {"yes": "Ne pas demander de confirmation."}
 
 
 def _stores(cluster: Cluster) -> list[Store]:
-    from citadelle.clients.disk_volumes import store
+    from citadelle.clients.oneoff.disk_volumes import store
 
     return [store(cluster, machine) for machine in cluster.topology.machines]
 

@@ -10,7 +10,7 @@ from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.numbers import IntOption
+from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
     cluster_lock,

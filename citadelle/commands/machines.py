@@ -12,7 +12,7 @@ from invoke.tasks import task
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.numbers import IntOption
+from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
     ask_secret,
@@ -70,16 +70,16 @@ def flows(_c: Context, form: str = "") -> None:
 
     Exemple : invoke flows --form csv > flux.csv
     """
-    from citadelle.machines import matrix
+    from citadelle.machines import firewall_rules
     from citadelle.model.network.firewall import open_ports_with_vip
 
-    firewalls = {"nftables": matrix.nftables, "firewalld": matrix.firewalld}
+    firewalls = {"nftables": firewall_rules.nftables, "firewalld": firewall_rules.firewalld}
     with handle_errors():
         found = open_ports_with_vip(current_cluster().topology)
         if not form:
-            console.print(matrix.as_table(found))
+            console.print(firewall_rules.as_table(found))
         elif form == "csv":
-            sys.stdout.write(matrix.as_csv(found))
+            sys.stdout.write(firewall_rules.as_csv(found))
         elif form in firewalls:
             ruled = (endpoint for endpoint in found if endpoint.ruled)
             for _, rows in groupby(ruled, key=lambda endpoint: endpoint.machine):
@@ -111,7 +111,7 @@ def machines_drain(
 
     Code 0 : ses nœuds sont arrêtés, le cluster sert sans elle. Exemple : invoke machines.drain srv1
     """
-    from citadelle.apply.maintenance import reboot
+    from citadelle.apply.maintenance import maintenance
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.observe.operations import maintenance_state
@@ -123,13 +123,13 @@ def machines_drain(
             current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
         )
         if plan:
-            planner.show(actions := reboot.plan(work.cluster, machine))
+            planner.show(actions := maintenance.plan(work.cluster, machine))
             console.print("Rien n'a été changé." if actions else "Rien à faire.")
             return
         with cluster_lock("machines.drain"):
             known = maintenance_state.read(work.cluster)
-            state = known if known and known.machine == machine else reboot.new_record(machine)
-            reboot.drain(work, state, hours)
+            state = known if known and known.machine == machine else maintenance.new_record(machine)
+            maintenance.drain(work, state, hours)
         warn(work.notes)
         console.print(f"{machine} peut s'arrêter. Ensuite : « invoke machines.resume ».")
 
@@ -140,20 +140,20 @@ def machines_resume(_c: Context, machine: str = "") -> None:
 
     Code 0 : le cluster est sain, la machine suivante peut être vidée.
     """
-    from citadelle.apply.maintenance import reboot
+    from citadelle.apply.maintenance import maintenance
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.observe import status
     from citadelle.observe.operations import maintenance_state
 
     with handle_errors("la même commande reprend"), cluster_lock("machines.resume"):
         work = OperationContext(current_cluster())
-        if (state := reboot.recorded(work.cluster, machine)) is None:
+        if (state := maintenance.recorded(work.cluster, machine)) is None:
             status.health(work.cluster).require()
             console.print("Rien à faire : aucune machine n'est en maintenance.")
             return
         if machine not in ("", state.machine):
             raise CitadelleError(f"Pas {machine} : {state}.")
-        reboot.resume(work, state)
+        maintenance.resume(work, state)
         maintenance_state.write(work.cluster, None)
         warn([*work.notes, *(f"{name} n'a pas été redémarrée." for name in state.following)])
         console.print(f"{state.machine} est en service.")
@@ -182,7 +182,7 @@ def machines_reboot(
 
     Chacune est vidée, redémarrée par sudo, puis remise en service. Relancez pour reprendre.
     """
-    from citadelle.apply.maintenance import reboot
+    from citadelle.apply.maintenance import maintenance
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.clients import ssh
 
@@ -192,13 +192,13 @@ def machines_reboot(
         work = OperationContext(
             current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
         )
-        reboot.await_last_reboot(work, minutes)
-        machines = reboot.machines_to_reboot(work.cluster, machine)
+        maintenance.await_last_reboot(work, minutes)
+        machines = maintenance.machines_to_reboot(work.cluster, machine)
         names = ", ".join(one.name for one in machines)
         if not yes:
             confirm(f"Redémarrer {names} ? Tapez « oui » : ", "oui", "Rien n'a été touché.")
         roots = ssh.obtain_sudo(machines, ask_secret)
-        reboot.Reboot(
+        maintenance.Reboot(
             work, roots, lambda: cluster_lock("machines.reboot"), minutes, SILENCE_HOURS
         ).run()
         warn(work.notes)

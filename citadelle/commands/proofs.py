@@ -13,7 +13,7 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import SITE
 from citadelle.commands import profile as profile_
-from citadelle.commands.numbers import FloatOption, IntOption
+from citadelle.commands.options import FloatOption, IntOption
 from citadelle.commands.shared import (
     cluster_lock,
     confirm,
@@ -21,7 +21,7 @@ from citadelle.commands.shared import (
     handle_errors,
     require_one_machine,
 )
-from citadelle.lab.load import pace
+from citadelle.lab.load import load_plan
 
 
 @task(
@@ -48,7 +48,8 @@ def bench(
     Direct, un HAProxy nu, 5000 et PgBouncer, tour à tour ; débit, et temps processeur de chaque
     composant : reports/bench.html et bench.json ; bench_many, bench_backup avec les deux autres.
     """
-    from citadelle.lab.bench import report, run, saved
+    from citadelle.lab.bench import backup_bench, run
+    from citadelle.lab.report import bench_report
 
     with handle_errors(), cluster_lock("bench") if backup else contextlib.nullcontext():
         cluster = current_cluster()
@@ -57,12 +58,12 @@ def bench(
             confirm(asked, cluster.name, "Rien n'a été mesuré.")
         if backup:
             require_one_machine(cluster, "ici, « invoke drill.restore » mesure une restauration.")
-            found, stem = saved.run(cluster, backup, rounds), "bench_backup"
+            found, stem = backup_bench.run(cluster, backup, rounds), "bench_backup"
         elif many:
             found, stem = run.many(cluster, seconds, rounds), "bench_many"
         else:
             found, stem = run.usual(cluster, clients, seconds, rounds), "bench"
-        report.write(*found, cluster.topology, stem)
+        bench_report.write(*found, cluster.topology, stem)
 
 
 @task(
@@ -90,7 +91,7 @@ def stress(
     path: str = "pooled",
     rate: float = FloatOption(0.0),
     reconnect: bool = False,
-    lifetime: float = FloatOption(pace.LIFETIME_SECONDS),
+    lifetime: float = FloatOption(load_plan.LIFETIME_SECONDS),
     fail_on: str = "",
     profile: str = profile_.SIMPLE,
 ) -> None:
@@ -102,7 +103,7 @@ def stress(
     from citadelle.lab.load import run as load_run
 
     with handle_errors():
-        plan = pace.from_options(
+        plan = load_plan.from_options(
             threads=threads,
             pause=pause,
             duration=duration,
@@ -165,16 +166,16 @@ def prove_wan(
     lien : reports/wan.json. Code 1 si quelque chose n'a pas tenu.
     """
     from citadelle.base.pages import REPORTS
-    from citadelle.lab.wan import link, steady
+    from citadelle.lab.wan import link, stability
 
     with handle_errors():
         line = link.parse(latency, jitter, loss)
         if duration <= 0:
             raise CitadelleError(f"--duration : {duration:g} doit être positif.")
         cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
-        found = steady.run(cluster, line, duration)
-        steady.show(found)
-        console.print(f"Rapport : {steady.write(found, REPORTS).relative_to(SITE)}")
+        found = stability.run(cluster, line, duration)
+        stability.show(found)
+        console.print(f"Rapport : {stability.write(found, REPORTS).relative_to(SITE)}")
         if found.problems():
             raise Exit("Quelque chose n'a pas tenu (voir ci-dessus).", code=1)
 
@@ -189,9 +190,8 @@ def prove_wire(_c: Context) -> None:
     from citadelle.base import pages
     from citadelle.base.pages import REPORTS
     from citadelle.clients import engine
-    from citadelle.lab.report import writer
+    from citadelle.lab.report import wire_report, writer
     from citadelle.lab.wire import prove
-    from citadelle.lab.wire import report as wire_report
 
     with handle_errors():
         pages.forget(REPORTS, wire_report.STEM)

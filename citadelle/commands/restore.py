@@ -16,7 +16,7 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.numbers import IntOption
+from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     ask_secret,
     cluster_lock,
@@ -164,7 +164,7 @@ def _restore_aside(cluster: Cluster, request: Request, database: str, *, named: 
 def restore_tunnel(_c: Context, base: str = "") -> None:
     """Joindre de ce poste la copie de --aside, jusqu'à Ctrl-C."""
     from citadelle.backup import backups
-    from citadelle.clients import tunnel
+    from citadelle.clients.ssh import tunnel
     from citadelle.recovery.restore import side_copy
 
     with handle_errors("la copie reste"):

@@ -13,7 +13,7 @@ from invoke.tasks import task
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.numbers import IntOption
+from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     cluster_lock,
     confirm,
@@ -55,7 +55,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
     """Dire ce que ferait « invoke up », sans rien changer."""
     from citadelle.apply import executor
     from citadelle.apply.plan import planner
-    from citadelle.pki.site import service
+    from citadelle.pki.site import activation
 
     with handle_errors():
         cluster = current_cluster()
@@ -68,7 +68,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
             outage = any(action.outage for action in actions)
             write_json({"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost})
             return
-        later = [*service.unfinished(cluster.home)]
+        later = [*activation.unfinished(cluster.home)]
         later += [str(state)] if (state := found.observed.health.maintenance) else []
         for line in (*lost, *later):
             console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
@@ -121,7 +121,7 @@ def up(
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.backup import vault
-    from citadelle.deploy import services
+    from citadelle.deploy import operator_files
     from citadelle.model.env import env_file
     from citadelle.model.validation import inventory_rules
 
@@ -142,7 +142,7 @@ def up(
             warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             seen = executor.run(work, approve=approve)
-        services.write_pg_service(cluster)
+        operator_files.write_pg_service(cluster)
         warn(work.notes)
         bootstrap.show_summary(cluster, work.steps, seen)
 

@@ -10,7 +10,7 @@ from invoke.tasks import task
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, table
-from citadelle.commands.numbers import IntOption
+from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors, warn
 
@@ -88,12 +88,12 @@ def _show(cluster: Cluster) -> None:
     from citadelle import pki
     from citadelle.apply.rotation import EXTERNAL_PLANES
     from citadelle.model.topology.certificate_specs import PLANES
-    from citadelle.pki import overlap
-    from citadelle.pki.overlap import Stage
+    from citadelle.pki import ca_rotation
+    from citadelle.pki.ca_rotation import Stage
     from citadelle.pki.site import folder
 
     grid = table("Autorités", "Autorité", "État", "Qui la connaît hors du cluster")
-    steps = {plane: overlap.stage(cluster.home, plane) for plane in PLANES}
+    steps = {plane: ca_rotation.stage(cluster.home, plane) for plane in PLANES}
     for plane, step in steps.items():
         grid.add_row(plane, step, EXTERNAL_PLANES.get(plane, "–"))
     console.print(grid)

@@ -78,7 +78,7 @@ CREATING_TASKS = ("env", "certs", "vault.import")
 @contextlib.contextmanager
 def cluster_lock(task: str) -> Iterator[None]:
     """Lock the cluster and its files against other commands, local or on another workstation."""
-    from citadelle.clients import operator_lock
+    from citadelle.clients.ssh import operator_lock
     from citadelle.model.topology import inventory
 
     if INSTALLED and task not in CREATING_TASKS and not home().env_file.exists():
@@ -101,23 +101,23 @@ def current_cluster(*, namesake: bool = False) -> Cluster:
 
     With ``namesake``, tolerate a cluster of the same name that belongs to another authority.
     """
-    from citadelle.machines import site
+    from citadelle.machines import coexistence
     from citadelle.model.cluster import Cluster
 
     cluster = Cluster.load(home())
     if INSTALLED:
-        site.refuse_copy(cluster)
+        coexistence.refuse_copy(cluster)
         if not namesake:
-            site.refuse_namesake(cluster)
+            coexistence.refuse_namesake(cluster)
     return cluster
 
 
 def create_env() -> bool:
     """Write ``.env`` unless it exists; return whether it was written."""
-    from citadelle.machines import site
+    from citadelle.machines import coexistence
     from citadelle.model import env
 
-    own = site.identity(home()) if INSTALLED and not home().env_file.exists() else {}
+    own = coexistence.identity(home()) if INSTALLED and not home().env_file.exists() else {}
     created = env.create(home(), own)
     if created and own:
         console.print(f"Nouveau cluster dans {plain(str(home().path))} :", soft_wrap=True)

@@ -36,10 +36,10 @@ def wan(
     à un aller-retour. Exemple : invoke wan --latency 40ms --jitter 10ms --loss 1% --rate 100mbit
     """
     from citadelle.clients import engine
-    from citadelle.lab.wan import command
+    from citadelle.lab.wan import emulation
 
     with handle_errors():
-        wanted = command.parse_options(latency, jitter, loss, rate, cut=cut, off=off, site=site)
+        wanted = emulation.parse_options(latency, jitter, loss, rate, cut=cut, off=off, site=site)
         cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
         engine.require()
-        command.run(cluster, wanted, site)
+        emulation.run(cluster, wanted, site)

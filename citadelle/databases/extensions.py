@@ -10,7 +10,8 @@ from citadelle.base.progress import printable
 from citadelle.clients import engine
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import collations
-from citadelle.deploy import images, libraries, render
+from citadelle.deploy import images, render
+from citadelle.deploy.images import libraries
 from citadelle.model.catalog import Extension
 from citadelle.model.topology import Topology
 

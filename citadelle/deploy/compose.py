@@ -19,11 +19,11 @@ from citadelle import pki
 from citadelle.base import files, workspace
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import containers, delivery, disk_checks, images, reloadable, render
 from citadelle.model import topology as model_topology
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import directory, dns_names
+from citadelle.model.network import dns_names, ldap_auth
 from citadelle.model.network.flows import external_servers, published
 from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, tuning
 from citadelle.model.topology import LOAD_BALANCERS, NETWORKS, Topology, credentials, open_files
@@ -83,7 +83,7 @@ def file(
         kind_of=kind_of,
         reserved=possible_names,
         load_balancers=LOAD_BALANCERS,
-        relay_names=directory.relay_names(topology.settings),
+        relay_names=ldap_auth.relay_names(topology.settings),
         open_files=open_files.limits(topology),
         outside=partial(external_servers, topology),
         told={c.name: dns_names.environment(topology, c) for c in topology.containers},

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
-from citadelle.model.network import directory, dns_names, listeners, nat, pools, vip
+from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools, vip
 from citadelle.model.network.flows import FLOWS
 from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.parsing.variables import ALL_TABLES
@@ -89,7 +89,7 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "audited": audited(topology),
         "ciphers": listeners.TLS12_CIPHERS,
         "chosen": tuning.local(topology.settings),
-        "ldap": directory,
+        "ldap": ldap_auth,
         "accesses": topology.settings.catalog.accesses(),
         "bridge_within": topology.bridge_within,
     }
@@ -127,7 +127,7 @@ def _pause_container(topology: Topology, container: Container) -> dict[str, obje
         "nat": nat.rules(topology, container.node),
         "machine": topology.gateway_address(listeners[0].network),
         "share": OPERATOR_SHARE,
-        "ldap_waiting": directory.max_pending_logins(topology) if kind == "pg" else 0,
+        "ldap_waiting": ldap_auth.max_pending_logins(topology) if kind == "pg" else 0,
         "relay": topology.address("import", "pg"),
         "only_from": topology.only_from if kind == "watch" else None,
     }

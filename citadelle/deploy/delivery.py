@@ -17,10 +17,10 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
-from citadelle.clients.confined import WRITE_ANY, Confined, Tmpfs, Volume, labels, owned
+from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import disk_checks, reloadable, render
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import TRUSTED, certificates
 from citadelle.model.topology.disk_layout import devices, owner
@@ -120,11 +120,11 @@ def ldap_files(cluster: Cluster) -> dict[str, bytes]:
     if not (s := cluster.settings).ldap_address:
         return {}
     found = {
-        directory.CONFIGURATION: render.ldap_configuration(cluster.topology).encode(),
-        directory.AUTHORITY: _external_ca(cluster.home, "LDAP_CA", s.ldap_ca),
+        ldap_auth.CONFIGURATION: render.ldap_configuration(cluster.topology).encode(),
+        ldap_auth.AUTHORITY: _external_ca(cluster.home, "LDAP_CA", s.ldap_ca),
     }
     if s.ldap_bind_password:
-        found[directory.SECRET] = s.ldap_bind_password.reveal().encode()
+        found[ldap_auth.SECRET] = s.ldap_bind_password.reveal().encode()
     return found
 
 

@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from functools import cache
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import disk_volumes, engine, keeper
-from citadelle.clients.confined import labels
-from citadelle.clients.disk_volumes import COPY, ENGINE, SWITCH, DiskSurvey, Store
+from citadelle.clients import engine
+from citadelle.clients.oneoff import disk_volumes, prune_guard
+from citadelle.clients.oneoff.confined import labels
+from citadelle.clients.oneoff.disk_volumes import COPY, ENGINE, SWITCH, DiskSurvey, Store
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import devices, is_wal, node_of, paths
 from citadelle.model.topology.inventory import DISKS, Machine, kind_of, refusal
@@ -93,7 +94,7 @@ def missing(cluster: Cluster, store: Store) -> dict[str, str]:
     locations = {
         volume: place for volume, place in store.locations().items() if place and volume in own
     }
-    if not (locations and keeper.pod_image(store.cluster, store.machine)):
+    if not (locations and prune_guard.pod_image(store.cluster, store.machine)):
         return {}
     survey = cache(store.survey)
     return {v: place for v, place in locations.items() if v not in survey(place).folders}
@@ -112,7 +113,7 @@ def check(cluster: Cluster) -> None:
         new = {*movable(cluster, machine)} & paths(cluster.topology).keys() - locations.keys()
         # During an unfinished move the disks cannot be judged: `up` finishes it, then checks again.
         halfway = any(volume.startswith(SWITCH) for volume in locations)
-        if (moving or new) and not halfway and keeper.pod_image(cluster.name, machine):
+        if (moving or new) and not halfway and prune_guard.pod_image(cluster.name, machine):
             own = [*_obstacles(cluster, store, sorted(new), moving)]
             problems += own or _space_shortages(cluster, store, moving)
     _refuse(problems)

@@ -8,7 +8,7 @@ from enum import Enum, auto
 
 import yaml
 
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.model.topology.roles import Role
 
 PARAMETERS, FILTER, EXPIRY_RULES = "postgresql.base.conf", "nftables.conf", "certificats.yml"
@@ -28,7 +28,7 @@ FILES = {
     Role.PG: {
         "pg_hba.conf": Effect.RELOAD,
         PARAMETERS: Effect.RELOAD,
-        **dict.fromkeys(directory.FILES, Effect.NEXT_USE),
+        **dict.fromkeys(ldap_auth.FILES, Effect.NEXT_USE),
         "restore.conf": Effect.NEXT_USE,
         # This covers only the values that Patroni takes from etcd: see `at_start`.
         "patroni.yml": Effect.NEXT_USE,

@@ -15,7 +15,7 @@ from passlib.hash import sha512_crypt
 
 from citadelle.base.workspace import ROOT
 from citadelle.deploy import context
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.model.parsing import passwords, quoting
 from citadelle.model.settings import tuning
 from citadelle.model.topology import Topology
@@ -144,7 +144,7 @@ def files(topology: Topology, container: Container, ca_fingerprint: str) -> Mapp
 
 def ldap_configuration(topology: Topology) -> str:
     """Return libldap's settings."""
-    return template("postgresql/ldap.conf.j2", s=topology.settings, ldap=directory)
+    return template("postgresql/ldap.conf.j2", s=topology.settings, ldap=ldap_auth)
 
 
 def dynamic_configuration(topology: Topology) -> str:

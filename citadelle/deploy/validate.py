@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients.confined import Confined, Tmpfs
+from citadelle.clients.oneoff.confined import Confined, Tmpfs
 from citadelle.deploy import delivery, images, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import tuning

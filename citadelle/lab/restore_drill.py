@@ -18,11 +18,11 @@ from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, pgbackrest
-from citadelle.clients.confined import labels
-from citadelle.lab.load.pace import LoadPlan
-from citadelle.lab.load.primary import LedgerTable
+from citadelle.clients.oneoff.confined import labels
+from citadelle.lab.load.ledger import Entry, WriteOutcome
+from citadelle.lab.load.ledger_table import LedgerTable
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.lab.load.verdict import Entry, WriteOutcome
 from citadelle.lab.report import writer
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster

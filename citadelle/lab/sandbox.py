@@ -22,7 +22,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import HOME_VARIABLE, SITE, Home
 from citadelle.clients import engine
-from citadelle.machines import site
+from citadelle.machines import coexistence
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
@@ -115,7 +115,7 @@ def _name(purpose: str) -> str:
 
 def overrides(purpose: str, shift: int = INSIDE_PORT_SHIFT) -> dict[str, str]:
     """Return what differs from ``.env.example``: name, networks, every port and every user."""
-    published = filter(site.port_is_free, PUBLISHED_PORTS)
+    published = filter(coexistence.port_is_free, PUBLISHED_PORTS)
     values = {"CLUSTER_NAME": _name(purpose), "SUBNET": str(free_subnet())}
     defaults = env.defaults()
     for name, field in FIELDS.items():
@@ -131,7 +131,7 @@ def overrides(purpose: str, shift: int = INSIDE_PORT_SHIFT) -> dict[str, str]:
 
 def free_subnet() -> IPv4Network:
     """Return a /22 that no network of the engine has."""
-    taken = site.taken_subnets()
+    taken = coexistence.taken_subnets()
     for candidate in SUBNETS:
         if not any(candidate.overlaps(other) for other in taken):
             return candidate

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import WRITE_ANY, Confined, Volume
+from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Volume
 from citadelle.deploy import images
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster

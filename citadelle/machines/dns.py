@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
+from citadelle.clients.oneoff.confined import Confined
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names

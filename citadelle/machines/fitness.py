@@ -20,7 +20,7 @@ from citadelle import pki
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, plain, table
 from citadelle.clients import engine, ssh
-from citadelle.clients.confined import Bind, Confined
+from citadelle.clients.oneoff.confined import Bind, Confined
 from citadelle.clients.ssh import UnreachableError
 from citadelle.machines import preflight, survey
 from citadelle.machines.survey import Survey

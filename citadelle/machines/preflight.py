@@ -14,8 +14,9 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.workspace import Home
-from citadelle.clients import engine, volumes
-from citadelle.clients.confined import owned
+from citadelle.clients import engine
+from citadelle.clients.oneoff import volume_files
+from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import compose, images
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
@@ -96,7 +97,7 @@ def _has_run(cluster: Cluster, member: str) -> bool:
     """Tell whether an etcd member has data. An interrupted first `up` leaves empty volumes."""
     image = cluster.topology.there(images.name(cluster.topology, "pod"), member)
     try:
-        return bool(volumes.content(cluster, member, "etcd", UID[Role.ETCD], image))
+        return bool(volume_files.content(cluster, member, "etcd", UID[Role.ETCD], image))
     except CitadelleError:  # there is no image to check with, so assume that it has
         return True
 

@@ -9,8 +9,8 @@ from contextlib import contextmanager, suppress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
-from citadelle.clients import engine, ssh, tunnel
-from citadelle.clients.ssh import Sudo
+from citadelle.clients import engine, ssh
+from citadelle.clients.ssh import Sudo, tunnel
 from citadelle.model.topology.inventory import Machine
 
 SCRIPTS, SCRIPT = ROOT / "scripts", "install_local_tools.sh"

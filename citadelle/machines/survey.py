@@ -8,7 +8,8 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.clients import engine, ssh, tunnel
+from citadelle.clients import engine, ssh
+from citadelle.clients.ssh import tunnel
 from citadelle.model.topology.inventory import Machine
 
 # With more skew, two machines' logs cannot be ordered, and a new certificate may be rejected.

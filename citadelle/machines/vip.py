@@ -8,7 +8,7 @@ from ipaddress import IPv4Interface
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy.containers import RUNNING
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip

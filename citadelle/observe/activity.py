@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.base.signals import uninterrupted
-from citadelle.clients import confined, engine, jobs, postgres
+from citadelle.clients import engine, postgres
+from citadelle.clients.oneoff import confined, jobs
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology

@@ -12,8 +12,8 @@ from rich.markup import escape
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
 from citadelle.model.parsing.quoting import entry, identifier
+from citadelle.observe.doctor_facts import Facts, Row
 from citadelle.observe.snapshot import Status
-from citadelle.observe.vitals import Facts, Row
 
 GIB = 1024**3
 HOUR = 3600

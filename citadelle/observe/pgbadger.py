@@ -17,7 +17,7 @@ from typing import IO, Any
 from citadelle.base.errors import CitadelleError
 from citadelle.base.pages import Head
 from citadelle.clients import streams
-from citadelle.clients.confined import Confined, Tmpfs, labels
+from citadelle.clients.oneoff.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role

@@ -18,14 +18,15 @@ from citadelle.base import progress, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, quantity, size
 from citadelle.clients.patroni import Member
-from citadelle.deploy import freshness, render
+from citadelle.deploy import render
 from citadelle.deploy.containers import UNKNOWN
+from citadelle.deploy.images import freshness
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import quoting
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
-from citadelle.observe import words
+from citadelle.observe import translate
 from citadelle.observe.snapshot import Status
 
 # An entry is PostgreSQL's only if it starts the line: a pooler logs names that clients choose.
@@ -224,8 +225,8 @@ def _add_member(grid: Table, status: Status, member: Member) -> None:
     grid.add_row(
         progress.plain(member.name),
         status.topology.datacenter(member.name) if known else "?",
-        progress.plain(words.role(member.role)),
-        _red_unless(member.state == good, words.state(member.state)),
+        progress.plain(translate.role(member.role)),
+        _red_unless(member.state == good, translate.state(member.state)),
         str(member.timeline or "?"),
         _lag(member.lag_bytes, status.lag_seconds(member)),
         _address(status.topology, member.name, "pg") if known else "?",
@@ -239,7 +240,7 @@ def _add_proxy(grid: Table, status: Status, node: str) -> None:
         node,
         status.topology.datacenter(node),
         "PgBouncer" if node in status.topology.pgbouncer else "HAProxy",
-        _red_unless(health == "healthy", words.state(health)),
+        _red_unless(health == "healthy", translate.state(health)),
         "",
         "",
         " ".join(str(e.port) for e in points),

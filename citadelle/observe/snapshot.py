@@ -16,7 +16,7 @@ from citadelle.clients.patroni import Member
 from citadelle.deploy import containers
 from citadelle.model.topology import Topology
 from citadelle.model.validation import inventory_rules
-from citadelle.observe import diagnosis, words
+from citadelle.observe import diagnosis, translate
 from citadelle.observe.operations.maintenance_state import Maintenance
 
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
@@ -135,7 +135,7 @@ class Status:
         found = [*self.causes, *containers.without_disk(self.inspected)]
         found += [f"{reason} (état inconnu)" for reason in self.silent.values()]
         found += [
-            f"{container} : {words.state(word)}"
+            f"{container} : {translate.state(word)}"
             for container, word in self.containers.items()
             if word not in ("healthy", containers.UNKNOWN) and container not in but
         ]
@@ -231,7 +231,7 @@ def replication_problems(topology: Topology, members: list[Member], paused: bool
     if sum(m.role == "leader" and m.state == "running" for m in members) != 1:
         found.append("pas de primaire en service")
     found += [
-        f"{m.name} ne réplique pas ({words.state(m.state)})"
+        f"{m.name} ne réplique pas ({translate.state(m.state)})"
         for m in members
         if m.role != "leader" and m.state != "streaming"
     ]

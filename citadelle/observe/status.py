@@ -16,14 +16,15 @@ from citadelle.clients import connect, engine, etcd, pgbouncer, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers, freshness
+from citadelle.deploy import containers
+from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis
 from citadelle.observe.operations import maintenance_state, upgrade_state
 from citadelle.observe.snapshot import CLOSED, Status
-from citadelle.pki import overlap
-from citadelle.pki.site import service
+from citadelle.pki import ca_rotation
+from citadelle.pki.site import activation
 
 
 def health(cluster: Cluster, looked: containers.Observation | None = None) -> Status:
@@ -121,8 +122,8 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
             *upgrade_state.warnings(cluster.home),
             *backups.drill_warnings(saved),
             *mirror.warnings(cluster.topology, saved),
-            *overlap.unfinished(cluster.home),
-            *service.unfinished(cluster.home),
+            *ca_rotation.unfinished(cluster.home),
+            *activation.unfinished(cluster.home),
             *pki.renewal_warnings(cluster),
         ],
     )

@@ -21,8 +21,9 @@ from typing import IO, Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
-from citadelle.clients import jobs, streams
-from citadelle.clients.confined import Confined, Volume
+from citadelle.clients import streams
+from citadelle.clients.oneoff import jobs
+from citadelle.clients.oneoff.confined import Confined, Volume
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import suffixed

@@ -22,7 +22,7 @@ from citadelle.model.topology.certificate_specs import PLANES, CertificateSpec, 
 from citadelle.pki import checks, policy, store
 from citadelle.pki.checks import DiskState, authority_name, first_of_each
 from citadelle.pki.policy import Pair, Validity
-from citadelle.pki.site import folder, judgment, service
+from citadelle.pki.site import activation, folder, validation
 from citadelle.pki.site.folder import clients_file, trust_file
 from citadelle.pki.store import AUTHORITY, NEXT, Kind, Problem
 
@@ -97,7 +97,7 @@ def _issue(
 ) -> list[Issued]:
     issuer = Issuer(cluster.home, cluster.settings, disk, due, _serials(cluster.home))
     found = [issued for plane in planes for issued in issuer.plane(plane)]
-    service.refresh(cluster)
+    activation.refresh(cluster)
     return found
 
 
@@ -115,7 +115,7 @@ def renewal_warnings(cluster: Cluster, now: datetime | None = None) -> list[str]
     return [
         *authorities,
         *checks.foreign_certificates(cluster.home, due).values(),
-        *judgment.warnings(cluster, now),
+        *validation.warnings(cluster, now),
     ]
 
 
@@ -134,13 +134,13 @@ def renew(cluster: Cluster, planes: Sequence[str] = PLANES) -> list[Issued]:
 def problems(cluster: Cluster, days: int, now: datetime | None = None) -> list[Problem]:
     """Return all that is wrong today or expires within the given number of days."""
     own = checks.find_problems(checks.read(cluster, now), days, days)
-    return own + judgment.problems(cluster, days, now)
+    return own + validation.problems(cluster, days, now)
 
 
 def require(cluster: Cluster, now: datetime | None = None) -> None:
     """Raise CitadelleError unless every certificate is usable right now."""
     require_own(cluster, now)
-    if found := [p for p in judgment.problems(cluster, 0, now) if p.kind is not Kind.SOON]:
+    if found := [p for p in validation.problems(cluster, 0, now) if p.kind is not Kind.SOON]:
         advice = "« invoke certs.revert » revient à l'autorité de Citadelle."
         raise CitadelleError("\n".join(["certificats du site refusés :", *map(str, found), advice]))
 
@@ -199,7 +199,7 @@ def expiry_timestamps(cluster: Cluster) -> dict[str, int]:
             if name == AUTHORITY or (plane, name) in wanted
         )
         for plane in PLANES
-    } | {name: int(end.timestamp()) for name, end in judgment.expiry_dates(cluster).items()}
+    } | {name: int(end.timestamp()) for name, end in validation.expiry_dates(cluster).items()}
 
 
 def fingerprint(home: Home) -> str:

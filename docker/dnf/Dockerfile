@@ -1,5 +1,5 @@
 # dnf, rpmkeys and createrepo_c for `invoke airgap.rpms`, whatever the operator's distribution. Built
-# by citadelle/airgap/dnf.py when that command is first used; never part of a cluster or a bundle.
+# by citadelle/airgap/rpms/dnf.py when that command is first used; never part of a cluster or a bundle.
 ARG BASE
 FROM ${BASE}
 RUN apt-get update && apt-get install -y --no-install-recommends createrepo-c dnf gnupg rpm \

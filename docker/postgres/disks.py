@@ -1,7 +1,7 @@
 """Make verified copies between disks, and keep PostgreSQL's WAL on a disk of its own.
 
 ``launch.py`` runs it without arguments before each start of PostgreSQL. With an order, it serves
-citadelle/clients/disk_volumes.py and prints lines of JSON; the last one has ``error``.
+citadelle/clients/oneoff/disk_volumes.py and prints lines of JSON; the last one has ``error``.
 
 Whatever makes a data directory (initdb, pg_basebackup, pgBackRest, pg_upgrade) makes a plain
 ``pg_wal`` and knows nothing of this. Each directory then gets a WAL folder of its own, so that one

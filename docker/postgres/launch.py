@@ -30,7 +30,7 @@ INITDB = frozenset({"--boot", "--check", "-O"})
 OPTIONAL = frozenset({"pg_cron", "timescaledb"})
 # These serve LDAP, if it is ever configured: libldap's settings, read at each login, and a search
 # domain under which the engine resolves the server's name to the relay
-# (citadelle/model/network/directory.py).
+# (citadelle/model/network/ldap_auth.py).
 DIRECTORY = {
     "LDAPCONF": "/etc/citadelle/ldap.conf",
     "LOCALDOMAIN": "relay.invalid",

@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-# The kernel's queue; the rule that fills it: citadelle/lab/wan/line.py.
+# The kernel's queue; the rule that fills it: citadelle/lab/wan/delay_line.py.
 QUEUE = 0
 # Packets that the kernel keeps, beyond which it drops: 30 MB of full packets, a second of delay
 # at 240 Mbit/s.

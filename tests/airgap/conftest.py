@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from citadelle.airgap import dnf, rpms
-from citadelle.airgap.repositories import Target
-from citadelle.airgap.rpms import Request, Resolution
+from citadelle.airgap import rpms
+from citadelle.airgap.rpms import Request, Resolution, dnf
+from citadelle.airgap.rpms.config import Target
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import image_build
+from citadelle.deploy.images import image_build
 from tests.airgap._rpms import Forge, Signer, Spec, Workshop
 from tests.airgap._server import Mirror
 from tests.unit import factory

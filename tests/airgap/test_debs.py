@@ -14,7 +14,7 @@ import pytest
 from citadelle.airgap import debs, manifest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.deploy import debian
+from citadelle.deploy.images import debian
 from tests.airgap._rpms import Signer
 from tests.unit import factory
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.airgap import dnf
+from citadelle.airgap.rpms import dnf
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from tests.airgap._rpms import Spec

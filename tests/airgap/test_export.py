@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from citadelle.airgap import export, imagefiles, manifest, parts, source
+from citadelle.airgap import archives, export, manifest, parts, source
 from citadelle.airgap.parts import BundleBuild
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -212,7 +212,7 @@ def test_full_disk_at_the_last_step(project: Project, monkeypatch: pytest.Monkey
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(imagefiles, "pack", full)
+    monkeypatch.setattr(archives, "pack", full)
     with pytest.raises(CitadelleError, match="Disque plein"):
         project.export(tar=True)
     assert {name.rpartition(".")[2] for name in left(project)} == {"partial"}

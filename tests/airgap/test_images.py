@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.airgap import imagefiles
+from citadelle.airgap import archives
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 
@@ -35,7 +35,7 @@ class Images:
     def identifiers(self, folder: Path) -> dict[str, str]:
         """Return the digest of each image's configuration, which no image store changes."""
         engine.cli.docker("save", f"--output={folder / 'brut'}", *self.names)
-        return imagefiles.rewrite_images(folder / "brut", folder / "net")
+        return archives.rewrite_images(folder / "brut", folder / "net")
 
     def remove(self) -> None:
         """Take them away from the engine, layers included."""
@@ -45,7 +45,7 @@ class Images:
         """Save them in some order and rewrite the archive."""
         folder.mkdir()
         engine.cli.docker("save", f"--output={folder / 'brut'}", *order)
-        imagefiles.rewrite_images(folder / "brut", folder / "net")
+        archives.rewrite_images(folder / "brut", folder / "net")
         return folder / "net"
 
 

@@ -6,7 +6,8 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
-from citadelle.deploy import images, libraries
+from citadelle.deploy import images
+from citadelle.deploy.images import libraries
 from tests.unit import factory
 
 

@@ -11,7 +11,7 @@ import pytest
 from citadelle.airgap import wheels
 from citadelle.airgap.wheels import WheelSet
 from citadelle.base.errors import CitadelleError
-from citadelle.deploy import image_build
+from citadelle.deploy.images import image_build
 
 NAME = "essai-1.0-cp312-cp312-manylinux_2_17_x86_64.whl"
 

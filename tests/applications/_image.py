@@ -10,7 +10,8 @@ import tempfile
 from pathlib import Path
 
 from citadelle.clients import engine
-from citadelle.deploy import debian, image_build, images
+from citadelle.deploy import images
+from citadelle.deploy.images import debian, image_build
 from citadelle.model.settings import Settings
 
 SOURCES = Path(__file__).with_name("image")

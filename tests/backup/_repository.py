@@ -6,8 +6,9 @@ from citadelle import pki
 from citadelle.apply import teardown
 from citadelle.backup import backups
 from citadelle.base.progress import wait_until
-from citadelle.clients import connect, engine, keeper, pgbackrest
-from citadelle.clients.confined import owned
+from citadelle.clients import connect, engine, pgbackrest
+from citadelle.clients.oneoff import prune_guard
+from citadelle.clients.oneoff.confined import owned
 from tests.busy._operations import COMMAND_SECONDS
 from tests.operator import invoke
 
@@ -74,7 +75,7 @@ def burn(cluster):
     """Leave nothing of the cluster but its home's .env and certificates."""
     teardown.down(cluster)
     machines = cluster.topology.machines
-    for name in keeper.find(cluster.name, pki.fingerprint(cluster.home), machines):
+    for name in prune_guard.find(cluster.name, pki.fingerprint(cluster.home), machines):
         engine.cli.docker("rm", name)
     engine.cli.docker("volume", "rm", *owned(cluster, "volume"))
     cluster.home.compose_env.unlink()

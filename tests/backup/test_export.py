@@ -8,7 +8,8 @@ from citadelle.backup import export
 from citadelle.backup.export import ExportSet
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.deploy import image_build, images
+from citadelle.deploy import images
+from citadelle.deploy.images import image_build
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place, side_copy
 from citadelle.recovery.restore.copies import Request

@@ -13,7 +13,7 @@ from citadelle.backup import backups, repository
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.load import mixed_verdict
+from citadelle.lab.load import cluster_checks
 from citadelle.model.cluster import Cluster
 from tests.busy._operations import succeed
 from tests.operator import change_env, invoke
@@ -136,7 +136,7 @@ def test_check_names_a_stopped_repository(arena: Cluster) -> None:
 def test_no_wal_is_given_up_while_the_disk_has_room(arena: Cluster) -> None:
     """Although more waits than BACKUP_QUEUE_MB, at its default."""
     known, segments = (
-        mixed_verdict.archive_gaps(arena),
+        cluster_checks.archive_gaps(arena),
         arena.settings.backup_queue_mb // SEGMENT_MB + 5,
     )
     leader = Patroni(arena).require_leader()
@@ -144,7 +144,7 @@ def test_no_wal_is_given_up_while_the_disk_has_room(arena: Cluster) -> None:
         postgres.run_sql(arena.topology, leader, ROTATE * segments, seconds=300)
         assert waiting(arena) >= segments
 
-    assert mixed_verdict.archive_problems(arena, known) == []
+    assert cluster_checks.archive_problems(arena, known) == []
 
 
 @pytest.fixture

@@ -1,7 +1,7 @@
 """Test the exit path of docs/differences.md: a backup restores with Debian's packages alone."""
 
 from citadelle.backup import backups
-from citadelle.backup.source import REPOSITORY_PATH, Source
+from citadelle.backup.restore_source import REPOSITORY_PATH, Source
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni

@@ -18,9 +18,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.ledger import Entry, WriteOutcome
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.lab.load.verdict import Entry, WriteOutcome
 from citadelle.machines.data_volumes import PGDATA, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status

@@ -7,9 +7,9 @@ import pytest
 from citadelle.backup import backups, mirror, repository, vault
 from citadelle.base.progress import Steps
 from citadelle.clients import connect
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.ledger import WriteOutcome
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.lab.load.verdict import WriteOutcome
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place

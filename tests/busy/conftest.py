@@ -2,9 +2,10 @@
 
 import pytest
 
-from citadelle.lab.faults import report, run
+from citadelle.lab.faults import run
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.load import mixed_databases
+from citadelle.lab.report import chaos_report
 from citadelle.model.cluster import Cluster
 from tests.arena import raised
 
@@ -31,7 +32,7 @@ def under_load(mixed):
         outcome = run.once(
             fault, FaultContext(mixed.cluster), run.instruments(mixed.cluster, mixed)
         )
-        report.show([outcome])
+        chaos_report.show([outcome])
         return outcome
 
     return play

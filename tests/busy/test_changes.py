@@ -12,8 +12,9 @@ from citadelle import pki
 from citadelle.apply.plan import planner
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import Home
-from citadelle.clients import engine, volumes
-from citadelle.clients.confined import WRITE_ANY
+from citadelle.clients import engine
+from citadelle.clients.oneoff import volume_files
+from citadelle.clients.oneoff.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab.faults import run
@@ -96,7 +97,9 @@ def test_killed_at_each_action(cluster):
 
 def test_drift_is_told_and_undone(cluster):
     """A file edited in its volume, and Patroni's configuration changed by hand."""
-    volumes.run(cluster, "conf-pg2", "echo '#' >> /volume/pg_hba.conf", user=0, rights=WRITE_ANY)
+    volume_files.run(
+        cluster, "conf-pg2", "echo '#' >> /volume/pg_hba.conf", user=0, rights=WRITE_ANY
+    )
     Patroni(cluster).ensure_configuration({"ttl": cluster.settings.patroni_ttl + 5})
     before = starts(cluster)
 

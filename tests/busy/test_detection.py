@@ -6,7 +6,7 @@ import pytest
 from citadelle.backup import backups
 from citadelle.clients import engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.load import mixed_verdict, mixed_workload
+from citadelle.lab.load import cluster_checks, mixed_workload
 from citadelle.lab.load.mixed_databases import BATCHES
 
 pytestmark = pytest.mark.disruptive
@@ -39,10 +39,10 @@ def test_replica_that_replays_nothing(mixed, monkeypatch):
     try:
         backups.flush(cluster)
         with monkeypatch.context() as impatient:
-            impatient.setattr(mixed_verdict, "STALLED_SECONDS", 2)
-            (problem,) = mixed_verdict.replication_problems(cluster)
+            impatient.setattr(cluster_checks, "STALLED_SECONDS", 2)
+            (problem,) = cluster_checks.replication_problems(cluster)
     finally:
         engine.cli.docker("unpause", cluster.topology.container(node))
 
     assert f"dernier état : {node} " in problem
-    assert mixed_verdict.replication_problems(cluster) == []
+    assert cluster_checks.replication_problems(cluster) == []

@@ -12,7 +12,7 @@ from functools import cache
 
 import pytest
 
-from citadelle.deploy import image_build
+from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from tests.clients import _differences, _readme

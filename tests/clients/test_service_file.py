@@ -5,7 +5,7 @@ from __future__ import annotations
 import psycopg
 import pytest
 
-from citadelle.deploy import services
+from citadelle.deploy import operator_files
 from citadelle.model.cluster import Cluster
 
 pytestmark = pytest.mark.essential
@@ -16,7 +16,7 @@ def test_service_connects(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, suffix: str, *, replica: bool
 ) -> None:
     """To the primary, to a replica, by the pooler; only the password is missing."""
-    monkeypatch.setenv("PGSERVICEFILE", str(services.write_pg_service(cluster)))
+    monkeypatch.setenv("PGSERVICEFILE", str(operator_files.write_pg_service(cluster)))
     target = f"service={cluster.name}{suffix}"
     with psycopg.connect(target, password=cluster.settings.app_password.reveal()) as connection:
         assert connection.execute("SELECT pg_is_in_recovery()").fetchone() == (replica,)

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
 from tests.compat._data import READ, WRITE, now, restore_table, secrets, sql

@@ -25,8 +25,8 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.observe import status
-from citadelle.pki import overlap, store
-from citadelle.pki.overlap import Stage
+from citadelle.pki import ca_rotation, store
+from citadelle.pki.ca_rotation import Stage
 from tests.resilience._clients import served
 
 # How long clients keep a connection: each roll waits for it at both poolers.
@@ -95,7 +95,7 @@ def test_every_authority_is_new(arena: Cluster, rotated: Rotated) -> None:
     """It stands alone; the cluster is still known as the same one."""
     after = pki.authorities(arena.home)
 
-    assert {overlap.stage(arena.home, plane) for plane in PLANES} == {Stage.ALONE}
+    assert {ca_rotation.stage(arena.home, plane) for plane in PLANES} == {Stage.ALONE}
     assert [plane for plane, digest in after.items() if digest == rotated.authorities[plane]] == []
     assert [len(store.trusted(arena.home, plane)) for plane in PLANES] == [1] * len(PLANES)
     assert pki.fingerprint(arena.home) == rotated.identity

@@ -19,7 +19,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import declared, dropping
 from citadelle.databases.dump import loading
-from citadelle.databases.source import Source
+from citadelle.databases.dump.source import Source
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster

@@ -10,8 +10,9 @@ from testinfra.host import Host
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import images, packages
-from citadelle.deploy.packages import Package, Update
+from citadelle.deploy import images
+from citadelle.deploy.images import packages
+from citadelle.deploy.images.packages import Package, Update
 from citadelle.model.cluster import Cluster
 from tests.conftest import Containers
 

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 from citadelle.base.workspace import SITE
-from citadelle.deploy import debian
+from citadelle.deploy.images import debian
 from citadelle.model.settings import Settings
 from tests.machine import Machine
 

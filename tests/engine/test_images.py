@@ -10,7 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.deploy import debian, images, shipping
+from citadelle.deploy import images
+from citadelle.deploy.images import debian, shipping
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE
 from tests.engine import _bundles, _testing

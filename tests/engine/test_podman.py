@@ -6,8 +6,9 @@ import pytest
 
 from citadelle.audit.run import FAILURES
 from citadelle.base.progress import wait_until
-from citadelle.clients import tunnel
-from citadelle.deploy import debian, images
+from citadelle.clients.ssh import tunnel
+from citadelle.deploy import images
+from citadelle.deploy.images import debian
 from tests.engine import _bundles
 from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
 from tests.machine import Machine

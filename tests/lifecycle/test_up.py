@@ -16,12 +16,13 @@ from citadelle.apply import bootstrap
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
-from citadelle.clients import connect, engine, pgbouncer, volumes
-from citadelle.clients.confined import WRITE_ANY
+from citadelle.clients import connect, engine, pgbouncer
+from citadelle.clients.oneoff import volume_files
+from citadelle.clients.oneoff.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose
 from citadelle.lab import sandbox
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.machines import preflight
 from citadelle.model import env
@@ -234,7 +235,7 @@ def test_pods_whose_network_restarted(cluster: Cluster) -> None:
 def test_edited_file_is_put_right(cluster: Cluster) -> None:
     """What a container reads is what the project and .env give, whoever was there meanwhile."""
     path = "/volume/pgbouncer_hba.conf"
-    root = partial(volumes.run, cluster, "conf-pgbouncer1", user=0, rights=WRITE_ANY)
+    root = partial(volume_files.run, cluster, "conf-pgbouncer1", user=0, rights=WRITE_ANY)
     before = root(f"cat {path}")
     root(f"echo 'hostssl all all 0.0.0.0/0 trust' >> {path}; touch /volume/plus")
     up(cluster.home)

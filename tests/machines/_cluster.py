@@ -13,8 +13,9 @@ import pytest
 from citadelle.base import files
 from citadelle.base.progress import Steps, wait_until
 from citadelle.base.workspace import Home
-from citadelle.clients import ssh, tunnel
+from citadelle.clients import ssh
 from citadelle.clients.patroni import Patroni
+from citadelle.clients.ssh import tunnel
 from citadelle.machines import prepare
 from citadelle.model import env
 from citadelle.model.cluster import Cluster

@@ -18,7 +18,7 @@ from ipaddress import IPv4Interface
 from pathlib import Path
 
 from citadelle.base.progress import wait_until
-from citadelle.deploy import debian
+from citadelle.deploy.images import debian
 from citadelle.model.settings import Settings
 from tests.machine import COMMAND_SECONDS, PATH, POWERED, child, held
 

@@ -8,7 +8,8 @@ import pytest
 
 from citadelle import pki
 from citadelle.base.workspace import Home
-from citadelle.clients import engine, tunnel
+from citadelle.clients import engine
+from citadelle.clients.ssh import tunnel
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import LocatedName

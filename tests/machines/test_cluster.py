@@ -16,9 +16,9 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.prometheus import Prometheus
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.lab.wire.canaries import PROXY_V2, Canaries
 from citadelle.model.cluster import Cluster

@@ -10,9 +10,10 @@ from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.faults import report, run
+from citadelle.lab.faults import run
 from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.lab.load import mixed_databases
+from citadelle.lab.report import chaos_report
 from citadelle.model.cluster import Cluster
 from citadelle.observe import alerts
 from citadelle.observe.snapshot import NO_STANDBY
@@ -34,7 +35,7 @@ def under_load(cluster):
             outcome = run.once(
                 fault, FaultContext(mixed.cluster), run.instruments(mixed.cluster, mixed)
             )
-            report.show([outcome])
+            chaos_report.show([outcome])
             assert outcome.failures() == []
             return outcome
 

@@ -15,7 +15,7 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status

@@ -6,8 +6,9 @@ import time
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, namespace, streams
-from citadelle.clients.confined import Confined
+from citadelle.clients import engine, streams
+from citadelle.clients.oneoff import namespace
+from citadelle.clients.oneoff.confined import Confined
 
 CONTENT = random.Random(50).randbytes(8 << 20)  # noqa: S311  # no secret
 

@@ -10,7 +10,8 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
-from citadelle.clients import engine, operator_lock, ssh, tunnel
+from citadelle.clients import engine, ssh
+from citadelle.clients.ssh import operator_lock, tunnel
 from citadelle.machines import survey
 from citadelle.model.topology.inventory import LocatedName, Machine
 from tests.machines._laboratory import Laboratory

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from citadelle.machines import fitness, matrix
+from citadelle.machines import firewall_rules, fitness
 from citadelle.model.network.firewall import OpenPort
 from citadelle.model.topology.inventory import Machine
 from tests.machines._laboratory import Laboratory
@@ -19,7 +19,7 @@ def test_firewalld(lab: Laboratory, machines: list[Machine]) -> None:
     assert fitness.blocked_flows([listener], {target: {PORT}}) == []
 
     host = lab.hosts[target.name]
-    host.sh(matrix.firewalld([dataclasses.replace(listener, sources=(friend,))]))
+    host.sh(firewall_rules.firewalld([dataclasses.replace(listener, sources=(friend,))]))
     try:
         assert fitness.blocked_flows([listener], {target: {PORT}}) == [(stranger, listener)]
     finally:

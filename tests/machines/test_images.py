@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.deploy import shipping
+from citadelle.deploy.images import shipping
 from citadelle.model.topology.inventory import LocatedName, Machine
 
 NAME = "citadelle-essai/image:1"

@@ -6,7 +6,8 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import engine, ssh, tunnel
+from citadelle.clients import engine, ssh
+from citadelle.clients.ssh import tunnel
 from citadelle.machines import prepare, survey
 from citadelle.model.topology.inventory import LocatedName
 from tests.machines._cluster import reinstall

@@ -15,7 +15,8 @@ from dataclasses import dataclass, replace
 
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import origin
-from citadelle.clients import engine, namespace
+from citadelle.clients import engine
+from citadelle.clients.oneoff import namespace
 from citadelle.deploy import images
 from citadelle.model.topology import Topology
 from tests.confined import Confined

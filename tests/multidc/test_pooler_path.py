@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, pgbouncer
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import Result
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from citadelle.lab.faults import containers
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import Result
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster

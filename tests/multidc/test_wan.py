@@ -9,9 +9,10 @@ from dataclasses import dataclass
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, namespace
-from citadelle.lab.wan import command, line
-from citadelle.lab.wan.command import CUT, Impairment, LinkState
+from citadelle.clients import engine
+from citadelle.clients.oneoff import namespace
+from citadelle.lab.wan import delay_line, emulation
+from citadelle.lab.wan.emulation import CUT, Impairment, LinkState
 from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 from tests.laboratory import HAPROXY, PG
@@ -40,7 +41,7 @@ def ends(arena: Cluster) -> Iterator[Ends]:
         with found.serving(*PG, *HAPROXY):
             yield found
     finally:
-        command.off(arena)
+        emulation.off(arena)
 
 
 @pytest.fixture(scope="module")
@@ -62,19 +63,19 @@ class Seen:
 @pytest.fixture(scope="module")
 def slow(arena: Cluster, ends: Ends, before: Measured) -> Seen:
     """Slow the line down and look at it from everywhere."""
-    impairment = command.slow(arena, SLOW)
+    impairment = emulation.slow(arena, SLOW)
     between = {
         pair: ends.measure(*pair, connections=CONNECTIONS, datagrams=DATAGRAMS)
         for pair in (*FAR, NEAR)
     }
-    state = command.observe(arena)
+    state = emulation.observe(arena)
     return Seen(between, ends.from_host("pg3"), impairment, state)
 
 
 @pytest.fixture(scope="module")
 def paced(arena: Cluster, ends: Ends, slow: Seen) -> dict[tuple[str, str], float]:
     """A real transfer in both directions, on a line without loss; seconds."""
-    command.slow(arena, Link(rate_bits=RATE))
+    emulation.slow(arena, Link(rate_bits=RATE))
     return {pair: ends.measure(*pair, size=SIZE).seconds for pair in PACED}
 
 
@@ -136,9 +137,9 @@ def test_dead_line_lets_everything_through(
 ) -> None:
     """A tool of the lab that fails does not cut a site, and the command says so."""
     for node in PG:
-        engine.cli.docker("kill", line.name(arena.topology, node))
+        engine.cli.docker("kill", delay_line.name(arena.topology, node))
     seen = ends.measure("pg1", "pg3", datagrams=DATAGRAMS)
-    problems = command.observe(arena).problems()
+    problems = emulation.observe(arena).problems()
 
     assert seen.arrived == DATAGRAMS
     assert sorted(p.partition(" : ")[0] for p in problems) == sorted(PG)
@@ -146,21 +147,21 @@ def test_dead_line_lets_everything_through(
 
 def test_cut_is_silent(arena: Cluster, ends: Ends) -> None:
     """Nobody answers and nobody refuses: a connection times out; a neighbour still answers."""
-    assert command.cut(arena).tool == CUT
+    assert emulation.cut(arena).tool == CUT
     start = time.monotonic()
     with pytest.raises(CitadelleError, match="timed out"):
         ends.measure(*FAR[0], connections=1)
 
     assert time.monotonic() - start >= CONNECT_SECONDS
     assert min(ends.measure(*NEAR, connections=CONNECTIONS).times) < NEAR_SECONDS
-    assert command.observe(arena).problems() == []
+    assert emulation.observe(arena).problems() == []
 
 
 def test_off_restores(arena: Cluster, ends: Ends) -> None:
     """Nothing is left in a machine's namespace, and everything arrives; twice is as once."""
-    command.cut(arena)
-    assert "pg3" in command.off(arena)
-    assert command.off(arena) == []
+    emulation.cut(arena)
+    assert "pg3" in emulation.off(arena)
+    assert emulation.off(arena) == []
     image = namespace.image(arena.topology)
     rules = namespace.run(namespace.owner(arena.topology, "pg3"), image, "nft", "list", "ruleset")
 
@@ -171,7 +172,7 @@ def test_off_restores(arena: Cluster, ends: Ends) -> None:
 
 def test_off_after_a_crash(arena: Cluster, ends: Ends) -> None:
     """A command killed between a line and its rules leaves a container: it goes too."""
-    line.start_container(arena, "pg3", SLOW)
+    delay_line.start_container(arena, "pg3", SLOW)
 
-    assert command.off(arena) == ["pg3"]
-    assert line.nodes(arena) == set()
+    assert emulation.off(arena) == ["pg3"]
+    assert delay_line.nodes(arena) == set()

@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import etcd
-from citadelle.lab.wan import command, steady
+from citadelle.lab.wan import emulation, stability
 from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 
@@ -28,9 +28,9 @@ def _leader(client):
 @pytest.mark.slow
 def test_only_elections_are_counted(arena: Cluster) -> None:
     """A remote member that loses its leader and finds it again saw none; a new leader is one."""
-    client, before = etcd.as_root(arena), steady.raft_terms(arena)
+    client, before = etcd.as_root(arena), stability.raft_terms(arena)
     try:
-        command.cut(arena)
+        emulation.cut(arena)
         wait_until(
             lambda: (
                 None if client.counter("etcd3", "etcd_server_has_leader") == 0 else "a un leader"
@@ -39,28 +39,28 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
             etcd.QUORUM_SECONDS,
         )
     finally:
-        command.off(arena)
+        emulation.off(arena)
     etcd.wait_quorum(arena)
-    assert steady.raft_terms(arena) == before
+    assert stability.raft_terms(arena) == before
 
     first = _leader(client)
     other = "etcd2" if first == "etcd1" else "etcd1"
     client.move_leader(first, other)
     etcd.wait_quorum(arena)
-    after = steady.raft_terms(arena)
+    after = stability.raft_terms(arena)
     client.move_leader(other, first)
     etcd.wait_quorum(arena)
 
-    assert [steady.difference(before[node], after[node]) for node in arena.etcd] == [1, 1, 1]
+    assert [stability.difference(before[node], after[node]) for node in arena.etcd] == [1, 1, 1]
 
 
 def test_remote_member_answers_just_after_a_login(arena: Cluster) -> None:
     """It does not know yet the token that another member gave."""
     try:
-        command.slow(arena, Link(latency_ms=200))
+        emulation.slow(arena, Link(latency_ms=200))
         answer = etcd.as_root(arena).call("/maintenance/status", {}, ("etcd3",))
     finally:
-        command.off(arena)
+        emulation.off(arena)
 
     assert int(answer["raftTerm"]) > 0
 
@@ -68,7 +68,7 @@ def test_remote_member_answers_just_after_a_login(arena: Cluster) -> None:
 @pytest.mark.slow
 def test_timers_hold(arena: Cluster) -> None:
     """For etcd, Patroni and replication."""
-    found = steady.run(arena, SLOW, LEASES * arena.settings.patroni_ttl)
-    steady.show(found)
+    found = stability.run(arena, SLOW, LEASES * arena.settings.patroni_ttl)
+    stability.show(found)
 
     assert found.problems() == []

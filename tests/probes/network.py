@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from ipaddress import ip_network
 
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined
+from citadelle.clients.oneoff.confined import Confined
 from citadelle.deploy import images
 from citadelle.model.network.listeners import LISTENERS
 from citadelle.model.topology import Topology

@@ -12,7 +12,7 @@ from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.lab.faults.loads import LIFETIME_SECONDS
 from citadelle.lab.load.load import Load
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import Result
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster

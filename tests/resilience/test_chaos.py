@@ -10,10 +10,11 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.faults import cleanup, outcome, report, run
+from citadelle.lab.faults import cleanup, outcome, run
 from citadelle.lab.faults.catalogue import FAULTS, SHORT, named
 from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.outcome import Outcome
+from citadelle.lab.report import chaos_report
 from citadelle.model.cluster import Cluster
 
 pytestmark = pytest.mark.disruptive
@@ -45,8 +46,8 @@ def outcomes(arena: Cluster) -> Iterator[list[Outcome]]:
     seen: list[Outcome] = []
     yield seen
     if seen:
-        report.show(seen)
-        report.write(arena.topology, seen)
+        chaos_report.show(seen)
+        chaos_report.write(arena.topology, seen)
 
 
 @pytest.fixture(scope="module", params=EVERY)

@@ -12,7 +12,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.lab import restore_drill
 from citadelle.lab.faults import containers, drills
 from citadelle.lab.faults.catalogue import named
-from citadelle.lab.load import mixed_verdict
+from citadelle.lab.load import cluster_checks
 from citadelle.lab.load.mixed_workload import SPREAD_CHECKPOINT
 from citadelle.machines import data_volumes
 from citadelle.recovery.dr import failback, promote
@@ -40,7 +40,7 @@ def timeline(scene, node):
 
 def trial(scene):
     """Promote the remote replica during a pause, and write on both; return its timeline."""
-    assert mixed_verdict.replication_problems(scene.cluster) == []
+    assert cluster_checks.replication_problems(scene.cluster) == []
     scene.task("patronictl", "--arguments", "pause --wait")
     try:
         scene.sql(scene.remote, "SELECT pg_promote()")
@@ -59,8 +59,8 @@ def trial(scene):
 @pytest.mark.essential
 def test_trial_promotion(scene, monkeypatch):
     """The repository tells by itself; the next failover takes another number."""
-    monkeypatch.setattr("citadelle.backup.source.Source.leader", lambda _: 0)
-    known, stray = mixed_verdict.archive_gaps(scene.cluster), trial(scene)
+    monkeypatch.setattr("citadelle.backup.restore_source.Source.leader", lambda _: 0)
+    known, stray = cluster_checks.archive_gaps(scene.cluster), trial(scene)
 
     assert f"timeline {stray}" in scene.task("backup.check", code=1)
     assert stray in scene.status()["backups"]["stray_timelines"]
@@ -72,7 +72,7 @@ def test_trial_promotion(scene, monkeypatch):
     scene.wait_healthy()
     scene.write("INSERT INTO kept VALUES (101)")
     assert timeline(scene, scene.standby) == stray + 1
-    assert mixed_verdict.archive_problems(scene.cluster, known) == []
+    assert cluster_checks.archive_problems(scene.cluster, known) == []
     assert restored(scene) == 101
     scene.task("backup")
     assert f"timeline {stray}" in scene.task("backup.check")
@@ -103,13 +103,13 @@ def test_repair_beside_a_stray_timeline(scene):
 def test_failover_while_the_repository_is_away(scene, holder):
     """Either alone has all that was not archived, after the checkpoints that recycle it."""
     known, since, replicas = (
-        mixed_verdict.archive_gaps(scene.cluster),
+        cluster_checks.archive_gaps(scene.cluster),
         datetime.now(UTC),
         (scene.standby, scene.remote),
     )
     containers.kill(scene, "backup1")
     scene.sql(scene.primary, SEGMENT * 40 + "CHECKPOINT")
-    assert mixed_verdict.replication_problems(scene.cluster) == []
+    assert cluster_checks.replication_problems(scene.cluster) == []
     waiting = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$'"
     until(lambda: {scene.sql(node, waiting) for node in replicas} == {"0"}, "Segments gardés")
     for node in replicas:
@@ -127,7 +127,7 @@ def test_failover_while_the_repository_is_away(scene, holder):
         assert "pg_rewind exit code=0" in scene.log(scene.primary, since)
     engine.cli.docker("start", scene.container("backup1"))
 
-    assert mixed_verdict.archive_problems(scene.cluster, known) == []
+    assert cluster_checks.archive_problems(scene.cluster, known) == []
     assert restored(scene) == 41
 
 
@@ -177,7 +177,7 @@ def test_site_lost_then_the_other_restarted(scene, batch):
     cluster = scene.cluster
     with scene.savepoints() if batch else nullcontext():
         scene.sql(scene.primary, "CHECKPOINT")
-        assert mixed_verdict.replication_problems(cluster) == []
+        assert cluster_checks.replication_problems(cluster) == []
         scene.sql(scene.remote, "CHECKPOINT")
         containers.kill(scene, scene.remote)
         if not batch:
@@ -208,7 +208,7 @@ def test_damaged_page_met_by_a_backup(scene):
     """On the node that backups are read from."""
     node, topology = scene.remote, scene.cluster.topology
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
-    assert mixed_verdict.replication_problems(scene.cluster) == []
+    assert cluster_checks.replication_problems(scene.cluster) == []
     scene.sql(node, "CHECKPOINT")
     damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
     data_volumes.run_on_node(scene.cluster, node, damage)

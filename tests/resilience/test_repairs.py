@@ -11,9 +11,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, etcd
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.catalogue import named
-from citadelle.lab.load import mixed_verdict
+from citadelle.lab.load import cluster_checks
 from citadelle.machines import data_volumes
-from citadelle.recovery.dr import catch_up
+from citadelle.recovery.dr import standby
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -111,7 +111,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
     replicas = (scene.standby, scene.remote)
     with scene.savepoints():
         scene.sql(scene.primary, "CHECKPOINT")
-        assert mixed_verdict.replication_problems(scene.cluster) == []
+        assert cluster_checks.replication_problems(scene.cluster) == []
         for node in replicas:
             scene.sql(node, "CHECKPOINT")
         alone(scene)
@@ -120,7 +120,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
     since = datetime.now(UTC)
     engine.cli.docker("start", *map(scene.container, replicas))
     until(lambda: all("Still starting up" in scene.log(n, since) for n in replicas), "Réplicas")
-    assert all(catch_up.refuses_connections(scene.cluster, node) for node in replicas)
+    assert all(standby.refuses_connections(scene.cluster, node) for node in replicas)
 
     scene.task("failover", "--confirm", scene.task("failover", "--plan").split('"')[1])
 
@@ -138,7 +138,7 @@ def test_damaged_page_on_the_standby(scene):
     """Met by a reader."""
     node, read = scene.standby, "SELECT n FROM public.kept"
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
-    assert mixed_verdict.replication_problems(scene.cluster) == []
+    assert cluster_checks.replication_problems(scene.cluster) == []
     containers.stop(scene, node)
     damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"
     data_volumes.run_on_node(scene.cluster, node, damage)
@@ -171,7 +171,7 @@ def test_missing_wal_without_the_repository(scene):
 @pytest.mark.variant
 def test_wal_that_the_lost_primary_never_archived(scene):
     """Its successor archives it, and was promoted without waiting for a frozen repository."""
-    known = mixed_verdict.archive_gaps(scene.cluster)
+    known = cluster_checks.archive_gaps(scene.cluster)
     containers.pause(scene, "backup1")
     for n in (2, 3, 4):
         scene.sql(scene.primary, "SELECT pg_switch_wal()")
@@ -180,12 +180,12 @@ def test_wal_that_the_lost_primary_never_archived(scene):
     assert scene.rows() == [1, 2, 3, 4]
     engine.cli.docker("unpause", scene.container("backup1"))
 
-    until(lambda: not mixed_verdict.archive_problems(scene.cluster, known), "Archive sans trou")
+    until(lambda: not cluster_checks.archive_problems(scene.cluster, known), "Archive sans trou")
 
 
 def test_last_segment_that_the_standby_never_marked(scene):
     """As when the primary dies between a switch record and the padding of its segment."""
-    known, wal = mixed_verdict.archive_gaps(scene.cluster), f"{data_volumes.PGDATA}/pg_wal"
+    known, wal = cluster_checks.archive_gaps(scene.cluster), f"{data_volumes.PGDATA}/pg_wal"
     containers.pause(scene, "backup1")
     # Nothing may follow the switch.
     writers = "backend_type ~ '^(autovacuum|background writer|checkpointer)'"
@@ -201,5 +201,5 @@ def test_last_segment_that_the_standby_never_marked(scene):
     assert scene.rows() == [1, 2]
     engine.cli.docker("unpause", scene.container("backup1"))
 
-    until(lambda: not mixed_verdict.archive_problems(scene.cluster, known), "Archive sans trou")
+    until(lambda: not cluster_checks.archive_problems(scene.cluster, known), "Archive sans trou")
     assert f"segment {segment} archivé" in engine.logs(standby)

@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, engine, etcd
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.run import wait_for_seconds
-from citadelle.lab.load import mixed_verdict
+from citadelle.lab.load import cluster_checks
 from citadelle.machines import data_volumes
 from tests.resilience._scene import until
 
@@ -27,7 +27,7 @@ def test_replica_that_waits_for_a_transaction(scene):
         pid = f"pid {batch.info.backend_pid}"
         assert pid in scene.task("roll", "--node", scene.remote, "--wait", "1", code=2)
         scene.sql(scene.primary, "CHECKPOINT")
-        assert mixed_verdict.replication_problems(scene.cluster) == []
+        assert cluster_checks.replication_problems(scene.cluster) == []
         containers.stop(scene, scene.remote)
         containers.revive(scene)
         scene.wait_problem(pid)

@@ -7,8 +7,9 @@ from contextlib import contextmanager
 import pytest
 
 from citadelle.clients import engine
-from citadelle.lab.faults import containers, processes, report, run
+from citadelle.lab.faults import containers, processes, run
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault
+from citadelle.lab.report import chaos_report
 from tests.resilience._scene import Scene
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -23,7 +24,7 @@ def play(scene, name, inject, restore, **expected):
     """Under the ledger's writes."""
     fault = Fault(name, name, name, inject, restore, "", 30, REBUILD_SECONDS, **expected)
     outcome = run.once(fault, scene, run.instruments(scene.cluster))
-    report.show([outcome])
+    chaos_report.show([outcome])
     assert outcome.failures() == []
 
 

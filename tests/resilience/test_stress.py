@@ -12,7 +12,7 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.lab.load.load import Load
-from citadelle.lab.load.pace import PATHS, LoadPlan
+from citadelle.lab.load.load_plan import PATHS, LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.lab.load.session import ANSWER_SECONDS, NAME, STOP_SECONDS
 from citadelle.model.cluster import Cluster

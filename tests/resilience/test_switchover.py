@@ -20,7 +20,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, engine, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import NOT_PAUSED
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import Result
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster

@@ -22,11 +22,11 @@ from citadelle.lab.faults import drills
 from citadelle.lab.faults.containers import kill
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.faults.outcome import within
+from citadelle.lab.faults.probes import SplitBrainDetector, probing
 from citadelle.lab.faults.run import wait_for_seconds
-from citadelle.lab.faults.watch import SplitBrainDetector, probing
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.lab.wan import command
+from citadelle.lab.wan import emulation
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import dr_state
@@ -170,10 +170,10 @@ def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: SplitBrainDet
     """The link is cut, the preferred site writes on, and is given up: that is lost, and told."""
     with running(arena, LoadPlan(threads=4)) as load:
         wait_for_seconds(AROUND_SECONDS, "Charge")
-        command.cut(arena)
+        emulation.cut(arena)
         wait_for_seconds(AROUND_SECONDS, "Écritures que le site distant ne reçoit pas")
         known = promote.run(arena, Steps(), REMOTE, agree, although_alive=True).takeover
-        command.off(arena)
+        emulation.off(arena)
         failback.run(arena, Steps(), agree)
     seen = load.result.verdict
     lost_at = (seen.lost_first_at or 0.0, seen.lost_last_at or 0.0)

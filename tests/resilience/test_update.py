@@ -10,7 +10,8 @@ from citadelle import pki
 from citadelle.apply import bootstrap, teardown
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.deploy import containers, image_build, images, packages
+from citadelle.deploy import containers, images
+from citadelle.deploy.images import image_build, packages
 from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
 from tests.resilience._clients import Seen, command, served_during

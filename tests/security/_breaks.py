@@ -10,10 +10,11 @@ from pathlib import Path
 from citadelle import pki
 from citadelle.audit.controls.dcs import LEASES
 from citadelle.base.progress import wait_until
-from citadelle.clients import engine, namespace, postgres
-from citadelle.clients.confined import WRITE_ANY
+from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd_users import PATRONI_ROLE, READWRITE
+from citadelle.clients.oneoff import namespace
+from citadelle.clients.oneoff.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, images, render
 from citadelle.lab.faults.processes import reload_haproxy

@@ -10,8 +10,8 @@ from citadelle.audit.reads import fresh
 from citadelle.base.pages import REPORTS
 from citadelle.lab import sandbox
 from citadelle.lab.wire import prove
+from citadelle.lab.wire.analysis import Result
 from citadelle.lab.wire.scenario import TABLE
-from citadelle.lab.wire.verdict import Result
 from citadelle.model.cluster import Cluster
 
 # A table whose every use is traced, as .env says before the application has made it.

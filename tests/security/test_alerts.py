@@ -10,7 +10,7 @@ import pytest
 from citadelle.apply import readiness
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.lab.wire import alert_receivers
+from citadelle.lab.wire import receivers
 from citadelle.model.cluster import Cluster
 from tests.watch import _nagios
 
@@ -26,11 +26,11 @@ def told(copy: Cluster) -> Iterator[str]:
     gateways = [copy.topology.container(name) for name in copy.topology.gateways]
 
     def missing() -> str | None:
-        said = alert_receivers.received_alerts(copy).splitlines()
+        said = receivers.received_alerts(copy).splitlines()
         found = {line.split()[0] for line in said if "AucunPrimaire" in line}
         return ", ".join({"COURRIEL", "WEBHOOK"} - found) or None
 
-    with alert_receivers.alert_servers(copy):
+    with receivers.alert_servers(copy):
         engine.cli.docker("pause", *gateways)
         try:
             wait_until(missing, "Alerte « AucunPrimaire »", TOLD_SECONDS)
@@ -40,7 +40,7 @@ def told(copy: Cluster) -> Iterator[str]:
             engine.cli.docker("unpause", *gateways)
             # The load balancers look again every second or two: the next test finds it serving.
             readiness.wait_settled(copy)
-        yield alert_receivers.received_alerts(copy)
+        yield receivers.received_alerts(copy)
 
 
 def test_mail_says_what_to_do(told: str) -> None:

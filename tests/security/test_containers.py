@@ -1,7 +1,7 @@
 """Test the running containers, with the audit's controls and then independently of the audit.
 
 tests/unit/audit/test_containers.py shows what each rule refuses, on altered descriptions. The audit
-uses its own table (citadelle/audit/controls/rights.py) and its own readers. The second half of this
+uses its own table (citadelle/audit/inspection/privileges.py) and its own readers. The second half of this
 file uses neither, and deliberately restates what each container is allowed.
 """
 
@@ -10,9 +10,9 @@ from __future__ import annotations
 import pytest
 
 from citadelle.audit.control import Control
-from citadelle.audit.controls import confinement, isolation
 from citadelle.audit.controls.containers import CONTROLS
-from citadelle.audit.controls.rights import expected_containers
+from citadelle.audit.inspection import confinement, isolation
+from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role
 from tests.conftest import Containers

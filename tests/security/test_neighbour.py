@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.clients import engine, namespace
+from citadelle.clients import engine
+from citadelle.clients.oneoff import namespace
 from citadelle.deploy import images
 from citadelle.model.topology import Topology
 from tests.confined import Confined

@@ -9,8 +9,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.audit.control import Control
-from citadelle.audit.controls import files
 from citadelle.audit.controls.secrets import CONTROLS
+from citadelle.audit.inspection import volume_files
 from citadelle.deploy import secret_scan
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.credentials import CREDENTIALS
@@ -27,7 +27,7 @@ def test_control_holds(audited: Cluster, control: Control) -> None:
 
 def test_search_finds_the_secrets_where_they_are(audited: Cluster) -> None:
     """The same search strings, in the volumes that hold them: an empty search would find none."""
-    volumes = files.delivered(audited).items()
+    volumes = volume_files.delivered(audited).items()
     content = [(name, [f.content]) for name, found in volumes for f in found]
     found = secret_scan.search(content, secret_scan.of_settings(audited.settings))
     held = {c.secret for c in CREDENTIALS if c.holders}
@@ -37,4 +37,4 @@ def test_search_finds_the_secrets_where_they_are(audited: Cluster) -> None:
 @pytest.mark.parametrize("reader", READERS, ids=lambda reader: reader.name)
 def test_every_volume_was_read(audited: Cluster, reader: Container) -> None:
     """A volume that is not read would pass every rule about its files."""
-    assert any(file.content for file in files.delivered(audited)[reader.name])
+    assert any(file.content for file in volume_files.delivered(audited)[reader.name])

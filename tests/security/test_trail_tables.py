@@ -17,7 +17,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
-from citadelle.lab.wire import alert_receivers
+from citadelle.lab.wire import receivers
 from citadelle.lab.wire.scenario import TABLE
 from citadelle.model.cluster import Cluster
 from citadelle.observe import trail
@@ -177,7 +177,7 @@ def test_flood_costs_no_trail(copy: Cluster) -> None:
 @pytest.fixture(scope="module")
 def house(copy: Cluster) -> Iterator[None]:
     """Listen as the site's collector does."""
-    with alert_receivers.log_collector(copy):
+    with receivers.log_collector(copy):
         yield
 
 
@@ -187,9 +187,9 @@ def test_collector_has_what_a_stolen_pod_erases(copy: Cluster, node: str) -> Non
     """Who is PostgreSQL's own account there removes its files: they have left already."""
     words = f"probe_{node}"
     postgres.run_sql(copy.topology, node, f"SELECT '{words}';")
-    alert_receivers.wait_for_log(copy, words)
+    receivers.wait_for_log(copy, words)
     container = copy.topology.container(node)
     engine.execute(container, "sh", "-c", "rm /var/log/citadelle/*.json")
     postgres.run_sql(copy.topology, node, "SELECT pg_rotate_logfile();")
 
-    assert words in alert_receivers.received_logs(copy)
+    assert words in receivers.received_logs(copy)

@@ -10,7 +10,7 @@ import json
 import pytest
 
 from citadelle.base.pages import REPORTS
-from citadelle.lab.wire.verdict import OBSERVED_FLOWS, Result
+from citadelle.lab.wire.analysis import OBSERVED_FLOWS, Result
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.flows import Flow
 from citadelle.model.topology import NETWORKS

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.deploy import debian, image_build, images
+from citadelle.deploy import images
+from citadelle.deploy.images import debian, image_build
 from tests.confined import Confined
 from tests.probes.network import bridge
 

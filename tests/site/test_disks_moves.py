@@ -14,9 +14,10 @@ from citadelle.apply.nodes import disk_moves
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
-from citadelle.clients import confined, engine, keeper
-from citadelle.clients.confined import owned
-from citadelle.clients.disk_volumes import store
+from citadelle.clients import engine
+from citadelle.clients.oneoff import confined, prune_guard
+from citadelle.clients.oneoff.confined import owned
+from citadelle.clients.oneoff.disk_volumes import store
 from citadelle.deploy import disk_checks, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import LocatedName
@@ -115,7 +116,9 @@ def other(tmp_path):
 @pytest.fixture
 def bench(home, pod, one, other, monkeypatch):
     """pg1's data, filled, in the engine; `destroy` leaves nothing of them on any disk."""
-    monkeypatch.setattr(keeper, "pod_image", lambda _cluster, machine: LocatedName(pod, machine))
+    monkeypatch.setattr(
+        prune_guard, "pod_image", lambda _cluster, machine: LocatedName(pod, machine)
+    )
     made = Bench(home, pod)
     made.store.create("data-pg1", "", confined.labels(made.cluster()))
     try:
@@ -254,7 +257,7 @@ def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
     """After `docker system prune --volumes`, or on a machine that was installed again."""
     before, cluster = bench.sh(CONTENT), bench.cluster(data=one)
     bench.up(data=one)
-    engine.cli.docker("rm", *keeper.find(NAME, bench.store.ca, [bench.store.machine]))
+    engine.cli.docker("rm", *prune_guard.find(NAME, bench.store.ca, [bench.store.machine]))
     engine.cli.docker("volume", "rm", f"{NAME}_data-pg1")
     with pytest.raises(CitadelleError, match=r"disks\.accept pg1"):
         bench.up(data=one)
@@ -273,4 +276,4 @@ def test_down_leaves_nothing_to_prune(bench):
     assert not engine.cli.docker("ps", "-qf", f"name={NAME}")
     bench.start()
     disk_moves.clean_up(bench.cluster())
-    assert keeper.find(NAME, bench.store.ca, [bench.store.machine]) == []
+    assert prune_guard.find(NAME, bench.store.ca, [bench.store.machine]) == []

@@ -12,7 +12,7 @@ from citadelle.audit.controls import CONTROLS
 from citadelle.base.pages import REPORTS
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.observe import trail
 from tests.databases._site import Site
 from tests.operator import change_env
@@ -119,7 +119,7 @@ def test_no_password_is_in_the_log_or_in_the_rules(site):
 
 def test_hanging_directory_holds_nobody_else(site, ldap):
     """More people than may wait: every one is refused, and applications enter meanwhile."""
-    crowd = 2 * directory.max_pending_logins(site.cluster.topology)
+    crowd = 2 * ldap_auth.max_pending_logins(site.cluster.topology)
     with ldap.hanging():
         with ThreadPoolExecutor(crowd) as pool:
             people = [pool.submit(refusal, site) for _ in range(crowd)]

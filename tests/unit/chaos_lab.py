@@ -16,10 +16,10 @@ from citadelle.clients import engine
 from citadelle.lab.faults import run
 from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.outcome import EndpointStats, Outcome, ProbeStats
-from citadelle.lab.faults.watch import Answer, Sample, SplitBrainDetector
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.faults.probes import Answer, Sample, SplitBrainDetector
+from citadelle.lab.load.ledger import Verdict
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import ErrorClass, Gap, Result
-from citadelle.lab.load.verdict import Verdict
 from tests.laboratory import HAPROXY, PG
 from tests.unit import factory
 from tests.unit.factory import CLUSTER

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
-from citadelle.lab.wire import records
+from citadelle.lab.wire import tls
 from citadelle.lab.wire.packets import ACK, FIN, RST, SYN
-from citadelle.lab.wire.records import ALERT, APPLICATION, FINISHED_SIZES, HANDSHAKE
+from citadelle.lab.wire.tls import ALERT, APPLICATION, FINISHED_SIZES, HANDSHAKE
 from citadelle.model.topology import Topology
 
 MICROSECONDS = b"\xd4\xc3\xb2\xa1"
@@ -102,7 +102,7 @@ class Talk:
         """Add a SYN and the refusal."""
         return self.send(True, SYN).send(False, RST | ACK)
 
-    def tls(self, version: int = records.TLS_1_3, suite: int = 0x1301) -> Talk:
+    def tls(self, version: int = tls.TLS_1_3, suite: int = 0x1301) -> Talk:
         """Add the opening, a handshake and a little application data each way."""
         self.open().up(client_hello()).down(server_hello(version, suite) + finished())
         return self.up(finished() + data()).down(data())
@@ -147,22 +147,22 @@ def client_hello(sni: str = "pg1") -> bytes:
     """Return a ClientHello that offers TLS 1.3 and 1.2."""
     name = sni.encode()
     names = struct.pack(">HBH", len(name) + 3, 0, len(name)) + name
-    block = _extension(records.SERVER_NAME, names)
-    block += _extension(records.SUPPORTED_VERSIONS, b"\x04\x03\x04\x03\x03")
+    block = _extension(tls.SERVER_NAME, names)
+    block += _extension(tls.SUPPORTED_VERSIONS, b"\x04\x03\x04\x03\x03")
     suites = struct.pack(">HHH", 4, 0x1301, 0xC02B)
     body = b"\x03\x03" + b"r" * 32 + b"\0" + suites + b"\x01\0" + struct.pack(">H", len(block))
-    return message(records.CLIENT_HELLO, body + block)
+    return message(tls.CLIENT_HELLO, body + block)
 
 
-def server_hello(version: int = records.TLS_1_3, suite: int = 0x1301, retry: bool = False) -> bytes:
+def server_hello(version: int = tls.TLS_1_3, suite: int = 0x1301, retry: bool = False) -> bytes:
     """Return a ServerHello; below TLS 1.3 it has no extension at all."""
-    random = records.RETRY if retry else b"R" * 32
+    random = tls.RETRY if retry else b"R" * 32
     legacy = min(version, 0x0303)
     body = struct.pack(">H", legacy) + random + b"\0" + struct.pack(">HB", suite, 0)
     if version > legacy:
-        block = _extension(records.SUPPORTED_VERSIONS, struct.pack(">H", version))
+        block = _extension(tls.SUPPORTED_VERSIONS, struct.pack(">H", version))
         body += struct.pack(">H", len(block)) + block
-    return message(records.SERVER_HELLO, body)
+    return message(tls.SERVER_HELLO, body)
 
 
 def address(topology: Topology, node: str, network: str) -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
-from citadelle.pki.site import imports, requests, service
+from citadelle.pki.site import activation, csr, imports
 from citadelle.pki.site.folder import PLANES
 from tests.authority import Site
 
@@ -35,7 +35,7 @@ class Lab:
         """Write the requests, alone in their folder."""
         target = self.cluster.home.build / "demandes"
         shutil.rmtree(target, ignore_errors=True)
-        requests.write(self.cluster, planes, target, subject, leaves=leaves)
+        csr.write(self.cluster, planes, target, subject, leaves=leaves)
         return target
 
     def adopt(self, *, leaves: bool, subject: str = "") -> None:
@@ -45,7 +45,7 @@ class Lab:
 
     def settle(self) -> int:
         """Take the steps as `invoke up` does; return how many there were."""
-        return sum(1 for _ in iter(lambda: service.advance(self.cluster), False))
+        return sum(1 for _ in iter(lambda: activation.advance(self.cluster), False))
 
     def files(self, name: str) -> dict[str, bytes]:
         """Return what a container would be given."""

@@ -13,11 +13,11 @@ from typing import Any, cast
 
 import psycopg
 
-from citadelle.lab.load.pace import LoadPlan, Pace
+from citadelle.lab.load.ledger import LedgerFile, Verdict
+from citadelle.lab.load.load_plan import LoadPlan, Pace
 from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.result import Gap, Result
 from citadelle.lab.load.session import Connection
-from citadelle.lab.load.verdict import LedgerFile, Verdict
 from citadelle.lab.load.worker import LedgerClient
 
 SERVER = IPv4Address("10.209.65.21")

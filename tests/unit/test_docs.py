@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.audit.controls import CONTROLS, limits, rights
+from citadelle.audit.controls import CONTROLS, known_limits
+from citadelle.audit.inspection import privileges
 from citadelle.base.workspace import ROOT
 from citadelle.model.env import defaults
 from citadelle.model.network.flows import FLOWS, LOOKUPS
@@ -31,7 +32,7 @@ IDENTIFIER = r"(?<![\w-])[A-Z]{2}-\d{2}(?!\d)"
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
-LIMITS = {control.identifier for control in limits.CONTROLS}
+LIMITS = {control.identifier for control in known_limits.CONTROLS}
 TOPOLOGY = factory.topology()
 # Only a pointer is left of these pages.
 MERGED = ("applications.md", "delais.md", "env.md", "restauration-base.md")
@@ -219,7 +220,7 @@ def test_capabilities() -> None:
     }
     expected = {
         re.sub(r"\d", "N", row.name): row.rights.added
-        for row in rights.expected_containers(TOPOLOGY)
+        for row in privileges.expected_containers(TOPOLOGY)
     }
 
     assert written == expected

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from citadelle.lab.wire.analysis import OBSERVED_FLOWS, Result, analyse
 from citadelle.lab.wire.canaries import PROXY_V2
-from citadelle.lab.wire.judgement import Fault, StreamVerdict
-from citadelle.lab.wire.verdict import OBSERVED_FLOWS, Result, analyse
+from citadelle.lab.wire.stream_checks import Fault, StreamVerdict
 from citadelle.model.network.flows import Flow
 from citadelle.model.topology import NETWORKS
 from tests.unit import factory, pcaps

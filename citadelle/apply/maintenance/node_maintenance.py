@@ -19,7 +19,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from citadelle.observe import copying
+from citadelle.observe import node_progress
 from citadelle.observe.operations.maintenance_state import nodes_of
 
 KINDS = (Kind.SYNCHRONOUS, Kind.STOP, Kind.RESUME)
@@ -112,7 +112,7 @@ def _start(cluster: Cluster, action: Action) -> None:
             ready = any(m.state == "streaming" or m.role == "leader" for m in own)
             return None if ready else "ne réplique pas"
 
-        copying.wait(cluster, missing, node, BACK_SECONDS, ADVICE)
+        node_progress.wait(cluster, missing, node, BACK_SECONDS, ADVICE)
     wait_until(lambda: _unhealthy(cluster, action.containers), node, BACK_SECONDS, ADVICE)
     if node in cluster.haproxy:
         alone = maintenance_plan.without(topology, [n for n in cluster.haproxy if n != node])

@@ -14,9 +14,18 @@ from datetime import UTC, datetime
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import disk_volumes, engine, keeper
-from citadelle.clients.confined import labels, owned
-from citadelle.clients.disk_volumes import COPY, ENGINE, FORMER, RENAME, RETIRE, SWITCH, Store
+from citadelle.clients import engine
+from citadelle.clients.oneoff import disk_volumes, prune_guard
+from citadelle.clients.oneoff.confined import labels, owned
+from citadelle.clients.oneoff.disk_volumes import (
+    COPY,
+    ENGINE,
+    FORMER,
+    RENAME,
+    RETIRE,
+    SWITCH,
+    Store,
+)
 from citadelle.deploy import delivery, disk_checks
 from citadelle.deploy.disk_checks import Move
 from citadelle.machines.data_volumes import DATA
@@ -87,7 +96,7 @@ def move(cluster: Cluster, node: str, report: Report) -> None:
             served = cluster.topology.container(node) in running
             engine.containers.start(*(present if served else running))
         raise
-    keeper.protect(cluster, store.machine, stopping=True)
+    prune_guard.protect(cluster, store.machine, stopping=True)
     engine.containers.remove(*present)
     for one in moves:
         _begin(cluster, store, one)
@@ -116,7 +125,10 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], report: Report)
     """Make a verified copy of each volume at its new location."""
     node = moves[0].node
     engine.containers.remove(store.worker(node))
-    ours = {*_containers(cluster, node), *keeper.find(store.cluster, store.ca, [store.machine])}
+    ours = {
+        *_containers(cluster, node),
+        *prune_guard.find(store.cluster, store.ca, [store.machine]),
+    }
     touched = [one.volume for one in moves]
     # The data volume has a symbolic link to the WAL, so moving the WAL touches it too.
     for volume in (*touched, *([f"data-{node}"] if any(map(is_wal, touched)) else ())):
@@ -133,7 +145,7 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], report: Report)
         if store.locations().get(copy, one.target) != one.target:
             disk_volumes.delete(cluster, store.machine, [copy])  # it was for another location
         disk_volumes.add(cluster, store.machine, copy, one.target)
-        keeper.protect(cluster, store.machine, stopping=True)
+        prune_guard.protect(cluster, store.machine, stopping=True)
         if one.source or not is_wal(one.volume):
             volumes = {one.volume: "/source", copy: "/copie"}
             store.work("copy", volumes, lambda text, v=one.volume: report(f"{v}, {text}"))  # type: ignore[misc]  # bound now
@@ -145,7 +157,7 @@ def _former(cluster: Cluster, store: Store, volume: str, location: str) -> str:
     # Create the volume before its directory, because the directory is found through it.
     store.create(name, location, labels(cluster))
     store.make(name, location)
-    keeper.protect(cluster, store.machine, stopping=True)
+    prune_guard.protect(cluster, store.machine, stopping=True)
     return name
 
 
@@ -168,17 +180,17 @@ def _finish(cluster: Cluster, store: Store, volume: str) -> None:
         # A former disk that has failed since must not prevent the use of the copy.
         if former and (not locations[former] or store.survey(locations[former]).mounted):
             store.rename(locations[former], volume, former, RETIRE)
-        keeper.protect(cluster, store.machine, stopping=True, but=[store.name(volume)])
+        prune_guard.protect(cluster, store.machine, stopping=True, but=[store.name(volume)])
         engine.volumes.remove(store.name(volume))
         if "target" in record:
             store.create(volume, record["target"], labels(cluster, move=record["move"]))
     if "target" in record:
-        keeper.protect(cluster, store.machine, stopping=True)
+        prune_guard.protect(cluster, store.machine, stopping=True)
         store.rename(record["target"], copy, volume, RENAME)
     # Remove the record last: no container is started while it exists.
     spent = [store.name(copy)] if "target" in record else []
     spent.append(store.name(SWITCH + volume))
-    keeper.protect(cluster, store.machine, stopping=True, but=spent)
+    prune_guard.protect(cluster, store.machine, stopping=True, but=spent)
     for name in spent:
         engine.volumes.remove(name)
 
@@ -193,7 +205,7 @@ def _link_wal(cluster: Cluster, store: Store, node: str, report: Report) -> None
 
 def clean_up(cluster: Cluster) -> None:
     """Once all runs, protect only the volumes that no service uses, and drop stale disk gauges."""
-    keeper.protect_everywhere(cluster)
+    prune_guard.protect_everywhere(cluster)
     wanted = devices(cluster.topology)
     for machine in cluster.topology.machines:
         store = disk_volumes.store(cluster, machine)
@@ -236,14 +248,14 @@ def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) 
     if cluster.topology.container(node) in _running(cluster, node):
         raise CitadelleError(f"{node} est en marche : rien à accepter.")
     confirmed([_accepted(cluster, store, volume, location) for volume, location in own.items()])
-    keeper.protect(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
+    prune_guard.protect(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
     engine.containers.remove(*_containers(cluster, node))
     for volume, location in own.items():
         if volume in store.locations():
             engine.volumes.remove(store.name(volume))
         if location or not is_wal(volume):
             disk_volumes.add(cluster, store.machine, volume, location)
-    keeper.protect(cluster, store.machine)
+    prune_guard.protect(cluster, store.machine)
 
 
 def _accepted(cluster: Cluster, store: Store, volume: str, location: str) -> str:

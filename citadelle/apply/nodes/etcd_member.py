@@ -14,9 +14,10 @@ from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, wait_until
-from citadelle.clients import engine, namespace, volumes
-from citadelle.clients.confined import WRITE_ANY
+from citadelle.clients import engine
 from citadelle.clients.etcd import Etcd, EtcdError, as_root
+from citadelle.clients.oneoff import namespace, volume_files
+from citadelle.clients.oneoff.confined import WRITE_ANY
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
@@ -61,12 +62,12 @@ def root_client(cluster: Cluster, through: Sequence[str]) -> Etcd:
 
 def has_data(cluster: Cluster, node: str) -> bool:
     """Tell whether a member has its WAL, and so would start with its existing identity."""
-    return bool(volumes.content(cluster, node, WAL, UID[Role.ETCD]))
+    return bool(volume_files.content(cluster, node, WAL, UID[Role.ETCD]))
 
 
 def wipe(cluster: Cluster, node: str) -> None:
     """Delete the data of a member that does not run."""
-    volumes.wipe(cluster, node, DATA, UID[Role.ETCD])
+    volume_files.wipe(cluster, node, DATA, UID[Role.ETCD])
 
 
 def replace(cluster: Cluster, node: str, client: Etcd) -> None:
@@ -178,7 +179,7 @@ def _unpromoted(client: Etcd, member: str) -> str | None:
 def set_initial_cluster(cluster: Cluster, node: str, word: str, present: Sequence[str]) -> None:
     """Write ``initial-cluster-state`` and ``initial-cluster`` in a member's configuration."""
     peers = ",".join(f"{name}={peer_url(cluster.topology, name)}" for name in present)
-    volumes.run(cluster, f"conf-{node}", STATE, word, peers, user=0, rights=WRITE_ANY)
+    volume_files.run(cluster, f"conf-{node}", STATE, word, peers, user=0, rights=WRITE_ANY)
 
 
 def place_leader(cluster: Cluster, steps: Steps) -> None:

@@ -13,8 +13,9 @@ from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import disk_volumes, engine, postgres
-from citadelle.clients.confined import owned
+from citadelle.clients import engine, postgres
+from citadelle.clients.oneoff import disk_volumes
+from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, delivery
 from citadelle.machines import preflight

@@ -34,7 +34,7 @@ from citadelle.clients.pgbouncer import Database
 from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import words
+from citadelle.observe import translate
 
 # What a synchronous standby may still have to replay: less than a second of work.
 LAG_BYTES = 16 * 1024 * 1024
@@ -162,7 +162,7 @@ def _missing_standby(patroni: Patroni, leader: str) -> str | None:
         return f"{leader} ne répond pas"
     if any(row["role"] == "sync_standby" for row in rows):
         return None
-    return ", ".join(f"{row['name']} {words.state(row['state'])}" for row in rows)
+    return ", ".join(f"{row['name']} {translate.state(row['state'])}" for row in rows)
 
 
 def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) -> SwitchoverPlan:
@@ -266,9 +266,9 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
     behind = (row.get(key, 0) for key in ("lag", "replay_lag"))
     lags = [size(lag) if isinstance(lag, int) else "? o" for lag in behind]
     found = {
-        f"{node} n'est pas synchrone ({words.role(row['role'])}) : des écritures acquittées "
+        f"{node} n'est pas synchrone ({translate.role(row['role'])}) : des écritures acquittées "
         "pourraient y manquer": row["role"] != "sync_standby",
-        f"{node} ne réplique pas ({words.state(row['state'])})": row["state"] != "streaming",
+        f"{node} ne réplique pas ({translate.state(row['state'])})": row["state"] != "streaming",
         f"{node} est en retard : {lags[0]} à recevoir, {lags[1]} à rejouer (au plus "
         f"{size(LAG_BYTES)})": not _low_lag(row),
         f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0

@@ -16,7 +16,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.pki import checks, policy
 from citadelle.pki.checks import DiskState
-from citadelle.pki.site import anchors, judgment
+from citadelle.pki.site import anchors, validation
 from citadelle.pki.site.folder import ANCHORS, SERVED, folders
 from citadelle.pki.store import AUTHORITY, Stored, certificates
 
@@ -136,7 +136,7 @@ def _no_etcd_login(cluster: Cluster) -> Finding:
 def _site_authority(cluster: Cluster) -> Finding:
     """Check the certificates that the site's CA signed, and that no component trusts that CA."""
     home = cluster.home
-    faults = [*map(str, judgment.problems(cluster, 0))]
+    faults = [*map(str, validation.problems(cluster, 0))]
     faults += checks.foreign_certificates(
         home, [(plane, AUTHORITY) for plane in ("server", "admin")]
     ).values()

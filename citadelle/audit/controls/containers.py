@@ -10,13 +10,14 @@ import re
 from collections.abc import Callable, Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import confinement, isolation
-from citadelle.audit.controls.confinement import KernelRule, Rule
-from citadelle.audit.controls.rights import expected_containers
+from citadelle.audit.inspection import confinement, isolation
+from citadelle.audit.inspection.confinement import KernelRule, Rule
+from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.audit.reads import conclude, inside, inside_command, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import containers, disk_checks, freshness
+from citadelle.deploy import containers, disk_checks
+from citadelle.deploy.images import freshness
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.machines.vip import holders, problem
 from citadelle.model.cluster import Cluster

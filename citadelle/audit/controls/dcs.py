@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import versions
+from citadelle.audit.inspection import versions
 from citadelle.audit.reads import cached, conclude, inside_command, on_each
 from citadelle.clients import etcd, https
 from citadelle.clients.etcd import Etcd, EtcdError

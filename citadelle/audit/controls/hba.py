@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import cached, conclude, inside, on_each, sql, sql_command
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.model.topology import Topology
 from citadelle.model.topology.credentials import BACKUP_ROLE
 
@@ -41,8 +41,8 @@ METHODS = {"hostssl": ("scram-sha-256", "cert", "reject"), "local": ("peer", "re
 CIS = "CIS PostgreSQL 17 v1.1.0, 5.4"
 MANUAL = "Manuel PostgreSQL 17, 20.1"
 
-LDAP_CONF = f"/etc/citadelle/{directory.CONFIGURATION}"
-LDAP_TLS_LINES = (f"TLS_CACERT /etc/citadelle/{directory.AUTHORITY}", "TLS_REQCERT demand")
+LDAP_CONF = f"/etc/citadelle/{ldap_auth.CONFIGURATION}"
+LDAP_TLS_LINES = (f"TLS_CACERT /etc/citadelle/{ldap_auth.AUTHORITY}", "TLS_REQCERT demand")
 
 
 @dataclass(frozen=True)
@@ -223,7 +223,7 @@ CONTROLS = (
 def _ldap(cluster: Cluster) -> Finding:
     s = cluster.settings
     people = s.catalog.ldap_accounts
-    wanted = {f"{key}={value}" for key, value in directory.hba_options(s).items()}
+    wanted = {f"{key}={value}" for key, value in ldap_auth.hba_options(s).items()}
 
     def faults(node: str) -> Iterator[str]:
         found = [rule for rule in rules(cluster, node) if rule.method == "ldap"]
@@ -242,7 +242,7 @@ def _ldap(cluster: Cluster) -> Finding:
     good = "aucun rôle ne dépend d'un annuaire"
     if people:
         good = (
-            f"choix de .env : {directory.server_name(s)}:{s.ldap_port}, en TLS 1.2 au moins, vérifié par "
+            f"choix de .env : {ldap_auth.server_name(s)}:{s.ldap_port}, en TLS 1.2 au moins, vérifié par "
             f"{s.ldap_ca}, juge le mot de passe de {', '.join(people)} ; PostgreSQL le reçoit "
             "dans TLS, sans SCRAM"
         )

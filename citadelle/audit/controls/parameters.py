@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 import yaml
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import versions
+from citadelle.audit.inspection import versions
 from citadelle.audit.reads import (
     conclude,
     inside,

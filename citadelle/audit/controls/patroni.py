@@ -9,7 +9,8 @@ import httpx
 import yaml
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import dcs, versions
+from citadelle.audit.controls import dcs
+from citadelle.audit.inspection import versions
 from citadelle.audit.reads import conclude, inside_command, on_each
 from citadelle.clients import engine, https
 from citadelle.clients.etcd import prefix

@@ -15,14 +15,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import files
-from citadelle.audit.controls.rights import Expected, expected_containers
+from citadelle.audit.inspection import volume_files
+from citadelle.audit.inspection.privileges import Expected, expected_containers
 from citadelle.audit.reads import conclude
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine, streams
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import delivery, images, secret_scan
 from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
@@ -151,29 +151,29 @@ def _history(cluster: Cluster) -> Finding:
 
 def _distribution(cluster: Cluster) -> Finding:
     canaries = secret_scan.of_settings(cluster.settings)
-    found = files.delivered(cluster)
+    found = volume_files.delivered(cluster)
     faults = (
         f
         for r in cluster.topology.consumers
-        for f in files.secret_faults(r, found[r.name], canaries)
+        for f in volume_files.secret_faults(r, found[r.name], canaries)
     )
     good = f"{len(found)} volumes : chaque secret chez ses seuls détenteurs (credentials.py)"
     return conclude(faults, good, _volumes(cluster))
 
 
 def _data(cluster: Cluster) -> Finding:
-    faults = [str(hit) for hit in files.secrets_in_data(cluster)]
+    faults = [str(hit) for hit in volume_files.secrets_in_data(cluster)]
     good = "données d'etcd et de PostgreSQL lues en entier : aucun secret, aucune clé"
     return conclude(faults, good, _volumes(cluster))
 
 
 def _modes(cluster: Cluster) -> Finding:
-    found = files.delivered(cluster)
+    found = volume_files.delivered(cluster)
 
     def faults() -> Iterator[str]:
         for r in cluster.topology.consumers:
             listed = {*delivery.files(cluster, r)}
-            yield from files.metadata_faults(r, found[r.name], listed)
+            yield from volume_files.metadata_faults(r, found[r.name], listed)
 
     count = sum(len(content) for content in found.values())
     good = f"{count} fichiers et répertoires : 0400 et 0500, au compte qui les lit, tous attendus"
@@ -181,12 +181,12 @@ def _modes(cluster: Cluster) -> Finding:
 
 
 def _contents(cluster: Cluster) -> Finding:
-    found = files.delivered(cluster)
+    found = volume_files.delivered(cluster)
 
     def faults() -> Iterator[str]:
         for r in cluster.topology.consumers:
             expected = delivery.files(cluster, r)
-            yield from files.content_faults(r, found[r.name], expected)
+            yield from volume_files.content_faults(r, found[r.name], expected)
         # These containers were created for other files than those that their volume now holds.
         for name in delivery.pending(cluster):
             yield f"{name} : démarré avec d'autres fichiers (« invoke up »)"
@@ -196,17 +196,19 @@ def _contents(cluster: Cluster) -> Finding:
 
 
 def _leaf_keys(cluster: Cluster) -> Finding:
-    owners = files.key_owners(cluster)
-    faults = files.key_faults(files.delivered(cluster), files.keys_of(cluster.home), owners)
+    owners = volume_files.key_owners(cluster)
+    faults = volume_files.key_faults(
+        volume_files.delivered(cluster), volume_files.keys_of(cluster.home), owners
+    )
     good = f"{len(owners)} clés privées, chacune dans le volume de son seul conteneur"
     return conclude(faults, good, _volumes(cluster))
 
 
 def _authority_keys(cluster: Cluster) -> Finding:
     canaries = {f: n for f, n in secret_scan.of_keys(cluster.home).items() if n.endswith("/ca")}
-    volumes = files.delivered(cluster).items()
+    volumes = volume_files.delivered(cluster).items()
     what = [(f"{name}:{f.path}", [f.content]) for name, found in volumes for f in found]
-    hits = [*secret_scan.search(what, canaries).hits, *files.secrets_in_data(cluster)]
+    hits = [*secret_scan.search(what, canaries).hits, *volume_files.secrets_in_data(cluster)]
     faults = [str(hit) for hit in hits if hit.name.endswith("/ca")]
     good = f"{len(set(canaries.values()))} autorités : aucune de leurs clés dans un volume"
     return conclude(faults, good, _volumes(cluster))

@@ -11,8 +11,8 @@ from typing import cast
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import probes
-from citadelle.audit.controls.probes import ClientCert, TlsEndpoint
+from citadelle.audit.inspection import probes
+from citadelle.audit.inspection.probes import ClientCert, TlsEndpoint
 from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each
 from citadelle.machines import dns
 from citadelle.model.cluster import Cluster

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
-from citadelle.clients import tunnel
 from citadelle.clients.engine import proxies
+from citadelle.clients.ssh import tunnel
 from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 Found = TypeVar("Found")

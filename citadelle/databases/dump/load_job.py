@@ -10,14 +10,14 @@ from itertools import chain
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
-from citadelle.clients.jobs import MEBI
+from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
 from citadelle.databases.dump import dump_text, load_state, loader
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.loader import LOADER
 from citadelle.databases.dump.rewrite import Rewriter, Roles
-from citadelle.databases.source import Source
+from citadelle.databases.dump.source import Source
 from citadelle.deploy import render
 from citadelle.model.catalog import DBA, FILE, Database, Extension
 from citadelle.model.parsing.quoting import identifier, literal, parse_list

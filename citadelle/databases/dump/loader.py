@@ -12,8 +12,9 @@ from collections.abc import Iterable
 from typing import IO
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, namespace, streams
-from citadelle.clients.confined import Confined, Mount
+from citadelle.clients import engine, streams
+from citadelle.clients.oneoff import namespace
+from citadelle.clients.oneoff.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import accounts
 from citadelle.databases.dump.rewrite import Roles

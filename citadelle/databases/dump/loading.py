@@ -15,7 +15,7 @@ from itertools import chain
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import engine
-from citadelle.clients.jobs import MEBI
+from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
@@ -31,7 +31,7 @@ from citadelle.databases.dump.load_job import (
     with_progress,
 )
 from citadelle.databases.dump.loader import LOADER, REPLACED
-from citadelle.databases.source import Source
+from citadelle.databases.dump.source import Source
 from citadelle.deploy import render
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import FILE, Database

@@ -23,9 +23,10 @@ from pathlib import Path
 from typing import IO, Any, cast
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import jobs, streams
-from citadelle.clients.confined import Volume
-from citadelle.databases.dump import dump_text, dumpall_plan, loader
+from citadelle.clients import streams
+from citadelle.clients.oneoff import jobs
+from citadelle.clients.oneoff.confined import Volume
+from citadelle.databases.dump import dump_text, dumpall, loader
 from citadelle.databases.dump.dump_text import ENCODING
 from citadelle.databases.dump.load_job import Lines, Report, with_progress
 from citadelle.model.topology import Topology
@@ -98,7 +99,7 @@ def kind(path: Path, *, script: bool = False) -> Kind:
         if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
             return Kind.DUMP
         sql = map(bytes.rstrip, text_lines(file, misread_code_page(path)))
-        if dumpall_plan.FIRST in (head := [*islice(sql, HEAD_LINES)]):
+        if dumpall.FIRST in (head := [*islice(sql, HEAD_LINES)]):
             return Kind.DUMPALL
         if not any(head) or b"\0" in b"".join(head):
             raise CitadelleError(

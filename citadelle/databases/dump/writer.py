@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
 from citadelle.databases.dump import dump_survey, dump_text, load_job
 from citadelle.databases.dump.dump_text import NAME, Rows, Statement
-from citadelle.databases.source import Source
+from citadelle.databases.dump.source import Source
 from citadelle.model.catalog import GROUP_PROFILES, Database
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, Tmpfs, labels
+from citadelle.clients.oneoff.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose, render
 from citadelle.lab.bench.workloads import CONNECTION_SECONDS, COPY, JOBS, SCALE, Path, Workload
 from citadelle.model.cluster import Cluster

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.faults import containers, cuts
+from citadelle.lab.faults import containers, partitions
 from citadelle.lab.faults.catalogue import etcd, pressure, stalls, storage
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.model.cluster import Cluster
@@ -33,7 +33,7 @@ def _steps(cluster: Cluster) -> Iterator[tuple[Callable[[FaultContext], None], F
     for node in cluster.topology.nodes:
         context = FaultContext(cluster)
         context.cut = {node}
-        yield cuts.heal, context
+        yield partitions.heal, context
     for name in containers.order(cluster.topology):
         context = FaultContext(cluster)
         context.touched, context.frozen = {name}, {name} & set(cluster.pg)

@@ -8,14 +8,14 @@ from citadelle.base import pages
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import SITE
-from citadelle.lab.faults import cleanup, report, watch
+from citadelle.lab.faults import cleanup, probes
 from citadelle.lab.faults.catalogue import FAULTS, SHORT, named
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.run import campaign
 from citadelle.lab.faults.soak import Soak
 from citadelle.lab.load.mixed_databases import SIMPLE, Profile
-from citadelle.lab.report import writer
+from citadelle.lab.report import chaos_report, writer
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations import dr_state
 
@@ -60,13 +60,13 @@ def play(
             outcomes[-1] = soak.end(outcomes[-1])
     finally:
         if outcomes:
-            report.show(outcomes)
-            page = report.write(cluster.topology, outcomes)
+            chaos_report.show(outcomes)
+            page = chaos_report.write(cluster.topology, outcomes)
             if cluster.topology.several:
                 page = pages.keep(page, outcomes[0].fault.name)
             console.print(f"Rapport : {page.relative_to(SITE)}")
             _clear(cluster)
-    return report.survived(outcomes)
+    return chaos_report.survived(outcomes)
 
 
 def restore(cluster: Cluster) -> bool:
@@ -81,6 +81,6 @@ def restore(cluster: Cluster) -> bool:
 
 def _clear(cluster: Cluster) -> None:
     try:
-        watch.clear(cluster)
+        probes.clear(cluster)
     except CitadelleError as error:
         console.print(f"La table citadelle_watch reste : {plain(str(error))}")

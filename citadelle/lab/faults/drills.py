@@ -9,7 +9,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.faults import containers, cuts
+from citadelle.lab.faults import containers, partitions
 from citadelle.lab.faults.containers import pod
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
@@ -57,7 +57,7 @@ def _cut_link(context: FaultContext) -> None:
     topology = context.cluster.topology
     there = [node for node in topology.nodes if not topology.is_remote(node)]
     for node in (node for node in topology.nodes if topology.is_remote(node)):
-        cuts.apply(context, node, cuts.from_nodes(topology, there))
+        partitions.apply(context, node, partitions.from_nodes(topology, there))
 
 
 def _kill_preferred(context: FaultContext) -> None:
@@ -139,7 +139,7 @@ LINK = Fault(
     title="Lien entre les deux centres coupé",
     what="Tous les paquets entre les sites jetés pendant trente secondes.",
     inject=_cut_link,
-    restore=cuts.heal,
+    restore=partitions.heal,
     expectation="Les écritures continuent dans le centre préféré ; le site distant rattrape.",
     hold_seconds=AWAY_SECONDS,
     max_gap_seconds=2,

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import namespace
 from citadelle.clients.etcd import Etcd
+from citadelle.clients.oneoff import namespace
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from citadelle.lab.load.load import Load
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 

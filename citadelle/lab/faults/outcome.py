@@ -11,9 +11,9 @@ from typing import Any
 
 from citadelle.base.numbers import decimal, quantity
 from citadelle.lab.faults.fault import Fault
-from citadelle.lab.faults.watch import Answer, SplitBrainDetector
+from citadelle.lab.faults.probes import Answer, SplitBrainDetector
+from citadelle.lab.load.ledger import Verdict
 from citadelle.lab.load.result import MixedReport, Result
-from citadelle.lab.load.verdict import Verdict
 
 # How often a probe must reach the old primary during the fault. Once is not enough: the first
 # answer may come from a connection that was open when the fault struck.

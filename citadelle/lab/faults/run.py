@@ -21,12 +21,12 @@ from citadelle.lab.faults import cleanup, outcome
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
-from citadelle.lab.faults.watch import Answer, SplitBrainDetector, probing
+from citadelle.lab.faults.probes import Answer, SplitBrainDetector, probing
 from citadelle.lab.load.mixed_databases import SIMPLE, Databases, Profile
 from citadelle.lab.load.mixed_workload import Workload, running_if_mixed
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import copying, status
+from citadelle.observe import node_progress, status
 from citadelle.observe.snapshot import replication_problems
 
 # How long to wait before a fault for the cluster to recover from the previous one.
@@ -72,7 +72,7 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
         lambda since: failover_seconds(cluster, since),
         lambda since: alerts(cluster, since),
         lambda: running_if_mixed(mixed),
-        lambda: copying.markers(cluster.topology),
+        lambda: node_progress.markers(cluster.topology),
     )
 
 

@@ -31,7 +31,7 @@ from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.run import wait_for_seconds
-from citadelle.lab.load.primary import LedgerTable
+from citadelle.lab.load.ledger_table import LedgerTable
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 

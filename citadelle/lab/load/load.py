@@ -9,11 +9,11 @@ from datetime import UTC, datetime
 from uuid import UUID
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.load.pace import LoadPlan, Pace
+from citadelle.lab.load.ledger import Ledger, Verdict
+from citadelle.lab.load.load_plan import LoadPlan, Pace
 from citadelle.lab.load.recorder import Recorder, Snapshot
 from citadelle.lab.load.result import Result, milliseconds
 from citadelle.lab.load.session import ANSWER_SECONDS, STOP_SECONDS, ConnectionSource
-from citadelle.lab.load.verdict import Ledger, Verdict
 from citadelle.lab.load.worker import Client, LedgerClient
 
 FLUSH_SECONDS = 1.0

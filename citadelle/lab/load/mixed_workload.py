@@ -20,10 +20,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.load import mixed_verdict
+from citadelle.lab.load import cluster_checks
 from citadelle.lab.load.load import LoadGenerator
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.mixed_databases import BATCHES, REPORTS, Databases
-from citadelle.lab.load.pace import LoadPlan
 from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.result import ClientReport, ErrorClass, MixedReport
 from citadelle.lab.load.session import STOP_SECONDS, Connection, Dedicated
@@ -207,7 +207,7 @@ def running(databases: Databases) -> Iterator[Workload]:
     """
     cluster = databases.cluster
     _create_tables(databases)
-    gaps = mixed_verdict.archive_gaps(cluster) if cluster.topology.backup else None
+    gaps = cluster_checks.archive_gaps(cluster) if cluster.topology.backup else None
     workload = Workload(databases)
     try:
         workload.start_clients(workload.clients)
@@ -219,15 +219,15 @@ def running(databases: Databases) -> Iterator[Workload]:
         workload.end()
     present, unread = None, []
     try:
-        present = mixed_verdict.committed_keys(databases)
+        present = cluster_checks.committed_keys(databases)
     except CitadelleError as error:
         unread.append(str(error))
     kinds = groupby(workload.clients, lambda client: client.kind.name)
     workload.report = MixedReport(
         clients=tuple(_client_report([*same], present) for _, same in kinds),
         unread=tuple(unread),
-        replication=tuple(mixed_verdict.replication_problems(cluster)),
-        archive=None if gaps is None else tuple(mixed_verdict.archive_problems(cluster, gaps)),
+        replication=tuple(cluster_checks.replication_problems(cluster)),
+        archive=None if gaps is None else tuple(cluster_checks.archive_problems(cluster, gaps)),
     )
 
 
@@ -245,7 +245,7 @@ def _create_tables(databases: Databases) -> None:
     except psycopg.Error as error:
         reason = " ".join(str(error).split())
         raise CitadelleError(f"Charge mixte : {reason}\nVoir « invoke status ».") from None
-    if late := mixed_verdict.replication_problems(databases.cluster):
+    if late := cluster_checks.replication_problems(databases.cluster):
         raise CitadelleError(late[0])
 
 

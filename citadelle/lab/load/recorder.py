@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 
 import psycopg
 
-from citadelle.lab.load.pace import Clock
+from citadelle.lab.load.load_plan import Clock
 from citadelle.lab.load.result import ErrorClass, Gap, Mark, Second, milliseconds
 
 # A closed second keeps: requests answered, errors, and p50, p99 and maximum in seconds.

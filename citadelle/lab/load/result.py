@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from citadelle.lab.load.pace import THRESHOLDS, LoadPlan
-from citadelle.lab.load.verdict import Verdict
+from citadelle.lab.load.ledger import Verdict
+from citadelle.lab.load.load_plan import THRESHOLDS, LoadPlan
 
 
 @dataclass(frozen=True)

@@ -11,14 +11,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.pages import REPORTS
 from citadelle.base.progress import console
 from citadelle.clients import connect
-from citadelle.lab.load import report
+from citadelle.lab.load.ledger import Ledger, Verdict, compare
+from citadelle.lab.load.ledger_table import LedgerTable
 from citadelle.lab.load.load import Load
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.mixed_databases import SIMPLE, Profile
 from citadelle.lab.load.mixed_workload import running_if_mixed
-from citadelle.lab.load.pace import LoadPlan
-from citadelle.lab.load.primary import LedgerTable
 from citadelle.lab.load.session import ConnectionSource, PerRequest, Pooled
-from citadelle.lab.load.verdict import Ledger, Verdict, compare
+from citadelle.lab.report import stress_report
 from citadelle.model.cluster import Cluster
 
 
@@ -58,7 +58,7 @@ def main(
     The code is 1 when writes are lost or phantom, a threshold is exceeded or no request succeeded.
     Ctrl-C ends the load but not the command, which still compares and reports.
     """
-    console.print(report.describe(plan))
+    console.print(stress_report.describe(plan))
     _refuse_closed(cluster, plan)
     with (
         profile as databases,
@@ -66,14 +66,14 @@ def main(
         running(cluster, plan) as load,
     ):
         try:
-            report.show_progress(load)
+            stress_report.show_progress(load)
         except KeyboardInterrupt:
             load.stop()
             console.print("Interrompu : voici les résultats jusqu'ici.")
         console.print("Comparaison des écritures acquittées au primaire…")
     result = replace(load.result, mixed=workload.report) if workload else load.result
-    report.show(result)
-    report.write(result, cluster.topology, reports)
+    stress_report.show(result)
+    stress_report.write(result, cluster.topology, reports)
     console.print(f"Rapport : {reports.name}/stress.html et stress.json")
     return 1 if result.problems() else 0
 

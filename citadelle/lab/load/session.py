@@ -14,7 +14,7 @@ import psycopg
 from psycopg.abc import RV, PQGen
 from psycopg_pool import ConnectionPool, PoolTimeout
 
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 
 # A client waits for an answer a little longer than PgBouncer queues a request (query_wait_timeout,
 # 60 s). After that, none will come.

@@ -8,11 +8,11 @@ from uuid import UUID
 
 import psycopg
 
-from citadelle.lab.load import primary
-from citadelle.lab.load.pace import Pace
+from citadelle.lab.load import ledger_table
+from citadelle.lab.load.ledger import LedgerFile, WriteOutcome
+from citadelle.lab.load.load_plan import Pace
 from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.session import Connection, ConnectionSource
-from citadelle.lab.load.verdict import LedgerFile, WriteOutcome
 
 # The delay between two attempts to connect doubles, from the first value to the last.
 FIRST_BACKOFF_SECONDS = 0.05
@@ -87,9 +87,9 @@ class LedgerClient(Client):
     def _write(self, connection: Connection) -> None:
         self.sent += 1
         try:
-            found = primary.write_row(connection, self.run_id, self.book.client, self.sent)
+            found = ledger_table.write_row(connection, self.run_id, self.book.client, self.sent)
         except psycopg.Error as error:
-            doubt = primary.in_doubt(error)
+            doubt = ledger_table.in_doubt(error)
             self.book.append(WriteOutcome.DOUBT if doubt else WriteOutcome.REFUSED, self.sent)
             raise
         self.acknowledged = self.sent
@@ -98,7 +98,7 @@ class LedgerClient(Client):
     def _read(self, connection: Connection) -> None:
         """Read back the last acknowledged write; a run that writes nothing looks for no row."""
         last = self.acknowledged
-        if not primary.row_exists(connection, self.run_id, self.book.client, last) and last:
+        if not ledger_table.row_exists(connection, self.run_id, self.book.client, last) and last:
             raise StaleRead(
                 f"écriture acquittée introuvable (client {self.book.client}, n° {last})"
             )

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import namespace
-from citadelle.lab.wan.crossing import NETWORKS
+from citadelle.clients.oneoff import namespace
+from citadelle.lab.wan.cross_site import NETWORKS
 from citadelle.lab.wan.link import Link
 from citadelle.model.topology import Topology
 

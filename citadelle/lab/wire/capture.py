@@ -16,7 +16,7 @@ from pathlib import Path
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, labels
+from citadelle.clients.oneoff.confined import Confined, labels
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import NETWORKS, Topology

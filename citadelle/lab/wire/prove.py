@@ -7,16 +7,17 @@ import shutil
 from pathlib import Path
 
 from citadelle.apply import bootstrap
-from citadelle.audit.controls import versions
+from citadelle.audit.inspection import versions
 from citadelle.audit.reads import fresh
 from citadelle.base import pages
 from citadelle.base.progress import Steps, console
 from citadelle.lab import sandbox
-from citadelle.lab.wire import alert_receivers, report, scenario
+from citadelle.lab.report import wire_report
+from citadelle.lab.wire import receivers, scenario
+from citadelle.lab.wire.analysis import Result, analyse
 from citadelle.lab.wire.canaries import SHORTEST
 from citadelle.lab.wire.capture import capturing
 from citadelle.lab.wire.scenario import TABLE, Scenario
-from citadelle.lab.wire.verdict import Result, analyse
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, Settings
 from citadelle.model.topology import split_subnet
@@ -41,7 +42,7 @@ def prepare(purpose: str, **variables: str) -> Cluster:
     addresses = {
         "SUBNET": str(subnet),
         "SYSLOG_ADDRESS": host_address,
-        **alert_receivers.alert_variables(host_address),
+        **receivers.alert_variables(host_address),
     }
     audited = {"TRACE_READS": TABLE, "TRACE_WRITES": TABLE}
     return sandbox.prepare(purpose, **addresses | audited | variables)
@@ -53,7 +54,7 @@ def run(cluster: Cluster, reports: Path) -> Result:
     Raises:
         CitadelleError: the scenario or a capture failed, so nothing is proven.
     """
-    pages.forget(reports, report.STEM)
+    pages.forget(reports, wire_report.STEM)
     bootstrap.create(cluster)
     canary = f"CANARI-{secrets.token_hex(12)}"
     traffic = Scenario(cluster, canary, canary_values(cluster.settings, canary))
@@ -62,14 +63,14 @@ def run(cluster: Cluster, reports: Path) -> Result:
     try:
         with (
             capturing(cluster, directory, canary.encode()) as captures,
-            alert_receivers.log_collector(cluster),
-            alert_receivers.alert_servers(cluster),
+            receivers.log_collector(cluster),
+            receivers.alert_servers(cluster),
         ):
             with steps.step("Cluster monté depuis rien"):
                 bootstrap.up(cluster)
             traffic.run(steps)
             with steps.step("Journal reçu par le collecteur"):
-                alert_receivers.wait_for_log(cluster, canary)
+                receivers.wait_for_log(cluster, canary)
             with steps.step("Témoin en clair sur chaque réseau"):
                 scenario.send_witness(cluster, canary.encode())
         with steps.step("Analyse de chaque flux"):
@@ -80,7 +81,7 @@ def run(cluster: Cluster, reports: Path) -> Result:
                 scenario.witness_port(cluster.topology),
             )
         reports.mkdir(parents=True, exist_ok=True)
-        report.write(result, steps.durations, reports, versions.all_reported(fresh(cluster)))
+        wire_report.write(result, steps.durations, reports, versions.all_reported(fresh(cluster)))
         return result
     finally:
         # The captures hold only ciphertext if the proof passes, and may hold secrets if it fails.

@@ -22,8 +22,8 @@ from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine, https
-from citadelle.clients.confined import Confined, labels
 from citadelle.clients.etcd import Etcd
+from citadelle.clients.oneoff.confined import Confined, labels
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import images
 from citadelle.lab.wire.canaries import PROXY_V2

@@ -10,7 +10,7 @@ import json
 from dataclasses import asdict, dataclass
 from ipaddress import IPv4Address, IPv4Network
 
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.model.parsing.network_variables import is_address
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology, split_subnet
@@ -46,7 +46,7 @@ class NamedServer:
 def relayed(s: Settings) -> dict[int, tuple[str, int]]:
     """Return the servers that PostgreSQL calls, by their port at the relay."""
     former = {s.import_port: (s.import_address, s.import_port)} if s.import_address else {}
-    return former | s.catalog.foreign | directory.relayed(s)
+    return former | s.catalog.foreign | ldap_auth.relayed(s)
 
 
 def named_servers(topology: Topology, container: Container) -> list[NamedServer]:

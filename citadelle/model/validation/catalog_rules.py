@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.model.catalog import GROUP_PROFILES, Database, Profile, Role, refusal
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.model.parsing import quoting
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES
 from citadelle.model.settings import KINDS, Settings, tuning
@@ -34,7 +34,7 @@ def errors(topology: Topology) -> Iterator[str]:
             refusal(role.line, problem) for problem in (*_role(s, role), *_memberships(s, role))
         )
     yield from _derived_name_clashes(s)
-    yield from directory.errors(s)
+    yield from ldap_auth.errors(s)
     yield from _connections(topology)
 
 

@@ -6,7 +6,7 @@ import shlex
 from typing import NamedTuple
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients.confined import owned
+from citadelle.clients.oneoff.confined import owned
 from citadelle.machines.data_volumes import DATA, run_on_node
 from citadelle.model.cluster import Cluster
 

@@ -15,7 +15,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain
-from citadelle.pki.site import anchors, judgment, requests, service
+from citadelle.pki.site import activation, anchors, csr, validation
 from citadelle.pki.site.folder import ANCHORS, PLANES, WANTED, Folder, ServedChain, endpoint_specs
 from citadelle.pki.store import AUTHORITY, NEXT
 
@@ -105,16 +105,19 @@ def _faults(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> li
     ]
     for name, chain in signed.items():
         own = _leaf(cluster, specs[name], chain[0]) if name in specs else None
-        found = [*(own or judgment.intermediate_errors(chain[0])), *judgment.chain_errors(chain)]
+        found = [
+            *(own or validation.intermediate_errors(chain[0])),
+            *validation.chain_errors(chain),
+        ]
         # One that is about to be replaced may have ended.
-        dates = [] if name == AUTHORITY and NEXT in signed else judgment.date_errors(chain, now)
+        dates = [] if name == AUTHORITY and NEXT in signed else validation.date_errors(chain, now)
         faults += [f"{name} : {one}" for one in (*found, *dates)]
     return faults or [*_handshakes(folder, signed, [*specs.values()])]
 
 
 def _leaf(cluster: Cluster, spec: CertificateSpec, leaf: x509.Certificate) -> Iterator[str]:
-    yield from judgment.leaf_errors(cluster, spec, leaf)
-    mark = requests.common_name(cluster, spec.name)
+    yield from validation.leaf_errors(cluster, spec, leaf)
+    mark = csr.common_name(cluster, spec.name)
     if spec.plane == "server" and not any(mark in str(one.value) for one in leaf.subject):
         yield f"son sujet n'a plus « {mark} », à quoi les composants le reconnaissent"
 
@@ -127,7 +130,7 @@ def _handshakes(
     trusted = anchors.extended(known, anchors.needed(folder, signed, known))
     for spec in specs:
         for shown in _candidates(folder, signed, spec):
-            if fault := judgment.handshake_error(folder, shown, trusted):
+            if fault := validation.handshake_error(folder, shown, trusted):
                 yield f"{spec.name} : {fault} ; ses noms : {', '.join((*spec.dns, *spec.ips))}"
 
 
@@ -138,7 +141,7 @@ def _candidates(
         kept = folder.key(spec.name, chain[0])
         yield ServedChain(chain, kept if kept.exists() else folder.key(spec.name))
     for name in signed.keys() & INTERMEDIATES:
-        if leaf := service.reissue_leaf(folder, spec, signed[name], name):
+        if leaf := activation.reissue_leaf(folder, spec, signed[name], name):
             yield ServedChain(
                 (leaf, *signed[name]), folder.home.pki / folder.plane / f"{spec.name}.key"
             )
@@ -150,4 +153,4 @@ def _write(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> Non
         if asked.exists() and store.private_key(asked).public_key() == leaf.public_key():
             files.replace(folder.key(name, leaf), asked.read_bytes(), 0o600)
             asked.unlink()  # the next request has another key
-    service.set_wanted(cluster, folder, signed)
+    activation.set_wanted(cluster, folder, signed)

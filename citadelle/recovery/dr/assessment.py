@@ -18,8 +18,8 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import diagnosis, words
-from citadelle.recovery.dr import catch_up, quorum
+from citadelle.observe import diagnosis, translate
+from citadelle.recovery.dr import quorum, standby
 from citadelle.recovery.dr.data_loss import LossBound, ReplicaProgress, compute_bound
 from citadelle.recovery.dr.quorum import MemberState
 
@@ -137,7 +137,7 @@ def _probe_postgres(cluster: Cluster, node: str) -> tuple[str, bool]:
         # PostgreSQL may outlive Patroni, and nothing then proves that it refuses writes.
         is_open = _is_listening(cluster.topology, node)
         return ("PostgreSQL écoute, sans Patroni", True) if is_open else ("", False)
-    reply = f"Patroni répond : {words.role(role)}, {words.state(state)}"
+    reply = f"Patroni répond : {translate.role(role)}, {translate.state(state)}"
     return reply, role in ("primary", "master")
 
 
@@ -175,7 +175,7 @@ def read_candidate(cluster: Cluster, node: str) -> Candidate:
     if not (found := query_candidate(cluster, node)).problem:
         return found
     try:
-        return Candidate(node, "replica", *catch_up.read_data_files(cluster, node))
+        return Candidate(node, "replica", *standby.read_data_files(cluster, node))
     except CitadelleError as error:
         return replace(found, problem=" ".join(str(error).split()))
 

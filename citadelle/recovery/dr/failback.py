@@ -19,14 +19,14 @@ from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, wait_until
 from citadelle.base.workspace import Home
-from citadelle.clients.disk_volumes import store
 from citadelle.clients.etcd import Etcd
+from citadelle.clients.oneoff.disk_volumes import store
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, disk_checks
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.disk_layout import node_of, paths
-from citadelle.observe import copying
+from citadelle.observe import node_progress
 from citadelle.observe.operations import dr_state
 from citadelle.observe.operations.dr_state import Takeover
 from citadelle.recovery.dr import assessment, fence, quorum
@@ -229,7 +229,7 @@ def _wait_streaming(cluster: Cluster, nodes: tuple[str, ...], seconds: float) ->
         return ", ".join(_not_streaming(cluster, nodes)) or None
 
     try:
-        copying.wait(cluster, missing, "Réplication", seconds, "Voir « invoke logs ».")
+        node_progress.wait(cluster, missing, "Réplication", seconds, "Voir « invoke logs ».")
     except CitadelleError:
         if Patroni(cluster).leader() is None:
             raise CitadelleError("Aucun primaire ne répond : voir « invoke status ».") from None

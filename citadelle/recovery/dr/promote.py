@@ -28,10 +28,10 @@ from citadelle.deploy import containers
 from citadelle.deploy.containers import DISCONNECTED
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import words
+from citadelle.observe import translate
 from citadelle.observe.operations import dr_state
 from citadelle.observe.operations.dr_state import Takeover
-from citadelle.recovery.dr import assessment, catch_up, data_loss, fence, quorum, takeover_plan
+from citadelle.recovery.dr import assessment, data_loss, fence, quorum, standby, takeover_plan
 from citadelle.recovery.dr.takeover_plan import PromotionPlan
 
 # The old primary's lease restarts with the new quorum. This covers a probe and promotion after it.
@@ -157,7 +157,7 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
             _catch_up(cluster, takeover)
     with _recorded_step(cluster.home, steps, takeover, f"{takeover.node} promu"):
         _require_still_lost(cluster, takeover)
-        catch_up.force_promotion(cluster, takeover.node)
+        standby.force_promotion(cluster, takeover.node)
         _promote(cluster, takeover)
     bootstrap.suspend_strict(cluster)
     with _recorded_step(cluster.home, steps, takeover, "Écriture par les entrées du site distant"):
@@ -231,8 +231,8 @@ def _catch_up(cluster: Cluster, takeover: Takeover) -> None:
     """Replay the archived WAL on the node, and reserve an unused timeline for it."""
     election.skip_timelines(cluster, takeover.timeline, UNSEEN_TIMELINES)
     if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
-        catch_up.final_position(cluster, takeover.node)
-    elif not catch_up.replay_archive(cluster, takeover.node):
+        standby.final_position(cluster, takeover.node)
+    elif not standby.replay_archive(cluster, takeover.node):
         console.print("[yellow]⚠[/] Le dépôt ne répond pas : la perte reste celle annoncée.")
 
 
@@ -281,7 +281,7 @@ def _poll_promotion(
         return None
     if not requests or requests[-1].done():
         requests.append(pool.submit(_request_failover, patroni, takeover.node))
-    return f"{takeover.node} {words.role(role)}, {words.state(state)}, {_last_response(requests)}"
+    return f"{takeover.node} {translate.role(role)}, {translate.state(state)}, {_last_response(requests)}"
 
 
 def _request_failover(patroni: Patroni, node: str) -> httpx.Response:

@@ -22,8 +22,8 @@ from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, Tmpfs, Volume, labels
 from citadelle.clients.etcd import Etcd, EtcdError, prefix, range_of
+from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology

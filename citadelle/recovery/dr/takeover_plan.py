@@ -12,7 +12,7 @@ from citadelle.base.progress import console
 from citadelle.databases import slots
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
-from citadelle.observe import words
+from citadelle.observe import translate
 from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.dr.assessment import Assessment, LostNode
 from citadelle.recovery.dr.data_loss import UNKNOWN, format_time
@@ -130,7 +130,7 @@ def show(found: PromotionPlan) -> None:
 def _lost_site_table(seen: Assessment) -> Table:
     grid = progress.table("Le centre perdu, vu d'ici", "Nœud", "Moteur", "Réseau")
     for node in seen.lost:
-        states = sorted({words.state(word) for word in node.containers.values()})
+        states = sorted({translate.state(word) for word in node.containers.values()})
         grid.add_row(node.name, ", ".join(states), progress.plain(node.answer or "muet"))
     return grid
 

@@ -16,7 +16,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis
-from citadelle.recovery.dr import assessment, catch_up, data_loss, promote
+from citadelle.recovery.dr import assessment, data_loss, promote, standby
 
 
 @dataclass(frozen=True)
@@ -63,13 +63,13 @@ def prepare(cluster: Cluster) -> FailoverPlan:
         node
         for node in cluster.pg
         if not assessment.query_candidate(cluster, node).problem
-        or catch_up.refuses_connections(cluster, node)
+        or standby.refuses_connections(cluster, node)
     ]
     # An uninitialized node has no data to keep, and will copy the new primary.
     empty = [n for n in cluster.pg if keys.json(f"members/{n}").get("role") == "uninitialized"]
     absent = [node for node in cluster.pg if node not in (*running, *empty)]
     _refuse_living(cluster, absent)
-    found = {node: catch_up.final_position(cluster, node) for node in running}
+    found = {node: standby.final_position(cluster, node) for node in running}
     node = election.most_advanced(
         cluster.topology, election.without_stray_timelines(cluster, found)
     )
@@ -108,7 +108,7 @@ def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) ->
     """Promote the planned node, unless a primary has come back in the meantime."""
     if archive and cluster.topology.backup:
         with steps.step(f"{plan.node} rejoue le WAL archivé"):
-            if not catch_up.replay_archive(cluster, plan.node):
+            if not standby.replay_archive(cluster, plan.node):
                 raise CitadelleError(
                     "Le dépôt ne rend pas son WAL, qui réduirait la perte : personne n'a été "
                     "promu. Relancez-le, ou ajoutez --without-archive."
@@ -120,7 +120,7 @@ def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) ->
     with steps.step(f"{plan.node} promu"):
         _refuse_living(cluster, plan.absent)
         election.appoint(cluster, plan.keys, plan.node, plan.left_out)
-        catch_up.force_promotion(cluster, plan.node)
+        standby.force_promotion(cluster, plan.node)
         readiness.wait_primary(cluster)
     if len({*plan.survivors} - {*plan.left_out}) == 1:
         bootstrap.suspend_strict(cluster)

@@ -15,7 +15,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
-from citadelle.observe import copying, words
+from citadelle.observe import node_progress, translate
 from citadelle.observe.operations import dr_state, maintenance_state, restore_state
 from citadelle.recovery.repair import etcd_repair
 
@@ -116,12 +116,12 @@ def _rebuild_replica(
             leader, own = patroni.require_leader(), patroni.state(node)
             if node in postgres.run_sql(cluster.topology, leader, STREAMING).split():
                 return None if own.get("replication_state") == "streaming" else "démarre"
-            state = words.state(own.get("state", "starting"))
+            state = translate.state(own.get("state", "starting"))
             report(f"{state} {postgres.run_sql(cluster.topology, leader, SENT).strip()}")
             return state
 
         advice = f"Voir « invoke logs --node {node} »."
-        copying.wait(cluster, missing, node, readiness.REPLICAS_SECONDS, advice)
+        node_progress.wait(cluster, missing, node, readiness.REPLICAS_SECONDS, advice)
     pgbackrest.record_rebuild(cluster.topology, node)
     bootstrap.resume_strict(cluster)
 
@@ -133,7 +133,7 @@ def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
     argv.append(f"--username={cluster.settings.replicator_user}")
     pool = ThreadPoolExecutor(1)
     work = pool.submit(
-        engine.execute, topology.container(leader), *argv, seconds=copying.COPY_SECONDS
+        engine.execute, topology.container(leader), *argv, seconds=node_progress.COPY_SECONDS
     )
     pool.shutdown(wait=False)
     while not wait([work], POLL_SECONDS).done:

@@ -15,11 +15,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from citadelle.backup import repository
-from citadelle.backup.source import Source
+from citadelle.backup.restore_source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
-from citadelle.clients import engine, jobs, pgbackrest, postgres
-from citadelle.clients.confined import Confined, Tmpfs, Volume, labels, owned
+from citadelle.clients import engine, pgbackrest, postgres
+from citadelle.clients.oneoff import jobs
+from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import images
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import DATA

@@ -26,7 +26,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import comparison, declared, extensions, state
 from citadelle.databases.dump import loading
-from citadelle.databases.source import Source
+from citadelle.databases.dump.source import Source
 from citadelle.databases.state import DATABASE
 from citadelle.deploy import render
 from citadelle.model.catalog import Database, Profile

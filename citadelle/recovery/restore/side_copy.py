@@ -11,7 +11,7 @@ from citadelle.backup import backups, export
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
-from citadelle.clients.confined import labels, owned
+from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.databases import collations
 from citadelle.deploy import compose, images
 from citadelle.model.cluster import Cluster

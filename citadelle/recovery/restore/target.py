@@ -9,7 +9,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.backup import backups, repository
-from citadelle.backup.source import Source
+from citadelle.backup.restore_source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.clients import postgres

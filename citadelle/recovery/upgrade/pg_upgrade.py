@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.confined import Confined, Mount, Tmpfs, Volume, labels
+from citadelle.clients.oneoff.confined import Confined, Mount, Tmpfs, Volume, labels
 from citadelle.databases import collations, state
 from citadelle.databases.collations import RunSql
 from citadelle.databases.extensions import update_sql

@@ -10,7 +10,7 @@ from citadelle.backup import backups
 from citadelle.base.numbers import count, decimal
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
-from citadelle.clients.confined import labels
+from citadelle.clients.oneoff.confined import labels
 from citadelle.databases import collations
 from citadelle.deploy import images
 from citadelle.machines import data_volumes

@@ -16,10 +16,11 @@ from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import postgres
-from citadelle.clients.confined import Confined
+from citadelle.clients.oneoff.confined import Confined
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations, extensions
-from citadelle.deploy import containers, image_build, images, validate
+from citadelle.deploy import containers, images, validate
+from citadelle.deploy.images import image_build
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.cluster import Cluster

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.airgap import imagefiles
+from citadelle.airgap import archives
 from citadelle.base.errors import CitadelleError
 
 BASE, TOP = "a" * 64, "b" * 64
@@ -56,7 +56,7 @@ def saved(
 
 def rewritten(folder: Path, *, order: list[str], mtime: int, owner: str) -> bytes:
     """Return the rewritten archive."""
-    imagefiles.rewrite_images(saved(folder / "brut", order, mtime, owner), folder / "net")
+    archives.rewrite_images(saved(folder / "brut", order, mtime, owner), folder / "net")
     return (folder / "net").read_bytes()
 
 
@@ -72,7 +72,7 @@ def test_compressed_layers_give_the_same_bytes(tmp_path: Path) -> None:
     """Containerd's store saves a layer as it has built it."""
     plain = rewritten(tmp_path, order=[*IMAGES], mtime=1, owner="base:1")
     compressed = saved(tmp_path / "brut", [*IMAGES], 1, "base:1", gzip.compress)
-    imagefiles.rewrite_images(compressed, tmp_path / "net")
+    archives.rewrite_images(compressed, tmp_path / "net")
 
     assert (tmp_path / "net").read_bytes() == plain
 
@@ -83,12 +83,12 @@ def test_unreadable_layer_is_refused(tmp_path: Path, start: bytes) -> None:
     saved(tmp_path / "brut", [*IMAGES], 1, "base:1", lambda layer: start + layer)
 
     with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
-        imagefiles.rewrite_images(tmp_path / "brut", tmp_path / "net")
+        archives.rewrite_images(tmp_path / "brut", tmp_path / "net")
 
 
 def test_images_are_identified_by_their_configuration(tmp_path: Path) -> None:
     """That is what airgap-install finds in the archive, whatever the two engines."""
-    found = imagefiles.rewrite_images(
+    found = archives.rewrite_images(
         saved(tmp_path / "brut", [*IMAGES], 1, "base:1"), tmp_path / "net"
     )
     with tarfile.open(tmp_path / "net") as archive:
@@ -125,7 +125,7 @@ def test_other_archive_is_refused(tmp_path: Path) -> None:
         pass
 
     with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
-        imagefiles.rewrite_images(tmp_path / "brut", tmp_path / "net")
+        archives.rewrite_images(tmp_path / "brut", tmp_path / "net")
 
 
 def test_link_elsewhere_is_refused(tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ def test_link_elsewhere_is_refused(tmp_path: Path) -> None:
     saved(tmp_path / "brut", ["base:1", "role:1"], 1, "absente/..:1")
 
     with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
-        imagefiles.rewrite_images(tmp_path / "brut", tmp_path / "net")
+        archives.rewrite_images(tmp_path / "brut", tmp_path / "net")
 
 
 def test_packed_folder_depends_on_content(tmp_path: Path) -> None:
@@ -144,7 +144,7 @@ def test_packed_folder_depends_on_content(tmp_path: Path) -> None:
         folder.mkdir()
         for name in names:
             (folder / name).write_text(name)
-        imagefiles.pack(folder, tmp_path / "net.tar", "citadelle-1", 0)
+        archives.pack(folder, tmp_path / "net.tar", "citadelle-1", 0)
         packed.append((tmp_path / "net.tar").read_bytes())
 
     assert packed[0] == packed[1]

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from citadelle.airgap import repositories
-from citadelle.airgap.repositories import ARCHITECTURES, RELEASES, RepositorySet, Target
+from citadelle.airgap.rpms import config
+from citadelle.airgap.rpms.config import ARCHITECTURES, RELEASES, RepositorySet, Target
 
 TARGETS = [Target(el, arch, "17") for el in RELEASES for arch in ARCHITECTURES]
 DISTRIBUTIONS = ("rocky", "alma")
@@ -17,10 +17,10 @@ ROLES = ("postgresql", "patroni", "etcd", "haproxy", "pgbouncer", "sauvegarde", 
 
 def depots(target: Target, distribution: str, folder: Path) -> RepositorySet:
     """Load depots.yml as an operator would who chose a distribution."""
-    text = repositories.REPOSITORIES_FILE.read_text(encoding="utf-8")
+    text = config.REPOSITORIES_FILE.read_text(encoding="utf-8")
     path = folder / "depots.yml"
     path.write_text(text.replace("distribution: rocky\n", f"distribution: {distribution}\n", 1))
-    return repositories.load_repositories(path, target)
+    return config.load_repositories(path, target)
 
 
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
@@ -49,7 +49,7 @@ def test_each_repository_is_proven(tmp_path: Path, target: Target, distribution:
 
 def test_every_key_serves(tmp_path: Path) -> None:
     """A pinned key that nothing uses is one too many to trust."""
-    pinned = yaml.safe_load(repositories.REPOSITORIES_FILE.read_text(encoding="utf-8"))["cles"]
+    pinned = yaml.safe_load(config.REPOSITORIES_FILE.read_text(encoding="utf-8"))["cles"]
     used = {
         key.name
         for target in TARGETS
@@ -62,7 +62,7 @@ def test_every_key_serves(tmp_path: Path) -> None:
 
 def test_a_mirror_takes_one_line_each(tmp_path: Path) -> None:
     """Every address starts with a variable: nothing else is to be changed."""
-    content = yaml.safe_load(repositories.REPOSITORIES_FILE.read_text(encoding="utf-8"))
+    content = yaml.safe_load(config.REPOSITORIES_FILE.read_text(encoding="utf-8"))
     addresses = [one["url"] for one in content["depots"].values()]
     addresses += [one["source"] for one in content["cles"].values()]
 
@@ -72,7 +72,7 @@ def test_a_mirror_takes_one_line_each(tmp_path: Path) -> None:
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_each_target_gets_each_role(target: Target) -> None:
     """No role is emptied by its conditions."""
-    found = {one.role for one in repositories.load_packages(repositories.PACKAGES_FILE, target)}
+    found = {one.role for one in config.load_packages(config.PACKAGES_FILE, target)}
 
     assert set(ROLES) <= found
 
@@ -80,13 +80,13 @@ def test_each_target_gets_each_role(target: Target) -> None:
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_only_diagnostics_are_optional(target: Target) -> None:
     """A cluster without one of its components is no cluster."""
-    found = repositories.load_packages(repositories.PACKAGES_FILE, target)
+    found = config.load_packages(config.PACKAGES_FILE, target)
 
     assert {one.role for one in found if one.optional} <= {"diagnostic"}
 
 
 @pytest.mark.parametrize(
-    "path", [repositories.REPOSITORIES_FILE, repositories.PACKAGES_FILE], ids=lambda path: path.name
+    "path", [config.REPOSITORIES_FILE, config.PACKAGES_FILE], ids=lambda path: path.name
 )
 def test_every_paragraph_is_explained(path: Path) -> None:
     """An operator who reads a paragraph finds in it what it is for."""

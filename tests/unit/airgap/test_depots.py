@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from citadelle.airgap import repositories
-from citadelle.airgap.repositories import Target
+from citadelle.airgap.rpms import config
+from citadelle.airgap.rpms.config import Target
 from citadelle.base.errors import CitadelleError
 
 TARGET = Target("9", "x86_64", "17")
@@ -17,11 +17,11 @@ FINGERPRINT = "A" * 40
 KEYS = {"k": {"source": "cle.asc", "empreintes": [FINGERPRINT]}}
 
 
-def load(tmp_path: Path, repository: object, **top: object) -> repositories.RepositorySet:
+def load(tmp_path: Path, repository: object, **top: object) -> config.RepositorySet:
     """Load a depots.yml with one repository."""
     path = tmp_path / "depots.yml"
     path.write_text(yaml.safe_dump({"cles": KEYS, "depots": {"base": repository}, **top}))
-    return repositories.load_repositories(path, TARGET)
+    return config.load_repositories(path, TARGET)
 
 
 def good(**options: object) -> dict[str, object]:
@@ -133,7 +133,7 @@ def test_wrong_package_is_told(tmp_path: Path, entries: object, reason: str) -> 
     path.write_text(yaml.safe_dump({"roles": {"test": entries}}))
 
     with pytest.raises(CitadelleError, match=reason):
-        repositories.load_packages(path, TARGET)
+        config.load_packages(path, TARGET)
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_unreadable_file_is_told(tmp_path: Path, text: str | None, reason: str) 
         path.write_text(text)
 
     with pytest.raises(CitadelleError, match=rf"depots\.yml : .*{reason}"):
-        repositories.load_repositories(path, TARGET)
+        config.load_repositories(path, TARGET)
 
 
 @pytest.mark.parametrize(

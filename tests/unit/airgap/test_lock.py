@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.airgap import lock, wheels
+from citadelle.airgap import lockfile, wheels
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import images
 
@@ -41,12 +41,12 @@ def path(tmp_path: Path) -> Path:
 )
 def test_markers(path: Path, python: str, machine: str, expected: list[str]) -> None:
     """What applies to the target, whatever Python reads the lock."""
-    assert [one.name for one in lock.read(path, python, machine)] == expected
+    assert [one.name for one in lockfile.read(path, python, machine)] == expected
 
 
 def test_every_hash_is_kept(path: Path) -> None:
     """Pip may take any file that the lock allows."""
-    (one,) = (p for p in lock.read(path, "3.11", "x86_64") if p.name == "typing-extensions")
+    (one,) = (p for p in lockfile.read(path, "3.11", "x86_64") if p.name == "typing-extensions")
 
     assert one.hashes == (A, B)
 
@@ -57,13 +57,13 @@ def test_line_without_version_or_hash_is_refused(tmp_path: Path, line: str) -> N
     (tmp_path / "lock").write_text(f"{line}\n")
 
     with pytest.raises(CitadelleError, match="verrou illisible"):
-        lock.read(tmp_path / "lock", "3.12", "x86_64")
+        lockfile.read(tmp_path / "lock", "3.12", "x86_64")
 
 
 @pytest.mark.parametrize("one", wheels.sets(), ids=lambda one: one.place)
 def test_project_s_locks_are_read(one: wheels.WheelSet) -> None:
     """Both locks, for every Python of the bundle."""
-    assert len(lock.read(one.lock, one.python, "x86_64")) > 15
+    assert len(lockfile.read(one.lock, one.python, "x86_64")) > 15
 
 
 def test_patroni_has_a_set_for_every_python_of_rhel() -> None:

@@ -14,7 +14,7 @@ import pytest
 from citadelle.airgap import sbom
 from citadelle.airgap.sbom import Component
 from citadelle.base.errors import CitadelleError
-from citadelle.deploy.packages import Package
+from citadelle.deploy.images.packages import Package
 
 DEBIAN = sbom._system("debian", "13")
 MOMENT = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

@@ -8,7 +8,8 @@ from citadelle.apply import applied, bootstrap
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.deploy import compose, delivery, image_build, images, validate
+from citadelle.deploy import compose, delivery, images, validate
+from citadelle.deploy.images import image_build
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from tests.unit import factory

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.apply import directory
+from citadelle.apply import ldap_check
 from citadelle.clients import ldap_probe
 from citadelle.deploy.delivery import Delivered
 from tests.unit import factory, pki_home
@@ -34,7 +34,7 @@ def test_called_only_for_new_settings(delivered, environment, called):
         observed=SimpleNamespace(files=files, environment=environment),
     )
 
-    assert directory.settings_changed(found) is called
+    assert ldap_check.settings_changed(found) is called
 
 
 @pytest.mark.parametrize(

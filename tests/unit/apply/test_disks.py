@@ -7,7 +7,7 @@ import yaml
 
 from citadelle.apply.plan.actions import Change, Kind
 from citadelle.apply.plan.diff import plan
-from citadelle.audit.controls.rights import expected_containers
+from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import compose, delivery, disk_checks

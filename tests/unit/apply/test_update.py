@@ -12,8 +12,9 @@ from citadelle.apply.update import AvailableUpdates
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.deploy import containers, freshness, image_build, images, packages
-from citadelle.deploy.packages import Package, Update
+from citadelle.deploy import containers, images
+from citadelle.deploy.images import freshness, image_build, packages
+from citadelle.deploy.images.packages import Package, Update
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 

@@ -11,7 +11,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers, image_build, images, shipping
+from citadelle.deploy import containers, images
+from citadelle.deploy.images import image_build, shipping
 from citadelle.model.cluster import Cluster
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import httpx
 import pytest
 
-from citadelle.audit.controls import balancers, versions
+from citadelle.audit.controls import haproxy
+from citadelle.audit.inspection import versions
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.deploy import render
@@ -43,9 +44,9 @@ def failing(
         assert asked != name or old in text
         return text.replace(old, new) if asked == name else text
 
-    monkeypatch.setattr(balancers, "inside", inside)
+    monkeypatch.setattr(haproxy, "inside", inside)
     cluster = factory.cluster()
-    chosen = [c for c in balancers.CONTROLS if c.identifier in READ_FROM_FILE]
+    chosen = [c for c in haproxy.CONTROLS if c.identifier in READ_FROM_FILE]
     return {c.identifier for c in chosen if not c.check(cluster).ok}
 
 
@@ -97,8 +98,8 @@ def test_file_that_was_not_read_is_seen(monkeypatch: pytest.MonkeyPatch, name: s
 
 def test_worker_that_hides_its_start_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
     """What cannot be compared cannot be verified."""
-    monkeypatch.setattr(balancers, "inside", lambda *argv: "7" if "stat" in argv else "")
-    (control,) = [c for c in balancers.CONTROLS if c.identifier == "HA-01"]
+    monkeypatch.setattr(haproxy, "inside", lambda *argv: "7" if "stat" in argv else "")
+    (control,) = [c for c in haproxy.CONTROLS if c.identifier == "HA-01"]
 
     with pytest.raises(CitadelleError, match="ne dit pas quand il a démarré"):
         control.check(factory.cluster())
@@ -161,18 +162,18 @@ def readings(monkeypatch: pytest.MonkeyPatch) -> Readings:
     """Return the answers that the controls below are given."""
     found = Readings()
     monkeypatch.setattr(engine, "execute", found.execute)
-    monkeypatch.setattr(balancers, "inside", found.inside)
+    monkeypatch.setattr(haproxy, "inside", found.inside)
     monkeypatch.setattr(versions, "inside", found.inside)
     monkeypatch.setattr(https, "context", lambda *_: None)
     monkeypatch.setattr(https, "request", found.request)
-    monkeypatch.setattr(balancers, "answer_in_clear", found.answer_in_clear)
+    monkeypatch.setattr(haproxy, "answer_in_clear", found.answer_in_clear)
     return found
 
 
 def refused() -> set[str]:
     """Return the controls that fail, of those that try something."""
     cluster = factory.cluster()
-    chosen = [c for c in balancers.CONTROLS if c.identifier in TRIED]
+    chosen = [c for c in haproxy.CONTROLS if c.identifier in TRIED]
     return {c.identifier for c in chosen if not c.check(cluster).ok}
 
 

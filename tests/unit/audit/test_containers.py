@@ -9,15 +9,16 @@ from typing import Any
 
 import pytest
 
-from citadelle.audit.controls import confinement, containers
-from citadelle.audit.controls.confinement import Rule
-from citadelle.audit.controls.rights import Expected, expected_containers
+from citadelle.audit.controls import containers
+from citadelle.audit.inspection import confinement
+from citadelle.audit.inspection.confinement import Rule
+from citadelle.audit.inspection.privileges import Expected, expected_containers
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.engine import security
 from citadelle.clients.engine.api import Json
 from citadelle.clients.engine.images import Image
-from citadelle.deploy import freshness
+from citadelle.deploy.images import freshness
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 

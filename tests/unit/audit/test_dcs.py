@@ -7,7 +7,8 @@ from typing import Any
 import httpx
 import pytest
 
-from citadelle.audit.controls import dcs, versions
+from citadelle.audit.controls import dcs
+from citadelle.audit.inspection import versions
 from citadelle.clients import etcd, https
 from citadelle.clients.etcd import EtcdError
 from citadelle.clients.etcd_users import PATRONI_ROLE

@@ -10,8 +10,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from citadelle.audit.controls import files, secrets
-from citadelle.audit.controls.files import Delivered, File
+from citadelle.audit.controls import secrets
+from citadelle.audit.inspection import volume_files
+from citadelle.audit.inspection.volume_files import Delivered, File
 from citadelle.audit.reads import fresh
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -35,7 +36,7 @@ every_reader = pytest.mark.parametrize("reader", READERS, ids=lambda reader: rea
 CANARIES = secret_scan.of_settings(CLUSTER.settings)
 PG1 = next(reader for reader in READERS if reader.name == "pg1")
 FILE = File("patroni.yml", 0o400, 902, 902, directory=False, regular=True)
-OWNERS = files.key_owners(CLUSTER)
+OWNERS = volume_files.key_owners(CLUSTER)
 
 
 @pytest.fixture(scope="module")
@@ -49,8 +50,8 @@ def found(ready: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Delivered
             member.name = f"./conf-{member.name}"
             target.addfile(member, content)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(files, "_reader", lambda *_: ["cat", str(archive)])
-        return files.delivered(fresh(ready))
+        patch.setattr(volume_files, "_reader", lambda *_: ["cat", str(archive)])
+        return volume_files.delivered(fresh(ready))
 
 
 def listed(reader: Container, cluster: Cluster) -> set[str]:
@@ -61,7 +62,9 @@ def listed(reader: Container, cluster: Cluster) -> set[str]:
 @every_reader
 def test_delivered_files_are_in_order(found: Delivered, ready: Cluster, reader: Container) -> None:
     """No rule cries wolf: modes, owners, list."""
-    assert list(files.metadata_faults(reader, found[reader.name], listed(reader, ready))) == []
+    assert (
+        list(volume_files.metadata_faults(reader, found[reader.name], listed(reader, ready))) == []
+    )
 
 
 @pytest.mark.parametrize(
@@ -80,20 +83,20 @@ def test_delivered_files_are_in_order(found: Delivered, ready: Cluster, reader: 
 def test_file_out_of_order_is_reported(change: dict[str, object], words: str) -> None:
     """A key that another account reads is a stolen key."""
     changed = replace(FILE, **change)  # type: ignore[arg-type]  # the row's own types
-    assert any(words in f for f in files.metadata_faults(PG1, [changed], {"patroni.yml"}))
+    assert any(words in f for f in volume_files.metadata_faults(PG1, [changed], {"patroni.yml"}))
 
 
 @every_reader
 def test_secrets_are_delivered_to_their_holders(found: Delivered, reader: Container) -> None:
     """The table says of each role exactly what its rendered files hold."""
-    assert list(files.secret_faults(reader, found[reader.name], CANARIES)) == []
+    assert list(volume_files.secret_faults(reader, found[reader.name], CANARIES)) == []
 
 
 def test_secret_at_the_wrong_place_is_reported(found: Delivered) -> None:
     """PostgreSQL needs no application's password: it has its verifier."""
     value = CLUSTER.settings.app_password.reveal()
     extra = replace(FILE, path="oubli", content=value.encode())
-    faults = list(files.secret_faults(PG1, [*found["pg1"], extra], CANARIES))
+    faults = list(volume_files.secret_faults(PG1, [*found["pg1"], extra], CANARIES))
     assert faults == ["APP_PASSWORD en clair dans pg1:oubli"]
 
 
@@ -103,14 +106,14 @@ def test_delivered_contents_are_the_repository_s(
 ) -> None:
     """No rule cries wolf: rendered files, certificates, keys."""
     expected = delivery.files(ready, reader)
-    assert list(files.content_faults(reader, found[reader.name], expected)) == []
+    assert list(volume_files.content_faults(reader, found[reader.name], expected)) == []
 
 
 def contents(
     monkeypatch: pytest.MonkeyPatch, home: Home, volumes: Delivered, *pending: str
 ) -> list[str]:
     """Return what SE-12 says of these volumes, when some containers were made for others."""
-    monkeypatch.setattr(files, "delivered", lambda _: volumes)
+    monkeypatch.setattr(volume_files, "delivered", lambda _: volumes)
     monkeypatch.setattr(delivery, "pending", lambda *_: list(pending))
     (control,) = [c for c in secrets.CONTROLS if c.identifier == "SE-12"]
     finding = control.check(factory.cluster(home))
@@ -170,20 +173,20 @@ def test_container_made_for_other_files_is_seen(
 def test_absent_secret_is_reported(found: Delivered) -> None:
     """The table would promise what is not so."""
     kept = [file for file in found["pg1"] if file.path != "patroni.yml"]
-    faults = list(files.secret_faults(PG1, kept, CANARIES))
+    faults = list(volume_files.secret_faults(PG1, kept, CANARIES))
     assert "POSTGRES_PASSWORD absent des fichiers de pg1, qui devraient l'avoir" in faults
 
 
 def test_keys_are_with_their_owners(found: Delivered, ready: Cluster) -> None:
     """No rule cries wolf."""
-    assert list(files.key_faults(found, files.keys_of(ready.home), OWNERS)) == []
+    assert list(volume_files.key_faults(found, volume_files.keys_of(ready.home), OWNERS)) == []
 
 
 def with_key(found: Delivered, home: Home, pem: bytes) -> list[str]:
     """Return what is said when one more key lies in haproxy1's volume."""
     extra = replace(FILE, path="tls/oubli.key", content=b"\n" + pem)
     volumes = {**found, "haproxy1": (*found["haproxy1"], extra)}
-    return list(files.key_faults(volumes, files.keys_of(home), OWNERS))
+    return list(volume_files.key_faults(volumes, volume_files.keys_of(home), OWNERS))
 
 
 @pytest.mark.parametrize("key", ["server/ca", "tunnel/pg1", "rest/operator"])
@@ -210,7 +213,7 @@ def test_broken_key_is_reported(found: Delivered, ready: Cluster) -> None:
 def test_missing_key_is_reported(found: Delivered, ready: Cluster) -> None:
     """A volume without its keys was not read, or not delivered."""
     volumes = {**found, "etcd1": ()}
-    faults = list(files.key_faults(volumes, files.keys_of(ready.home), OWNERS))
+    faults = list(volume_files.key_faults(volumes, volume_files.keys_of(ready.home), OWNERS))
     assert faults == [
         "clé dcs-client/etcd1 absente de etcd1",
         "clé dcs-peer/etcd1 absente de etcd1",
@@ -228,7 +231,7 @@ def test_reader_sees_volumes_and_nothing_else(
         "citadelle.clients.engine.names", lambda *_argv, **_labels: ["citadelle_conf-pg1"]
     )
     monkeypatch.setattr(engine.cli, "command", lambda *argv: list(argv))
-    argv = files._reader(fresh(ready), [VOLUME], "tar", "-c")
+    argv = volume_files._reader(fresh(ready), [VOLUME], "tar", "-c")
     hard = {"--network=none", "--read-only", "--cap-drop=ALL", "--cap-add=DAC_READ_SEARCH"}
     mounts = [word for word in argv if word.startswith(("--mount", "--volume"))]
     assert (hard - {*argv}, [mount.endswith(":ro,nocopy") for mount in mounts]) == (set(), [True])
@@ -238,7 +241,7 @@ def test_missing_volume_is_not_made(monkeypatch: pytest.MonkeyPatch, ready: Clus
     """`docker run` would create it, empty and clean."""
     monkeypatch.setattr("citadelle.clients.engine.names", lambda *_argv, **_labels: [])
     with pytest.raises(CitadelleError, match="Volumes absents : citadelle_conf-pg1"):
-        files._reader(fresh(ready), [VOLUME], "tar")
+        volume_files._reader(fresh(ready), [VOLUME], "tar")
 
 
 # --- The table of credentials -----------------------------------------------------------------

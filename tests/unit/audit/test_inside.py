@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.audit.controls import confinement
-from citadelle.audit.controls.confinement import KernelRule
-from citadelle.audit.controls.rights import (
+from citadelle.audit.inspection import confinement
+from citadelle.audit.inspection.confinement import KernelRule
+from citadelle.audit.inspection.privileges import (
     CAPABILITIES,
     DATA,
     NOBODY,

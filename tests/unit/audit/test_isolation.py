@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.audit.controls import isolation
-from citadelle.audit.controls.rights import expected_containers
+from citadelle.audit.inspection import isolation
+from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.clients.engine.networks import Network, parse
 from citadelle.model.topology import NETWORKS
 from tests.unit import factory

@@ -10,7 +10,8 @@ import httpx
 import pytest
 import yaml
 
-from citadelle.audit.controls import dcs, patroni, versions
+from citadelle.audit.controls import dcs, patroni
+from citadelle.audit.inspection import versions
 from citadelle.clients import engine, https
 from citadelle.deploy import render
 from tests.laboratory import PG

@@ -4,7 +4,7 @@ import pytest
 
 from citadelle.audit.controls import hba
 from citadelle.deploy import render
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from tests.unit import factory
 
 VARIABLES = {"LDAP_ADDRESS": "192.0.2.10", "LDAP_NAME": "dc1.test", "LDAP_CA": "a.crt"}
@@ -24,7 +24,7 @@ VARIABLES |= {"LDAP_BASE_DN": "dc=a", "LDAP_BIND_DN": "cn=a", "LDAP_BIND_PASSWOR
 def test_line_of_the_directory(monkeypatch, user, options, demand, ok):
     """Somebody else, no TLS, a password in the line, no verification."""
     cluster = factory.cluster(**VARIABLES, databases="roles: {marie: {ldap: oui}}")
-    words = tuple(map("=".join, (directory.hba_options(cluster.settings) | options).items()))
+    words = tuple(map("=".join, (ldap_auth.hba_options(cluster.settings) | options).items()))
     rule = hba.HbaRule("1", "", "hostssl", ("app",), (user,), "all", "", "ldap", words)
     settings = render.ldap_configuration(cluster.topology).replace("demand", demand)
     monkeypatch.setattr(hba, "rules", lambda *_: (rule,))

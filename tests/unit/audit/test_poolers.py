@@ -7,7 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from citadelle.audit import deviations, run
-from citadelle.audit.controls import limits, poolers, versions
+from citadelle.audit.controls import known_limits, pgbouncer
+from citadelle.audit.inspection import versions
 from citadelle.base.workspace import ROOT
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PGBOUNCER
@@ -16,11 +17,11 @@ from tests.unit import factory
 TOPOLOGY = factory.topology()
 S = TOPOLOGY.settings
 CONFIGURATION = {
-    **poolers.CLIENTS,
-    **poolers.SERVERS,
-    **poolers.LOGGING,
-    **poolers.LOOKUP,
-    **poolers.RESET_QUERY,
+    **pgbouncer.CLIENTS,
+    **pgbouncer.SERVERS,
+    **pgbouncer.LOGGING,
+    **pgbouncer.LOOKUP,
+    **pgbouncer.RESET_QUERY,
     "auth_type": "hba",
     "auth_hba_file": "/etc/citadelle/pgbouncer_hba.conf",
     "auth_file": "/etc/citadelle/userlist.txt",
@@ -69,17 +70,17 @@ def weaken(
         other = answers(changes) if asked == node else None
         return answer(changes, BINDING) if other is None else other
 
-    monkeypatch.setattr(poolers, "configuration", configuration)
-    monkeypatch.setattr(poolers, "refused", refused)
-    monkeypatch.setattr(poolers, "inside", lambda *_: DATABASES)
-    monkeypatch.setattr(poolers, "resets", lambda *_: "on")
-    monkeypatch.setattr(limits, "refused", refused)
+    monkeypatch.setattr(pgbouncer, "configuration", configuration)
+    monkeypatch.setattr(pgbouncer, "refused", refused)
+    monkeypatch.setattr(pgbouncer, "inside", lambda *_: DATABASES)
+    monkeypatch.setattr(pgbouncer, "resets", lambda *_: "on")
+    monkeypatch.setattr(known_limits, "refused", refused)
     monkeypatch.setattr(versions, "reported", lambda *_: dict.fromkeys(PGBOUNCER, VERSION))
 
 
 def failing(cluster: Cluster) -> set[str]:
     """Return the controls of the poolers that fail."""
-    return {c.identifier for c in poolers.CONTROLS if not c.check(cluster).ok}
+    return {c.identifier for c in pgbouncer.CONTROLS if not c.check(cluster).ok}
 
 
 def test_our_poolers_pass(cluster: Cluster) -> None:
@@ -126,7 +127,7 @@ def test_setting_that_is_not_there_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster
 ) -> None:
     """A console that answers nothing is no success."""
-    monkeypatch.setattr(poolers, "configuration", lambda *_: {})
+    monkeypatch.setattr(pgbouncer, "configuration", lambda *_: {})
 
     assert failing(cluster) == {"PB-01", "PB-02", "PB-03", "PB-06", "PB-07", "PB-09"}
 
@@ -136,7 +137,7 @@ def test_session_that_is_not_reset_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, said: str
 ) -> None:
     """A PostgreSQL with an older library takes the pooler's SET, and does nothing."""
-    monkeypatch.setattr(poolers, "resets", lambda *_: said)
+    monkeypatch.setattr(pgbouncer, "resets", lambda *_: said)
 
     assert failing(cluster) == {"PB-09"}
 
@@ -146,7 +147,7 @@ def test_pool_that_asks_for_no_reset_is_seen(
 ) -> None:
     """In any database, also one whose password the audit does not have."""
     other = "other = host=haproxy port=5000 dbname=other"
-    monkeypatch.setattr(poolers, "inside", lambda *_: f"{DATABASES}{other}\n")
+    monkeypatch.setattr(pgbouncer, "inside", lambda *_: f"{DATABASES}{other}\n")
 
     assert failing(cluster) == {"PB-09"}
 
@@ -210,7 +211,7 @@ def test_version_without_the_corrections_is_seen(
 
 def names_verdict(cluster: Cluster) -> run.Verdict:
     """Return what the report says of LI-12, its deviation known."""
-    (control,) = [c for c in limits.CONTROLS if c.identifier == "LI-12"]
+    (control,) = [c for c in known_limits.CONTROLS if c.identifier == "LI-12"]
     accepted = deviations.load()
     return run.run_control("Limites", control, cluster, accepted, accepted["LI-12"].reviewed)
 

@@ -11,8 +11,9 @@ import pytest
 
 from citadelle.audit import deviations, run
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import CONTROLS, versions
+from citadelle.audit.controls import CONTROLS
 from citadelle.audit.deviations import Deviation
+from citadelle.audit.inspection import versions
 from citadelle.audit.run import State, Verdict
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import containers

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.audit.controls import files, secrets
+from citadelle.audit.controls import secrets
+from citadelle.audit.inspection import volume_files
 from citadelle.audit.reads import fresh
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
@@ -133,11 +134,13 @@ def test_failed_command_does_not_repeat_what_it_said() -> None:
 @pytest.fixture
 def volumes(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     """Return a directory that stands for the data volumes, and a reader that reads it."""
-    (tmp_path / files.WITNESS).mkdir()
+    (tmp_path / volume_files.WITNESS).mkdir()
     (tmp_path / "data-pg1").mkdir()
     (tmp_path / "data-pg1" / "PG_VERSION").write_text("17\n")
     argv = ["env", f"--chdir={tmp_path}", "LC_ALL=C"]
-    monkeypatch.setattr(files, "_reader", lambda _cluster, _volumes, *command: [*argv, *command])
+    monkeypatch.setattr(
+        volume_files, "_reader", lambda _cluster, _volumes, *command: [*argv, *command]
+    )
     return tmp_path
 
 

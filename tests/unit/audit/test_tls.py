@@ -13,8 +13,9 @@ from dataclasses import replace
 import pytest
 
 from citadelle.audit import reads
-from citadelle.audit.controls import probes, tls
-from citadelle.audit.controls.probes import TlsEndpoint
+from citadelle.audit.controls import tls
+from citadelle.audit.inspection import probes
+from citadelle.audit.inspection.probes import TlsEndpoint
 from citadelle.audit.reads import fresh
 from citadelle.base.workspace import Home
 from citadelle.deploy import render

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, tunnel
+from citadelle.clients import engine
+from citadelle.clients.ssh import tunnel
 from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 SRV1, SRV2 = Machine("srv1", ssh="srv1"), Machine("srv2", ssh="srv2")

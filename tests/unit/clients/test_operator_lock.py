@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import operator_lock
+from citadelle.clients.ssh import operator_lock
 from citadelle.model.topology.inventory import Machine
 
 

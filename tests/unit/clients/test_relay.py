@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from citadelle.base.progress import wait_until
-from citadelle.clients import relay, ssh, tunnel
+from citadelle.clients import ssh
+from citadelle.clients.ssh import relay, tunnel
 from citadelle.model.topology.inventory import Machine
 
 BEYOND_WINDOW = 3 * relay.FRAME_BYTES * relay.WINDOW_FRAMES

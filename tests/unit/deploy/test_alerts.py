@@ -6,12 +6,12 @@ import pytest
 import yaml
 
 from citadelle.deploy import render
-from citadelle.lab.wire import alert_receivers
+from citadelle.lab.wire import receivers
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.env_files import refusal
 
-HOUSE = alert_receivers.alert_variables("192.0.2.25")
+HOUSE = receivers.alert_variables("192.0.2.25")
 (SENDER,) = [c for c in CONTAINERS if c.role == "alerts"]
 
 

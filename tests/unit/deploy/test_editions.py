@@ -12,7 +12,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
-from citadelle.deploy import debian, image_build, images
+from citadelle.deploy import images
+from citadelle.deploy.images import debian, image_build
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 

@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Step
-from citadelle.deploy import freshness
+from citadelle.deploy.images import freshness
 
 # As `docker image history` tells it: labels put today on layers that the builder had kept.
 LAYERS = """\

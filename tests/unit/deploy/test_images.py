@@ -16,7 +16,8 @@ from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
-from citadelle.deploy import debian, image_build, images
+from citadelle.deploy import images
+from citadelle.deploy.images import debian, image_build
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()

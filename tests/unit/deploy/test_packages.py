@@ -11,8 +11,8 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import packages
-from citadelle.deploy.packages import Package, Update
+from citadelle.deploy.images import packages
+from citadelle.deploy.images.packages import Package, Update
 
 LISTING = """\
 deb\thaproxy\t3.0.11-1+deb13u4\tamd64\thaproxy\t3.0.11-1+deb13u4

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import configparser
 
-from citadelle.deploy import services
+from citadelle.deploy import operator_files
 from citadelle.model.cluster import Cluster
 
 
 def test_every_entrance_has_its_service(ready: Cluster) -> None:
     """Both hosts of each, verified; no password."""
-    path = services.write_pg_service(ready)
+    path = operator_files.write_pg_service(ready)
     found = configparser.ConfigParser()
     found.read(path, encoding="utf-8")
 

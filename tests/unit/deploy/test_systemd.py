@@ -3,7 +3,7 @@
 import shlex
 
 from citadelle.base.workspace import Home
-from citadelle.deploy import services
+from citadelle.deploy import operator_files
 from tests.unit import factory
 
 
@@ -12,7 +12,7 @@ def test_units_name_the_cluster_and_its_owner(tmp_path):
     home = Home(tmp_path / 'site 100% "a"')
     home.path.mkdir()
     home.env_file.touch()
-    service, timer = services.write_renewal(factory.cluster(home), tmp_path)
+    service, timer = operator_files.write_renewal(factory.cluster(home), tmp_path)
     lines = (line.partition("=") for line in service.read_text().splitlines())
     said = {name: value for name, _, value in lines}
 

@@ -7,8 +7,9 @@ import pytest
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import engine
-from citadelle.deploy import freshness, image_build, images, packages
-from citadelle.deploy.packages import Package
+from citadelle.deploy import images
+from citadelle.deploy.images import freshness, image_build, packages
+from citadelle.deploy.images.packages import Package
 from tests.unit import factory
 
 

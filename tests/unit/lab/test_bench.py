@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.bench import cpu, measure, report, result, workloads
+from citadelle.lab.bench import cpu, measure, result, workloads
 from citadelle.lab.bench.result import Measure
-from citadelle.lab.report import writer
+from citadelle.lab.report import bench_report, writer
 from citadelle.model import env
 from citadelle.model.topology.inventory import HERE
 from tests.unit import factory
@@ -209,9 +209,9 @@ def test_page_says_what_was_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: 
         measured(path.name, 1, rate)
         for path, rate in zip(asked.paths, (1000.0, 800.0, 600.0, 400.0, 500.0), strict=True)
     ]
-    monkeypatch.setattr(report, "REPORTS", tmp_path)
+    monkeypatch.setattr(bench_report, "REPORTS", tmp_path)
     monkeypatch.setattr(writer, "now", lambda: datetime(2026, 11, 28, tzinfo=UTC))
-    report.write(asked, measures, TOPOLOGY, "bench")
+    bench_report.write(asked, measures, TOPOLOGY, "bench")
     html = (tmp_path / "bench.html").read_text(encoding="utf-8")
 
     assert "28/11/2026" in html

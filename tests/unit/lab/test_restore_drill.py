@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.lab import restore_drill
-from citadelle.lab.load.verdict import Entry
+from citadelle.lab.load.ledger import Entry
 
 
 def test_hole_is_a_loss_and_an_end_is_none() -> None:

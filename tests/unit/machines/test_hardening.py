@@ -8,7 +8,7 @@ import pytest
 
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.audit import deviations
-from citadelle.audit.controls import limits
+from citadelle.audit.controls import known_limits
 from citadelle.machines import survey
 from citadelle.model.topology import Topology, credentials, inventory
 from tests.several import SEVERAL
@@ -48,7 +48,9 @@ def test_encrypted_device(tmp_path, devices, encrypted):
         folder.mkdir(parents=True)
         (folder / "uuid").write_text(uuid)
 
-    said = subprocess.check_output(["sh", "-c", limits.LIST_UNENCRYPTED, "sh", tmp_path, tmp_path])
+    said = subprocess.check_output(
+        ["sh", "-c", known_limits.LIST_UNENCRYPTED, "sh", tmp_path, tmp_path]
+    )
 
     assert (not said) == encrypted
 

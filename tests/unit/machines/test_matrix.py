@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from citadelle.machines import matrix
+from citadelle.machines import firewall_rules
 from citadelle.model.network.firewall import OpenPort
 from citadelle.model.topology.inventory import Machine
 
@@ -39,7 +39,7 @@ firewall-cmd --reload
 
 def test_sheet() -> None:
     """One row for each rule that a firewall needs."""
-    assert matrix.as_csv(FOUND).splitlines()[1:] == [
+    assert firewall_rules.as_csv(FOUND).splitlines()[1:] == [
         "srv1;192.0.2.11;2379;srv2 (192.0.2.12);etcd1;mTLS",
         "srv1;192.0.2.11;2379;srv3 (192.0.2.13);etcd1;mTLS",
         "srv1;192.0.2.11;2380;srv2 (192.0.2.12);etcd1;mTLS",
@@ -49,9 +49,9 @@ def test_sheet() -> None:
 
 def test_nftables() -> None:
     """Closed but to the others; what applications use stays open."""
-    assert matrix.nftables(FOUND) == NFTABLES
+    assert firewall_rules.nftables(FOUND) == NFTABLES
 
 
 def test_firewalld() -> None:
     """The same."""
-    assert matrix.firewalld(FOUND) == FIREWALLD
+    assert firewall_rules.firewalld(FOUND) == FIREWALLD

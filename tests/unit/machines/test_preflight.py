@@ -14,7 +14,8 @@ import pytest
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.clients import engine, volumes
+from citadelle.clients import engine
+from citadelle.clients.oneoff import volume_files
 from citadelle.deploy import compose
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
@@ -121,7 +122,7 @@ def test_member_joins_only_those_that_serve(
 ) -> None:
     """Started beside the others' data, it would never be let in; all new, they make a cluster."""
     having(monkeypatch, *known)
-    monkeypatch.setattr(volumes, "content", lambda _cluster, node, *_: known[node])
+    monkeypatch.setattr(volume_files, "content", lambda _cluster, node, *_: known[node])
     refused = pytest.raises(CitadelleError, match=f"^{new} : un membre") if new else nullcontext()
     with refused:
         preflight.refuse_new_members(factory.CLUSTER)

@@ -19,7 +19,7 @@ from citadelle.audit.controls.containers import vip_table_faults
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import render
-from citadelle.machines import matrix, vip
+from citadelle.machines import firewall_rules, vip
 from citadelle.model.cluster import Cluster, validated_topology
 from citadelle.model.env import env_file
 from citadelle.model.network.firewall import open_ports_with_vip
@@ -114,7 +114,7 @@ def test_turned_on_and_off_without_a_restart(tmp_path):
 def test_firewalls_are_told():
     """VRRP between the two candidates, never as a port of TCP; three ports for applications."""
     found = open_ports_with_vip(topology())
-    sheet = matrix.as_csv(found).splitlines()
+    sheet = firewall_rules.as_csv(found).splitlines()
     first = [entrance for entrance in found if entrance.machine.name == "srv1"]
 
     assert [row for row in sheet if "VRRP" in row] == [
@@ -122,9 +122,9 @@ def test_firewalls_are_told():
         "srv3;198.18.0.13;VRRP (IP 112);srv1 (198.18.0.11);haproxy2-vip;aucun",
     ]
     assert len([row for row in sheet if ADDRESS in row and "applications" in row]) == 3
-    assert "source address=198.18.0.13 protocol value=112 accept" in matrix.firewalld(first)
-    assert "ip protocol 112 ip saddr { 198.18.0.13 } accept" in matrix.nftables(first)
-    assert "dport 112" not in matrix.firewalld(first) + matrix.nftables(first)
+    assert "source address=198.18.0.13 protocol value=112 accept" in firewall_rules.firewalld(first)
+    assert "ip protocol 112 ip saddr { 198.18.0.13 } accept" in firewall_rules.nftables(first)
+    assert "dport 112" not in firewall_rules.firewalld(first) + firewall_rules.nftables(first)
 
 
 def test_audit_reads_the_table():

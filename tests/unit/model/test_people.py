@@ -7,7 +7,7 @@ from postgres import launch
 from citadelle.base.errors import CitadelleError
 from citadelle.databases import state
 from citadelle.deploy import compose, delivery, render
-from citadelle.model.network import directory
+from citadelle.model.network import ldap_auth
 from citadelle.model.topology.roles import Container, Role
 from citadelle.observe.rights import hba_rules
 from tests.unit import factory, pki_home
@@ -68,7 +68,7 @@ def test_filter_of_active_directory_is_taken():
         "(!(userAccountControl:1.2.840.113556.1.4.803:=2)))"
     )
 
-    assert text in directory.hba_method(factory.topology(**SEARCH, LDAP_FILTER=text).settings)
+    assert text in ldap_auth.hba_method(factory.topology(**SEARCH, LDAP_FILTER=text).settings)
 
 
 @pytest.mark.parametrize("pooling", ["souple", "strict"])

@@ -8,7 +8,7 @@ import pytest
 
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
-from citadelle.observe import copying
+from citadelle.observe import node_progress
 from tests.unit.factory import CLUSTER
 
 
@@ -29,9 +29,9 @@ def _wait(monkeypatch: pytest.MonkeyPatch, *copies: str) -> None:
         return "pg4 pas prêt" if left else None
 
     monkeypatch.setattr(
-        copying, "_copying_nodes", lambda _: {"pg4"} if next(seen) == "x" else set()
+        node_progress, "_copying_nodes", lambda _: {"pg4"} if next(seen) == "x" else set()
     )
-    copying.wait(CLUSTER, condition, "Réplicas", 0, "Voir le journal.")
+    node_progress.wait(CLUSTER, condition, "Réplicas", 0, "Voir le journal.")
 
 
 def test_copy_may_last(monkeypatch: pytest.MonkeyPatch) -> None:

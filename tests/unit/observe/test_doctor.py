@@ -8,7 +8,7 @@ import pytest
 
 from citadelle.observe import doctor
 from citadelle.observe.doctor import Urgency
-from citadelle.observe.vitals import Facts
+from citadelle.observe.doctor_facts import Facts
 from tests.unit.observe.test_status import seen
 
 # A server at rest.

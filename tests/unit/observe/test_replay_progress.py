@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
-from citadelle.observe import copying
+from citadelle.observe import node_progress
 
 REPLAY = "5 postgres: c: startup recovering 0000000100000000{:08}"
 
@@ -18,7 +18,7 @@ def waited(monkeypatch, processes):
     monkeypatch.setattr(progress, "time", clock)
     progress.wait_progressing(
         lambda: f"pg1 arrêté depuis {len(slept)} s" if len(slept) < 3600 else None,
-        lambda: copying.parse_markers(processes(len(slept))),
+        lambda: node_progress.parse_markers(processes(len(slept))),
         "Sain",
         90,
     )

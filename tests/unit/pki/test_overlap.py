@@ -13,8 +13,8 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from citadelle.pki import overlap, policy, store
-from citadelle.pki.overlap import Stage
+from citadelle.pki import ca_rotation, policy, store
+from citadelle.pki.ca_rotation import Stage
 from tests.unit import factory
 
 PLANE = "server"
@@ -60,19 +60,19 @@ def test_each_step_trusts_who_was_there_before(cluster: Cluster) -> None:
     home, identity = cluster.home, pki.fingerprint(cluster.home)
     (first,) = store.trusted(home, PLANE)
 
-    overlap.announce(cluster, PLANE)
-    assert overlap.stage(home, PLANE) is Stage.ANNOUNCED
+    ca_rotation.announce(cluster, PLANE)
+    assert ca_rotation.stage(home, PLANE) is Stage.ANNOUNCED
     old, new = store.trusted(home, PLANE)
     assert old == first
     assert {*signed_by(cluster)} == {0}
 
-    overlap.hand_over(cluster, PLANE)
-    assert overlap.stage(home, PLANE) is Stage.ISSUING
+    ca_rotation.hand_over(cluster, PLANE)
+    assert ca_rotation.stage(home, PLANE) is Stage.ISSUING
     assert store.trusted(home, PLANE) == [new, old]
     assert {*signed_by(cluster)} == {0}
 
-    overlap.retire(cluster, PLANE)
-    assert overlap.stage(home, PLANE) is Stage.ALONE
+    ca_rotation.retire(cluster, PLANE)
+    assert ca_rotation.stage(home, PLANE) is Stage.ALONE
     assert store.trusted(home, PLANE) == [new]
     assert pki.problems(cluster, 1) == []
     assert pki.fingerprint(home) == identity
@@ -84,12 +84,12 @@ def test_announcement_cut_short_is_none(
 ) -> None:
     """Nobody would trust what issues next."""
     with cut_after(monkeypatch, writes), pytest.raises(KeyboardInterrupt):
-        overlap.announce(cluster, PLANE)
-    overlap.finish(cluster, PLANE)
-    assert overlap.stage(cluster.home, PLANE) is Stage.ALONE
+        ca_rotation.announce(cluster, PLANE)
+    ca_rotation.finish(cluster, PLANE)
+    assert ca_rotation.stage(cluster.home, PLANE) is Stage.ALONE
 
-    overlap.announce(cluster, PLANE)
-    assert overlap.stage(cluster.home, PLANE) is Stage.ANNOUNCED
+    ca_rotation.announce(cluster, PLANE)
+    assert ca_rotation.stage(cluster.home, PLANE) is Stage.ANNOUNCED
     assert len(store.trusted(cluster.home, PLANE)) == len(("old", "new"))
 
 
@@ -107,7 +107,7 @@ def test_unreadable_authority_is_said(cluster: Cluster) -> None:
     """In a sentence: it is an operator's file."""
     (cluster.home.pki / PLANE / "ca.crt").write_text("?")
     with pytest.raises(CitadelleError, match=r"ca\.crt illisible"):
-        overlap.stage(cluster.home, PLANE)
+        ca_rotation.stage(cluster.home, PLANE)
 
 
 @pytest.mark.parametrize("writes", range(1, 12))
@@ -117,14 +117,14 @@ def test_handover_cut_short_is_finished(
 ) -> None:
     """After any number of files; the old authority stays trusted throughout."""
     (old,) = store.trusted(cluster.home, PLANE)
-    overlap.announce(cluster, PLANE)
+    ca_rotation.announce(cluster, PLANE)
     with cut_after(monkeypatch, writes), pytest.raises(KeyboardInterrupt):
-        overlap.hand_over(cluster, PLANE)
+        ca_rotation.hand_over(cluster, PLANE)
     assert old in store.trusted(cluster.home, PLANE)
-    overlap.finish(cluster, PLANE)
-    if overlap.stage(cluster.home, PLANE) is Stage.ANNOUNCED:  # nothing of it had begun
-        overlap.hand_over(cluster, PLANE)
+    ca_rotation.finish(cluster, PLANE)
+    if ca_rotation.stage(cluster.home, PLANE) is Stage.ANNOUNCED:  # nothing of it had begun
+        ca_rotation.hand_over(cluster, PLANE)
 
-    assert overlap.stage(cluster.home, PLANE) is Stage.ISSUING
+    assert ca_rotation.stage(cluster.home, PLANE) is Stage.ISSUING
     assert {*signed_by(cluster)} == {0}
     assert pki.problems(cluster, 1) == []

@@ -16,8 +16,8 @@ from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import delivery
-from citadelle.pki import overlap
-from citadelle.pki.site import imports, service
+from citadelle.pki import ca_rotation
+from citadelle.pki.site import activation, imports
 from citadelle.pki.site.folder import PLANES, Folder
 from tests.unit import factory
 from tests.unit.site_lab import Lab
@@ -30,7 +30,7 @@ ways = pytest.mark.parametrize(("leaves", "subject"), WAYS.values(), ids=WAYS)
 def steps(lab: Lab) -> list[tuple[bytes, bytes]]:
     """Return each state that `invoke up` would deliver from now on."""
     found = [lab.inside()]
-    while service.advance(lab.cluster):
+    while activation.advance(lab.cluster):
         found.append(lab.inside())
     return found
 
@@ -57,7 +57,7 @@ def test_there_and_back_without_breaking_a_link(lab: Lab, leaves: bool, subject:
     lab.cluster = factory.cluster(lab.cluster.home)
     pki.ensure(lab.cluster)
     for plane in PLANES:
-        service.set_wanted(lab.cluster, Folder(lab.cluster.home, plane), {})
+        activation.set_wanted(lab.cluster, Folder(lab.cluster.home, plane), {})
 
     assert_links_hold(lab, states + steps(lab))
     assert "" not in lab.site_refusals()
@@ -114,14 +114,14 @@ def test_renewals_and_rotations_keep_the_site(lab: Lab, leaves: bool, subject: s
     states = [lab.inside()]
     pki.renew(lab.cluster)
     assert (lab.inside() == states[0]) is leaves
-    overlap.announce(lab.cluster, "server")
+    ca_rotation.announce(lab.cluster, "server")
     states += steps(lab)
     if not leaves:
         with pytest.raises(CitadelleError, match="le site n'a pas signé"):
-            overlap.hand_over(lab.cluster, "server")
+            ca_rotation.hand_over(lab.cluster, "server")
         lab.adopt(leaves=False, subject=subject)
         states += steps(lab)
-    for step in (overlap.hand_over, overlap.retire):
+    for step in (ca_rotation.hand_over, ca_rotation.retire):
         step(lab.cluster, "server")
         states += steps(lab)
 
@@ -170,7 +170,7 @@ def test_certificate_put_by_hand_stays(lab: Lab) -> None:
 
     assert pki.ensure(lab.cluster) == []
     assert "pg1.crt vient d'une autre autorité" in pki.renewal_warnings(lab.cluster)[0]
-    for command in (pki.renew, pki.require, lambda c: overlap.announce(c, "server")):
+    for command in (pki.renew, pki.require, lambda c: ca_rotation.announce(c, "server")):
         with pytest.raises(CitadelleError, match=r"certs\.request"):
             command(lab.cluster)
     assert [one.read_bytes() for one in put] == [one.read_bytes() for one in made]

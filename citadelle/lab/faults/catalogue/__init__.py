@@ -9,7 +9,7 @@ from citadelle.lab.faults.catalogue import (
     network,
     planned,
     pressure,
-    processes,
+    primary,
     proxies,
     stalls,
     storage,
@@ -18,8 +18,8 @@ from citadelle.lab.faults.fault import Fault
 
 FAULTS: tuple[Fault, ...] = (
     *planned.FAULTS,
-    *processes.FAULTS,
-    *processes.POD_FAULTS,
+    *primary.FAULTS,
+    *primary.POD_FAULTS,
     *network.FAULTS,
     *etcd.FAULTS,
     *proxies.FAULTS,

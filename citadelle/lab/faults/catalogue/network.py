@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from citadelle.lab.faults import cuts
+from citadelle.lab.faults import partitions
 from citadelle.lab.faults.fault import (
     FAILOVER_HOLD_SECONDS,
     SILENT_GAP_SECONDS,
@@ -20,19 +20,21 @@ SLOW_SECONDS = 15.0
 
 
 def _isolate(context: FaultContext) -> None:
-    cuts.apply(context, context.primary, cuts.isolation(context.cluster.topology))
+    partitions.apply(context, context.primary, partitions.isolation(context.cluster.topology))
 
 
 def _from_etcd(context: FaultContext) -> None:
-    cuts.apply(context, context.primary, cuts.from_etcd(context.cluster.topology))
+    partitions.apply(context, context.primary, partitions.from_etcd(context.cluster.topology))
 
 
 def _one_way(context: FaultContext) -> None:
-    cuts.apply(context, context.primary, cuts.towards(context.cluster.topology, context.standby))
+    partitions.apply(
+        context, context.primary, partitions.towards(context.cluster.topology, context.standby)
+    )
 
 
 def _slow(context: FaultContext) -> None:
-    cuts.slow(context, context.standby, context.primary)
+    partitions.slow(context, context.standby, context.primary)
 
 
 FAULTS = (
@@ -41,7 +43,7 @@ FAULTS = (
         title="Pod du primaire coupé de tout",
         what="Tous ses paquets jetés, sauf ceux du veilleur qui l'interroge depuis la machine.",
         inject=_isolate,
-        restore=cuts.heal,
+        restore=partitions.heal,
         expectation="L'ancien primaire n'acquitte plus rien ; le réplica lui succède.",
         hold_seconds=FAILOVER_HOLD_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
@@ -54,7 +56,7 @@ FAULTS = (
         title="Primaire coupé d'etcd seulement",
         what="Paquets entre le primaire et les trois membres d'etcd jetés, dans les deux sens.",
         inject=_from_etcd,
-        restore=cuts.heal,
+        restore=partitions.heal,
         expectation="Il se rétrograde de lui-même ; le réplica lui succède alors.",
         hold_seconds=FAILOVER_HOLD_SECONDS,
         # Cut in the middle of a round, Patroni waits `retry_timeout` twice before it stops
@@ -68,7 +70,7 @@ FAULTS = (
         title="Primaire coupé du réplica synchrone, dans un sens",
         what="Ce qui va du primaire au réplica synchrone est jeté ; le retour passe.",
         inject=_one_way,
-        restore=cuts.heal,
+        restore=partitions.heal,
         expectation="Pas de bascule : les commits attendent que Patroni renonce à ce réplica.",
         hold_seconds=SILENT_SECONDS,
         promotes=False,
@@ -80,7 +82,7 @@ FAULTS = (
         title="Réseau lent vers le réplica synchrone",
         what="Retard de 100 ms entre eux, par netem ou par une ligne à retard.",
         inject=_slow,
-        restore=cuts.heal,
+        restore=partitions.heal,
         expectation="Pas de bascule : chaque commit attend le réplica, donc ralentit.",
         hold_seconds=SLOW_SECONDS,
         promotes=False,

@@ -7,8 +7,9 @@ import threading
 from collections.abc import Callable
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import confined, engine, postgres
-from citadelle.clients.confined import Confined
+from citadelle.clients import engine, postgres
+from citadelle.clients.oneoff import confined
+from citadelle.clients.oneoff.confined import Confined
 from citadelle.lab.faults import processes
 from citadelle.lab.faults.fault import Fault, FaultContext
 

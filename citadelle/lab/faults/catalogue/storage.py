@@ -5,7 +5,8 @@ from __future__ import annotations
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
-from citadelle.clients import postgres, volumes
+from citadelle.clients import postgres
+from citadelle.clients.oneoff import volume_files
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.machines import data_volumes
@@ -35,7 +36,7 @@ LOAD_SECONDS = 900
 
 def _wipe(context: FaultContext) -> None:
     containers.kill(context, context.standby)
-    volumes.wipe(context.cluster, context.standby, DATA, UID[Role.PG])
+    volume_files.wipe(context.cluster, context.standby, DATA, UID[Role.PG])
 
 
 def _fill(context: FaultContext) -> None:

@@ -7,22 +7,22 @@ import json
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import namespace
-from citadelle.lab.faults import cuts
-from citadelle.lab.wan import line, netem
+from citadelle.clients.oneoff import namespace
+from citadelle.lab.faults import partitions
+from citadelle.lab.wan import delay_line, netem
 from citadelle.model.topology import ATTACHED
 from tests.laboratory import ETCD, PG
 from tests.unit import chaos_lab
 from tests.unit.factory import CLUSTER
 
 TABLES = {
-    "isolation": cuts.isolation(CLUSTER.topology),
-    "etcd": cuts.from_etcd(CLUSTER.topology),
-    "sens unique": cuts.towards(CLUSTER.topology, "pg2"),
+    "isolation": partitions.isolation(CLUSTER.topology),
+    "etcd": partitions.from_etcd(CLUSTER.topology),
+    "sens unique": partitions.towards(CLUSTER.topology, "pg2"),
 }
 SLOWED = {
-    "ligne": cuts.delayed(CLUSTER.topology, "pg1"),
-    "netem": cuts.classed(CLUSTER.topology, "pg1"),
+    "ligne": partitions.delayed(CLUSTER.topology, "pg1"),
+    "netem": partitions.classed(CLUSTER.topology, "pg1"),
 }
 
 EVERY = TABLES | SLOWED
@@ -70,13 +70,13 @@ def test_remembered_before_it_is_made(engine: chaos_lab.Engine) -> None:
     context = chaos_lab.context()
 
     with pytest.raises(CitadelleError):
-        cuts.apply(context, "pg1", TABLES["etcd"])
+        partitions.apply(context, "pg1", TABLES["etcd"])
     assert context.cut == {"pg1"}
 
 
 def test_the_helper_has_one_right(engine: chaos_lab.Engine) -> None:
     """In the pod's network, with NET_ADMIN alone; the component gets nothing."""
-    cuts.apply(chaos_lab.context(), "pg1", TABLES["etcd"])
+    partitions.apply(chaos_lab.context(), "pg1", TABLES["etcd"])
     argv = engine.commands[0]
     network = f"--network=container:{CLUSTER.topology.container('pg1-net')}"
 
@@ -89,21 +89,21 @@ def test_a_line_of_invoke_wan_is_left_alone(
 ) -> None:
     """One queue per machine: the fault gives up, and says what to do."""
     monkeypatch.setattr(netem, "available", lambda _image: False)
-    engine.lines["wan"] = [line.name(CLUSTER.topology, "pg2")]
+    engine.lines["wan"] = [delay_line.name(CLUSTER.topology, "pg2")]
 
     with pytest.raises(CitadelleError, match="invoke wan --off"):
-        cuts.slow(chaos_lab.context(), "pg2", "pg1")
+        partitions.slow(chaos_lab.context(), "pg2", "pg1")
     assert not any("--detach" in argv for argv in engine.commands)
 
 
 def test_netem_delays_what_leaves_for_the_primary(engine: chaos_lab.Engine) -> None:
     """In a class of our own, by the kernel."""
     engine.said["addr"] = addresses("pg2")
-    cuts.slow(chaos_lab.context(), "pg2", "pg1")
+    partitions.slow(chaos_lab.context(), "pg2", "pg1")
     batch = engine.inputs[-1]
 
     assert "netem limit 20000 delay 100000us 20000us" in batch
-    assert all(cuts.CLASS in line_ for line_ in batch.splitlines()[1:3])
+    assert all(partitions.CLASS in line_ for line_ in batch.splitlines()[1:3])
 
 
 def addresses(node: str) -> str:
@@ -125,9 +125,9 @@ def test_heals_every_cut_and_no_other(engine: chaos_lab.Engine) -> None:
     )
     context = chaos_lab.context()
     context.cut = {"pg1", "etcd2"}
-    cuts.heal(context)
+    partitions.heal(context)
 
-    assert engine.inputs.count(cuts.CLEAR) == len(context.cut)
+    assert engine.inputs.count(partitions.CLEAR) == len(context.cut)
     assert engine.inputs[-1] == "qdisc del dev eth7 root\n"
     assert not any(
         f"-{node}" in word for argv in engine.commands for word in argv for node in PG[1:]
@@ -139,6 +139,6 @@ def test_a_dead_container_has_no_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     engine = chaos_lab.Engine(haproxy1="exited").install(monkeypatch)
     context = chaos_lab.context()
     context.cut = {"haproxy1"}
-    cuts.heal(context)
+    partitions.heal(context)
 
     assert engine.commands == []

@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from citadelle.lab.faults import containers, drills, outcome, report
+from citadelle.lab.faults import containers, drills, outcome
+from citadelle.lab.load.ledger import Entry, WriteOutcome, compare
 from citadelle.lab.load.result import Mark, Second
-from citadelle.lab.load.verdict import Entry, WriteOutcome, compare
+from citadelle.lab.report import chaos_report
 from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET
 from tests.unit.recovery.test_takeover_plan import TOPOLOGY
@@ -61,7 +62,7 @@ def test_no_error_during_the_switchover_back() -> None:
     found = chaos_lab.outcome(fault=LOSES, pooled=noisy)
 
     assert found.problems() == [f"2 erreurs par le pooler après « {drills.BACK} »"]
-    assert not report.survived([found])
+    assert not chaos_report.survived([found])
 
 
 def test_a_mark_that_was_never_put() -> None:
@@ -72,7 +73,7 @@ def test_a_mark_that_was_never_put() -> None:
     (problem,) = found.problems()
     assert f"repère « {drills.BACK} » absent" in problem
     assert chaos_lab.outcome(fault=LOSES, pooled=SILENT).problems() == []
-    assert not report.survived([found])
+    assert not chaos_report.survived([found])
 
 
 def test_errors_by_phase() -> None:

@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from citadelle.lab.faults.watch import EXAMPLES, Answer, Sample, SplitBrainDetector
+from citadelle.lab.faults.probes import EXAMPLES, Answer, Sample, SplitBrainDetector
 
 
 def ack(node: str, timeline: int, started: float, ended: float) -> Sample:

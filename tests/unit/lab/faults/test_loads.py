@@ -9,9 +9,9 @@ import pytest
 from citadelle.apply.nodes import node_restart
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import loads, run
+from citadelle.lab.load.ledger import Ledger
 from citadelle.lab.load.load import Load
-from citadelle.lab.load.pace import LoadPlan
-from citadelle.lab.load.verdict import Ledger
+from citadelle.lab.load.load_plan import LoadPlan
 from tests.unit import factory
 
 

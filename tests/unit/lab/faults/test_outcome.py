@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
-from citadelle.lab.faults import outcome, report
+from citadelle.lab.faults import outcome
 from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.outcome import EndpointStats, ProbeStats
-from citadelle.lab.faults.report import summarise
-from citadelle.lab.faults.watch import Answer
+from citadelle.lab.faults.probes import Answer
+from citadelle.lab.report import chaos_report
+from citadelle.lab.report.chaos_report import summarise
 from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET, SEEN
 
@@ -89,7 +90,7 @@ def test_no_effect_in_one_run_of_many() -> None:
     (line,) = summarise(runs)
 
     assert line.problems == ("essai 2 : la panne n'a pas eu lieu : aucun primaire n'a été promu",)
-    assert not report.survived(runs)
+    assert not chaos_report.survived(runs)
 
 
 @pytest.mark.parametrize(
@@ -184,5 +185,5 @@ def test_a_loss_in_one_run_of_many() -> None:
 
 def test_survived_needs_a_fault() -> None:
     """A campaign that played nothing has shown nothing."""
-    assert not report.survived([])
-    assert report.survived([chaos_lab.outcome()])
+    assert not chaos_report.survived([])
+    assert chaos_report.survived([chaos_lab.outcome()])

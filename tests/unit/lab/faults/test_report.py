@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from citadelle.lab.faults import command, outcome, report, watch
+from citadelle.lab.faults import command, outcome, probes
 from citadelle.lab.faults.outcome import ProbeStats
-from citadelle.lab.faults.report import headlines, summarise
-from citadelle.lab.report import chart
+from citadelle.lab.report import chaos_report, chart
+from citadelle.lab.report.chaos_report import headlines, summarise
 from citadelle.model.topology import Topology
 from tests.unit import chaos_lab, factory
 from tests.unit.chaos_lab import QUIET
@@ -36,7 +36,7 @@ def gaps(*seconds: float) -> list[Any]:
 
 def test_json(tmp_path: Path) -> None:
     """For programs: each fault's medians, and each run."""
-    report.write(CLUSTER.topology, gaps(1.0, 2.0), tmp_path)
+    chaos_report.write(CLUSTER.topology, gaps(1.0, 2.0), tmp_path)
     found = json.loads((tmp_path / "chaos.json").read_text())
 
     assert (found["survived"], len(found["runs"])) == (True, 2)
@@ -45,7 +45,7 @@ def test_json(tmp_path: Path) -> None:
 
 def test_page_is_offline(tmp_path: Path) -> None:
     """Nothing is fetched, no script: it opens from a disk, years later."""
-    page = report.write(CLUSTER.topology, gaps(1.0), tmp_path).read_text()
+    page = chaos_report.write(CLUSTER.topology, gaps(1.0), tmp_path).read_text()
 
     assert re.findall(r"https?://|<script|<link|<img|@import|url\(", page) == []
     assert "<svg" in page
@@ -94,7 +94,7 @@ def test_headlines(changes: dict[str, Any], texts: tuple[str, str], tmp_path: Pa
     """What was not compared, or not seen, is not said to be right; another run is no help."""
     runs = [chaos_lab.outcome(), chaos_lab.outcome(**changes)]
     shown = headlines(summarise(runs))
-    page = report.write(CLUSTER.topology, runs, tmp_path).read_text()
+    page = chaos_report.write(CLUSTER.topology, runs, tmp_path).read_text()
 
     assert tuple(headline.text for headline in shown) == texts
     for headline in shown:
@@ -110,23 +110,23 @@ def test_headlines_of_nothing() -> None:
 def test_cells_of_what_is_not_known(tmp_path: Path) -> None:
     """Neither a zero nor « non »: in the page and at the operator's terminal."""
     unknown = chaos_lab.outcome(pooled=replace(QUIET, unknown="muet"), watch=ProbeStats(9, 0, 0))
-    page = report.write(CLUSTER.topology, [unknown], tmp_path).read_text()
+    page = chaos_report.write(CLUSTER.topology, [unknown], tmp_path).read_text()
 
     assert len(re.findall(r'<td class="n ko"[^>]*>\?', page)) == 3
-    assert list(report.table(summarise([unknown])).columns[1].cells) == ["?"]
+    assert list(chaos_report.table(summarise([unknown])).columns[1].cells) == ["?"]
 
 
 def test_page_escapes_what_it_shows(tmp_path: Path) -> None:
     """An error message is text, whatever it holds."""
     shown = chaos_lab.outcome(incidents=("<script>alert(1)</script>",))
-    page = report.write(CLUSTER.topology, [shown], tmp_path).read_text()
+    page = chaos_report.write(CLUSTER.topology, [shown], tmp_path).read_text()
 
     assert "&lt;script&gt;" in page
 
 
 def test_no_secret_in_the_reports(tmp_path: Path) -> None:
     """They are handed around."""
-    report.write(CLUSTER.topology, gaps(1.0), tmp_path)
+    chaos_report.write(CLUSTER.topology, gaps(1.0), tmp_path)
     written = "".join(path.read_text() for path in tmp_path.iterdir())
 
     assert not any(s.reveal() in written for s in CLUSTER.settings.secrets().values())
@@ -144,7 +144,7 @@ def test_no_secret_in_the_reports(tmp_path: Path) -> None:
 def test_bars(changes: dict[str, Any], css: str, tmp_path: Path) -> None:
     """A colour says whether the target is met."""
     runs = [chaos_lab.outcome(**{"fault": TARGET, **changes})]
-    page = report.write(CLUSTER.topology, runs, tmp_path).read_text()
+    page = chaos_report.write(CLUSTER.topology, runs, tmp_path).read_text()
 
     assert re.findall(r'<rect class="(\w+)"', page) == [css]
 
@@ -172,9 +172,9 @@ def test_report_survives_an_interrupted_campaign(
 
     written: list[int] = []
     monkeypatch.setattr(command, "campaign", campaign)
-    monkeypatch.setattr(watch, "clear", lambda _cluster: None)
+    monkeypatch.setattr(probes, "clear", lambda _cluster: None)
     monkeypatch.setattr(command, "SITE", tmp_path)
-    monkeypatch.setattr(report, "write", write)
+    monkeypatch.setattr(chaos_report, "write", write)
     with pytest.raises(KeyboardInterrupt):
         command.play(factory.CLUSTER, [TARGET], 1, None)
 

@@ -13,7 +13,7 @@ from citadelle.base import progress, signals
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import cleanup, run
 from citadelle.lab.faults.fault import FaultContext
-from citadelle.lab.faults.watch import Answer, Sample, SplitBrainDetector
+from citadelle.lab.faults.probes import Answer, Sample, SplitBrainDetector
 from tests.unit import chaos_lab, factory
 from tests.unit.chaos_lab import Lab
 

@@ -9,8 +9,8 @@ import psycopg
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.faults import watch
-from citadelle.lab.faults.watch import Answer, Probe, ProbeTarget, Sample
+from citadelle.lab.faults import probes
+from citadelle.lab.faults.probes import Answer, Probe, ProbeTarget, Sample
 from citadelle.lab.load import session
 from citadelle.lab.load.session import AnswerTimeout
 from citadelle.model.cluster import Cluster
@@ -120,7 +120,7 @@ def test_a_server_keeps_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def places(ready: Cluster) -> dict[str, ProbeTarget]:
     """Return every place of factory's cluster."""
-    return {place.name: place for place in watch.probe_targets(ready)}
+    return {place.name: place for place in probes.probe_targets(ready)}
 
 
 @pytest.mark.parametrize("node", PG)
@@ -157,7 +157,7 @@ def test_the_watcher_stops() -> None:
                 stop.set()
             return Sample("pg1", 0.0, 0.0, Answer.REFUSED)
 
-    watch.repeat(Quick(ProbeTarget("pg1", {}), {}), samples.append, stop)
+    probes.repeat(Quick(ProbeTarget("pg1", {}), {}), samples.append, stop)
 
     assert len(samples) == 3
 
@@ -172,13 +172,13 @@ def test_a_watcher_that_died_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
             """Die."""
             raise ValueError("timeline illisible")
 
-    monkeypatch.setattr(watch, "_prepare", lambda *_: None)
-    monkeypatch.setattr(watch, "probe_targets", lambda *_: [ProbeTarget("pg1", {})])
-    monkeypatch.setattr(watch, "Probe", Dead)
+    monkeypatch.setattr(probes, "_prepare", lambda *_: None)
+    monkeypatch.setattr(probes, "probe_targets", lambda *_: [ProbeTarget("pg1", {})])
+    monkeypatch.setattr(probes, "Probe", Dead)
     monkeypatch.setattr(threading, "excepthook", lambda _: None)
 
     with (
         pytest.raises(CitadelleError, match="timeline illisible"),
-        watch.probing(CLUSTER),
+        probes.probing(CLUSTER),
     ):
         pass

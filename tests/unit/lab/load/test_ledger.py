@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.lab.load.verdict import (
+from citadelle.lab.load.ledger import (
     CHUNK,
     EXAMPLES,
     RECORD,

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
+from citadelle.lab.load.ledger import RECORD, Ledger, WriteOutcome, compare
 from citadelle.lab.load.recorder import Recorder
-from citadelle.lab.load.verdict import RECORD, Ledger, WriteOutcome, compare
 from tests.unit.stress_lab import LOST, Clock
 
 SAMPLES = 80_000

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 from citadelle.base import progress
-from citadelle.lab.load import mixed_verdict, mixed_workload, session
+from citadelle.lab.load import cluster_checks, mixed_workload, session
 from citadelle.lab.load.mixed_databases import BATCHES, REPORTS, Databases
 from citadelle.lab.load.result import ClientReport
 from citadelle.model.parsing.variables import Secret
@@ -57,10 +57,10 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     monkeypatch.setattr(session, "with_timeout", lambda _expired: found)
     for name in ("_create_tables", "_spread_checkpoint"):
         monkeypatch.setattr(mixed_workload, name, lambda _: None)
-    monkeypatch.setattr(mixed_verdict, "committed_keys", lambda _: found.commits)
-    monkeypatch.setattr(mixed_verdict, "archive_gaps", lambda _: [])
-    monkeypatch.setattr(mixed_verdict, "replication_problems", lambda _: [])
-    monkeypatch.setattr(mixed_verdict, "archive_problems", lambda *_: [])
+    monkeypatch.setattr(cluster_checks, "committed_keys", lambda _: found.commits)
+    monkeypatch.setattr(cluster_checks, "archive_gaps", lambda _: [])
+    monkeypatch.setattr(cluster_checks, "replication_problems", lambda _: [])
+    monkeypatch.setattr(cluster_checks, "archive_problems", lambda *_: [])
     yield found
     assert found.closed == found.opened
 

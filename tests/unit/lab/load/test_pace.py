@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.lab.load.pace import LoadPlan, Pace
+from citadelle.lab.load.load_plan import LoadPlan, Pace
 from tests.unit.stress_lab import Clock
 
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.load import pace
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load import load_plan
+from citadelle.lab.load.load_plan import LoadPlan
 
 
 @pytest.mark.parametrize(
@@ -63,19 +63,19 @@ def test_service(mode: str, path: str, service: str) -> None:
 
 def test_thresholds_are_parsed() -> None:
     """As on the command line."""
-    assert pace.thresholds("gap=3, errors=0,p99=12.5") == {"gap": 3, "errors": 0, "p99": 12.5}
+    assert load_plan.thresholds("gap=3, errors=0,p99=12.5") == {"gap": 3, "errors": 0, "p99": 12.5}
 
 
 @pytest.mark.parametrize("text", ["gap", "gap=trois", "=", "gap=1=2", "gap=nan", "gap=inf"])
 def test_unreadable_threshold_is_refused(text: str) -> None:
     """A threshold that is silently dropped would never fail."""
     with pytest.raises(CitadelleError, match="illisible"):
-        pace.thresholds(text)
+        load_plan.thresholds(text)
 
 
 def test_zero_options_mean_no_limit() -> None:
     """What Invoke passes when an option is not given."""
-    found = pace.from_options(
+    found = load_plan.from_options(
         threads=8,
         pause=0.0,
         duration=0.0,

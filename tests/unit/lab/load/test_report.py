@@ -12,12 +12,11 @@ from xml.etree import ElementTree
 import pytest
 
 from citadelle.base import release
-from citadelle.lab.load import report
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.ledger import Verdict, Writer
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.recorder import Snapshot
 from citadelle.lab.load.result import ErrorClass, Gap, Mark, Result, Second
-from citadelle.lab.load.verdict import Verdict, Writer
-from citadelle.lab.report import chart
+from citadelle.lab.report import chart, stress_report
 from tests.unit import factory
 from tests.unit.stress_lab import result
 
@@ -50,7 +49,7 @@ def full(**changes: Any) -> Result:  # noqa: ANN401  # passed on
 def page(found: Result) -> str:
     """Return the HTML page."""
     with TemporaryDirectory() as folder:
-        return report.write(found, TOPOLOGY, Path(folder)).read_text(encoding="utf-8")
+        return stress_report.write(found, TOPOLOGY, Path(folder)).read_text(encoding="utf-8")
 
 
 def svg(found: Result) -> ElementTree.Element:
@@ -132,7 +131,7 @@ def test_long_run_is_drawn_in_bounded_detail() -> None:
 def test_json_is_strict(tmp_path: Path) -> None:
     """No NaN; the thresholds and the verdict are in it."""
     found = full(plan=LoadPlan(fail_on={"gap": 1.0}))
-    report.write(found, TOPOLOGY, tmp_path)
+    stress_report.write(found, TOPOLOGY, tmp_path)
     read = json.loads((tmp_path / "stress.json").read_text(encoding="utf-8"))
 
     assert read == json.loads(json.dumps(found.as_json())) | release.as_json()
@@ -157,7 +156,7 @@ def test_problem_is_on_the_page() -> None:
 
 def test_table_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
     """Figures, errors, problems: an operator without a browser knows."""
-    report.show(full(plan=LoadPlan(fail_on={"errors": 0})))
+    stress_report.show(full(plan=LoadPlan(fail_on={"errors": 0})))
     shown = capsys.readouterr().out
 
     assert "2,5 s (à 4,0 s)" in shown
@@ -167,7 +166,7 @@ def test_table_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_markup_in_a_message_is_not_run(capsys: pytest.CaptureFixture[str]) -> None:
     """Rich would take brackets for a style, and fail on an unknown one."""
-    report.show(full(errors=(ErrorClass("requête", "57", 1, "[/red][bold]", 0.0),)))
+    stress_report.show(full(errors=(ErrorClass("requête", "57", 1, "[/red][bold]", 0.0),)))
 
     assert "[/red][bold]" in capsys.readouterr().out
 
@@ -176,14 +175,16 @@ def test_live_line() -> None:
     """Elapsed, rate, latencies, gap, errors by class, in that order."""
     seen = Snapshot(75.2, 9000, seconds()[0], (ERROR,), 2.5)
 
-    assert report.progress_line(seen).plain == (
+    assert stress_report.progress_line(seen).plain == (
         "1 min 15 s  100 req/s  p50/p99 2,0/20,0 ms  coupure max 2,5 s  requête 57 × 4"
     )
 
 
 def test_live_line_before_anything() -> None:
     """A run that has just begun, and does not write."""
-    assert report.progress_line(Snapshot(0.2, 0, None, (), None)).plain == "0 s  aucune erreur"
+    assert (
+        stress_report.progress_line(Snapshot(0.2, 0, None, (), None)).plain == "0 s  aucune erreur"
+    )
 
 
 def test_gap_is_shaded() -> None:

@@ -14,10 +14,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import Home
 from citadelle.lab.load import run
+from citadelle.lab.load.ledger import Ledger, Verdict, compare
 from citadelle.lab.load.load import Load
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import ErrorClass, Result
-from citadelle.lab.load.verdict import Ledger, Verdict, compare
 from tests.unit import factory
 from tests.unit.stress_lab import Clock, Cluster, fail, result
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from citadelle.lab.load.pace import LoadPlan
+from citadelle.lab.load.ledger import RECORD, Entry, WriteOutcome, compare
+from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import Gap
-from citadelle.lab.load.verdict import RECORD, Entry, WriteOutcome, compare
 from citadelle.lab.load.worker import LedgerClient
 from tests.unit import stress_lab
 from tests.unit.stress_lab import LOST, Clock, Cluster, fail

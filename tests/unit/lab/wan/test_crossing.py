@@ -8,8 +8,8 @@ from ipaddress import IPv4Address
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.wan import crossing
-from citadelle.lab.wan.crossing import NETWORKS, CrossSitePeers
+from citadelle.lab.wan import cross_site
+from citadelle.lab.wan.cross_site import NETWORKS, CrossSitePeers
 from citadelle.model.topology import Topology
 from tests.laboratory import NODES
 from tests.unit import factory
@@ -28,7 +28,7 @@ THREE = factory.topology(
 
 def ends(topology: Topology, site: str = "") -> dict[str, set[str]]:
     """Return the peers of each machine at the chosen end."""
-    found = crossing.one_end(topology, crossing.sites(topology, site))
+    found = cross_site.one_end(topology, cross_site.sites(topology, site))
     return {c.node: set(c.peers) for c in found}
 
 
@@ -39,14 +39,14 @@ def test_the_remote_alone_is_cut() -> None:
 
 def test_both_ends_slow_down() -> None:
     """Each machine that has somebody on the other side."""
-    found = crossing.both_ends(TWO, crossing.sites(TWO))
+    found = cross_site.both_ends(TWO, cross_site.sites(TWO))
 
     assert {c.node for c in found} == set(NODES)
 
 
 def test_each_pair_of_machines_once_in_each_direction() -> None:
     """A packet that waited twice would be twice as late."""
-    both = {c.node: c.peers for c in crossing.both_ends(THREE, crossing.sites(THREE))}
+    both = {c.node: c.peers for c in cross_site.both_ends(THREE, cross_site.sites(THREE))}
 
     for node, peers in both.items():
         assert len(peers) == len(set(peers))
@@ -76,20 +76,22 @@ def test_one_site_of_three() -> None:
 def test_a_site_that_is_none() -> None:
     """Refused, with those that are."""
     with pytest.raises(CitadelleError, match=r"« dc9 » inconnu \(dc1, dc2\)"):
-        crossing.sites(TWO, "dc9")
+        cross_site.sites(TWO, "dc9")
 
 
 def test_one_datacentre_has_no_line() -> None:
     """Said, instead of a success without effect."""
     with pytest.raises(CitadelleError, match="pas de lien entre centres"):
-        crossing.sites(factory.topology(**factory.ONE_SITE))
+        cross_site.sites(factory.topology(**factory.ONE_SITE))
 
 
-@pytest.mark.parametrize("rules", [crossing.drop_rules, crossing.mark_rules, crossing.class_rules])
+@pytest.mark.parametrize(
+    "rules", [cross_site.drop_rules, cross_site.mark_rules, cross_site.class_rules]
+)
 def test_clients_and_the_host_are_no_peers(rules: object) -> None:
     """No address of `front`, no bridge's own: operators and applications are not slowed."""
     assert callable(rules)
-    peers = crossing.both_ends(TWO, ("dc2",))
+    peers = cross_site.both_ends(TWO, ("dc2",))
     text = "".join(rules(TWO, found, "by=cut site=") for found in peers)
     seen = {IPv4Address(a) for a in re.findall(r"\d+\.\d+\.\d+\.\d+", text)}
 
@@ -101,7 +103,7 @@ def test_clients_and_the_host_are_no_peers(rules: object) -> None:
 
 def test_loopback_is_never_slowed() -> None:
     """The gateway speaks to PostgreSQL from the clients' own addresses."""
-    text = crossing.drop_rules(TWO, CrossSitePeers("pg3", ("pg1",)), "by=cut site=")
+    text = cross_site.drop_rules(TWO, CrossSitePeers("pg3", ("pg1",)), "by=cut site=")
 
     assert text.index('iif "lo" accept') < text.index("ip saddr")
     assert text.index('oif "lo" accept') < text.index("ip daddr")

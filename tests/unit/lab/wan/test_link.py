@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.wan import command
-from citadelle.lab.wan.command import Action
+from citadelle.lab.wan import emulation
+from citadelle.lab.wan.emulation import Action
 from citadelle.lab.wan.link import Link, parse
 
 
@@ -76,7 +76,7 @@ def test_words_read_back(link: Link) -> None:
 def test_orders(flags: dict[str, bool], order: Action) -> None:
     """No option: nothing is changed."""
     options = {"cut": False, "off": False} | flags
-    assert command.parse_options("", "", "", "", site="", **options) == order
+    assert emulation.parse_options("", "", "", "", site="", **options) == order
 
 
 @pytest.mark.parametrize(
@@ -86,4 +86,4 @@ def test_orders(flags: dict[str, bool], order: Action) -> None:
 def test_contradictions(latency: str, cut: bool, off: bool, site: str) -> None:
     """Nothing is guessed."""
     with pytest.raises(CitadelleError):
-        command.parse_options(latency, "", "", "", cut=cut, off=off, site=site)
+        emulation.parse_options(latency, "", "", "", cut=cut, off=off, site=site)

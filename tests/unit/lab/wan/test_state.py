@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.clients import namespace
-from citadelle.lab.wan.command import CUT, DELAY_LINE, NETEM, Impairment, LinkState
-from citadelle.lab.wan.crossing import TABLE
+from citadelle.clients.oneoff import namespace
+from citadelle.lab.wan.cross_site import TABLE
+from citadelle.lab.wan.emulation import CUT, DELAY_LINE, NETEM, Impairment, LinkState
 from tests.laboratory import NODES
 from tests.unit.lab.wan.test_crossing import REMOTE, TWO
 

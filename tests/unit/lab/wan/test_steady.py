@@ -6,8 +6,8 @@ import dataclasses
 
 import pytest
 
-from citadelle.lab.wan import steady
-from citadelle.lab.wan.steady import Sample, StabilityResult
+from citadelle.lab.wan import stability
+from citadelle.lab.wan.stability import Sample, StabilityResult
 from tests.unit import chaos_lab
 
 CALM = StabilityResult(
@@ -52,10 +52,13 @@ def test_not_held(changes: dict[str, object], problem: str) -> None:
 
 def test_lags_are_read() -> None:
     """As psql prints them, unaligned."""
-    assert steady.parse_lags("pg2|0|0\npg3|8192|0.161\n") == {"pg2": (0, 0.0), "pg3": (8192, 0.161)}
+    assert stability.parse_lags("pg2|0|0\npg3|8192|0.161\n") == {
+        "pg2": (0, 0.0),
+        "pg3": (8192, 0.161),
+    }
 
 
 def test_first_count_is_no_change() -> None:
     """A counter runs since the member started; a silent member has none."""
-    assert steady.difference(3, 3) == 0
-    assert steady.difference(3, None) is None
+    assert stability.difference(3, 3) == 0
+    assert stability.difference(3, None) is None

@@ -9,9 +9,9 @@ import pytest
 
 from citadelle.clients.postgres import SSL_REQUEST
 from citadelle.lab.wire.canaries import PROXY_V2
-from citadelle.lab.wire.judgement import Fault, Kind
 from citadelle.lab.wire.packets import ACK
-from citadelle.lab.wire.records import ALERT_SIZE, FINISHED_SIZES
+from citadelle.lab.wire.stream_checks import Fault, Kind
+from citadelle.lab.wire.tls import ALERT_SIZE, FINISHED_SIZES
 from tests.unit import pcaps
 from tests.unit.pcaps import Talk, alert, client_hello, data, finished, server_hello
 from tests.unit.wire_lab import CANARY, TOPOLOGY, faults, judged, last, talk

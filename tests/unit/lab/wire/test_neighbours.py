@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.lab.wire import packets
 from citadelle.lab.wire.canaries import PROXY_V2, Canaries
-from citadelle.lab.wire.neighbours import NonTcpCounter, NonTcpTraffic
+from citadelle.lab.wire.non_tcp import NonTcpCounter, NonTcpTraffic
 from citadelle.lab.wire.packets import NonTcpPacket
 from tests.unit import factory, pcaps
 

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.workspace import Home
-from citadelle.lab.wire import records
-from citadelle.lab.wire.records import RecordParser
+from citadelle.lab.wire import tls
+from citadelle.lab.wire.tls import RecordParser
 from citadelle.model.cluster import Cluster
 
 # As Ethernet cuts it.
@@ -74,13 +74,13 @@ def _shake(
 def test_real_tls_is_read(ready: Cluster, version: ssl.TLSVersion, name: str, late: bool) -> None:
     """OpenSSL's own bytes, with this project's certificates, not only ours."""
     up, down = _exchange(ready.home, version)
-    asked, answered = walk(records.CLIENT_HELLO, up, late), walk(records.SERVER_HELLO, down, late)
+    asked, answered = walk(tls.CLIENT_HELLO, up, late), walk(tls.SERVER_HELLO, down, late)
 
     assert (asked.broken, answered.broken) == ("", "")
     assert asked.client is not None
     assert asked.client.sni == "pg1"
     assert answered.server is not None
-    assert records.version_name(answered.server.version) == name
+    assert tls.version_name(answered.server.version) == name
     assert min(asked.records, answered.records) > 5
 
 
@@ -112,7 +112,7 @@ def _asked(home: Home, plane: str, name: str) -> tuple[RecordParser, RecordParse
         server.do_handshake()
         server.write(b"HTTP/1.1 200 OK\r\n\r\n")
     said[1] += down.read()
-    return walk(records.CLIENT_HELLO, said[0], False), walk(records.SERVER_HELLO, said[1], False)
+    return walk(tls.CLIENT_HELLO, said[0], False), walk(tls.SERVER_HELLO, said[1], False)
 
 
 @pytest.mark.parametrize(

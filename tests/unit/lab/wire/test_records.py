@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
-from citadelle.lab.wire import records
-from citadelle.lab.wire.records import RecordParser
+from citadelle.lab.wire import tls
+from citadelle.lab.wire.tls import RecordParser
 from tests.unit.pcaps import alert, client_hello, data, record, server_hello
 
 # One segment, cuts inside headers and messages, and byte by byte.
@@ -26,14 +26,14 @@ def client(
     content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
 ) -> RecordParser:
     """Walk what a client sends."""
-    return walk(RecordParser(records.CLIENT_HELLO, preamble, late), content, cut)
+    return walk(RecordParser(tls.CLIENT_HELLO, preamble, late), content, cut)
 
 
 def server(
     content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
 ) -> RecordParser:
     """Walk what a server sends."""
-    return walk(RecordParser(records.SERVER_HELLO, preamble, late), content, cut)
+    return walk(RecordParser(tls.SERVER_HELLO, preamble, late), content, cut)
 
 
 @pytest.mark.parametrize("cut", CUTS)
@@ -41,23 +41,23 @@ def test_client_hello_is_read(cut: int) -> None:
     """The name asked for, the versions and suites offered."""
     found = client(client_hello("etcd1") + data() + data(), cut)
 
-    assert found.client == records.ClientHello("etcd1", (0x0304, 0x0303), (0x1301, 0xC02B))
+    assert found.client == tls.ClientHello("etcd1", (0x0304, 0x0303), (0x1301, 0xC02B))
     assert (found.broken, found.records, found.truncated) == ("", 3, False)
 
 
 @pytest.mark.parametrize("cut", CUTS)
-@pytest.mark.parametrize("version", [records.TLS_1_3, 0x0303, 0x0302, 0x0301])
+@pytest.mark.parametrize("version", [tls.TLS_1_3, 0x0303, 0x0302, 0x0301])
 def test_negotiated_version_is_read(version: int, cut: int) -> None:
     """In TLS 1.3 an extension says it, the field of old says 1.2."""
     found = server(server_hello(version, 0xC02B) + data(), cut)
 
-    assert found.server == records.ServerHello(version, 0xC02B, retry=False)
+    assert found.server == tls.ServerHello(version, 0xC02B, retry=False)
     assert found.broken == ""
 
 
 def test_retry_is_not_the_answer() -> None:
     """A HelloRetryRequest looks like a ServerHello: the one that counts comes after it."""
-    change = record(records.CHANGE_CIPHER_SPEC, b"\x01")
+    change = record(tls.CHANGE_CIPHER_SPEC, b"\x01")
     found = server(server_hello(retry=True) + change + server_hello(suite=0x1302) + data())
 
     assert found.retried
@@ -151,8 +151,8 @@ def test_clear_handshake_after_the_keys_is_found() -> None:
 
 def test_longest_record_is_accepted() -> None:
     """2^14 + 256 bytes (RFC 8446, 5.2), and one more is refused."""
-    assert client(client_hello() + data(records.LONGEST)).broken == ""
-    assert client(client_hello() + data(records.LONGEST + 1)).broken
+    assert client(client_hello() + data(tls.LONGEST)).broken == ""
+    assert client(client_hello() + data(tls.LONGEST + 1)).broken
 
 
 @pytest.mark.parametrize("cut", CUTS)
@@ -247,12 +247,12 @@ def test_late_stream_shows_its_handshake_if_captured() -> None:
     found = server(server_hello() + data(), late=True)
 
     assert found.server is not None
-    assert found.server.version == records.TLS_1_3
+    assert found.server.version == tls.TLS_1_3
 
 
 def test_nothing_is_read_behind_a_hole() -> None:
     """Records cannot be followed there; the stream says that bytes are missing."""
-    parser = RecordParser(records.CLIENT_HELLO)
+    parser = RecordParser(tls.CLIENT_HELLO)
     parser.feed(client_hello() + data())
     parser.gap()
     parser.feed(HTTP)

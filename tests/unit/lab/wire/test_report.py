@@ -14,9 +14,9 @@ import pytest
 from rich.console import Console
 
 from citadelle.base.numbers import size
-from citadelle.lab.report import writer
-from citadelle.lab.wire import picture, report
-from citadelle.lab.wire.verdict import OBSERVED_FLOWS, Result
+from citadelle.lab.report import wire_report, writer
+from citadelle.lab.wire import diagram
+from citadelle.lab.wire.analysis import OBSERVED_FLOWS, Result
 from citadelle.model.topology import NETWORKS
 from tests.unit.wire_lab import CANARY, exercise, judged, talk
 
@@ -44,7 +44,7 @@ def html(result: Result) -> str:
     """Return the page."""
     with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
         patch.setattr(writer, "now", lambda: DATE)
-        report.write(result, STEPS, Path(folder), VERSIONS)
+        wire_report.write(result, STEPS, Path(folder), VERSIONS)
         return Path(folder, "wire.html").read_text(encoding="utf-8")
 
 
@@ -52,7 +52,7 @@ def text(result: Result) -> str:
     """Return the table as an operator sees it."""
     console = Console(width=80, file=io.StringIO())
     with console.capture() as shown:
-        console.print(report.table(result))
+        console.print(wire_report.table(result))
     return shown.get()
 
 
@@ -143,7 +143,7 @@ def test_each_network_has_its_picture(proven: Result) -> None:
 
 def test_faulty_conversation_is_red(refuted: Result) -> None:
     """And says how many."""
-    (panel,) = (p for p in picture.panels(refuted.streams) if p.network == "dcs")
+    (panel,) = (p for p in diagram.panels(refuted.streams) if p.network == "dcs")
 
     assert sorted(a.label for a in panel.arrows if a.faulty) == [
         "22 : 1 flux, dont 1 en faute",
@@ -153,8 +153,8 @@ def test_faulty_conversation_is_red(refuted: Result) -> None:
 
 def test_boxes_do_not_overlap(refuted: Result) -> None:
     """Whatever the number of conversations; arrows touch the boxes of their ends."""
-    for panel in picture.panels(refuted.streams):
-        for x in (0, picture.WIDTH - picture.BOX_WIDTH):
+    for panel in diagram.panels(refuted.streams):
+        for x in (0, diagram.WIDTH - diagram.BOX_WIDTH):
             column = sorted((b for b in panel.boxes if b.x == x), key=lambda b: b.y)
             ends = [b.y + b.height for b in column]
             assert all(end < b.y for end, b in zip(ends, column[1:], strict=False))
@@ -163,7 +163,7 @@ def test_boxes_do_not_overlap(refuted: Result) -> None:
 
 def test_files_are_written(refuted: Result, tmp_path: Path) -> None:
     """For people and for programs."""
-    report.write(refuted, STEPS, tmp_path / "rapports", VERSIONS)
+    wire_report.write(refuted, STEPS, tmp_path / "rapports", VERSIONS)
     found = json.loads((tmp_path / "rapports" / "wire.json").read_text(encoding="utf-8"))
 
     assert (tmp_path / "rapports" / "wire.html").is_file()

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
+from citadelle.lab.wire.analysis import OBSERVED_FLOWS, analyse
 from citadelle.lab.wire.canaries import PROXY_V2
-from citadelle.lab.wire.judgement import Fault, Kind
-from citadelle.lab.wire.records import ALERT_SIZE
-from citadelle.lab.wire.verdict import OBSERVED_FLOWS, analyse
+from citadelle.lab.wire.stream_checks import Fault, Kind
+from citadelle.lab.wire.tls import ALERT_SIZE
 from citadelle.model.topology import NETWORKS
 from tests.unit import pcaps, wire_lab
 from tests.unit.pcaps import Talk, alert, client_hello, data, finished, server_hello

@@ -1,0 +1,139 @@
+"""The read-only database tasks: list, show, dump, and the review of privileges."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from invoke.context import Context
+from invoke.tasks import task
+
+from citadelle.base.numbers import quantity, size
+from citadelle.base.progress import Steps, console, plain, table
+from citadelle.base.workspace import SITE
+from citadelle.commands.shared import JSON, current_cluster, handle_errors, write_json
+
+TITLES = {
+    "session": "Par PgBouncer, pour tout logiciel",
+    "pooled": "Par PgBouncer, en mode {}",
+    "pooled_ro": "De même, sur les réplicas",
+    "rw": "Sans PgBouncer",
+    "ro": "De même, sur les réplicas",
+}
+FORMS = {"url": "libpq", "one_host": "un seul hôte", "jdbc": "JDBC"}
+
+
+@task(name="list", help=JSON)
+def db_list(_c: Context, json: bool = False) -> None:
+    """Montrer les bases : taille, rôles, connexions."""
+    from citadelle.databases import listing
+
+    with handle_errors():
+        found = listing.describe(current_cluster())
+        if json:
+            write_json({"databases": found})
+            return
+        numbers = ("Taille", "Connexions", "Comptes")
+        grid = table("Bases", "Base", "Propriétaire", *numbers, "Première fin", numbers=numbers)
+        for one in found:
+            end = min(
+                (role["expires"][:10] for role in one["roles"] if role["expires"]), default=""
+            )
+            cells = (one["name"], one["owner"] or "(non déclarée)", _size(one))
+            grid.add_row(
+                *map(plain, cells), str(one["connections"] or 0), str(len(one["roles"])), end
+            )
+        console.print(grid, emoji=False)
+        console.print("« invoke db.show NOM » donne ses comptes et ses adresses.")
+
+
+def _size(one: dict[str, Any]) -> str:
+    return "absente" if one["size_bytes"] is None else size(one["size_bytes"])
+
+
+@task(name="show", positional=["name"], help={"name": "La base.", **JSON})
+def db_show(_c: Context, name: str, json: bool = False) -> None:
+    """Montrer une base, ses comptes et ses adresses."""
+    from citadelle.databases import listing
+    from citadelle.observe import show
+
+    with handle_errors():
+        name = show.declared_database((cluster := current_cluster()).settings, name)
+        one = next(one for one in listing.describe(cluster) if one["name"] == name)
+        if json:
+            write_json(one)
+        else:
+            console.print(plain("\n".join(_describe(one))), soft_wrap=True, emoji=False)
+
+
+def _describe(one: dict[str, Any]) -> Iterator[str]:
+    yield f"{one['name']}, à {one['owner']} : {_size(one)}"
+    if one["encoding"]:
+        used = quantity(one["connections"], "connexion")
+        yield f"{one['encoding']}, {one['locale']} ; {used} au primaire"
+    for role in one["roles"]:
+        words = [role["profile"], f"depuis {', '.join(role['networks']) or 'partout'}"]
+        words += [f"jusqu'au {role['expires'][:10]}"] if role["expires"] else []
+        words += [] if role["login"] else ["sans mot de passe"]
+        yield f"  {role['name']} : {' ; '.join(words)}"
+    for way, forms in one["addresses"].items():
+        yield f"\n{TITLES[way].format(one['pool_mode'])}"
+        yield from (f"  {title:<12} {forms[form]}" for form, title in FORMS.items())
+
+
+@task(
+    name="dump",
+    positional=["name"],
+    help={
+        "name": "La base.",
+        "to": "Le fichier, en .sql ou .sql.gz ; NOM.sql sinon.",
+        "create": "Le fichier crée aussi la base, avec son encodage, sa locale et ses réglages.",
+    },
+)
+def db_dump(_c: Context, name: str, to: str = "", create: bool = False) -> None:
+    """Écrire une base en SQL, pour un PostgreSQL ordinaire.
+
+    Exemple : invoke db.dump dpi --create --to dpi.sql.gz
+    """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases.dump import writer
+    from citadelle.databases.dump.source import Source
+    from citadelle.observe import show
+
+    with handle_errors("aucun fichier n'est à moitié écrit"):
+        name = show.declared_database(s := (cluster := current_cluster()).settings, name)
+        path = Path(to).expanduser()
+        writer.require(path := path / f"{name.replace('/', '_')}.sql" if path.is_dir() else path)
+        source = Source.node(cluster.topology, Patroni(cluster).require_leader(), name)
+        dump = writer.Dump(s, s.catalog.database(name), source, create)
+        with Steps().step(f"Dump de « {plain(name)} »") as report:
+            dump.write(path, report)
+        where = "postgres" if create else "une base vide"
+        summary = f"{path} : {size(path.stat().st_size)}, {quantity(dump.rows, 'ligne')}, en clair."
+        console.print(plain(f"{summary} À jouer par psql dans {where}."), soft_wrap=True)
+
+
+@task(name="rights")
+def db_rights(_c: Context) -> None:
+    """Écrire la revue des droits : qui peut quoi, où, d'où.
+
+    Lue sur le cluster, droits donnés à la main compris : reports/droits.html, droits.csv et
+    droits.json.
+    """
+    from citadelle.base import pages
+    from citadelle.clients.patroni import Patroni
+    from citadelle.observe import rights
+    from citadelle.observe.rights import rights_report
+
+    with handle_errors():
+        # Delete the previous review first, so that it cannot pass for the result of a failed run.
+        pages.forget(pages.REPORTS, rights_report.STEM)
+        (pages.REPORTS / f"{rights_report.STEM}.csv").unlink(missing_ok=True)
+        cluster = current_cluster()
+        leader = Patroni(cluster).require_leader()
+        with Steps().step("Lecture des droits") as report:
+            accounts = rights.review(cluster, leader, report)
+        written = rights_report.write(pages.REPORTS, cluster.name, leader, accounts)
+        names = ", ".join(str(path.relative_to(SITE)) for path in written)
+        console.print(plain(f"Rapport : {names}"))

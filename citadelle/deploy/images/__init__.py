@@ -1,0 +1,243 @@
+"""Name the images, one per role, and find which exist, came from a bundle or were exported.
+
+A tag is the digest of this project's sources, followed by the *edition* of Debian's packages: the
+time when `invoke update` last refreshed them. An existing image is assumed to match its tag.
+image_build.py builds the images.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Container, Iterable, Iterator, Mapping
+from pathlib import Path
+
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT, SITE
+from citadelle.clients import engine
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import Settings
+from citadelle.model.topology import Topology
+from citadelle.model.topology.roles import UID
+
+# Debian's major version of PostgreSQL, and the images that depend on the version and extensions.
+DEBIAN_MAJOR, WITH_POSTGRESQL = "17", ("pg", "tools")
+STAGES = (
+    *("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "vip", "watch"),
+    "tools",
+)
+SOURCES = ROOT / "docker"
+LOCK = SOURCES / "patroni" / "requirements.lock"
+# dnf is a separate image (citadelle/airgap/rpms/dnf.py).
+IGNORED = ("compose.yaml.j2", "__pycache__", "dnf")
+# The date of their package index is not checked, so minimum versions keep old vulnerabilities out.
+ETCD_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM = "3.5.30", "1.26.1", "18.6"
+PGBACKREST_MINIMUM = "2.60.0"
+ARGUMENTS = {
+    **{f"UID_{role.upper()}": str(uid) for role, uid in UID.items()},
+    "ETCD_MINIMUM": ETCD_MINIMUM,
+    "PGBACKREST_MINIMUM": PGBACKREST_MINIMUM,
+    "PGBOUNCER_MINIMUM": PGBOUNCER_MINIMUM,
+    "POSTGRESQL_MINIMUM": POSTGRESQL_MINIMUM,
+}
+# The edition belongs to the checkout, like docker/: each cluster gets it at its next `up` or
+# `roll`.
+EDITION = SITE / "build" / "edition"
+
+# airgap-install lists here, with their IDs, the images that it checked against what was signed.
+VERIFIED_FILE = SITE / ".citadelle-images.json"
+# The label of an image to which files were added. Its value is the ID of the bundle image that
+# lacks them, because labels are inherited: a later bundle may carry this image, files included.
+EXTENDED_LABEL = "extended"
+
+
+def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
+    """Return the images' tag for an edition, by default the current one."""
+    s = topology.settings
+    return _tag(s.base_image, edition) + (suffix(s) if stage in WITH_POSTGRESQL else "")
+
+
+def _tag(base: str, edition: str | None) -> str:
+    edition = current_edition() if edition is None else edition
+    return "-".join(filter(None, (_digest(base), edition)))
+
+
+def suffix(s: Settings) -> str:
+    """Return the tag suffix of PostgreSQL's images, from PG_MAJOR and PG_EXTENSIONS."""
+    major = "" if s.pg_major == DEBIAN_MAJOR else f"-pg{s.pg_major}"
+    more = hashlib.sha256(" ".join(s.pg_extensions).encode()).hexdigest()[:8]
+    return major + (f"-{more}" if s.pg_extensions else "")
+
+
+def tag_of(image: str) -> str:
+    """Return the tag in an image's full name."""
+    return image.rpartition(":")[2]
+
+
+def current_edition() -> str:
+    """Return the current edition, which is empty until the first `update`."""
+    return EDITION.read_text(encoding="ascii") if EDITION.is_file() else ""
+
+
+def _digest(base: str) -> str:
+    """Return the digest of the Dockerfile, its files and arguments, and the name of the base."""
+    total = hashlib.sha256(base.encode())
+    for path in _sources():
+        total.update(path.relative_to(SOURCES).as_posix().encode() + path.read_bytes())
+    total.update(repr(sorted(ARGUMENTS.items())).encode())
+    return total.hexdigest()[:12]
+
+
+def _sources() -> list[Path]:
+    """Return the files that images are built from, without Python's bytecode caches."""
+    found = (path for path in SOURCES.rglob("*") if path.is_file())
+    return sorted(p for p in found if not set(p.relative_to(SOURCES).parts) & set(IGNORED))
+
+
+def copy_sources(context: Path) -> None:
+    """Copy the sources into a build context, with the two file modes that git knows.
+
+    An installed package may be read-only or private, and COPY keeps modes, which the tag ignores.
+    """
+    for source in _sources():
+        target = context / source.relative_to(SOURCES)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_bytes(source.read_bytes())
+        target.chmod(files.mode(source))
+    for folder in filter(Path.is_dir, context.rglob("*")):
+        folder.chmod(0o755)
+
+
+def name(topology: Topology, stage: str, edition: str | None = None) -> str:
+    """Return an image's full name."""
+    return f"{topology.settings.cluster_name}/{stage}:{tag(topology, edition, stage)}"
+
+
+def bundle_name(stage: str, edition: str | None = None, own: str = "") -> str:
+    """Return the name that an image has in an air-gap bundle.
+
+    It ignores the base image, which the offline site cannot choose. ``own`` is the tag's `suffix`.
+    """
+    more = own if stage in WITH_POSTGRESQL else ""
+    return f"citadelle-airgap/{stage}:{_tag('', edition)}{more}"
+
+
+def missing(
+    topology: Topology, edition: str | None = None, present: set[str] | None = None
+) -> list[str]:
+    """Return the stages that have no image yet in ``present``, by default in the local engine."""
+    present, s = present or known(_own(topology)), topology.settings
+    common = _tag(s.base_image, edition)  # it reads every source
+    tags = {stage: common + (suffix(s) if stage in WITH_POSTGRESQL else "") for stage in STAGES}
+    return [stage for stage in STAGES if f"{s.cluster_name}/{stage}:{tags[stage]}" not in present]
+
+
+def _own(topology: Topology) -> str:
+    return f"{topology.settings.cluster_name}/*"
+
+
+def known(pattern: str = "") -> set[str]:
+    """Return the names of the engine's images; a pattern is faster, as each match is sized."""
+    return {*engine.images.identifiers(pattern)}
+
+
+def sizes(topology: Topology) -> dict[str, int]:
+    """Return the size of each image, in bytes (layers that images share count in each)."""
+    return {stage: size(name(topology, stage)) for stage in STAGES}
+
+
+def size(image: str) -> int:
+    """Return an image's size unpacked; with containerd's store, `inspect` gives it compressed."""
+    return sum(step.size for step in engine.images.history(image))
+
+
+def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
+    """Return the latest edition available here, even from a bundle or another checkout.
+
+    It is older than the current edition only if a bundle brought it and nothing else is available.
+    """
+    present = present or known(_own(topology))
+    own = editions(present, name(topology, "pod", ""))
+    own = {one for one in own if not missing(topology, one, present)}
+    brought = editions(verified_ids(), bundle_name("pod", ""))
+    latest = max({current_edition(), *own, *brought})
+    return max(brought) if brought and latest not in own else latest
+
+
+def editions(names: Iterable[str], first: str) -> set[str]:
+    """Return the editions of an image among ``names``; ``first`` is its name without an edition."""
+    return {one.removeprefix(first).removeprefix("-") for one in names if one.startswith(first)}
+
+
+def ready(topology: Topology) -> dict[str, str]:
+    """Return the images that a build would reuse, by stage; nothing if one must be built."""
+    edition, present = latest_edition(topology), known()
+    own = {stage: name(topology, stage, edition) for stage in STAGES}
+    asked = suffix(topology.settings)
+    brought = {stage: bundle_name(stage, edition, asked) for stage in STAGES}
+    found = (own, brought if verified_ids().keys() >= set(brought.values()) else {})
+    return next((one for one in found if one and present.issuperset(one.values())), {})
+
+
+def verified_ids() -> dict[str, str]:
+    """Return the identifiers of the images that airgap-install has verified, by name."""
+    found: dict[str, str] = (
+        json.loads(VERIFIED_FILE.read_bytes()) if VERIFIED_FILE.is_file() else {}
+    )
+    return found
+
+
+def earlier_bundle_images(names: Iterable[str]) -> list[str]:
+    """Return the names of the images of earlier bundles from which these images were derived."""
+    origins, rows = {*map(bundle_origin, names)}, engine.images.identifiers().items()
+    return sorted(name for name, one in rows if one in origins and name not in verified_ids())
+
+
+def require_verified(image: str, verified: Mapping[str, str]) -> str:
+    """Return an image's ID, after checking that it is the verified one: anybody can retag."""
+    found = engine.images.get(image).id
+    if found != verified[image]:
+        raise CitadelleError(
+            f"L'image {image} n'est plus celle que airgap-install a vérifiée : relancez-le."
+        )
+    return found
+
+
+def bundle_origin(image: str) -> str | None:
+    """Return the ID of the bundle image from which this image was derived, if any."""
+    return engine.images.get(image).labels.get("bundle")
+
+
+def is_extended(image: str) -> bool:
+    """Tell whether an image has files that the bundle image it was derived from lacks."""
+    added_to = engine.images.get(image).labels.get(EXTENDED_LABEL)
+    return bool(added_to) and added_to == bundle_origin(image)
+
+
+def record_export(cluster: Cluster, place: Path) -> None:
+    """Record that an export or a bundle contains the cluster's images."""
+    image = name(cluster.topology, "pg")
+    exported = _exports(cluster) | dict.fromkeys((image, engine.images.get(image).id), str(place))
+    files.replace(cluster.home.kept_images, json.dumps(exported, indent=1).encode())
+
+
+def export_warnings(cluster: Cluster) -> Iterator[str]:
+    """Yield a French warning if the images were never exported: Debian drops old packages."""
+    if not _is_exported(name(cluster.topology, "pg"), _exports(cluster)):
+        yield (
+            "les images qui relisent ces sauvegardes ne sont gardées nulle part : sans Internet, "
+            "rien ne se restaurerait (« invoke airgap.export », ou « invoke backup.export »)"
+        )
+
+
+def _is_exported(image: str, exported: Container[str]) -> bool:
+    if image not in known() or not bundle_origin(image):
+        return image in exported
+    # Compare by ID, because the image of an earlier bundle may have had the same name.
+    return not is_extended(image) or engine.images.get(image).id in exported
+
+
+def _exports(cluster: Cluster) -> dict[str, str]:
+    path = cluster.home.kept_images
+    return dict(json.loads(path.read_bytes())) if path.is_file() else {}

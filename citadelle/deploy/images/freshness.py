@@ -1,0 +1,99 @@
+"""Check how recent the images' Debian packages are, and whether their versions were tested."""
+
+from __future__ import annotations
+
+import functools
+import json
+import re
+from collections.abc import Iterable
+from datetime import UTC, date, datetime
+
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.clients import engine
+from citadelle.deploy import images
+from citadelle.deploy.images.packages import Package
+
+# These packages follow Debian testing, so they change even when Citadelle does not. Each has its
+# usual name, its oldest accepted version and the last series that was tested.
+TESTED_RANGES = {
+    "etcd-server": ("etcd", images.ETCD_MINIMUM, "3.5"),
+    "pgbouncer": ("PgBouncer", images.PGBOUNCER_MINIMUM, "1.26"),
+    "pgbackrest": ("pgBackRest", images.PGBACKREST_MINIMUM, "2.60"),
+}
+UNTESTED_ADVICE = (
+    "Prenez une version de Citadelle qui l'a testé (« git pull », pip ou bundle), ou éprouvez-le "
+    "hors production, dans un clone : « ./bootstrap nox -s verify -- --complet »."
+)
+
+
+def today() -> date:
+    """Return the current date in UTC, in which all package dates are counted."""
+    return datetime.now(UTC).date()
+
+
+def confirm_up_to_date(home: Home, images: Iterable[str]) -> None:
+    """Record that Debian has no newer packages today for these image IDs."""
+    found = {"date": str(today()), "images": sorted(images)}
+    files.replace(home.debian, json.dumps(found, indent=1).encode())
+
+
+def cache_dates(home: Home, images: Iterable[str]) -> None:
+    """Cache the date of each image's packages; an image ID always names the same layers."""
+    days = {image: str(day) for image, day in _package_dates(home, images).items() if day}
+    files.replace(home.image_days, json.dumps(days, indent=1, sort_keys=True).encode())
+
+
+def _package_dates(home: Home, images: Iterable[str]) -> dict[str, date | None]:
+    noted = json.loads(home.image_days.read_bytes()) if home.image_days.is_file() else {}
+    return {one: date.fromisoformat(noted[one]) if one in noted else _made(one) for one in images}
+
+
+def as_of(home: Home, images: set[str]) -> date | None:
+    """Return the date up to which all these images have Debian's fixes, or None if unknown.
+
+    It is the date of their packages, or of a later `update --check` that found nothing newer.
+    """
+    made = [*_package_dates(home, images).values()]
+    if not made or None in made:
+        return None
+    oldest = min(day for day in made if day)
+    confirmed = json.loads(home.debian.read_bytes()) if home.debian.is_file() else {"images": []}
+    if not images <= set(confirmed["images"]):
+        return oldest
+    return max(oldest, date.fromisoformat(confirmed["date"]))
+
+
+@functools.cache
+def _made(image: str) -> date | None:
+    """Return the date of an image's oldest apt layer, which may come from the build cache."""
+    try:
+        layers = engine.images.history(image)
+    except CitadelleError:  # the image was removed while its container still runs
+        return None
+    days = [one.created for one in layers if "apt-get update" in one.command]
+    return min(days).date() if days else None
+
+
+def untested_warnings(held: Iterable[Package]) -> list[str]:
+    """Return a French warning, with advice, for each version outside its tested range."""
+    found = []
+    for package, version in sorted(
+        {(one.name, one.version) for one in held if one.name in TESTED_RANGES}
+    ):
+        name, oldest, last = TESTED_RANGES[package]
+        if _upstream_version(version) < _upstream_version(oldest) or _upstream_version(version)[
+            :2
+        ] > _upstream_version(last):
+            found.append(
+                f"{name} {version}, venu de Debian testing, est hors de la plage testée "
+                f"({oldest} à {last}.x). {UNTESTED_ADVICE}"
+            )
+    return found
+
+
+def _upstream_version(version: str) -> tuple[int, ...]:
+    """Return upstream's numbers, without Debian's epoch and revision (deb-version(7))."""
+    found = re.search(r"\d+(\.\d+)+", version.rpartition("+really")[2])
+    return tuple(map(int, found[0].split("."))) if found else ()

@@ -1,0 +1,347 @@
+"""Build the base image, Patroni's wheels and each role's image, or fetch images built elsewhere."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+import tempfile
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from datetime import UTC, datetime, timedelta
+from graphlib import TopologicalSorter
+from pathlib import Path
+
+from citadelle import pki
+from citadelle.base import files, lock
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.base.workspace import SITE
+from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import Bind, Confined, Mount, Tmpfs, owned
+from citadelle.deploy import containers, images
+from citadelle.deploy.images import debian, freshness, libraries, packages, shipping
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import Settings
+from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import Machine
+
+# Shared by every cluster of the checkout: wheels hold nothing of a cluster.
+WHEELS = SITE / "build" / "wheels" / "patroni"
+CONTEXT = SITE / "build" / "images"
+# Enough for a slow machine with a slow mirror; a build that takes longer is stuck.
+BUILD_SECONDS = 1800
+# An interrupted build resumes with the packages that it began with, unless they are older than
+# this.
+RESUME_WITHIN = timedelta(hours=3)
+# The stages that make Patroni's wheels, and that install them.
+WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
+# Builds run in parallel, because they wait for the mirror and the disk as much as they compute.
+AT_ONCE = 4
+# These stages form the longest chain, so they are started before the others.
+FIRST = ("forky", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extension", "pg", "tools")
+
+_START = re.compile(r"^(?=FROM )", re.MULTILINE)
+_NAME = re.compile(r"FROM \S+ AS (\S+)")
+_REFERENCE = re.compile(r"^(?:FROM |COPY --from=)(\S+)", re.MULTILINE)
+
+
+def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
+    """Build the images that neither exist nor came with a bundle.
+
+    With ``anew``, always rebuild the images that contain PostgreSQL, from today's packages.
+    """
+    follow_edition(cluster.topology)
+    timescaledb = "timescaledb" in cluster.settings.preloaded
+    # Earlier images are listed by ID, because the new image may take the name of one of them.
+    earlier = engine.images.identifiers(f"{cluster.name}/pg").values() if timescaledb else ()
+    _adopt(cluster, steps)
+    made = [*images.WITH_POSTGRESQL] if anew else images.missing(cluster.topology)
+    if made:
+        _make(cluster, steps, images.current_edition(), made, cache=not anew)
+    if earlier:
+        for kept in libraries.keep_timescaledb(images.name(cluster.topology, "pg"), {*earlier}):
+            console.print(f"  Gardée pour les bases et les sauvegardes qui la chargent : {kept}")
+    listing = cluster.home.packages / f"{images.tag(cluster.topology, stage='pg')}.tsv"
+    if made or not listing.is_file():
+        with steps.step("Liste des paquets de chaque image"):
+            made_of = {stage: images.name(cluster.topology, stage) for stage in images.STAGES}
+            packages.record(listing, made_of)
+    for warning in freshness.untested_warnings(packages.recorded(listing)):
+        console.print(f"  [yellow]![/] {plain(warning)}")
+
+
+def send(cluster: Cluster, steps: Steps) -> None:
+    """Send every image to every machine, so that one archive serves them all."""
+    names = [images.name(cluster.topology, stage) for stage in images.STAGES]
+    machines = dict.fromkeys(cluster.topology.machines, names)
+    shipping.ship(machines, _parent(CONTEXT), steps)
+
+
+def fetch_running(cluster: Cluster, steps: Steps) -> None:
+    """Fetch the running images that are missing here: a rebuild would replace every container."""
+    found, known = containers.observe(cluster)[0], images.known()
+    lacking = {image: name for name, c in found.items() if (image := c.image) not in known}
+    if lacking:
+        machine = cluster.topology.container(next(iter(lacking.values()))).machine
+        fetch(cluster, machine, {images.tag_of(image) for image in lacking}, steps)
+
+
+def fetch(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps) -> None:
+    """Fetch from a machine the images with these tags, which another workstation built."""
+    own = [one for one in owned(cluster, "image", [machine]) if images.tag_of(one) in tags]
+    if not own:
+        return
+    # A single machine is not trusted to decide what all the others will run.
+    known = engine.each(cluster.topology.machines, lambda one: shipping.contents(one, own))
+    mine = known[machine]
+    if other := [m.name for m, theirs in known.items() if theirs != {n: mine[n] for n in theirs}]:
+        raise CitadelleError(
+            f"Images de {machine.name} et de {', '.join(other)} : même nom, autre contenu. "
+            "Quelqu'un en a changé : cherchez qui, avant tout « invoke up »."
+        )
+    shipping.fetch(own, machine, _parent(CONTEXT), steps)
+
+
+def build_standalone(settings: Settings, folder: Path) -> str:
+    """Build a folder's image, which no cluster runs, if needed; its tag is its sources' digest.
+
+    Raises:
+        CitadelleError: when there is neither a base image nor a Debian mirror.
+    """
+    recipe = hashlib.sha256(settings.base_image.encode())
+    for path in sorted(path for path in folder.iterdir() if path.is_file()):
+        recipe.update(path.read_bytes())
+    found = f"citadelle-{folder.name}:{recipe.hexdigest()[:12]}"
+    if found not in images.known():
+        engine.images.build(folder, found, arguments={"BASE": debian.base_image(settings)})
+    return found
+
+
+def renew(cluster: Cluster, steps: Steps) -> None:
+    """Rebuild every image from today's packages; the new edition applies once all are built."""
+    edition = _new_edition(cluster.topology)
+    _make(cluster, steps, edition, images.missing(cluster.topology, edition))
+    _write_edition(edition)
+
+
+def _new_edition(topology: Topology) -> str:
+    """Return the edition of a recently interrupted build, or else a new edition."""
+    now = datetime.now(UTC)
+    begun = max(images.editions(images.known(), images.name(topology, "pod", "")), default="")
+    recent = begun > f"{now - RESUME_WITHIN:%Y%m%d-%H%M}"
+    return begun if recent and images.missing(topology, begun) else f"{now:%Y%m%d-%H%M}"
+
+
+def follow_edition(topology: Topology) -> None:
+    """Switch to the latest edition available here, which another workstation may have built."""
+    if (latest := images.latest_edition(topology)) != images.current_edition():
+        _write_edition(latest)
+
+
+def _write_edition(edition: str) -> None:
+    files.replace(images.EDITION, edition.encode())
+
+
+def _make(
+    cluster: Cluster, steps: Steps, edition: str, stages: Sequence[str], *, cache: bool = True
+) -> None:
+    """Build images of an edition, each as soon as the stages that it needs are built."""
+    # Wheels and build contexts are shared by all the clusters of the checkout.
+    with lock.held(CONTEXT.with_suffix(".lock"), "construction des images", wait=True):
+        with steps.step("Image de base (Debian 13)"):
+            base = debian.base_image(cluster.settings)
+        labels = {**_labels(cluster), "base": debian.identity(base)}
+        arguments = _arguments(cluster.topology, base, edition)
+
+        def make(stage: str) -> None:
+            if stage == WHEEL_BUILDER:
+                _wheels(cluster.topology, base, _labels(cluster))
+            elif stage in stages:
+                image = images.name(cluster.topology, stage, edition)
+                _build(stage, arguments, image, labels, cache=cache)
+            elif cache:
+                # Build this stage once into the cache, so the images that need it share its layers.
+                _build(stage, arguments)
+
+        with steps.step(f"Images : {', '.join(stages)}"):
+            for stage in _concurrently(make, _graph(stages)):
+                if stage in stages:
+                    console.print(f"    Image {stage} prête")
+
+
+def _dockerfile() -> Dockerfile:
+    return Dockerfile((images.SOURCES / "Dockerfile").read_text(encoding="utf-8"))
+
+
+def _graph(stages: Sequence[str]) -> dict[str, set[str]]:
+    """Return the dependencies of each stage."""
+    recipe = _dockerfile()
+    graph = {stage: recipe.needs(stage) for stage in recipe.closure(stages)}
+    if WHEEL_INSTALLER in graph:
+        graph[WHEEL_INSTALLER].add(WHEEL_BUILDER)
+        graph[WHEEL_BUILDER] = recipe.needs(WHEEL_BUILDER)
+    return graph
+
+
+def _concurrently(make: Callable[[str], None], graph: dict[str, set[str]]) -> Iterator[str]:
+    """Build stages in parallel and yield each when done; none is started after a failure."""
+    order = TopologicalSorter(graph)
+    order.prepare()
+    running: dict[Future[None], str] = {}
+    waiting: list[str] = []
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        while order.is_active():
+            waiting = sorted([*waiting, *order.get_ready()], key=lambda one: one not in FIRST)
+            while waiting and len(running) < AT_ONCE:
+                stage = waiting.pop(0)
+                running[pool.submit(make, stage)] = stage
+            for ended in wait(running, return_when=FIRST_COMPLETED).done:
+                ended.result()
+                order.done(stage := running.pop(ended))
+                yield stage
+
+
+def wheels(cluster: Cluster, steps: Steps) -> str:
+    """Build Patroni's wheels into ``WHEELS`` if needed; return the base image that they are for."""
+    with steps.step("Image de base (Debian 13)"):
+        base = debian.base_image(cluster.settings)
+    with steps.step("Roues Python de Patroni"):
+        _wheels(cluster.topology, base, _labels(cluster))
+    return base
+
+
+def _labels(cluster: Cluster) -> dict[str, str]:
+    return {"cluster": cluster.name, "ca": pki.fingerprint(cluster.home)}
+
+
+def _adopt(cluster: Cluster, steps: Steps) -> None:
+    """Give this cluster's name and labels to images that airgap-install has verified and loaded.
+
+    This is redone when a later bundle replaces an image, whose name changes only with docker/.
+    """
+    verified = images.verified_ids()
+    present = images.known() if verified else set()
+    brought = {
+        stage: images.bundle_name(stage, own=images.suffix(cluster.settings))
+        for stage in images.STAGES
+    }
+    for stage in (one for one in images.STAGES if brought[one] in present & verified.keys()):
+        origin = images.require_verified(brought[stage], verified)
+        mine = images.name(cluster.topology, stage)
+        if mine not in present or origin != images.bundle_origin(mine):
+            with steps.step(f"Image {stage}, du bundle"):
+                engine.images.derive(brought[stage], mine, {**_labels(cluster), "bundle": origin})
+
+
+def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
+    s = topology.settings
+    own = {"PG_MAJOR": s.pg_major, "PG_EXTENSIONS": " ".join(s.pg_extensions)}
+    return {**images.ARGUMENTS, **own, "BASE": base, "EDITION": edition}
+
+
+def _build(
+    stage: str,
+    arguments: dict[str, str],
+    name: str = "",
+    labels: dict[str, str] | None = None,
+    *,
+    cache: bool = True,
+) -> None:
+    """Build one stage, from a context of its own: the sources, and the wheels if it needs them."""
+    recipe = _dockerfile()
+    with tempfile.TemporaryDirectory(prefix=CONTEXT.name, dir=_parent(CONTEXT)) as scratch:
+        context = Path(scratch) / stage
+        images.copy_sources(context)
+        (context / "Dockerfile").write_text(recipe.only(stage), encoding="utf-8")
+        if WHEEL_INSTALLER in recipe.closure([stage]):
+            shutil.copytree(WHEELS, context / "wheels")
+        engine.images.build(
+            context, name, target=stage, arguments=arguments, labels=labels, cache=cache
+        )
+
+
+def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
+    """Build the wheels of the lock with the image's own Python; each source's hash is checked."""
+    stamp = WHEELS / "requirements.txt"
+    want = f"# {hashlib.sha256(images.LOCK.read_bytes() + base.encode()).hexdigest()}\n"
+    if stamp.is_file() and stamp.read_text().startswith(want):
+        return
+    builder = images.name(topology, WHEEL_BUILDER)
+    arguments = _arguments(topology, base, images.current_edition())
+    _build(WHEEL_BUILDER, arguments, builder, labels)
+    with tempfile.TemporaryDirectory(dir=_parent(WHEELS)) as scratch:
+        _run_pip(builder, Path(scratch))
+        wheels = sorted(Path(scratch).glob("*.whl"))
+        lines = [want, *(_requirement(wheel) for wheel in wheels)]
+        (Path(scratch) / "requirements.txt").write_text("".join(lines))
+        if WHEELS.exists():
+            shutil.rmtree(WHEELS)
+        # The rename is atomic, because both folders are on the same file system.
+        Path(scratch).rename(WHEELS)
+
+
+def _parent(path: Path) -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    return path.parent
+
+
+def _run_pip(builder: str, target: Path) -> None:
+    """Run pip in the builder; this container alone gets the host's CA bundle and pip settings."""
+    scratch = Tmpfs(options="exec")  # pip runs what it compiles there
+    mounts: list[Mount] = [scratch, Bind(str(target), "/wheels")]
+    mounts += [Bind(str(images.LOCK), "/requirements.lock", read_only=True)]
+    environment = {"HOME": scratch.place}
+    bundle = os.environ.get("PIP_CERT") or os.environ.get("SSL_CERT_FILE")
+    if bundle and Path(bundle).is_file():
+        mounts += [Bind(bundle, "/ca.crt", read_only=True)]
+        environment["PIP_CERT"] = "/ca.crt"
+    passed = [name for name in ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT") if name in os.environ]
+    pip = "python3 -m pip wheel --no-cache-dir --no-build-isolation --require-hashes"
+    command = f"{pip} --requirement /requirements.lock --wheel-dir /wheels"
+    owner = f"{os.getuid()}:{os.getgid()}"
+    container = Confined(
+        builder,
+        "bridge",
+        owner,
+        mounts=mounts,
+        environment=environment,
+        inherited=passed,
+        downloads=True,
+    )
+    container.run("sh", "-c", command, seconds=BUILD_SECONDS)
+
+
+def _requirement(wheel: Path) -> str:
+    project, version = wheel.name.split("-")[:2]
+    digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
+    return f"{project}=={version} --hash=sha256:{digest}\n"
+
+
+class Dockerfile:
+    """A multi-stage Dockerfile whose stages all have a name.
+
+    Docker's classic builder runs every stage that precedes ``--target``, needed or not. Giving each
+    build only the stages that it needs lets several images be built at once.
+    """
+
+    def __init__(self, text: str) -> None:
+        self._header, *stages = _START.split(text)
+        self._stages: dict[str, str] = {_NAME.findall(stage)[0]: stage for stage in stages}
+
+    def needs(self, stage: str) -> set[str]:
+        """Return the stages that this one starts from or copies from."""
+        return {*_REFERENCE.findall(self._stages[stage])} & self._stages.keys()
+
+    def closure(self, stages: Iterable[str]) -> list[str]:
+        """Return these stages and all that they need, in the order of the file."""
+        wanted = {*stages}
+        for stage in reversed(self._stages):
+            if stage in wanted:
+                wanted |= self.needs(stage)
+        return [stage for stage in self._stages if stage in wanted]
+
+    def only(self, stage: str) -> str:
+        """Return a Dockerfile that builds this stage and nothing else."""
+        return self._header + "".join(self._stages[one] for one in self.closure([stage]))

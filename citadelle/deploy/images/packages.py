@@ -1,0 +1,152 @@
+"""List the packages of an image, and ask Debian which of them have updates."""
+
+from __future__ import annotations
+
+import io
+import re
+import tarfile
+from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import astuple, dataclass
+from pathlib import Path
+
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import Confined, Tmpfs
+
+NOBODY = 65534
+# Lists each Debian package with its source package, which Debian's advisories name (dpkg-query(1)),
+# then the Python projects of the role.
+_READ = r"""
+set -e
+format='deb\t${Package}\t${Version}\t${Architecture}\t${source:Package}\t${source:Version}\n'
+dpkg-query --show --showformat="$format"
+find /opt -maxdepth 5 -name '*.dist-info' -printf 'pypi\t%f\n'
+"""
+# This pin priority identifies a security fix, and prefers it to a later point release.
+_SECURITY = 991
+# Runs apt as nobody on a read-only root, against the given dpkg status files, not the image's own.
+_ASK = rf"""
+set -eu
+mkdir -p /tmp/held /tmp/lists/partial && tar --extract --directory=/tmp/held
+printf 'Package: *\nPin: release l=Debian-Security\nPin-Priority: {_SECURITY}\n' > /tmp/preferences
+cat > /tmp/apt.conf <<'END'
+Dir::State "/tmp"; Dir::State::Lists "/tmp/lists"; Dir::Cache "/tmp";
+Dir::Etc::Preferences "/tmp/preferences"; Acquire::Languages "none";
+END
+export APT_CONFIG=/tmp/apt.conf
+apt-get update --error-on=any >&2
+for held in /tmp/held/*; do
+  sed -n 's/^Package: //p' "$held" | xargs apt-cache --option=Dir::State::Status="$held" policy
+done
+"""
+_POLICY = re.compile(r"^(\S+):\n  Installed: (\S+)\n  Candidate: (\S+)\n((?: .*\n)*)", re.MULTILINE)
+_MIRROR_SECONDS = 300
+# The number of images that are read in parallel: enough for two cores.
+AT_ONCE = 3
+
+
+@dataclass(frozen=True, order=True)
+class Package:
+    """An installed package; ``kind`` is the type of its package URL: ``deb`` or ``pypi``."""
+
+    kind: str
+    name: str
+    version: str
+    architecture: str = ""
+    source: str = ""
+    source_version: str = ""
+
+
+@dataclass(frozen=True, order=True)
+class Update:
+    """An available update; ``security`` says whether it is a security fix, or None if unknown."""
+
+    name: str
+    installed: str
+    available: str
+    security: bool | None
+
+
+def installed(image: str) -> list[Package]:
+    """Return the packages of an image, read in a container without a network."""
+    output = Confined(image, user=NOBODY).run("sh", "-c", _READ)
+    return sorted(_package(*line.split("\t")) for line in output.splitlines())
+
+
+def installed_in(images: Iterable[str]) -> dict[str, list[Package]]:
+    """Return the packages of each of several images."""
+    names = sorted(images)
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        return dict(zip(names, pool.map(installed, names), strict=True))
+
+
+def record(path: Path, images: Mapping[str, str]) -> None:
+    """Write each image's packages to a TSV file, which outlives the images."""
+    rows = [("image", "sorte", "nom", "version", "architecture", "source", "version source")]
+    found = installed_in(images.values())
+    for stage, image in images.items():
+        rows.append((stage, "image", image, engine.images.get(image).id, "", "", ""))
+        rows += [(stage, *astuple(package)) for package in found[image]]
+    files.replace(path, "".join("\t".join(row) + "\n" for row in rows).encode())
+
+
+def recorded(path: Path) -> list[Package]:
+    """Return the Debian packages that `record` wrote."""
+    rows = (line.split("\t")[1:] for line in path.read_text(encoding="utf-8").splitlines())
+    return [Package(*row) for row in rows if row[:1] == ["deb"]]
+
+
+def _package(kind: str, name: str, *about: str) -> Package:
+    if kind == "pypi":
+        name, _, version = name.removesuffix(".dist-info").rpartition("-")
+        return Package(kind, name, version)
+    return Package(kind, name, *about)
+
+
+def find_updates(judge: str, held: Iterable[Package]) -> set[Update]:
+    """Ask Debian for updates to packages, using the apt sources of the image ``judge``.
+
+    Raises:
+        CitadelleError: when a mirror does not answer, since nothing can be concluded then.
+    """
+    container = Confined(judge, "bridge", NOBODY, mounts=[Tmpfs()], downloads=True)
+    try:
+        output = container.run("sh", "-c", _ASK, stdin=_status_files(held), seconds=_MIRROR_SECONDS)
+    except CitadelleError as error:
+        raise CitadelleError(
+            "Les dépôts Debian n'ont pas répondu : rien ne dit si les images sont à jour. Sans "
+            f"Internet, installez un bundle plus récent (docs/airgap.md).\n{error}"
+        ) from None
+    return {
+        Update(name, old, new, f" {new} {_SECURITY}\n" in versions)
+        for name, old, new, versions in _POLICY.findall(output)
+        if new != old
+    }
+
+
+def _status_files(held: Iterable[Package]) -> bytes:
+    """Return a tar of dpkg status files, as many as needed to list each version of a package.
+
+    Dependencies are left out, because the images need not be consistent with each other.
+    """
+    versions: dict[str, list[Package]] = {}
+    for package in sorted({one for one in held if one.kind == "deb"}):
+        versions.setdefault(package.name, []).append(package)
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for number in range(max(map(len, versions.values()), default=0)):
+            chosen = (found[min(number, len(found) - 1)] for found in versions.values())
+            text = "\n".join(map(_paragraph, chosen)).encode()
+            info = tarfile.TarInfo(str(number))
+            info.size = len(text)
+            archive.addfile(info, io.BytesIO(text))
+    return buffer.getvalue()
+
+
+def _paragraph(package: Package) -> str:
+    return (
+        f"Package: {package.name}\nStatus: install ok installed\n"
+        f"Version: {package.version}\nArchitecture: {package.architecture}\n"
+    )

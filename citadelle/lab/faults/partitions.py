@@ -1,0 +1,103 @@
+"""Partition or slow down a node's network, with an nftables table in its namespace.
+
+Packets are dropped and not rejected, as when a cable is cut. The restore deletes the table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients.oneoff import namespace
+from citadelle.lab.faults.fault import FaultContext
+from citadelle.lab.wan import delay_line, netem
+from citadelle.lab.wan.cross_site import MARK
+from citadelle.lab.wan.link import Link
+from citadelle.model.topology import Topology
+
+TABLE = "inet citadelle_chaos"
+CLEAR = namespace.drop_table(TABLE)
+# This tc class is distinct from the one that `invoke wan` uses.
+CLASS = "c4a:1"
+# A link between continents.
+SLOW = Link(latency_ms=100, jitter_ms=20)
+
+
+def isolation(topology: Topology) -> str:
+    """Cut a pod off from everything except the probes, which connect from the host.
+
+    The probes are not part of the cluster, and only they can show whether the pod accepts writes.
+    """
+    host, port = topology.gateway_address("pg"), topology.settings.pg_port
+    return namespace.table(
+        TABLE,
+        [f"ip saddr {host} tcp dport {port} accept", "drop"],
+        [f"ip daddr {host} tcp sport {port} accept", "drop"],
+    )
+
+
+def from_etcd(topology: Topology) -> str:
+    """Cut a pod from every etcd member, in both directions."""
+    return from_nodes(topology, topology.etcd)
+
+
+def from_nodes(topology: Topology, nodes: Sequence[str]) -> str:
+    """Cut a node from others, in both directions."""
+    others = namespace.addresses(topology, nodes)
+    return namespace.table(TABLE, [f"ip saddr {others} drop"], [f"ip daddr {others} drop"])
+
+
+def towards(topology: Topology, node: str) -> str:
+    """Drop the packets sent to a node; those that come from it still arrive."""
+    return namespace.table(TABLE, [], [f"ip daddr {namespace.addresses(topology, (node,))} drop"])
+
+
+def delayed(topology: Topology, source: str) -> str:
+    """Mark the packets that come from a primary, for the delay line."""
+    came = namespace.addresses(topology, (source,))
+    return namespace.table(TABLE, [f"ip saddr {came} meta mark set {MARK}"], [])
+
+
+def classed(topology: Topology, source: str) -> str:
+    """Put the packets sent to a primary into the class that netem delays."""
+    left = namespace.addresses(topology, (source,))
+    return namespace.table(TABLE, [], [f"ip daddr {left} meta priority set {CLASS}"])
+
+
+def apply(context: FaultContext, node: str, text: str) -> None:
+    """Load a table into a node's namespace, in one transaction."""
+    context.cut.add(node)
+    _nft(context, node, CLEAR + text)
+
+
+def slow(context: FaultContext, node: str, source: str) -> None:
+    """Delay the packets that a node sends to a primary or, without netem, those from it.
+
+    Either way a commit that waits for the node's answer waits as long.
+    """
+    context.cut.add(node)
+    topology = context.cluster.topology
+    if netem.available(context.image):
+        apply(context, node, classed(topology, source))
+        netem.slow(topology, node, context.image, SLOW, CLASS)
+        return
+    if node in delay_line.nodes(context.cluster):
+        raise CitadelleError(f"« invoke wan » ralentit déjà {node} : « invoke wan --off » d'abord.")
+    context.notes.append("noyau sans netem : retard fait par une ligne à retard (NFQUEUE)")
+    delay_line.start(context.cluster, node, SLOW, delayed(topology, source), delay_line.CHAOS)
+
+
+def heal(context: FaultContext) -> None:
+    """Remove the faults' table, tc class and delay line from every node that may have them."""
+    topology, lines = context.cluster.topology, delay_line.nodes(context.cluster, delay_line.CHAOS)
+    for node in sorted(context.cut):
+        if namespace.running(namespace.owner(topology, node)):
+            _nft(context, node, CLEAR + (delay_line.CLEARED if node in lines else ""))
+            if node in topology.pg:
+                netem.restore(topology, node, context.image, CLASS)
+    delay_line.remove(context.cluster, delay_line.CHAOS)
+
+
+def _nft(context: FaultContext, node: str, text: str) -> None:
+    container = namespace.owner(context.cluster.topology, node)
+    namespace.run(container, context.image, "nft", "--file", "-", stdin=text)

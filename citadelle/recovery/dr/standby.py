@@ -1,0 +1,167 @@
+"""Prepare a standby for a forced promotion: find the end of its WAL, and replay the archive.
+
+Two kinds of standby cannot be queried. One is stopped, because Patroni does not start PostgreSQL
+without etcd; its data files are read instead. The other has replayed all its WAL and still refuses
+connections, so Patroni would never promote it: it restarted during a transaction with many
+savepoints, whose end the lost primary will never send.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from datetime import UTC, datetime
+
+from citadelle.apply.nodes import election
+from citadelle.apply.nodes.election import ANSWER_SECONDS, STALLED_SECONDS, Position
+from citadelle.backup import timelines
+from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import size
+from citadelle.base.progress import console, wait_advancing
+from citadelle.clients import engine, etcd, postgres
+from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume
+from citadelle.machines.data_volumes import DATA, PGDATA
+from citadelle.model.cluster import Cluster
+from citadelle.recovery.dr.data_loss import ReplicaProgress
+
+# docker/monitor/fetch-wal reads the first file, and writes the second when it fails.
+FETCH, FAILED = "/run/patroni/fetch-wal-once", "fetch-wal-failed"
+# This exceeds wal_retrieve_retry_interval, so PostgreSQL has asked for its next segment by then.
+FETCH_SECONDS = 10
+SEGMENT_BYTES = 16 * 2**20
+
+ADVICE = "Voir « invoke logs » ; personne n'a été promu."
+# Replay is considered finished when it stays on one segment for this long.
+STILL_SECONDS = 8
+SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{16})")
+# docker/overrides/promotion.py reads this file.
+PROMOTE_FLAG = "/run/patroni/promote-closed"
+
+READ_SECONDS = 1800
+# Prints the last commit, then the error that pg_waldump reports at the end of the WAL.
+READ_WAL_END = f"""
+pg_waldump --path={PGDATA}/pg_wal --timeline="$1" --start="$2" --rmgr=Transaction 2> /tmp/end \\
+  | grep -o '^[^;]* desc: COMMIT [^ ]* [^ ]* UTC' | tail -n 1
+cat /tmp/end"""
+LSN = r"([0-9A-F]+)/([0-9A-F]+)"
+
+
+def replay_archive(cluster: Cluster, node: str) -> bool:
+    """Make a standby replay all the archived WAL; False if the repository does not answer."""
+    container, reached = cluster.topology.container(node), set[Position]()
+    position = final_position(cluster, node)
+    archived = timelines.observe(cluster.topology)
+    if not (timeline := _target_timeline(cluster, position, archived)):
+        return False
+    script = f"rm -f /run/patroni/{FAILED}; echo {timeline} > {FETCH}"
+    lease_end = time.monotonic() + 2 * cluster.settings.patroni_ttl
+    try:
+        while position not in reached and not (archived and position.lsn >= archived.lsn):
+            # While the standby still tries to reach its lost primary, it may not read the archive.
+            if (
+                etcd.read_keys(cluster).texts.get("leader", node) == node
+                or time.monotonic() > lease_end
+            ):
+                reached.add(position)
+            engine.execute(container, "sh", "-c", script)
+            time.sleep(FETCH_SECONDS)  # PostgreSQL polls the archive at its own pace
+            position = final_position(cluster, node)
+            if FAILED in engine.execute(container, "ls", "/run/patroni").split():
+                return False
+    finally:
+        engine.execute(container, "rm", "-f", FETCH)
+    if archived and position.lsn and (left := archived.lsn - position.lsn) > SEGMENT_BYTES:
+        console.print(f"[yellow]⚠[/] {size(left)} de WAL archivé n'ont pas pu être rejoués.")
+    return True
+
+
+def _target_timeline(
+    cluster: Cluster, position: Position, archived: timelines.Timelines | None
+) -> int:
+    """Return the last timeline to replay, or 0 if it cannot be determined."""
+    if archived and not archived.rivals:
+        leads_there = position.lsn <= archived.ends.get(position.timeline, -1)
+        return archived.current if leads_there else position.timeline
+    keys = etcd.read_keys(cluster)
+    ended = [int(row[0]) for row in json.loads(keys.texts.get("history") or "[]")]
+    # Patroni's history does not record which timeline followed the last one that ended.
+    return 0 if position.timeline in ended else position.timeline
+
+
+def refuses_connections(cluster: Cluster, node: str) -> bool:
+    """Tell whether the node's PostgreSQL is in recovery and does not accept connections yet."""
+    return "not yet accepting" in _connection_error(cluster, node)
+
+
+def _connection_error(cluster: Cluster, node: str) -> str:
+    try:
+        postgres.run_sql(cluster.topology, node, "SELECT", seconds=ANSWER_SECONDS)
+    except CitadelleError as error:
+        return str(error)
+    return ""
+
+
+def final_position(cluster: Cluster, node: str) -> Position:
+    """Wait until a replica has replayed all its WAL, then return its position."""
+    first_seen: dict[str, float] = {}
+
+    def replaying() -> str | None:
+        if not _connection_error(cluster, node):
+            return None
+        if not (
+            found := SEGMENT.search(engine.containers.processes(cluster.topology.container(node)))
+        ):
+            return f"{node} démarre"
+        still = time.monotonic() - first_seen.setdefault(found[1], time.monotonic())
+        return None if still > STILL_SECONDS else f"{node} rejoue son WAL ({found[1]})"
+
+    wait_advancing(replaying, "Rejeu du WAL", STALLED_SECONDS, ADVICE)
+    if not refuses_connections(cluster, node):
+        return election.positions(cluster, [node], ADVICE)[node]
+    timeline, progress = read_data_files(cluster, node)
+    return Position(timeline, progress.received or 0)
+
+
+def force_promotion(cluster: Cluster, node: str) -> None:
+    """If the node refuses connections, make Patroni promote it once the leader lock is free.
+
+    pg_ctl is not used: Patroni demotes a server that becomes primary in the middle of its cycle.
+    """
+    if refuses_connections(cluster, node):
+        # Patroni's API refuses to fail over to a candidate that reports no position.
+        etcd.put_key(cluster, "failover", json.dumps({"member": node}))
+        engine.execute(cluster.topology.container(node), "touch", PROMOTE_FLAG)
+
+
+def read_data_files(cluster: Cluster, node: str) -> tuple[int, ReplicaProgress]:
+    """Read a stopped replica's timeline and positions; CitadelleError if it is not a replica."""
+    container = engine.containers.get(cluster.topology.container(node))
+    mounts = [
+        Volume(name, path, read_only=True)
+        for path, name in container.volumes.items()
+        if path in (DATA, "/var/lib/wal")
+    ]
+    reader = Confined(
+        container.image_id, user="postgres", mounts=[*mounts, Tmpfs()], environment={"TZ": "UTC"}
+    )
+    rows = (line.partition(":") for line in reader.run("pg_controldata", PGDATA).splitlines())
+    control = {name: value.strip() for name, _, value in rows}
+    state = control.get("Database cluster state")
+    if state not in ("shut down in recovery", "in archive recovery"):
+        raise CitadelleError(f"ses données ne sont pas celles d'un réplica ({state})")
+    if control["Backup start location"] != "0/0":
+        raise CitadelleError("sa copie du primaire n'était pas finie")
+    first = int(control["Latest checkpoint's TimeLineID"])
+    timeline = max(first, int(control["Min recovery ending loc's timeline"]))
+    replayed = control["Minimum recovery ending location"]
+    start = control["Latest checkpoint's REDO location"] if timeline == first else replayed
+    output = reader.run("sh", "-c", READ_WAL_END, "sh", str(timeline), start, seconds=READ_SECONDS)
+    ends = [int(high, 16) << 32 | int(low, 16) for high, low in re.findall(LSN, replayed)]
+    reached = re.findall(rf"(?:record at|length at|lsn:) {LSN}", output)
+    ends += [int(high, 16) << 32 | int(low, 16) for high, low in reached]
+    # The replica has every commit made before its last checkpoint began.
+    moment = datetime.strptime(control["Time of latest checkpoint"], "%c").replace(tzinfo=UTC)
+    if commit := re.search(r"COMMIT (\S+ \S+) UTC", output):
+        moment = datetime.fromisoformat(commit[1]).replace(tzinfo=UTC)
+    return timeline, ReplicaProgress(max(ends), ends[0], moment)

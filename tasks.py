@@ -21,7 +21,6 @@ from citadelle.commands import (
     terminals,
     tune,
     upgrade,
-    wan,
     watch,
 )
 from citadelle.commands.db import manage, reports, transfers
@@ -42,7 +41,7 @@ namespace = Collection(
     tune.tune,
     *(diagnostic.top, diagnostic.pgbadger_),
     *(proofs.bench, proofs.stress, proofs.audit),
-    *(wan.wan, machines.flows, cluster.fencer, repairs.failover),
+    *(chaos.wan, machines.flows, cluster.fencer, repairs.failover),
 )
 
 GROUPS = {

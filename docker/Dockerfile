@@ -1,7 +1,7 @@
 # One stage per role. Built by `invoke build`, which passes:
 #   BASE      the base image (Debian 13), see citadelle/deploy/images/debian.py
 #   EDITION   when `invoke update` last took Debian's packages anew
-#   UID_*     the account of each role, from citadelle/model/topology/__init__.py
+#   UID_*     the account of each role, from citadelle/model/topology/roles.py
 #   ETCD_MINIMUM, PGBACKREST_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM   the oldest ones to install
 #   PG_MAJOR  the major version of the cluster's data
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names

@@ -6,7 +6,7 @@ from dataclasses import asdict
 from itertools import groupby
 from pathlib import Path
 
-from citadelle.audit.run import FAILURES, Report, State
+from citadelle.audit.runner import FAILURES, Report, State
 from citadelle.base import pages
 from citadelle.base.numbers import quantity
 from citadelle.base.pages import REPORTS, Head

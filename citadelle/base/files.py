@@ -1,11 +1,17 @@
-"""Write files atomically, and read their mode and digest."""
+"""Write files atomically, lock them against a second command, and read their mode and digest."""
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import os
 import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
+
+from citadelle.base.errors import CitadelleError
 
 
 def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
@@ -37,3 +43,28 @@ def digest(path: Path, algorithm: str) -> str:
     """Return the hexadecimal digest of a file."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, algorithm).hexdigest()
+
+
+@contextmanager
+def locked(path: Path, what: str, *, wait: bool = False) -> Iterator[None]:
+    """Hold an exclusive lock on a file; the kernel releases it if this process dies.
+
+    Raises:
+        CitadelleError: if another process holds it and ``wait`` is false; the message names it.
+    """
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a+", encoding="utf-8") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+        except BlockingIOError:
+            file.seek(0)
+            raise CitadelleError(
+                f"Une autre commande travaille déjà ici : {file.read().strip()}. Attendez sa fin."
+            ) from None
+        now = datetime.now().astimezone()
+        who = f"« {what} », processus {os.getpid()}, depuis {now:%H:%M:%S}\n"
+        # Recording the owner is optional: a command that frees a full disk must not fail here.
+        with suppress(OSError):
+            file.truncate(0)
+            os.write(file.fileno(), who.encode())
+        yield

@@ -1,4 +1,4 @@
-"""The chaos tasks, which inject faults under load and undo them."""
+"""The tasks that inject faults under load, undo them, and impair the link between the sites."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
-from citadelle.commands import profile as profile_
+from citadelle.commands import options
 from citadelle.commands.options import FloatOption, IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
@@ -39,7 +39,7 @@ def chaos_list(_c: Context) -> None:
         "duration": "Durée de chaque panne, en secondes ; la sienne sinon.",
         "fencer": "Sans effet : les pods remplacent eux-mêmes un primaire mort.",
         "yes": "Ne pas demander de confirmation.",
-        "profile": profile_.HELP,
+        "profile": options.PROFILE_HELP,
     },
 )
 def chaos_run(  # the command's options
@@ -50,7 +50,7 @@ def chaos_run(  # the command's options
     duration: float = FloatOption(0.0),
     yes: bool = False,
     fencer: bool = False,
-    profile: str = profile_.SIMPLE,
+    profile: str = options.SIMPLE,
 ) -> None:
     """Provoquer des pannes sous charge et dire ce qui a tenu.
 
@@ -61,7 +61,7 @@ def chaos_run(  # the command's options
     with handle_errors():
         faults = command.select_faults(fault, everything=all)
         cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
-        databases = profile_.databases(profile, cluster, "chaos.run")
+        databases = options.profile_databases(profile, cluster, "chaos.run")
         asked = f"{quantity(len(faults), 'panne')} sur « {cluster.name} ». Tapez son nom : "
         if not yes:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
@@ -96,7 +96,7 @@ def chaos_soak(
             raise CitadelleError("--minutes : au moins 1.")
         faults = command.select_faults(fault, everything=False) if fault else soak.UNAIDED
         cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
-        databases = profile_.databases("mixte", cluster, "chaos.soak")
+        databases = options.profile_databases("mixte", cluster, "chaos.soak")
         if not yes:
             asked = f"{minutes} min de pannes sur « {cluster.name} ». Tapez son nom : "
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
@@ -115,3 +115,40 @@ def chaos_restore(_c: Context) -> None:
     with handle_errors():
         if not command.restore(current_cluster()):
             raise Exit("Tout n'a pas pu être défait (voir ci-dessus).", code=1)
+
+
+@task(
+    name="wan",
+    help={
+        "latency": "Retard de chaque paquet, dans chaque sens : 40ms.",
+        "jitter": "Ce que le retard varie, en plus ou en moins : 10ms.",
+        "loss": "Part des paquets perdus, dans chaque sens : 1%.",
+        "rate": "Débit de chaque nœud vers l'autre centre : 100mbit.",
+        "cut": "Couper : tout est jeté, sans un mot.",
+        "off": "Tout rétablir.",
+        "site": "Le centre à éloigner ; tous sauf le préféré sinon.",
+    },
+)
+def wan(
+    _c: Context,
+    latency: str = "",
+    jitter: str = "",
+    loss: str = "",
+    rate: str = "",
+    cut: bool = False,
+    off: bool = False,
+    site: str = "",
+) -> None:
+    """Ralentir ou couper le lien entre les centres du laboratoire.
+
+    Sans option, dit ce qui est en place. Le retard vaut dans chaque sens : 40 ms en ajoutent 80
+    à un aller-retour. Exemple : invoke wan --latency 40ms --jitter 10ms --loss 1% --rate 100mbit
+    """
+    from citadelle.clients import engine
+    from citadelle.lab.wan import emulation
+
+    with handle_errors():
+        wanted = emulation.parse_options(latency, jitter, loss, rate, cut=cut, off=off, site=site)
+        cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
+        engine.require()
+        emulation.run(cluster, wanted, site)

@@ -1,4 +1,4 @@
-"""Extend Invoke's options: validated numbers, and English aliases for the French names.
+"""Extend Invoke's options: validated numbers, ``--profile``, and English aliases.
 
 Invoke casts a value to the type of the parameter's default. With plain ``int`` and ``float``, a
 typing mistake would end in a traceback.
@@ -8,13 +8,26 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from invoke.collection import Collection
 from invoke.exceptions import Exit
 
+from citadelle.base.errors import CitadelleError
+from citadelle.commands.shared import cluster_lock
+
+if TYPE_CHECKING:
+    from citadelle.lab.load.mixed_databases import Databases
+    from citadelle.model.cluster import Cluster
+
 ALIASES = {"base": "database", "depots": "repositories"}
+
+SIMPLE, MIXED = "simple", ("mixte", "mixed")
+PROFILE_HELP = (
+    "mixte : aussi transactions longues, rapport, LISTEN, chargements (deux bases temporaires)."
+)
 
 
 class IntOption(int):
@@ -59,3 +72,15 @@ def _with_alias(
     if name in ALIASES:
         found["names"] = [*found["names"], ALIASES[name]]
     return found
+
+
+def profile_databases(
+    profile: str, cluster: Cluster, task: str
+) -> AbstractContextManager[Databases | None]:
+    """Return a context that provides a profile's databases; it changes nothing until entered."""
+    from citadelle.lab.load.mixed_databases import provisioned
+
+    name = profile.strip().lower()
+    if name not in (SIMPLE, *MIXED):
+        raise CitadelleError(f"--profile : « {profile} » inconnu ({SIMPLE}, {MIXED[0]}).")
+    return nullcontext() if name == SIMPLE else provisioned(cluster, partial(cluster_lock, task))

@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
 from citadelle.base.workspace import SITE
-from citadelle.commands import profile as profile_
+from citadelle.commands import options
 from citadelle.commands.options import FloatOption, IntOption
 from citadelle.commands.shared import (
     cluster_lock,
@@ -48,7 +48,7 @@ def bench(
     Direct, un HAProxy nu, 5000 et PgBouncer, tour à tour ; débit, et temps processeur de chaque
     composant : reports/bench.html et bench.json ; bench_many, bench_backup avec les deux autres.
     """
-    from citadelle.lab.bench import backup_bench, run
+    from citadelle.lab.bench import backup_bench, benchmark
     from citadelle.lab.report import bench_report
 
     with handle_errors(), cluster_lock("bench") if backup else contextlib.nullcontext():
@@ -60,9 +60,9 @@ def bench(
             require_one_machine(cluster, "ici, « invoke drill.restore » mesure une restauration.")
             found, stem = backup_bench.run(cluster, backup, rounds), "bench_backup"
         elif many:
-            found, stem = run.many(cluster, seconds, rounds), "bench_many"
+            found, stem = benchmark.many(cluster, seconds, rounds), "bench_many"
         else:
-            found, stem = run.usual(cluster, clients, seconds, rounds), "bench"
+            found, stem = benchmark.usual(cluster, clients, seconds, rounds), "bench"
         bench_report.write(*found, cluster.topology, stem)
 
 
@@ -78,7 +78,7 @@ def bench(
         "reconnect": "Une connexion par requête.",
         "lifetime": "Âge auquel le pool du client remplace une connexion (s).",
         "fail_on": "Seuils : gap=3,errors=0,p99=200 (s, nombre, ms).",
-        "profile": profile_.HELP,
+        "profile": options.PROFILE_HELP,
     }
 )
 def stress(
@@ -93,7 +93,7 @@ def stress(
     reconnect: bool = False,
     lifetime: float = FloatOption(load_plan.LIFETIME_SECONDS),
     fail_on: str = "",
-    profile: str = profile_.SIMPLE,
+    profile: str = options.SIMPLE,
 ) -> None:
     """Charger le cluster et compter chaque écriture acquittée.
 
@@ -116,7 +116,9 @@ def stress(
             fail_on=fail_on,
         )
         cluster = current_cluster()
-        if load_run.main(cluster, plan, profile=profile_.databases(profile, cluster, "stress")):
+        if load_run.main(
+            cluster, plan, profile=options.profile_databases(profile, cluster, "stress")
+        ):
             raise Exit("La charge a échoué (voir ci-dessus).", code=1)
 
 
@@ -129,16 +131,16 @@ def audit(_c: Context) -> None:
     décision ; les écarts acceptés sont dans config/audit/ecarts.yml.
     """
     from citadelle.audit import report as audit_report
-    from citadelle.audit import run as audit_run
+    from citadelle.audit import runner
     from citadelle.base import pages
     from citadelle.base.pages import REPORTS
 
     with handle_errors():
         # A refused run must not leave another one's report behind as if it were its own.
         pages.forget(REPORTS, audit_report.STEM)
-        found = audit_run.run(current_cluster())
+        found = runner.run(current_cluster())
         written = audit_report.write(found)
-        audit_run.show(found)
+        runner.show(found)
         console.print(f"Rapport : {written.relative_to(SITE)}")
         if found.failed:
             raise Exit("L'audit demande une décision (voir ci-dessus).", code=1)

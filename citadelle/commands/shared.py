@@ -14,7 +14,7 @@ from zoneinfo import ZoneInfo
 
 from invoke.exceptions import Exit
 
-from citadelle.base import lock
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
@@ -83,7 +83,7 @@ def cluster_lock(task: str) -> Iterator[None]:
 
     if INSTALLED and task not in CREATING_TASKS and not home().env_file.exists():
         current_cluster()  # fail before the lock creates build/ in an unrelated folder
-    with lock.held(home().lock, f"invoke {task}"):
+    with files.locked(home().lock, f"invoke {task}"):
         known = task not in LOCAL_TASKS and home().machines.is_file()
         machines = inventory.load(home().machines).machines if known else ()
         with (

@@ -64,7 +64,6 @@ def upgrade(
     """
     from citadelle.apply import bootstrap
     from citadelle.observe.operations import dr_state
-    from citadelle.recovery.upgrade import rehearsal
     from citadelle.recovery.upgrade import upgrade as upgrade_
 
     if sum(map(bool, (to, keep, back))) != 1 or (rehearse and not to):
@@ -73,7 +72,7 @@ def upgrade(
         cluster, steps = current_cluster(), Steps()
         dr_state.refuse_takeover(cluster.home, "Changer de version")
         if rehearse:
-            rehearsal.show(rehearsal.run(cluster, to, steps))
+            upgrade_.show_rehearsal(upgrade_.rehearse(cluster, to, steps))
         elif to:
             upgrade_.run(cluster, to, steps)
         elif back:

@@ -11,7 +11,7 @@ from citadelle.clients import engine
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import collations
 from citadelle.deploy import images, render
-from citadelle.deploy.images import libraries
+from citadelle.deploy.images import packages
 from citadelle.model.catalog import Extension
 from citadelle.model.topology import Topology
 
@@ -72,8 +72,8 @@ def update_sql(oid: int) -> str:
 def require_libraries(topology: Topology, leader: str, new: Topology) -> None:
     """Raise CitadelleError when the image of ``new`` lacks a library that a database uses now."""
     running = engine.containers.get(topology.container(leader)).image_id
-    lost = libraries.names(topology.there(running, leader), topology.settings.pg_major)
-    lost -= libraries.names(images.name(new, "pg"), new.settings.pg_major)
+    lost = packages.library_names(topology.there(running, leader), topology.settings.pg_major)
+    lost -= packages.library_names(images.name(new, "pg"), new.settings.pg_major)
 
     def run(sql: str, database: str) -> str:
         return run_sql(topology, leader, collations.SESSION + sql, database=database)

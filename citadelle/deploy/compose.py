@@ -21,12 +21,18 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import containers, delivery, disk_checks, images, reloadable, render
-from citadelle.model import topology as model_topology
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names, ldap_auth
 from citadelle.model.network.flows import external_servers, published
 from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, tuning
-from citadelle.model.topology import LOAD_BALANCERS, NETWORKS, Topology, credentials, open_files
+from citadelle.model.topology import (
+    LOAD_BALANCERS,
+    NETWORKS,
+    Topology,
+    container_port_variable,
+    credentials,
+    open_files,
+)
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
 from citadelle.model.topology.inventory import Machine, kind_of, possible_names
 from citadelle.model.topology.roles import OPERATOR, TOOLS, UID
@@ -121,8 +127,7 @@ def _published(topology: Topology, node: str) -> list[str]:
     if not topology.several:
         points = (point for point in topology.endpoints if point.node == node)
         return [
-            f"${{BIND_ADDRESS}}:{p.port}:${{{model_topology.container_port_variable(p.service)}}}"
-            for p in points
+            f"${{BIND_ADDRESS}}:{p.port}:${{{container_port_variable(p.service)}}}" for p in points
         ]
     address = topology.machine(node).address
     return [f"{address}:${{{port}}}:${{{port}}}" for port in published(kind_of(node))]

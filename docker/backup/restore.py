@@ -163,7 +163,7 @@ class Restore:
         for name in (FAILED, OUTAGE):
             (self.folder / name).unlink(missing_ok=True)
         target, until = self.plan["target"], []
-        if "lsn" in self.plan:  # found by a first replay: citadelle/recovery/restore/dropped.py
+        if "lsn" in self.plan:  # found by a first replay: citadelle/recovery/restore/copies.py
             until = [f"--recovery-target-lsn={self.plan['lsn']}"]
         elif target is not None:
             moment = datetime.fromtimestamp(target, UTC)

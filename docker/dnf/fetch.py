@@ -1,7 +1,7 @@
 """Resolve, download, verify and index RPMs with dnf, rpmkeys and createrepo_c.
 
-The request comes as JSON on standard input (citadelle/airgap/rpms/dnf.py). The chosen packages, or the
-error, go as JSON to standard output; dnf's progress goes to standard error.
+The request comes as JSON on standard input (citadelle/airgap/rpms/dnf.py). The chosen packages, or
+the error, go as JSON to standard output; dnf's progress goes to standard error.
 """
 
 from __future__ import annotations

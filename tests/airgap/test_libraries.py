@@ -7,7 +7,7 @@ import pytest
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import images
-from citadelle.deploy.images import libraries
+from citadelle.deploy.images import packages
 from tests.unit import factory
 
 
@@ -34,9 +34,9 @@ def test_kept_library_needs_a_new_export(cluster, image, tmp_path):
     install("2.19.3")
     assert not [*images.export_warnings(cluster)]
 
-    libraries.keep_timescaledb(mine, [earlier])
+    packages.keep_timescaledb(mine, [earlier])
 
-    assert libraries.names(mine, "17") == {"timescaledb-2.9.0", "timescaledb-2.19.3"}
+    assert packages.library_names(mine, "17") == {"timescaledb-2.9.0", "timescaledb-2.19.3"}
     assert "invoke backup.export" in "".join(images.export_warnings(cluster))
     images.record_export(cluster, tmp_path)
     assert not [*images.export_warnings(cluster)]

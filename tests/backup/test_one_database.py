@@ -78,7 +78,7 @@ def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> No
     moment = datetime.now(UTC)
     run(dpi, "DELETE FROM patients WHERE id > 10; SELECT lo_unlink(777)")
     with connect.connection(dpi, "rw") as neighbour, entered(dpi, "ro") as reader:
-        for step, rows in (("_renamed", 10), ("settle", 1000)):
+        for step, rows in (("_rename", 10), ("reconcile", 1000)):
             with monkeypatch.context() as interrupted:
                 interrupted.setattr(Swap, step, Mock(side_effect=KeyboardInterrupt))
                 with pytest.raises(KeyboardInterrupt):

@@ -19,7 +19,7 @@ from citadelle.lab.load import load
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
-from citadelle.recovery.upgrade import pg_upgrade, rehearsal, relaunch, upgrade
+from citadelle.recovery.upgrade import pg_upgrade, relaunch, upgrade
 from tests.resilience._clients import served
 
 # As long as the clients' load lasts: who comes while all wait has the time of a login.
@@ -88,7 +88,7 @@ def filled(arena: Cluster) -> Iterator[tuple[object, ...]]:
 def test_rehearsal_touches_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:
     """A copy changes version; the cluster serves on, and nothing is left of the copy."""
     older(arena)
-    print(rehearsal.run(Cluster.load(arena.home), "18", Steps()))
+    print(upgrade.rehearse(Cluster.load(arena.home), "18", Steps()))
 
     assert read(arena) == filled
     assert status.observe(Cluster.load(arena.home)).problems() == []

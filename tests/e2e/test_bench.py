@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from citadelle.clients import connect, engine
-from citadelle.lab.bench import run, workloads
+from citadelle.lab.bench import benchmark, workloads
 from citadelle.lab.bench.result import Measure
 from citadelle.lab.bench.workloads import BenchPlan
 from citadelle.model.cluster import Cluster
@@ -36,7 +36,7 @@ class Run:
 @pytest.fixture(scope="module")
 def usual(cluster: Cluster) -> Run:
     """One round of one second on the four paths."""
-    return Run(*run.usual(cluster, CLIENTS, 1, 1))
+    return Run(*benchmark.usual(cluster, CLIENTS, 1, 1))
 
 
 def test_every_measure_has_a_rate(usual: Run) -> None:
@@ -71,7 +71,7 @@ def test_nothing_is_left(usual: Run, cluster: Cluster) -> None:
 
 def test_crowd_gets_in(cluster: Cluster) -> None:
     """2,000 clients at the poolers, as shipped: no bound and no memory limit is in the way."""
-    asked, measures = run.many(cluster, 1, 1)
+    asked, measures = benchmark.many(cluster, 1, 1)
 
     assert len(measures) == len(asked.workloads) * len(asked.paths)
     assert all(m.rate > 0 for m in measures)

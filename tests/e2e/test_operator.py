@@ -22,8 +22,8 @@ from tests.operator import change_env, invoke
 PROMOTABLE = "promotable_without_loss"
 # Nobody writes, and every node is on one machine: a lag beyond would be a wrong measure.
 AT_REST_SECONDS = 5
-# A lag is unknown for a moment (citadelle/clients/postgres.py): while something is left to replay and
-# none was ever measured, or when a busy primary did not tell in time.
+# A lag is unknown for a moment (citadelle/clients/postgres.py): while something is left to replay
+# and none was ever measured, or when a busy primary did not tell in time.
 LAGS_SECONDS = 15.0
 
 

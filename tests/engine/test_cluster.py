@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.audit.run import FAILURES, State
+from citadelle.audit.runner import FAILURES, State
 from tests.engine._bundles import TARGET, invoke, said
 from tests.machine import Machine
 

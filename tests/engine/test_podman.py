@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from citadelle.audit.run import FAILURES
+from citadelle.audit.runner import FAILURES
 from citadelle.base.progress import wait_until
 from citadelle.clients.ssh import tunnel
 from citadelle.deploy import images

@@ -2,7 +2,7 @@
 
 from unittest import mock
 
-from citadelle.audit import run
+from citadelle.audit import runner
 from citadelle.model.cluster import Cluster
 
 # They read every image and git's history, which such a test leaves alone; tests/security has them.
@@ -13,10 +13,10 @@ def assert_clean(cluster):
     """Put every other control to it, as its files describe it now."""
     areas = [
         (name, [one for one in controls if one.identifier not in UNCHANGED])
-        for name, controls in run.AREAS
+        for name, controls in runner.AREAS
     ]
-    with mock.patch.object(run, "AREAS", areas):
-        found = run.run(Cluster.load(cluster.home))
-    run.show(found)
+    with mock.patch.object(runner, "AREAS", areas):
+        found = runner.run(Cluster.load(cluster.home))
+    runner.show(found)
 
     assert not found.failed

@@ -1,8 +1,8 @@
 """Test the running containers, with the audit's controls and then independently of the audit.
 
 tests/unit/audit/test_containers.py shows what each rule refuses, on altered descriptions. The audit
-uses its own table (citadelle/audit/inspection/privileges.py) and its own readers. The second half of this
-file uses neither, and deliberately restates what each container is allowed.
+uses its own table (citadelle/audit/inspection/privileges.py) and its own readers. The second half
+of this file uses neither, and deliberately restates what each container is allowed.
 """
 
 from __future__ import annotations

@@ -10,11 +10,11 @@ from datetime import UTC, datetime
 
 import pytest
 
-from citadelle.audit import deviations, run
+from citadelle.audit import deviations, runner
 from citadelle.audit.control import Control
 from citadelle.audit.controls import AREAS, containers, secrets
 from citadelle.audit.deviations import Deviation
-from citadelle.audit.run import State
+from citadelle.audit.runner import State
 from citadelle.model.cluster import Cluster
 
 ELSEWHERE = (*containers.CONTROLS, *secrets.CONTROLS)
@@ -37,5 +37,5 @@ def test_control(
     audited: Cluster, accepted: dict[str, Deviation], area: str, control: Control
 ) -> None:
     """What the audit's report says of this control is conforming, or justified to this day."""
-    verdict = run.run_control(area, control, audited, accepted, datetime.now(UTC).date())
+    verdict = runner.run_control(area, control, audited, accepted, datetime.now(UTC).date())
     assert verdict.state in (State.CONFORMING, State.JUSTIFIED), verdict.seen

@@ -17,7 +17,7 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from citadelle.airgap.rpms.config import PackageSpec, Repository, RepositorySet, Target
-from citadelle.base import lock
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients.oneoff.confined import WRITE_ANY, Bind, Confined, Tmpfs
@@ -51,7 +51,7 @@ def run(
         "folder": folder and str(folder),
         "terminal": sys.stderr.isatty(),
     }
-    with lock.held(CACHE.with_suffix(".lock"), "invoke airgap.rpms"):
+    with files.locked(CACHE.with_suffix(".lock"), "invoke airgap.rpms"):
         # A killed container leaves dnf's lock files, whose PIDs mean other processes in a new one.
         for stale in CACHE.glob("*_lock.pid"):
             stale.unlink()

@@ -77,7 +77,7 @@ class Plan:
 def make(cluster: Cluster, scope: Scope = PENDING, health: Status | None = None) -> Plan:
     """Observe the cluster, and return the plan that brings it to the desired state."""
     with ThreadPoolExecutor(1) as pool:
-        observing = pool.submit(observed.observing, cluster, health)
+        observing = pool.submit(observed.observe, cluster, health)
         wanted = desired.of(cluster)
     if (seen := observing.result()).edition != images.current_edition():
         wanted = desired.of(cluster, seen.edition)

@@ -242,7 +242,8 @@ def _ldap(cluster: Cluster) -> Finding:
     good = "aucun rôle ne dépend d'un annuaire"
     if people:
         good = (
-            f"choix de .env : {ldap_auth.server_name(s)}:{s.ldap_port}, en TLS 1.2 au moins, vérifié par "
+            f"choix de .env : {ldap_auth.server_name(s)}:{s.ldap_port}, en TLS 1.2 au moins, "
+            "vérifié par "
             f"{s.ldap_ca}, juge le mot de passe de {', '.join(people)} ; PostgreSQL le reçoit "
             "dans TLS, sans SCRAM"
         )

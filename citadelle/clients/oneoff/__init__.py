@@ -1,0 +1,1 @@
+"""Work done in short-lived, confined containers: on volumes, disks and network namespaces."""

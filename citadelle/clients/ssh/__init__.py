@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from citadelle.base import lock
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model.topology.inventory import Machine
 
@@ -187,7 +187,7 @@ def _control(machine: Machine) -> Path:
 
 def _locked(control: Path) -> AbstractContextManager[None]:
     """Lock a connection, so that no other thread or process sets it up at the same time."""
-    return lock.held(control.parent.with_suffix(".lock"), "connexion SSH", wait=True)
+    return files.locked(control.parent.with_suffix(".lock"), "connexion SSH", wait=True)
 
 
 def _ssh(machine: Machine, *argv: str) -> None:

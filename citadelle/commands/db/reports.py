@@ -124,16 +124,15 @@ def db_rights(_c: Context) -> None:
     from citadelle.base import pages
     from citadelle.clients.patroni import Patroni
     from citadelle.observe import rights
-    from citadelle.observe.rights import rights_report
 
     with handle_errors():
         # Delete the previous review first, so that it cannot pass for the result of a failed run.
-        pages.forget(pages.REPORTS, rights_report.STEM)
-        (pages.REPORTS / f"{rights_report.STEM}.csv").unlink(missing_ok=True)
+        pages.forget(pages.REPORTS, rights.STEM)
+        (pages.REPORTS / f"{rights.STEM}.csv").unlink(missing_ok=True)
         cluster = current_cluster()
         leader = Patroni(cluster).require_leader()
         with Steps().step("Lecture des droits") as report:
             accounts = rights.review(cluster, leader, report)
-        written = rights_report.write(pages.REPORTS, cluster.name, leader, accounts)
+        written = rights.write(pages.REPORTS, cluster.name, leader, accounts)
         names = ", ".join(str(path.relative_to(SITE)) for path in written)
         console.print(plain(f"Rapport : {names}"))

@@ -58,7 +58,7 @@ def db_load(
     Tout ou rien. Exemple : invoke db.load dpi.dump --base dpi
     """
     from citadelle.clients.patroni import Patroni
-    from citadelle.commands.db import dumpall
+    from citadelle.commands.db import load_server
     from citadelle.databases.dump import reader
     from citadelle.databases.dump.reader import Kind
 
@@ -83,9 +83,9 @@ def db_load(
         command = json.dumps(identity + ([source] if source else []))
         if whole:
             # The file's date is ignored here: it may be corrected after one database has failed.
-            dumpall.DumpallLoad(cluster, lines, json.dumps(["dumpall", str(path.resolve())])).run(
-                yes=yes
-            )
+            load_server.DumpallLoad(
+                cluster, lines, json.dumps(["dumpall", str(path.resolve())])
+            ).run(yes=yes)
             return
         _load(cluster, lines, command, _LoadOptions(path, base, owner, source, script))
 
@@ -103,8 +103,7 @@ def _load(
 ) -> None:
     """Load one database."""
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases.dump import dumpall as dump_dumpall
-    from citadelle.databases.dump import load_state, loading
+    from citadelle.databases.dump import dumpall, load_state, loading
     from citadelle.databases.dump.dump_survey import Survey
     from citadelle.databases.dump.load_job import LoadJob
 
@@ -116,7 +115,7 @@ def _load(
         _target(cluster, leader, valid_name(base), keys)
     with steps.step("Lecture du dump") as report, closing(lines(report)) as sql:
         if source:
-            survey, rank = dump_dumpall.one_database(sql, source)
+            survey, rank = dumpall.one_database(sql, source)
         else:
             survey = Survey(size=sum(map(len, sql))) if script else Survey.read(sql)
     name = valid_name(base or survey.name or path.resolve().name.partition(".")[0])
@@ -127,7 +126,7 @@ def _load(
         warn(() if script else loading.locale_warnings(topology, leader, target, survey))
         with steps.step(f"Chargement de « {plain(name)} »") as report:
             work = LoadJob(topology, leader, target, survey, command=command, script=script)
-            sql = dump_dumpall.dump(lines(report), rank) if source else lines(report)
+            sql = dumpall.dump(lines(report), rank) if source else lines(report)
             outcome = loading.load(work, sql, report)
     _declare_loaded(cluster, name, keys if new else {}, outcome)
 

@@ -14,14 +14,14 @@ from graphlib import TopologicalSorter
 from pathlib import Path
 
 from citadelle import pki
-from citadelle.base import files, lock
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Bind, Confined, Mount, Tmpfs, owned
 from citadelle.deploy import containers, images
-from citadelle.deploy.images import debian, freshness, libraries, packages, shipping
+from citadelle.deploy.images import debian, freshness, packages, shipping
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -61,7 +61,7 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
     if made:
         _make(cluster, steps, images.current_edition(), made, cache=not anew)
     if earlier:
-        for kept in libraries.keep_timescaledb(images.name(cluster.topology, "pg"), {*earlier}):
+        for kept in packages.keep_timescaledb(images.name(cluster.topology, "pg"), {*earlier}):
             console.print(f"  Gardée pour les bases et les sauvegardes qui la chargent : {kept}")
     listing = cluster.home.packages / f"{images.tag(cluster.topology, stage='pg')}.tsv"
     if made or not listing.is_file():
@@ -149,7 +149,7 @@ def _make(
 ) -> None:
     """Build images of an edition, each as soon as the stages that it needs are built."""
     # Wheels and build contexts are shared by all the clusters of the checkout.
-    with lock.held(CONTEXT.with_suffix(".lock"), "construction des images", wait=True):
+    with files.locked(CONTEXT.with_suffix(".lock"), "construction des images", wait=True):
         with steps.step("Image de base (Debian 13)"):
             base = debian.base_image(cluster.settings)
         labels = {**_labels(cluster), "base": debian.identity(base)}

@@ -10,7 +10,7 @@ from typing import Any
 from citadelle.apply import executor
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
-from citadelle.base import lock
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import connect, postgres
@@ -65,7 +65,7 @@ def provisioned(cluster: Cluster, operator_lock: OperatorLock = nullcontext) -> 
         CitadelleError: with nothing touched, when the cluster is not healthy, changes are pending
             or PgBouncer has no connections for two more databases.
     """
-    with lock.held(cluster.home.build / "mixte.lock", "charge mixte"):
+    with files.locked(cluster.home.build / "mixte.lock", "charge mixte"):
         try:
             with operator_lock(), Steps().step(f"Ajout de {NAMES}, le temps de la charge"):
                 added = _add(cluster)

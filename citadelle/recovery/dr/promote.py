@@ -281,7 +281,8 @@ def _poll_promotion(
         return None
     if not requests or requests[-1].done():
         requests.append(pool.submit(_request_failover, patroni, takeover.node))
-    return f"{takeover.node} {translate.role(role)}, {translate.state(state)}, {_last_response(requests)}"
+    described = f"{takeover.node} {translate.role(role)}, {translate.state(state)}"
+    return f"{described}, {_last_response(requests)}"
 
 
 def _request_failover(patroni: Patroni, node: str) -> httpx.Response:

@@ -214,7 +214,8 @@ class Copy:
         """Print the time of the last restored write; the repository may have had no more."""
         if last := self.last_write():
             console.print(
-                f"Dernière écriture revenue : {repository.format_time(last, self.cluster.settings)}."
+                "Dernière écriture revenue : "
+                f"{repository.format_time(last, self.cluster.settings)}."
             )
 
     def remove(self) -> None:

@@ -1,4 +1,4 @@
-"""Upgrade PostgreSQL in place to a new major version, or roll that upgrade back.
+"""Upgrade PostgreSQL in place to a new major version, rehearse that on a backup, or roll it back.
 
 PgBouncer pauses its clients while pg_upgrade converts the primary's files. The replicas are then
 copied from it again. The synchronous replica keeps its former data, for a rollback.
@@ -7,16 +7,19 @@ copied from it again. The synchronous replica keeps its former data, for a rollb
 from __future__ import annotations
 
 import dataclasses
+from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 
 from citadelle.apply import bootstrap, readiness
 from citadelle.apply.plan import planner
 from citadelle.apply.switchover.pause import Pause
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count, decimal
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import postgres
-from citadelle.clients.oneoff.confined import Confined
+from citadelle.clients import engine, postgres
+from citadelle.clients.oneoff.confined import Confined, labels
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations, extensions
 from citadelle.deploy import containers, images, validate
@@ -29,6 +32,8 @@ from citadelle.model.topology.disk_layout import wal
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import Change, Stage
+from citadelle.recovery.restore import target
+from citadelle.recovery.restore.copies import Copy
 from citadelle.recovery.upgrade import pg_upgrade, relaunch
 from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
 from citadelle.recovery.upgrade.relaunch import TRASH
@@ -46,6 +51,8 @@ HAS_FORMER = f"""
 if [ -e {FORMER}/global/pg_control ] || [ "$(cat {PGDATA}/PG_VERSION)" = "$1" ]; then echo oui; fi
 """
 SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
+
+UPGRADED, REINDEXED = "pg_upgrade", "Index de textes, extensions, statistiques"
 
 
 def with_version(cluster: Cluster, version: str) -> Cluster:
@@ -252,3 +259,69 @@ def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
     for problem in problems:
         console.print(f"[yellow]![/] {plain(problem)}")
     collations.raise_if_failed(indexes, again)
+
+
+@dataclass(frozen=True)
+class Rehearsal:
+    """The result of a rehearsal: the data size in bytes, and seconds per step title."""
+
+    size: int
+    durations: dict[str, float]
+    # The maintenance statements that failed, with their reasons, in French.
+    refused: list[str]
+
+
+def rehearse(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
+    """Run the upgrade on a restored copy, without touching the cluster.
+
+    Raises:
+        CitadelleError: with pg_upgrade's reason, or earlier if the copy lacks disk space.
+    """
+    backups.require(cluster.topology)
+    # The copy runs on the current images, then on the new version's, which are built beside them.
+    planner.refuse_pending(cluster)
+    new = with_version(cluster, version)
+    prepare_images(cluster, new, steps)
+    node = f"{cluster.topology.backup[0]}-version"
+    volume = cluster.topology.there(f"{cluster.name}_{node}", node)
+    name = cluster.topology.container(node)
+    copy, upgraded = Copy(cluster, name, volume), Copy(new, name, volume)
+    image = new.topology.there(images.name(new.topology, "pg"), node)
+    backups.flush_and_check(cluster)
+    plan = target.plan(copy.source)
+    size = plan["size"]
+    copy.remove()
+    engine.volumes.create(volume, labels(cluster))
+    try:
+        data_volumes.refuse_full(image, volume, size, "La copie d'essai y va : faites de la place.")
+        copy.start(plan)
+        copy.wait(steps)
+        drop_triggers(copy.sql)
+        copy.stop()
+        with steps.step(UPGRADED):
+            data = DataDirectory(new, image, volume)
+            data.upgrade(cluster.settings.pg_major, version)
+            data.take()
+        upgraded.start(plan, fresh=False)
+        upgraded.wait(Steps())
+        with steps.step(REINDEXED) as report:
+            indexes, refused = pg_upgrade.reindex_and_analyze(
+                partial(upgraded.sql, seconds=collations.SECONDS), report
+            )
+            collations.raise_if_failed(indexes, f"invoke upgrade --to {version} --rehearse")
+    finally:
+        copy.remove()
+    return Rehearsal(size, dict(steps.durations), refused)
+
+
+def show_rehearsal(seen: Rehearsal) -> None:
+    """Print what to expect from the real upgrade."""
+    console.print(
+        f"{count(seen.size / 2**20)} Mio : pg_upgrade en {decimal(seen.durations[UPGRADED])} s. "
+        "Les clients du pooler attendront une vingtaine de secondes de plus, pour l'arrêt et le "
+        "départ. Les index de textes sont refaits ensuite, en service, en "
+        f"{decimal(seen.durations[REINDEXED])} s ici : d'ici là, une recherche sur du texte peut "
+        "manquer des lignes."
+    )
+    for reason in seen.refused:
+        console.print(f"[yellow]![/] Pas refait : {plain(reason)}")

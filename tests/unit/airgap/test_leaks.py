@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from citadelle.airgap import leaks, minisign
+from citadelle.airgap import export, minisign
 from citadelle.airgap.minisign import Signer
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -48,8 +48,8 @@ def bundle(tmp_path: Path) -> Path:
 @pytest.fixture
 def search(home: Home, signer: Signer, bundle: Path) -> Callable[[], secret_scan.Result]:
     """Search the bundle as an export does."""
-    needles = leaks.secret_patterns(factory.cluster(home), signer)
-    return lambda: leaks.require_none(bundle, needles)
+    needles = export.secret_patterns(factory.cluster(home), signer)
+    return lambda: export.require_no_secret(bundle, needles)
 
 
 def tarred(content: bytes, name: str = "etc/conf") -> bytes:
@@ -144,7 +144,7 @@ def test_key_across_two_blocks_is_found(signer: Signer, cut: int) -> None:
     content = b"x" * 200 + pem(signer)
     found: list[str] = []
     pieces = [content[: 200 + cut], content[200 + cut :]]
-    list(leaks._scan_for_key("ici", pieces, found))
+    list(export._scan_for_key("ici", pieces, found))
 
     assert found == ["ici"]
 

@@ -11,7 +11,7 @@ import pytest
 
 from citadelle.audit import report
 from citadelle.audit.deviations import Deviation
-from citadelle.audit.run import Report, State, Verdict
+from citadelle.audit.runner import Report, State, Verdict
 
 HOSTILE = "<script>alert('x')</script>"
 DEVIATION = Deviation("XX-02", "Justification.", "rôle", date(2026, 11, 1), date(2026, 12, 1))

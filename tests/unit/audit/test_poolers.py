@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from citadelle.audit import deviations, run
+from citadelle.audit import deviations, runner
 from citadelle.audit.controls import known_limits, pgbouncer
 from citadelle.audit.inspection import versions
 from citadelle.base.workspace import ROOT
@@ -209,18 +209,18 @@ def test_version_without_the_corrections_is_seen(
     assert failing(cluster) == ({"PB-08"} if old else set())
 
 
-def names_verdict(cluster: Cluster) -> run.Verdict:
+def names_verdict(cluster: Cluster) -> runner.Verdict:
     """Return what the report says of LI-12, its deviation known."""
     (control,) = [c for c in known_limits.CONTROLS if c.identifier == "LI-12"]
     accepted = deviations.load()
-    return run.run_control("Limites", control, cluster, accepted, accepted["LI-12"].reviewed)
+    return runner.run_control("Limites", control, cluster, accepted, accepted["LI-12"].reviewed)
 
 
 def test_two_refusals_that_differ_are_the_known_limit(cluster: Cluster) -> None:
     """What the deviation was written for."""
     verdict = names_verdict(cluster)
 
-    assert (verdict.state, "no such user" in verdict.seen) == (run.State.JUSTIFIED, True)
+    assert (verdict.state, "no such user" in verdict.seen) == (runner.State.JUSTIFIED, True)
 
 
 def unknown(changes: dict[str, str]) -> bool:
@@ -240,4 +240,4 @@ def test_login_that_is_no_refusal_is_no_known_limit(
     """Let in with a wrong password, or not answered: no deviation excuses that."""
     weaken(monkeypatch, PGBOUNCER[1], answers=lambda changes: said if login(changes) else None)
 
-    assert names_verdict(cluster).state is run.State.UNKNOWN
+    assert names_verdict(cluster).state is runner.State.UNKNOWN

@@ -9,12 +9,12 @@ from datetime import UTC, date, datetime
 import psycopg
 import pytest
 
-from citadelle.audit import deviations, run
+from citadelle.audit import deviations, runner
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.deviations import Deviation
 from citadelle.audit.inspection import versions
-from citadelle.audit.run import State, Verdict
+from citadelle.audit.runner import State, Verdict
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
@@ -35,7 +35,9 @@ def _finding(ok: bool, seen: str = "vu", command: str = "commande") -> Control:
 
 
 def _judge(control: Control, *accepted: Deviation) -> Verdict:
-    return run.run_control("Essais", control, CLUSTER, {d.identifier: d for d in accepted}, TODAY)
+    return runner.run_control(
+        "Essais", control, CLUSTER, {d.identifier: d for d in accepted}, TODAY
+    )
 
 
 def _raising(error: Exception) -> Control:
@@ -107,7 +109,7 @@ def test_report_fails_when_there_is_something_to_decide(
     found = {d.identifier: d for d in accepted}
     now = datetime(2026, 11, 22, tzinfo=UTC)
     verdict = _judge(control, *accepted)
-    assert run.report(CLUSTER.topology, [verdict], {}, found, now).failed is failed
+    assert runner.report(CLUSTER.topology, [verdict], {}, found, now).failed is failed
 
 
 def test_identifiers_are_unique() -> None:
@@ -126,11 +128,11 @@ def test_identifiers_are_well_formed() -> None:
 def test_report_keeps_the_order_of_the_areas(monkeypatch: pytest.MonkeyPatch) -> None:
     """Areas are judged at the same time; two reports are still compared line by line."""
     areas = tuple((f"Aire {n}", (_finding(True),) * n) for n in range(1, 9))
-    monkeypatch.setattr(run, "AREAS", areas)
+    monkeypatch.setattr(runner, "AREAS", areas)
     monkeypatch.setattr(containers, "health", lambda *_: dict.fromkeys(NAMES, "healthy"))
     monkeypatch.setattr(deviations, "load", dict)
     monkeypatch.setattr(versions, "all_reported", lambda _: {})
-    found = run.run(CLUSTER)
+    found = runner.run(CLUSTER)
     assert [v.area for v in found.verdicts] == [name for name, rows in areas for _ in rows]
 
 
@@ -149,4 +151,4 @@ def test_cluster_that_does_not_run(
     """A hundred controls that cannot be verified would say less than one sentence."""
     monkeypatch.setattr(containers, "health", lambda *_: states)
     with pytest.raises(CitadelleError, match=said):
-        run.run(CLUSTER)
+        runner.run(CLUSTER)

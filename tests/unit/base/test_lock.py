@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.base import lock
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 
 
@@ -16,12 +16,12 @@ def test_second_command_is_told_who_works(tmp_path: Path) -> None:
     """What it does, its process, since when; once it has ended, the place is free."""
     path = tmp_path / "build" / "commande.lock"
     with (
-        lock.held(path, "invoke up"),
+        files.locked(path, "invoke up"),
         pytest.raises(CitadelleError, match=f"« invoke up », processus {os.getpid()}, depuis "),
-        lock.held(path, "invoke roll"),
+        files.locked(path, "invoke roll"),
     ):
         pytest.fail("two at once")
-    with lock.held(path, "invoke roll"):
+    with files.locked(path, "invoke roll"):
         assert "invoke up" not in path.read_text()
 
 
@@ -30,10 +30,10 @@ def test_who_can_wait_waits(tmp_path: Path) -> None:
     path, events = tmp_path / "commande.lock", []
 
     def second() -> None:
-        with lock.held(path, "second", wait=True):
+        with files.locked(path, "second", wait=True):
             events.append("second")
 
-    with lock.held(path, "first"):
+    with files.locked(path, "first"):
         waiting = threading.Thread(target=second)
         waiting.start()
         waiting.join(0.2)

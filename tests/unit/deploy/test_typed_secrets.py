@@ -15,7 +15,7 @@ from passlib.hash import sha512_crypt
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
-from citadelle.audit import run
+from citadelle.audit import runner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.databases import accounts
@@ -150,7 +150,7 @@ def test_audit_masks_an_escaped_secret(typed: Typed) -> None:
     """Should a control quote a line of a file."""
     line = typed.files(Role.TOOLS)["pgpass"].splitlines()[-1]
 
-    assert run.masked(typed.cluster, line).endswith(":app:[APP_PASSWORD]")
+    assert runner.masked(typed.cluster, line).endswith(":app:[APP_PASSWORD]")
 
 
 def test_rotation_keeps_the_old_passwords(typed: Typed, tmp_path: Path) -> None:

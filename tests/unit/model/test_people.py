@@ -9,7 +9,7 @@ from citadelle.databases import state
 from citadelle.deploy import compose, delivery, render
 from citadelle.model.network import ldap_auth
 from citadelle.model.topology.roles import Container, Role
-from citadelle.observe.rights import hba_rules
+from citadelle.observe import rights
 from tests.unit import factory, pki_home
 
 PASSWORD = "secret de l'annuaire"
@@ -75,11 +75,11 @@ def test_filter_of_active_directory_is_taken():
 def test_who_enters_where(pooling):
     """A person by the directory alone, a DBA everywhere; both directly, from their networks."""
     topology = factory.topology(**SEARCH, POOLING=pooling, databases=FILE)
-    server = hba_rules.parse(render.files(topology, PG, "0" * 64)["pg_hba.conf"])
-    pooler = hba_rules.parse(render.files(topology, POOLER, "0" * 64)["pgbouncer_hba.conf"])
+    server = rights.parse_hba(render.files(topology, PG, "0" * 64)["pg_hba.conf"])
+    pooler = rights.parse_hba(render.files(topology, POOLER, "0" * 64)["pgbouncer_hba.conf"])
 
     def ways(lines, role, database):
-        found = hba_rules.matching(lines, role, (), [database])
+        found = rights.matching_rules(lines, role, (), [database])
         return [(line.address, line.method) for line in found if not line.certificate]
 
     assert ways(server, "marie", "app") == [("10.20.0.0/16", "ldap")]

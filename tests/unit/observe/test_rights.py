@@ -5,7 +5,8 @@ import io
 
 import pytest
 
-from citadelle.observe.rights import Access, Account, Right, hba_rules, rights_report
+from citadelle.observe import rights
+from citadelle.observe.rights import Access, Account, Right
 
 HBA = """
 # commentaire
@@ -31,9 +32,9 @@ hostssl   all   all   all   trust
 )
 def test_first_line_decides(role, groups, wanted):
     """A quoted name is a name; what follows a refusal for all is never read."""
-    found = hba_rules.matching(hba_rules.parse(HBA), role, groups, ["app"])
+    found = rights.matching_rules(rights.parse_hba(HBA), role, groups, ["app"])
 
-    assert [*map(hba_rules.describe, found)] == wanted
+    assert [*map(rights.describe_rules, found)] == wanted
 
 
 @pytest.mark.parametrize(
@@ -48,7 +49,7 @@ def test_first_line_decides(role, groups, wanted):
 def test_names_stay_text(name, written):
     """In each column that has one."""
     access = Access(name, [], [Right("table ou vue", name, name, "SELECT")])
-    data = rights_report.as_csv([Account(name, [], [name], "", [access])])
+    data = rights.as_csv([Account(name, [], [name], "", [access])])
 
     (row,) = csv.DictReader(io.StringIO(data.decode("utf-8-sig"), newline=""), delimiter=";")
 
@@ -57,7 +58,7 @@ def test_names_stay_text(name, written):
 
 def test_page_escapes_names(tmp_path):
     """An account without any database is listed too."""
-    page, sheet = rights_report.write(tmp_path, "c", "pg1", [Account("<script>", [], [], "", [])])
+    page, sheet = rights.write(tmp_path, "c", "pg1", [Account("<script>", [], [], "", [])])
 
     assert "&lt;script&gt;" in page.read_text()
     assert "<script>" not in page.read_text()

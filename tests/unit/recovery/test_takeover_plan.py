@@ -25,7 +25,7 @@ DEAD = tuple(LostNode(name, {name: "exited"}, "") for name in ("etcd1", "etcd2",
 def assessment(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Sight
     """Return what is seen when the preferred site is gone, but for ``changes``."""
     usual: dict[str, Any] = {"at": NOON + timedelta(seconds=9), "lost": DEAD, "remote": REMOTE}
-    usual |= {"quorum": (), "past": PAST, "past_problem": "", "stopped": NOON}
+    usual |= {"quorum": (), "etcd_state": PAST, "etcd_problem": "", "stopped": NOON}
     return Assessment(**usual | changes)
 
 
@@ -66,7 +66,10 @@ def test_a_living_site(changes: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(
     "changes",
-    [{"past": None}, {"remote": Candidate("pg3", "replica", 2, ReplicaProgress(None, None, None))}],
+    [
+        {"etcd_state": None},
+        {"remote": Candidate("pg3", "replica", 2, ReplicaProgress(None, None, None))},
+    ],
     ids=["etcd", "PostgreSQL"],
 )
 def test_an_unknown_lag(changes: dict[str, Any]) -> None:
@@ -88,11 +91,14 @@ def test_an_unknown_lag(changes: dict[str, Any]) -> None:
             {"remote": Candidate("pg3", "primary", 2, ReplicaProgress(None, None, None))},
             "déjà le primaire",
         ),
-        ({"past": None, "past_problem": "etcd3 : WAL illisible"}, "WAL illisible"),
-        ({"past": MemberState(("etcd3",), BOTH, BOTH, True, "", None)}, "authentification"),
-        ({"past": MemberState(("etcd3",), frozenset(), BOTH, False, "", None)}, "patroni, root"),
+        ({"etcd_state": None, "etcd_problem": "etcd3 : WAL illisible"}, "WAL illisible"),
+        ({"etcd_state": MemberState(("etcd3",), BOTH, BOTH, True, "", None)}, "authentification"),
         (
-            {"past": MemberState(("etcd1", "etcd3"), BOTH, BOTH, False, "", None)},
+            {"etcd_state": MemberState(("etcd3",), frozenset(), BOTH, False, "", None)},
+            "patroni, root",
+        ),
+        (
+            {"etcd_state": MemberState(("etcd1", "etcd3"), BOTH, BOTH, False, "", None)},
             "membres du quorum",
         ),
     ],

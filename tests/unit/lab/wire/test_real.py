@@ -125,5 +125,5 @@ def test_real_refusal_is_no_answer(ready: Cluster, plane: str, name: str, answer
     asked, answered = _asked(ready.home, plane, name)
 
     assert (asked.broken, answered.broken) == ("", "")
-    assert asked.words == 1
-    assert (answered.words > 0) == answers
+    assert asked.data_records == 1
+    assert (answered.data_records > 0) == answers

@@ -15,7 +15,6 @@ from rich.console import Console
 
 from citadelle.base.numbers import size
 from citadelle.lab.report import wire_report, writer
-from citadelle.lab.wire import diagram
 from citadelle.lab.wire.analysis import OBSERVED_FLOWS, Result
 from citadelle.model.topology import NETWORKS
 from tests.unit.wire_lab import CANARY, exercise, judged, talk
@@ -143,7 +142,7 @@ def test_each_network_has_its_picture(proven: Result) -> None:
 
 def test_faulty_conversation_is_red(refuted: Result) -> None:
     """And says how many."""
-    (panel,) = (p for p in diagram.panels(refuted.streams) if p.network == "dcs")
+    (panel,) = (p for p in wire_report.panels(refuted.streams) if p.network == "dcs")
 
     assert sorted(a.label for a in panel.arrows if a.faulty) == [
         "22 : 1 flux, dont 1 en faute",
@@ -153,8 +152,8 @@ def test_faulty_conversation_is_red(refuted: Result) -> None:
 
 def test_boxes_do_not_overlap(refuted: Result) -> None:
     """Whatever the number of conversations; arrows touch the boxes of their ends."""
-    for panel in diagram.panels(refuted.streams):
-        for x in (0, diagram.WIDTH - diagram.BOX_WIDTH):
+    for panel in wire_report.panels(refuted.streams):
+        for x in (0, wire_report.WIDTH - wire_report.BOX_WIDTH):
             column = sorted((b for b in panel.boxes if b.x == x), key=lambda b: b.y)
             ends = [b.y + b.height for b in column]
             assert all(end < b.y for end, b in zip(ends, column[1:], strict=False))

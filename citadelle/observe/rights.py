@@ -1,4 +1,4 @@
-"""Review the privileges: who may do what, in which database, and from where.
+"""Review the privileges: who may do what, in which database, and from where, as HTML and CSV.
 
 They are read from the primary's catalog and the hba files in service, never from databases.yml, so
 manual grants show too. Only the catalog is read, so no application code runs.
@@ -6,18 +6,24 @@ manual grants show too. Only the catalog is read, so no application code runs.
 
 from __future__ import annotations
 
+import codecs
+import csv
+import io
 import json
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from typing import Any
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import asdict, astuple, dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, NamedTuple
 
+from citadelle.base import files, pages
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
 from citadelle.clients import engine
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import quoting
-from citadelle.observe.rights import hba_rules
-from citadelle.observe.rights.hba_rules import HbaRule
 
 POOLER_HBA = "/etc/citadelle/pgbouncer_hba.conf"
 EVERYTHING = "tout"
@@ -90,6 +96,30 @@ FROM summed ORDER BY account, kind, schema, name;
 """
 KINDS = ("base", "schéma", "table ou vue", "fonction SECURITY DEFINER")
 
+ANYWHERE = ("all", "0.0.0.0/0")
+METHODS = {
+    "scram-sha-256": "mot de passe",
+    "ldap": "annuaire",
+    "cert": "certificat",
+    "peer": "compte système",
+    "trust": "AUCUNE PREUVE",
+}
+NAME = r'"(?:[^"]|"")*"|[^\s,"]+'
+FIELD = re.compile(rf"(?:{NAME})(?:,(?:{NAME}))*")
+
+STEM = "droits"
+COLUMNS = (
+    *("compte", "attributs", "groupes", "fin du mot de passe (UTC)"),
+    *("base", "depuis", "objet", "schéma", "nom", "droits"),
+)
+# A spreadsheet would convert these values: formulas, numbers, dates and booleans.
+CONVERTED = re.compile(
+    r"(?i)[\W\d]|(true|false|vrai|faux)\Z|(jan|f[eé][bv]|mar|a[pv]r|ma[iy]|ju[iln]|a[ou]|sep|oct"
+    r"|nov|d[eé]c)[^\W\d]*[-./ ]*\d+\Z"
+)
+# A spreadsheet that is set to another separator would start a cell, and a formula, here.
+INNER_FORMULA = re.compile(r"(?<=[,;\t\r\n])(?=[\s\"]*[-=+@])")
+
 
 @dataclass(frozen=True)
 class Right:
@@ -124,7 +154,7 @@ class Account:
 def review(cluster: Cluster, leader: str, on_database: Callable[[str], None]) -> list[Account]:
     """Return every account, sorted by name; ``on_database`` is called before each database."""
     found = json.loads(run_sql(cluster.topology, leader, CLUSTER))
-    sources = _Sources(cluster, hba_rules.parse(found["hba"]), _pooler_lines(cluster))
+    sources = _Sources(cluster, parse_hba(found["hba"]), _pooler_lines(cluster))
     held = {}
     for database in found["databases"]:
         on_database(database)
@@ -161,7 +191,7 @@ def _pooler_lines(cluster: Cluster) -> list[HbaRule]:
             text = engine.execute(cluster.topology.container(pooler), "cat", POOLER_HBA)
         except CitadelleError:
             continue
-        return hba_rules.parse(text)
+        return parse_hba(text)
     raise CitadelleError("Aucun PgBouncer ne dit qui il admet : « invoke status ».")
 
 
@@ -177,17 +207,130 @@ class _Sources:
         name, usable = account["name"], account["password"] and not account["expired"]
         found = [
             line
-            for line in hba_rules.matching(self.server, name, account["groups"], [database])
+            for line in matching_rules(self.server, name, account["groups"], [database])
             if usable or line.method != "scram-sha-256"
         ]
         admitted = [line for line in found if line.method != "reject"]
         entries = [quoting.entry(database, suffix) for suffix in quoting.ENTRIES]
         # citadelle.pgbouncer_lookup refuses these roles (config/postgresql/schema.sql.j2).
         refused = {"SUPERUSER", "REPLICATION", "BYPASSRLS"} & {*account["powers"]}
-        pooled = [*hba_rules.matching(self.pooler, name, (), entries)] if usable else []
+        pooled = [*matching_rules(self.pooler, name, (), entries)] if usable else []
         if refused or not any(line.address in (*poolers, "all") for line in admitted):
             pooled = []
         for line in found if admitted else ():
             if not (pooled and line.address in poolers):
-                yield hba_rules.describe(line)
-        yield from (f"par PgBouncer, {hba_rules.describe(line)}" for line in pooled)
+                yield describe_rules(line)
+        yield from (f"par PgBouncer, {describe_rules(line)}" for line in pooled)
+
+
+class HbaRule(NamedTuple):
+    """One hba rule; a name is in quotes unless it is a keyword, a group or a pattern."""
+
+    kind: str
+    databases: list[str]
+    users: list[str]
+    address: str
+    method: str
+    certificate: bool = False
+
+
+def parse_hba(text: str) -> list[HbaRule]:
+    """Parse the hba file of PostgreSQL or of PgBouncer.
+
+    pg_hba_file_rules would not do: it shows a role named ``all`` just like the keyword.
+    """
+    found = []
+    for line in text.split("\n"):
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+        fields = FIELD.findall(line)
+        if fields[0] == "local":
+            fields.insert(3, "")
+        # An include has only two fields. It is shown as a rule for everybody rather than hidden.
+        kind, databases, users, address, method, *options = (
+            fields if fields[4:] else ("host", "all", "all", line.strip(), "ligne non comprise")
+        )
+        names = (re.findall(NAME, databases), re.findall(NAME, users))
+        certificate = method != "cert" and any(one.startswith("clientcert=") for one in options)
+        found.append(HbaRule(kind, *names, address, method, certificate))
+    return found
+
+
+def matching_rules(
+    rules: Iterable[HbaRule], role: str, groups: Collection[str], databases: Collection[str]
+) -> Iterator[HbaRule]:
+    """Yield the rules that admit a role to one of the databases, and the rejects before them."""
+    closed: set[str] = set()
+    refusals: list[HbaRule] = []
+    for line in rules:
+        transport = "local" if line.kind == "local" else "tcp"
+        users = any(_matches_name(word, role, groups) for word in line.users)
+        named = any(
+            _matches_database(word, one, role) for word in line.databases for one in databases
+        )
+        if transport in closed or not (users and named):
+            continue
+        if line.method != "reject":
+            yield from (*refusals, line)
+            refusals.clear()
+        if line.kind != "hostnossl" and line.address in ("", *ANYWHERE):
+            closed.add(transport)
+        elif line.method == "reject" and line.kind != "hostnossl":
+            refusals.append(line)
+
+
+def _matches_name(word: str, name: str, groups: Collection[str] = ()) -> bool:
+    if word.startswith("+"):
+        return word[1:] in (name, *groups)
+    bare = word[1:-1].replace('""', '"') if word.startswith('"') else word
+    # A pattern is assumed to match any name.
+    return word == "all" or bare == name or bare.startswith("/")
+
+
+def _matches_database(word: str, name: str, role: str) -> bool:
+    if word in ("replication", "sameuser", "samerole"):
+        return word == "samerole" or (word, name) == ("sameuser", role)
+    return _matches_name(word, name)
+
+
+def describe_rules(line: HbaRule) -> str:
+    """Describe a rule's source address and authentication method, in French."""
+    labels = {"": "socket du conteneur", **dict.fromkeys(ANYWHERE, "partout")}
+    source = labels.get(line.address, f"réseau {line.address}")
+    if line.method == "reject":
+        return f"sauf {source}"
+    proof = METHODS.get(line.method, line.method)
+    return f"{source} ({proof}{' et certificat' if line.certificate else ''})"
+
+
+def write(folder: Path, cluster: str, node: str, accounts: Sequence[Account]) -> list[Path]:
+    """Write the review as HTML, JSON and CSV, and return the paths of the page and the CSV."""
+    bases = {access.database for one in accounts for access in one.accesses}
+    summary = f"{quantity(len(accounts), 'compte')}, {quantity(len(bases), 'base')}."
+    head = pages.Head("revue des droits", datetime.now(UTC), None, summary, cluster)
+    page = pages.render("observe/rights.html.j2", head, node=node, accounts=accounts)
+    files.replace(sheet := folder / f"{STEM}.csv", as_csv(accounts))
+    return [pages.write(folder, STEM, page, [*map(asdict, accounts)]), sheet]
+
+
+def as_csv(accounts: Sequence[Account]) -> bytes:
+    """Return the CSV in the form that a French spreadsheet opens: semicolons, UTF-8 with a BOM."""
+    text = io.StringIO()
+    rows = ([*map(escape_cell, row)] for row in (COLUMNS, *_csv_rows(accounts)))
+    csv.writer(text, delimiter=";", quoting=csv.QUOTE_ALL).writerows(rows)
+    return codecs.BOM_UTF8 + text.getvalue().encode()
+
+
+def _csv_rows(accounts: Sequence[Account]) -> Iterator[tuple[str, ...]]:
+    for one in accounts:
+        who = (one.name, ", ".join(one.powers), ", ".join(one.groups), one.until)
+        if not one.accesses:
+            yield (*who, *[""] * (len(COLUMNS) - len(who)))
+        for access in one.accesses:
+            where = (access.database, " | ".join(access.sources) or "nulle part")
+            yield from ((*who, *where, *astuple(right)) for right in access.rights)
+
+
+def escape_cell(text: str) -> str:
+    """Put an apostrophe before anything that a spreadsheet would evaluate or convert."""
+    return ("'" if CONVERTED.match(text) else "") + INNER_FORMULA.sub("'", text)

@@ -33,8 +33,8 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
-from citadelle.observe import diagnosis, show, status
-from citadelle.observe.operations import dr_state, maintenance_state, restore_state
+from citadelle.observe import diagnosis, operations, show, status
+from citadelle.observe.operations import restore_state
 from citadelle.observe.snapshot import Status
 
 # PostgreSQL's shutdown checkpoint has a minute (stop_grace_period in docker/compose.yaml).
@@ -50,13 +50,13 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
         CitadelleError: before anything is touched if something is missing, or later with the step
             that timed out.
     """
-    dr_state.refuse(cluster.home, "Démarrer")
+    operations.check(cluster, operations.Step.START)
     steps, ran = Steps(), _running(cluster)
     disk_moves.resume(cluster, steps)
     if absent := absent_disks(cluster):
         _up_without(cluster, steps, absent, spare)
     prepare(cluster, steps, spare)
-    restore_state.refuse(cluster)
+    operations.check(cluster, operations.Step.START_POSTGRES)
     if ran:
         # Reload first: a certificate may have expired, and a node must know its new replicas.
         with contextlib.suppress(CitadelleError):
@@ -112,7 +112,7 @@ def _up_without(
     try:
         prepare(cluster, steps, left, [node for node in cluster.etcd if node in absent])
         if restore_state.node(cluster) not in absent:
-            restore_state.refuse(cluster)
+            operations.check(cluster, operations.Step.START_POSTGRES)
         if not etcd.initialized(cluster):
             # The absent disk may have the only data: another node would make an empty cluster.
             raise CitadelleError("Aucun PostgreSQL n'est démarré sans ce disque.")
@@ -195,7 +195,7 @@ def reload_files(cluster: Cluster) -> None:
 
 def create(cluster: Cluster) -> Steps:
     """Create everything that `up` would start, networks included, but start nothing."""
-    dr_state.refuse(cluster.home, "Créer")
+    operations.check(cluster, operations.Step.CREATE)
     steps = Steps()
     install(cluster, steps)
     delivery.deliver(cluster, images.name(cluster.topology, "pod"), cluster.topology.consumers)
@@ -264,9 +264,8 @@ def require_known(topology: Topology, node: str) -> None:
 
 def restart(cluster: Cluster, node: str) -> None:
     """Restart the containers of one node, except its pause container."""
-    dr_state.refuse(cluster.home, f"Redémarrer {node}")
+    operations.check(cluster, operations.Step.RESTART_NODE, node)
     require_known(cluster.topology, node)
-    maintenance_state.refuse(cluster, node)
     names = [
         name
         for name in cluster.topology.services(node)

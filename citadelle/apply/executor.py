@@ -29,7 +29,7 @@ from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.deploy.images import freshness, image_build
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import status
+from citadelle.observe import operations, status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki.site import activation
@@ -131,7 +131,7 @@ def _begin(operation: OperationContext, scope: Scope, *, strays: bool) -> Plan:
     if not plan.online and disk_moves.resume(operation.cluster, operation.steps):
         plan = prepare(operation.cluster, scope, strays=strays)
     if not plan.of(Kind.ADD):
-        dr_state.refuse(operation.cluster.home, "Changer le cluster")
+        operations.check(operation.cluster, operations.Step.APPLY)
     return plan
 
 

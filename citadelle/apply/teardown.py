@@ -13,7 +13,7 @@ from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.oneoff.disk_volumes import Store
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE, Machine
-from citadelle.observe.operations import dr_state
+from citadelle.observe import operations
 
 
 class NetworksLeftError(CitadelleError):
@@ -28,7 +28,7 @@ def down(cluster: Cluster) -> None:
     Raises:
         CitadelleError: during a takeover, since recreated containers would restart the lost site.
     """
-    dr_state.refuse(cluster.home, "Arrêter")
+    operations.check(cluster, operations.Step.STOP)
     present = services(cluster)
     # Compose does not own the delay containers of `invoke wan`: they would outlive their networks.
     engine.containers.remove(*owned(cluster, "container", line=None))

@@ -46,12 +46,11 @@ def rotate(
     from citadelle.apply import rotation
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.rotation import EXTERNAL_PLANES
-    from citadelle.observe.operations import dr_state, maintenance_state
+    from citadelle.observe import operations
 
     with handle_errors("la même commande reprend où elle en était"), cluster_lock("rotate"):
         cluster = current_cluster()
-        dr_state.refuse(cluster.home, "Remplacer des secrets")
-        maintenance_state.refuse(cluster)
+        operations.check(cluster, operations.Step.ROTATE)
         planes = _planes(authority)
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         if all:

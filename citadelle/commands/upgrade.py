@@ -63,14 +63,14 @@ def upgrade(
     Exemples : invoke upgrade --to 18 --rehearse, puis invoke upgrade --to 18
     """
     from citadelle.apply import bootstrap
-    from citadelle.observe.operations import dr_state
+    from citadelle.observe import operations
     from citadelle.recovery.upgrade import upgrade as upgrade_
 
     if sum(map(bool, (to, keep, back))) != 1 or (rehearse and not to):
         raise Exit("Choisissez : --to VERSION [--rehearse], --keep ou --back.", code=2)
     with handle_errors("la même commande reprend où elle en était"), cluster_lock("upgrade"):
         cluster, steps = current_cluster(), Steps()
-        dr_state.refuse_takeover(cluster.home, "Changer de version")
+        operations.check(cluster, operations.Step.UPGRADE)
         if rehearse:
             upgrade_.show_rehearsal(upgrade_.rehearse(cluster, to, steps))
         elif to:

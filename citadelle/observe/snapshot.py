@@ -17,6 +17,7 @@ from citadelle.deploy import containers
 from citadelle.model.topology import Topology
 from citadelle.model.validation import inventory_rules
 from citadelle.observe import diagnosis, translate
+from citadelle.observe.operations import Operation
 from citadelle.observe.operations.maintenance_state import Maintenance
 
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
@@ -71,6 +72,7 @@ class Status:
     # Warnings that changes are pending, or that the cluster has drifted.
     pending: list[str] = field(default_factory=list)
     maintenance: Maintenance | None = None
+    operations: list[Operation] = field(default_factory=list)
 
     @property
     def drained(self) -> list[str]:
@@ -167,7 +169,7 @@ class Status:
     def warnings(self) -> list[str]:
         """Return, in French, what will need attention: placement, refusals, backups, expiries."""
         return [
-            *([str(self.maintenance)] if self.maintenance else []),
+            *(" ".join(operation.message.splitlines()) for operation in self.operations),
             *inventory_rules.warnings(self.topology),
             *self.held,
             *self.crowded,
@@ -205,6 +207,7 @@ class Status:
             "pending_changes": bool(self.pending),
             "maintenance": self.maintenance
             and {key: getattr(self.maintenance, key) for key in ("machine", "who", "since")},
+            "operations": [{"kind": one.kind, "command": one.command} for one in self.operations],
             **release.as_json(),
             "silent_machines": [*self.silent],
             "virtual_address": (

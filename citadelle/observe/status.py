@@ -20,8 +20,8 @@ from citadelle.deploy import containers
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import diagnosis
-from citadelle.observe.operations import maintenance_state, upgrade_state
+from citadelle.observe import diagnosis, operations
+from citadelle.observe.operations import maintenance_state
 from citadelle.observe.snapshot import CLOSED, Status
 from citadelle.pki import ca_rotation
 from citadelle.pki.site import activation
@@ -75,6 +75,9 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         seconds = pool.submit(postgres.replica_lag, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
         held = pool.submit(_paused_databases, cluster, poolers)
+        running = pool.submit(
+            operations.in_progress, cluster, seen.containers, seen.leader, seen.maintenance
+        )
         asked = [seen.leader] if seen.leader else []
         files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in asked]
         roles = [
@@ -116,10 +119,10 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         ],
         unkept=vault.advice(cluster.home),
         saved=saved,
+        operations=running.result(),
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
             *(line for found in roles for line in found.result()),
-            *upgrade_state.warnings(cluster.home),
             *backups.drill_warnings(saved),
             *mirror.warnings(cluster.topology, saved),
             *ca_rotation.unfinished(cluster.home),

@@ -56,6 +56,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "citadelle",
         "silent_machines",
         "maintenance",
+        "operations",
         "virtual_address",
         "problems",
     }

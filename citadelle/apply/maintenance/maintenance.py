@@ -27,8 +27,8 @@ from citadelle.clients.ssh import Sudo
 from citadelle.machines import survey
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import Machine
-from citadelle.observe import alerts, status
-from citadelle.observe.operations import dr_state, maintenance_state
+from citadelle.observe import alerts, operations, status
+from citadelle.observe.operations import maintenance_state
 from citadelle.observe.operations.maintenance_state import Maintenance
 from citadelle.observe.snapshot import NO_STANDBY, Status
 
@@ -157,7 +157,7 @@ def new_record(name: str) -> Maintenance:
 def plan(cluster: Cluster, name: str) -> list[Action]:
     """Return the remaining actions of a drain; raise CitadelleError if it must not be done."""
     require_drainable(cluster, name)
-    dr_state.refuse(cluster.home, "Vider une machine")
+    operations.check(cluster, operations.Step.DRAIN_MACHINE)
     if (state := maintenance_state.read(cluster)) and state.machine != name:
         raise CitadelleError(f"Une machine à la fois. {state}.")
     found = planner.make(cluster, health=(seen := status.observe(cluster)))
@@ -204,7 +204,7 @@ def _undrained(cluster: Cluster, name: str) -> str | None:
 
 def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:
     """Return the status and the actions that start a machine's nodes; raise if they must not."""
-    dr_state.refuse(cluster.home, "Relancer une machine")
+    operations.check(cluster, operations.Step.RESUME_MACHINE)
     if name in (seen := status.health(cluster)).silent:
         raise CitadelleError(f"{seen.silent[name]}\nRelancez à son retour.")
     actions = [*maintenance_plan.resume(seen, name)]

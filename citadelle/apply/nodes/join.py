@@ -21,7 +21,7 @@ from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import KINDS, Node, kind_of
 from citadelle.model.topology.roles import Role
-from citadelle.observe import status
+from citadelle.observe import operations, status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import NO_STANDBY
 
@@ -65,7 +65,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
         # Forget the takeover now, so that an interrupted run resumes like any other start.
         dr_state.forget(cluster.home)
     else:
-        dr_state.refuse(cluster.home, "Ajouter un nœud")
+        operations.check(cluster, operations.Step.ADD_NODE)
     preflight.refuse_undeclared_nodes(cluster)
     before = without(cluster, new)
     bootstrap.install(cluster, steps)

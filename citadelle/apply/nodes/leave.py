@@ -21,7 +21,8 @@ from citadelle.deploy import containers, delivery
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import NODE, Machine, Node, kind_of
-from citadelle.observe.operations import dr_state, upgrade_state
+from citadelle.observe import operations
+from citadelle.observe.operations import upgrade_state
 
 # Patroni forgets a removed member when its lease expires.
 FORGOTTEN_SECONDS = 60
@@ -38,7 +39,7 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
     Raises:
         CitadelleError: before anything is touched, with each reason to keep the node.
     """
-    dr_state.refuse(cluster.home, f"Retirer {node}")
+    operations.check(cluster, operations.Step.REMOVE_NODE, node)
     steps, whole = Steps(), _with_node(cluster, node)
     if kind_of(node) == "etcd":
         etcd_member.ensure_listed_leader(cluster)

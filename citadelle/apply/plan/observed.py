@@ -20,7 +20,7 @@ from citadelle.deploy import compose, containers, delivery, disk_checks, images,
 from citadelle.deploy.delivery import Delivered
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import PLANES
-from citadelle.observe import status
+from citadelle.observe import operations, status
 from citadelle.observe.snapshot import Status
 
 Found = TypeVar("Found")
@@ -146,19 +146,11 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
             for plane, one in authorities.items()
             if one and pki.trusts(cluster.home, plane, one)
         ),
-        interrupted=_interrupted(cluster, local),
+        interrupted=operations.needs_full_replacement(cluster),
         edition=edition,
         missing_images=missing,
         moves=moves.result(),
     )
-
-
-def _interrupted(cluster: Cluster, environment: Mapping[str, str]) -> bool:
-    """Tell whether some nodes may have new ports or passwords, and others the old ones."""
-    begun, before = map(compose.read_env, (cluster.home.replacing, cluster.home.rotation))
-    password = cluster.settings.etcd_root_password.reveal()
-    rotating = before.get("ETCD_ROOT_PASSWORD", password) != password
-    return rotating or (bool(begun) and begun == environment)
 
 
 def _attempt(

@@ -1,4 +1,4 @@
-"""A database that is whole, noted until it is declared and open: its command can then finish."""
+"""Record a loaded database until it is declared and open, so that its command can resume."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from citadelle.databases.dump.loader import LOADER
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import Topology
 
-# By its oid, which it keeps when it takes its name.
+# The database is recorded by its oid, which it keeps when it is renamed.
 NOTED = """
 SET client_min_messages = warning;
 CREATE TABLE IF NOT EXISTS citadelle.loaded (base oid, command text, outcome text);
@@ -20,6 +20,12 @@ FOUND = r"""
 SELECT format('SELECT outcome FROM citadelle.loaded WHERE base = %s::oid AND command = %L', oid, {})
 FROM pg_database WHERE datname = {} AND to_regclass('citadelle.loaded') IS NOT NULL \gexec
 """
+ALL = rf"""
+SELECT 'SELECT json_object_agg(datname, command::json) FROM citadelle.loaded
+  JOIN pg_database ON oid = base WHERE datname <> ''{LOADER}'''
+WHERE to_regclass('citadelle.loaded') IS NOT NULL \gexec
+"""  # noqa: S608  # a constant
+STATUS_SECONDS = 6
 FORGOTTEN = """
 DELETE FROM citadelle.loaded WHERE base NOT IN (SELECT oid FROM pg_database WHERE datname <> {});
 """
@@ -31,11 +37,27 @@ def note(topology: Topology, leader: str, command: str, outcome: object) -> None
 
 
 def find(topology: Topology, leader: str, name: str, command: str) -> dict[str, Any]:
-    """Return what this command noted of the database of this name; nothing once it finished."""
+    """Return what this command recorded about a database; nothing once the command finished."""
     said = run_sql(topology, leader, FOUND.format(literal(command), literal(name)))
     return dict(json.loads(said.strip() or "{}"))
 
 
+def unfinished(topology: Topology, leader: str) -> dict[str, list[str]]:
+    """Return, for each recorded database, the arguments of the task that finishes it."""
+    rows = json.loads(run_sql(topology, leader, ALL, seconds=STATUS_SECONDS).strip() or "{}")
+    return {name: _arguments(name, *command) for name, command in rows.items()}
+
+
+def _arguments(name: str, kind: str, origin: str, *rest: str) -> list[str]:
+    """Turn a command, as commands/db/transfers.py identifies it, back into a command line."""
+    if kind == "clone":
+        return ["db.clone", origin, name]
+    # After the file's path, a load has its date, the owner and the database of a pg_dumpall.
+    options = zip(("--base", "--owner", "--source"), (name, *rest[1:]), strict=False)
+    given = [word for pair in options if pair[1] for word in pair] if kind == "load" else []
+    return ["db.load", origin, *given]
+
+
 def forget(topology: Topology, leader: str, name: str) -> None:
-    """Remove the note of a database, and those of databases that are gone."""
+    """Remove the record of a database, and those of databases that are gone."""
     run_sql(topology, leader, FORGOTTEN.format(literal(name)))

@@ -17,7 +17,7 @@ from citadelle.lab.faults.soak import Soak
 from citadelle.lab.load.mixed_databases import SIMPLE, Profile
 from citadelle.lab.report import chaos_report, writer
 from citadelle.model.cluster import Cluster
-from citadelle.observe.operations import dr_state
+from citadelle.observe import operations
 
 
 def select_faults(names: str, *, everything: bool) -> tuple[Fault, ...]:
@@ -44,7 +44,7 @@ def play(
 
     If an error ends the campaign, the report still holds the outcomes so far.
     """
-    dr_state.refuse(cluster.home, "Provoquer des pannes")
+    operations.check(cluster, operations.Step.INJECT_FAULTS)
     if runs < 1 or (hold is not None and hold <= 0):
         raise CitadelleError("--runs et --duration doivent être positifs.")
     outcomes: list[Outcome] = []
@@ -71,7 +71,7 @@ def play(
 
 def restore(cluster: Cluster) -> bool:
     """Undo whatever a fault may have left; return whether all of it is undone."""
-    dr_state.refuse(cluster.home, "Tout remettre en état")
+    operations.check(cluster, operations.Step.UNDO_FAULTS)
     problems = cleanup.undo_all(cluster)
     writer.show_lines(problems)
     if not problems:

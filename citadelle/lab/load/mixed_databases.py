@@ -19,8 +19,7 @@ from citadelle.databases import accounts
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES, Secret
-from citadelle.observe import status
-from citadelle.observe.operations import dr_state
+from citadelle.observe import operations, status
 
 REPORTS, BATCHES = WORKLOAD_DATABASES
 NAMES = " et ".join(WORKLOAD_DATABASES)
@@ -106,7 +105,7 @@ def _remove(cluster: Cluster, operator_lock: OperatorLock) -> None:
 
 def _declare(cluster: Cluster, own: tuple[str, ...]) -> Cluster:
     """Add ``own`` to the operator's EXTRA_DATABASES by a reload; return the updated cluster."""
-    dr_state.refuse(cluster.home, "Changer les bases de la charge mixte")
+    operations.check(cluster, operations.Step.CHANGE_LOAD_DATABASES)
     planner.refuse_pending(cluster)
     others = [name for name in cluster.settings.extra_databases if name not in WORKLOAD_DATABASES]
     env.change(cluster.home, {"EXTRA_DATABASES": ",".join((*others, *own))})

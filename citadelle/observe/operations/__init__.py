@@ -1,0 +1,263 @@
+"""Find the operations that are in progress, and refuse the steps that they block.
+
+A long operation leaves a marker until it ends, so a marker means that the operation is either
+running or was interrupted. There are eight markers:
+
+=========== ================================================================
+takeover    ``build/secours.json`` (`dr_state`)
+upgrade     ``build/version.json`` (`upgrade_state`)
+rotation    ``build/rotation.env``, which holds the old passwords
+replacement ``build/remplacement``, which holds the next ``compose.env``
+maintenance a key in etcd (`maintenance_state`)
+restore     a file beside the data of the next primary (`restore_state`)
+load        a row of ``citadelle.loaded`` on the primary (`load_state`)
+swap        the container of the restored copy, labelled with ``--base``
+=========== ================================================================
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, StrEnum
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
+from citadelle.databases import accounts
+from citadelle.databases.dump import load_state
+from citadelle.deploy import compose, containers
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.roles import COPY
+from citadelle.observe.operations import dr_state, maintenance_state, restore_state, upgrade_state
+from citadelle.observe.operations.maintenance_state import Maintenance
+from citadelle.observe.operations.upgrade_state import Stage
+
+
+class Kind(StrEnum):
+    """The kinds of operations; ``status --json`` shows these values."""
+
+    TAKEOVER = "takeover"
+    UPGRADE = "upgrade"
+    ROTATION = "rotation"
+    REPLACEMENT = "replacement"
+    MAINTENANCE = "maintenance"
+    RESTORE = "restore"
+    LOAD = "load"
+    SWAP = "swap"
+
+
+class Step(Enum):
+    """The steps that an operation in progress may block; a refusal begins with the value."""
+
+    CREATE = "Créer"
+    START = "Démarrer"
+    START_POSTGRES = "Démarrer PostgreSQL"
+    STOP = "Arrêter"
+    RESTART_NODE = "Redémarrer {node}"
+    APPLY = "Changer le cluster"
+    ADD_NODE = "Ajouter un nœud"
+    REMOVE_NODE = "Retirer {node}"
+    REBUILD_NODE = "Refaire {node}"
+    COPY_REPLICA = "Recopier {node}"
+    RESET_ETCD = "Refaire etcd"
+    DRAIN_MACHINE = "Vider une machine"
+    RESUME_MACHINE = "Relancer une machine"
+    ROTATE = "Remplacer des secrets"
+    UPGRADE = "Changer de version"
+    RESTORE = "Restaurer"
+    REPLACE_RESTORE = "Recommencer la restauration"
+    INJECT_FAULTS = "Provoquer des pannes"
+    UNDO_FAULTS = "Tout remettre en état"
+    CHANGE_LOAD_DATABASES = "Changer les bases de la charge mixte"
+
+
+# Which operations block each step, in the order in which they are checked.
+# - After a takeover, starting a container could revive the lost site; during an upgrade, the data
+#   files are between two versions. Both block nearly everything.
+# - A maintenance blocks what would start a drained node.
+# - A restore blocks what would serve or copy half-restored data.
+# - A rotation and a replacement block nothing: the next plan replaces every container instead
+#   (`needs_full_replacement`). A load and a swap concern a single database, and block nothing.
+BLOCKED_BY: Mapping[Step, tuple[Kind, ...]] = {
+    Step.CREATE: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.START: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.START_POSTGRES: (Kind.RESTORE,),
+    Step.STOP: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.RESTART_NODE: (Kind.TAKEOVER, Kind.UPGRADE, Kind.MAINTENANCE),
+    Step.APPLY: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.ADD_NODE: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.REMOVE_NODE: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.REBUILD_NODE: (Kind.TAKEOVER, Kind.UPGRADE, Kind.MAINTENANCE),
+    Step.COPY_REPLICA: (Kind.RESTORE,),
+    Step.RESET_ETCD: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.DRAIN_MACHINE: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.RESUME_MACHINE: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.ROTATE: (Kind.TAKEOVER, Kind.UPGRADE, Kind.MAINTENANCE),
+    Step.UPGRADE: (Kind.TAKEOVER,),
+    Step.RESTORE: (Kind.TAKEOVER, Kind.UPGRADE, Kind.MAINTENANCE),
+    Step.REPLACE_RESTORE: (Kind.RESTORE,),
+    Step.INJECT_FAULTS: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.UNDO_FAULTS: (Kind.TAKEOVER, Kind.UPGRADE),
+    Step.CHANGE_LOAD_DATABASES: (Kind.TAKEOVER, Kind.UPGRADE),
+}
+
+
+@dataclass(frozen=True)
+class Operation:
+    """An operation in progress; ``message`` describes it in French and quotes ``command``.
+
+    ``command`` resumes or ends the operation; it is empty when the marker cannot be read.
+    """
+
+    kind: Kind
+    command: str
+    message: str
+
+
+def check(cluster: Cluster, step: Step, node: str = "") -> None:
+    """Raise CitadelleError, with the way out, when an operation in progress blocks the step.
+
+    ``node`` is the node that the step concerns; without one, it concerns them all.
+    """
+    what, blockers = step.value.format(node=node), BLOCKED_BY[step]
+    if Kind.TAKEOVER in blockers and (found := _takeover(cluster)):
+        raise CitadelleError(f"{what} : refusé, {found.message}")
+    if Kind.UPGRADE in blockers and (found := _upgrade(cluster, only_between_versions=True)):
+        raise CitadelleError(f"{what} : refusé. {found.message}")
+    if Kind.MAINTENANCE in blockers and (found := _maintenance(_draining(cluster, node))):
+        raise CitadelleError(f"{found.message}. Rien n'a été touché.")
+    if Kind.RESTORE in blockers and (found := _restore(restore_state.read(cluster))):
+        raise CitadelleError(found.message)
+
+
+def in_progress(
+    cluster: Cluster, states: Mapping[str, str], leader: str | None, maintenance: Maintenance | None
+) -> list[Operation]:
+    """Return every operation in progress, given what `status` has already observed.
+
+    ``states`` has the state of each container. A marker on a component that does not answer is
+    left out, because `status` reports that component anyway.
+    """
+    found = [
+        _from_file(Kind.TAKEOVER, _takeover, cluster),
+        _from_file(Kind.UPGRADE, _upgrade, cluster),
+        _rotation(cluster),
+        _replacement(cluster),
+        _maintenance(maintenance),
+    ]
+    if states[restore_state.node(cluster)] != containers.UNKNOWN:
+        with suppress(CitadelleError):
+            found.append(_restore(restore_state.peek(cluster)))
+    if leader:
+        with suppress(CitadelleError):
+            found.extend(_loads(cluster, leader))
+    if any(states[node] != containers.UNKNOWN for node in cluster.topology.backup):
+        with suppress(CitadelleError):
+            found.append(_swap(cluster))
+    return [operation for operation in found if operation]
+
+
+def needs_full_replacement(cluster: Cluster) -> bool:
+    """Tell whether some nodes may have new ports or passwords while others have the old ones."""
+    password = cluster.settings.etcd_root_password.reveal()
+    old_password = compose.read_env(cluster.home.rotation).get("ETCD_ROOT_PASSWORD", password)
+    return old_password != password or _replacement(cluster) is not None
+
+
+def _from_file(
+    kind: Kind, read: Callable[[Cluster], Operation | None], cluster: Cluster
+) -> Operation | None:
+    """Read a marker on the workstation; a damaged one is reported, and must not stop `status`."""
+    try:
+        return read(cluster)
+    except CitadelleError as error:
+        return Operation(kind, "", str(error))
+
+
+def _takeover(cluster: Cluster) -> Operation | None:
+    if (takeover := dr_state.load(cluster.home)) is None:
+        return None
+    state, command = "sert", "invoke dr.failback"
+    advice = f"« {command} » réintègre d'abord le centre perdu"
+    if not takeover.finished:
+        state, command = "prend le relais", f"invoke dr.promote --node {takeover.node}"
+        advice = f"« {command} » reprend la promotion ; {advice}"
+    message = f"{takeover.node} {state} sans {takeover.lost} depuis {takeover.started}.\n{advice}."
+    return Operation(Kind.TAKEOVER, command, message)
+
+
+def _upgrade(cluster: Cluster, *, only_between_versions: bool = False) -> Operation | None:
+    change = upgrade_state.load(cluster.home)
+    if change is None or (only_between_versions and change.stage not in (Stage.FORTH, Stage.BACK)):
+        return None
+    return Operation(Kind.UPGRADE, change.command, change.message)
+
+
+def _rotation(cluster: Cluster) -> Operation | None:
+    if not cluster.home.rotation.exists():
+        return None
+    command = "invoke rotate --passwords"
+    message = f"Le remplacement des mots de passe est inachevé : « {command} » le termine."
+    return Operation(Kind.ROTATION, command, message)
+
+
+def _replacement(cluster: Cluster) -> Operation | None:
+    """Return the replacement of every container, once its new values are those in force."""
+    begun = compose.read_env(cluster.home.replacing)
+    if not begun or begun != compose.read_env(cluster.home.compose_env):
+        return None
+    command = "invoke up"
+    message = f"Le remplacement de tous les conteneurs est inachevé : « {command} » le termine."
+    return Operation(Kind.REPLACEMENT, command, message)
+
+
+def _maintenance(state: Maintenance | None) -> Operation | None:
+    return Operation(Kind.MAINTENANCE, state.command, str(state)) if state else None
+
+
+def _draining(cluster: Cluster, node: str) -> Maintenance | None:
+    """Return the maintenance that keeps this node, or any node, stopped on a reachable machine."""
+    try:
+        state = maintenance_state.read(cluster)
+    except CitadelleError:  # the step may be the repair that etcd needs
+        return None
+    drained = [one for one in state.nodes(cluster.topology) if node in ("", one)] if state else []
+    return state if drained and not containers.unreachable(cluster, drained) else None
+
+
+def _restore(record: restore_state.Record) -> Operation | None:
+    if not record.stage:
+        return None
+    ways = {}
+    if record.stage != restore_state.CANCELLING:
+        ways[f"invoke restore {record.request}"] = "la termine"
+    if record.stage != restore_state.SETTLED:
+        ways["invoke restore.cancel"] = "remet les données d'avant"
+    advice = " ; ".join(f"« {command} » {effect}" for command, effect in ways.items())
+    return Operation(Kind.RESTORE, next(iter(ways)), f"Une restauration est inachevée : {advice}.")
+
+
+def _loads(cluster: Cluster, leader: str) -> Iterator[Operation]:
+    """Yield the databases that are loaded, but not yet declared and open to their owner."""
+    for name, arguments in load_state.unfinished(cluster.topology, leader).items():
+        owner = cluster.settings.databases.get(name)
+        if not (owner and accounts.can_log_in(cluster.topology, leader, owner)):
+            command = shlex.join(["invoke", *arguments])
+            message = f"La base « {name} » est chargée, mais pas ouverte : « {command} » l'ouvre."
+            yield Operation(Kind.LOAD, command, message)
+
+
+def _swap(cluster: Cluster) -> Operation | None:
+    """Return the restore of one database, whose copy is removed once the names are swapped."""
+    name = cluster.topology.container(f"{cluster.topology.backup[0]}-{COPY}")
+    for container in engine.containers.find(name):
+        if " --base " in (request := container.labels.get("request", "")):
+            command = f"invoke restore {request}"
+            message = (
+                f"La restauration d'une base est inachevée : « {command} » la termine ; "
+                "« invoke restore.drop » l'abandonne."
+            )
+            return Operation(Kind.SWAP, command, message)
+    return None

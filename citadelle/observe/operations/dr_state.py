@@ -1,7 +1,7 @@
-"""What was done of a takeover, on the operator's disk: there as long as the remote site serves.
+"""Record a takeover by the remote site on the workstation, until the failback ends.
 
-Every step looks at the cluster itself before it acts; the journal only tells that a takeover is
-under way, since when, how the lost site's containers were to restart, and what was foreseen.
+Each step observes the cluster before it acts. This record only says that a takeover is in progress,
+since when, which restart policies the lost site's containers had, and what data loss was expected.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from typing import Any
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
-from citadelle.observe.operations import upgrade_state
 
 
 @dataclass
@@ -31,11 +30,11 @@ class Takeover:
     policies: dict[str, str] = field(default_factory=dict)  # restart policy by container
     out_of_reach: list[str] = field(default_factory=list)  # machines to stop by hand
     steps: dict[str, float] = field(default_factory=dict)
-    recreated: bool = False  # the quorum is the remote member's: no way back but a failback
+    recreated: bool = False  # etcd was rebuilt from the remote member; only a failback undoes it
     finished: str = ""
 
     def save(self, home: Home) -> None:
-        """Write it whole or not at all."""
+        """Write the record atomically."""
         text = json.dumps(dataclasses.asdict(self), ensure_ascii=False, indent=2) + "\n"
         files.replace(home.takeover, text.encode())
 
@@ -55,26 +54,5 @@ def load(home: Home) -> Takeover | None:
 
 
 def forget(home: Home) -> None:
-    """The takeover is over, or its cluster is no more."""
+    """Remove the record, when the takeover has ended or its cluster is destroyed."""
     home.takeover.unlink(missing_ok=True)
-
-
-def refuse(home: Home, what: str) -> None:
-    """Raise CitadelleError when ``what``, in French, is forbidden for now, with the way out."""
-    refuse_takeover(home, what)
-    if reason := next(upgrade_state.interrupted(home), None):
-        raise CitadelleError(f"{what} : refusé. {reason}")
-
-
-def refuse_takeover(home: Home, what: str) -> None:
-    """Raise CitadelleError when a takeover forbids ``what``."""
-    if (under_way := load(home)) is None:
-        return
-    state = "sert" if under_way.finished else "prend le relais"
-    advice = "« invoke dr.failback » réintègre d'abord le centre perdu"
-    if not under_way.finished:
-        advice = f"« invoke dr.promote --node {under_way.node} » reprend la promotion ; {advice}"
-    raise CitadelleError(
-        f"{what} : refusé, {under_way.node} {state} sans {under_way.lost} depuis "
-        f"{under_way.started}.\n{advice}."
-    )

@@ -1,4 +1,4 @@
-"""Which machine is in maintenance: kept in etcd, for every workstation and while it is off."""
+"""Record in etcd which machine is in maintenance, so that every workstation knows it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import etcd
-from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
@@ -19,7 +18,7 @@ KEY = "/citadelle/maintenance"
 
 @dataclass(frozen=True)
 class Maintenance:
-    """One machine's; `machines.reboot` adds its former boot ID, and the next machines."""
+    """A machine's maintenance; `machines.reboot` adds its former boot ID and the next machines."""
 
     machine: str
     who: str
@@ -33,10 +32,14 @@ class Maintenance:
         """Return the nodes that must stay stopped."""
         return [] if self.resuming else nodes_of(topology, self.machine)
 
+    @property
+    def command(self) -> str:
+        """The command that ends the maintenance."""
+        return "invoke machines.reboot" if self.boot else "invoke machines.resume"
+
     def __str__(self) -> str:
-        command = "machines.reboot" if self.boot else "machines.resume"
         return (
-            f"{self.machine} est en maintenance ({self.who}, {self.since}) : « invoke {command} » "
+            f"{self.machine} est en maintenance ({self.who}, {self.since}) : « {self.command} » "
             "la termine"
         )
 
@@ -47,7 +50,7 @@ def nodes_of(topology: Topology, machine: str) -> list[str]:
 
 
 def read(cluster: Cluster) -> Maintenance | None:
-    """Return it, if there is one; CitadelleError when etcd does not answer."""
+    """Return the maintenance in progress, if any; CitadelleError when etcd does not answer."""
     if not cluster.topology.several:
         return None
     found = etcd.as_root(cluster).call("/kv/range", etcd.key_of(KEY)).get("kvs")
@@ -59,19 +62,8 @@ def read(cluster: Cluster) -> Maintenance | None:
         ) from None
 
 
-def refuse(cluster: Cluster, node: str = "") -> None:
-    """Raise CitadelleError when a command would start a drained node: this one, or any."""
-    try:
-        state = read(cluster)
-    except CitadelleError:  # a repair may be what etcd needs
-        return
-    drained = [one for one in state.nodes(cluster.topology) if node in ("", one)] if state else []
-    if drained and not containers.unreachable(cluster, drained):
-        raise CitadelleError(f"{state}. Rien n'a été touché.")
-
-
 def write(cluster: Cluster, state: Maintenance | None) -> None:
-    """Record it, or that there is none."""
+    """Record a maintenance, or remove the record when ``state`` is None."""
     client, key = etcd.as_root(cluster), etcd.key_of(KEY)
     if state is None:
         client.call("/kv/deleterange", key)

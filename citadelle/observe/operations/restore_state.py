@@ -1,22 +1,26 @@
-"""An unfinished restore in place, recorded beside the data of the next primary."""
+"""Record an unfinished restore in place beside the data of the next primary."""
 
 from __future__ import annotations
 
 import shlex
 from typing import NamedTuple
 
-from citadelle.base.errors import CitadelleError
-from citadelle.clients.oneoff.confined import owned
+from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import Confined, Volume, owned
+from citadelle.deploy import images
 from citadelle.machines.data_volumes import DATA, run_on_node
 from citadelle.model.cluster import Cluster
 
 RECORD = f"{DATA}/restauration-inachevee"
-# Its data are being restored; are whole, and may have served; are being given up.
+# The stages: the data are being restored; they are complete and may have served; they are being
+# discarded.
 RESTORING, SETTLED, CANCELLING = "restoring", "settled", "cancelling"
+READ = f"[ ! -e {RECORD} ] || cat {RECORD}"
+PEEK_SECONDS = 6
 
 
 class Record(NamedTuple):
-    """How far it is, and the options that asked for it; both empty when there is none."""
+    """The stage of a restore and the options that asked for it; both are empty without one."""
 
     stage: str
     request: str
@@ -28,28 +32,38 @@ def node(cluster: Cluster) -> str:
 
 
 def read(cluster: Cluster) -> Record:
-    """Return the record."""
-    if f"{cluster.name}_data-{node(cluster)}" not in owned(cluster, "volume"):
+    """Return the record, as root and however long its disk takes."""
+    if _volume(cluster) not in owned(cluster, "volume"):
         return Record("", "")
-    said = run_on_node(cluster, node(cluster), f"[ ! -e {RECORD} ] || cat {RECORD}")
-    stage, _, request = said.partition(" ")
+    return _parse(run_on_node(cluster, node(cluster), READ))
+
+
+def peek(cluster: Cluster) -> Record:
+    """Return the record for `status`: without privileges, and within a few seconds."""
+    topology, name = cluster.topology, node(cluster)
+    if any(one.running for one in engine.containers.find(topology.container(name))):
+        output = engine.execute(topology.container(name), "sh", "-c", READ, seconds=PEEK_SECONDS)
+    elif _volume(cluster) in owned(cluster, "volume", [topology.machine(name)]):
+        image = topology.there(images.name(topology, "pg"), name)
+        mounts = [Volume(_volume(cluster), DATA, read_only=True)]
+        reader = Confined(image, user="postgres", mounts=mounts)
+        output = reader.run("sh", "-c", READ, seconds=PEEK_SECONDS)
+    else:
+        output = ""
+    return _parse(output)
+
+
+def _volume(cluster: Cluster) -> str:
+    return f"{cluster.name}_data-{node(cluster)}"
+
+
+def _parse(text: str) -> Record:
+    stage, _, request = text.partition(" ")
     return Record(stage, request)
 
 
 def write(cluster: Cluster, stage: str, request: str = "") -> None:
-    """Record a stage; none ends the restore."""
+    """Record a stage; an empty one removes the record."""
     text = shlex.quote(f"{stage} {request}")
     script = f"printf %s {text} > {RECORD}.new; sync {RECORD}.new; mv {RECORD}.new {RECORD}"
     run_on_node(cluster, node(cluster), script if stage else f"rm -f {RECORD}")
-
-
-def refuse(cluster: Cluster) -> None:
-    """Raise CitadelleError while there is one: Patroni must not serve its data."""
-    stage, request = read(cluster)
-    ways = {
-        CANCELLING: f"« invoke restore {request} » la termine",
-        SETTLED: "« invoke restore.cancel » remet les données d'avant",
-    }
-    if stage:
-        advice = " ; ".join(way for unless, way in ways.items() if stage != unless)
-        raise CitadelleError(f"Une restauration est inachevée : {advice}.")

@@ -1,10 +1,9 @@
-"""A change of PostgreSQL's major version: under way, or done and still to be kept or undone."""
+"""Record a major upgrade of PostgreSQL on the workstation, until it is kept or rolled back."""
 
 from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
@@ -20,12 +19,12 @@ FIXED = {"17": 12, "18": 7}
 
 
 class Stage(StrEnum):
-    """How far it is."""
+    """The stages of an upgrade; the values are stored."""
 
     FORTH = "en cours"
     # The new version serves; something is left to do.
     AHEAD = "à finir"
-    # All is done; the data of before are there.
+    # The upgrade is complete, and the old data are kept for a rollback.
     KEPT = "faite"
     BACK = "retour en cours"
     # The former version serves again; something is left to do.
@@ -34,12 +33,12 @@ class Stage(StrEnum):
 
 @dataclass(frozen=True)
 class Change:
-    """From one version to another; ``at`` is ISO 8601 in UTC."""
+    """An upgrade from one major version to another; ``at`` is ISO 8601 in UTC."""
 
     before: str
     to: str
-    node: str  # whose files pg_upgrade works on
-    kept: str  # who keeps those of before
+    node: str  # the node whose files pg_upgrade converts
+    kept: str  # the node that keeps the old files
     at: str
     stage: Stage = Stage.FORTH
 
@@ -49,10 +48,23 @@ class Change:
         return datetime.fromisoformat(self.at)
 
     @property
-    def again(self) -> str:
-        """What takes it up again when it was interrupted, in French."""
-        how = f"--to {self.to}" if self.stage in (Stage.FORTH, Stage.AHEAD) else "--back"
-        return f"Changement de version interrompu : « invoke upgrade {how} » le reprend."
+    def command(self) -> str:
+        """The command that resumes the upgrade, or ends it once the new version serves."""
+        if self.stage is Stage.KEPT:
+            return "invoke upgrade --keep"
+        forward = self.stage in (Stage.FORTH, Stage.AHEAD)
+        return f"invoke upgrade --to {self.to}" if forward else "invoke upgrade --back"
+
+    @property
+    def message(self) -> str:
+        """What is left to do, in French."""
+        if self.stage is not Stage.KEPT:
+            return f"Changement de version interrompu : « {self.command} » le reprend."
+        return (
+            f"retour à PostgreSQL {self.before} possible, aux données du {self.moment:%d/%m/%Y} "
+            f"que garde {self.kept} : « invoke upgrade --back » y revient, « --keep » y renonce "
+            "pour toujours"
+        )
 
 
 def flawed(version: str) -> str | None:
@@ -67,7 +79,7 @@ def flawed(version: str) -> str | None:
 
 
 def load(home: Home) -> Change | None:
-    """Return the one that is not over, if any; CitadelleError when its file is not readable."""
+    """Return the upgrade in progress, if any; CitadelleError when its file is not readable."""
     try:
         values = json.loads(home.upgrade.read_text())
         return Change(**values | {"stage": Stage(values["stage"])})
@@ -78,31 +90,11 @@ def load(home: Home) -> Change | None:
 
 
 def save(home: Home, change: Change) -> None:
-    """Write it whole or not at all."""
+    """Write the record atomically."""
     text = json.dumps(dataclasses.asdict(change), indent=2) + "\n"
     files.replace(home.upgrade, text.encode())
 
 
 def forget(home: Home) -> None:
-    """The change is over, or its cluster is no more."""
+    """Remove the record, when the upgrade has ended or its cluster is destroyed."""
     home.upgrade.unlink(missing_ok=True)
-
-
-def interrupted(home: Home) -> Iterator[str]:
-    """Yield why nothing else may start PostgreSQL: its files are between two versions."""
-    change = load(home)
-    if change and change.stage in (Stage.FORTH, Stage.BACK):
-        yield change.again
-
-
-def warnings(home: Home) -> Iterator[str]:
-    """Yield, in French, what is left to do: a way back takes room."""
-    change = load(home)
-    if change and change.stage is Stage.KEPT:
-        yield (
-            f"retour à PostgreSQL {change.before} possible, aux données du "
-            f"{change.moment:%d/%m/%Y} que garde {change.kept} : « invoke upgrade --back » y "
-            "revient, « --keep » y renonce pour toujours"
-        )
-    elif change:
-        yield change.again

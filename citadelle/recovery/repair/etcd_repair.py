@@ -13,8 +13,7 @@ from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.deploy import compose, containers
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import diagnosis
-from citadelle.observe.operations import dr_state
+from citadelle.observe import diagnosis, operations
 
 # These are the first path segments of the keys that Patroni 4.1 and Citadelle write.
 KNOWN_KEYS = frozenset(
@@ -83,7 +82,7 @@ def _foreign_keys(client: Etcd) -> list[str]:
 
 def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
     """Wipe every member; `up` then identifies the primary from PostgreSQL's own data."""
-    dr_state.refuse(cluster.home, "Refaire etcd")
+    operations.check(cluster, operations.Step.RESET_ETCD)
     preflight.check(cluster)
     if silent := containers.observe(cluster)[1]:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")

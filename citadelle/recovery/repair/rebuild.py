@@ -15,8 +15,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
-from citadelle.observe import node_progress, translate
-from citadelle.observe.operations import dr_state, maintenance_state, restore_state
+from citadelle.observe import node_progress, operations, translate
 from citadelle.recovery.repair import etcd_repair
 
 STOP_SECONDS, POLL_SECONDS = 60, 5
@@ -35,8 +34,7 @@ STREAMING = "SELECT application_name FROM pg_stat_replication WHERE state = 'str
 def run(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps) -> None:
     """Rebuild the node; CitadelleError before the wipe unless the others have all its data."""
     bootstrap.require_known(cluster.topology, node)
-    dr_state.refuse(cluster.home, f"Refaire {node}")
-    maintenance_state.refuse(cluster, node)
+    operations.check(cluster, operations.Step.REBUILD_NODE, node)
     if node in cluster.etcd:
         _rebuild_member(cluster, node, confirmed, steps)
     elif node in cluster.pg:
@@ -100,7 +98,7 @@ def _rebuild_replica(
     cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps
 ) -> None:
     _require_source(cluster, node)
-    restore_state.refuse(cluster)
+    operations.check(cluster, operations.Step.COPY_REPLICA, node)
     # If a copy is already in progress, wait for it instead of starting again.
     if not _is_copying(etcd.read_keys(cluster), node):
         confirmed()

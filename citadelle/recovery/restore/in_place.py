@@ -19,7 +19,8 @@ from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
 from citadelle.machines.data_volumes import CREATE_PGDATA, DATA, PGDATA, refuse_full, run_on_node
 from citadelle.model.cluster import Cluster
-from citadelle.observe.operations import dr_state, maintenance_state, restore_state
+from citadelle.observe import operations
+from citadelle.observe.operations import restore_state
 from citadelle.observe.operations.restore_state import CANCELLING, RESTORING, SETTLED
 from citadelle.recovery.restore import copies, target
 from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
@@ -72,8 +73,7 @@ def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], step
             misses the target, it is raised once the former data serve again.
     """
     backups.require(cluster.topology)
-    dr_state.refuse(cluster.home, "Restaurer")
-    maintenance_state.refuse(cluster)
+    operations.check(cluster, operations.Step.RESTORE)
     copy = copy_of(cluster)
     preflight.check(cluster)
     if request.export:
@@ -85,7 +85,7 @@ def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], step
         _start_primary(copy, steps, resumed=True)
         return
     if record.stage in (SETTLED, CANCELLING):
-        restore_state.refuse(cluster)
+        operations.check(cluster, operations.Step.REPLACE_RESTORE)
     _restore(copy, request, confirm, steps)
     _finalize(copy, request, steps)
     _start_primary(copy, steps)

@@ -169,7 +169,7 @@ def _interrupted(cluster: Cluster, version: str) -> Change | None:
     if change is None:
         return None
     if change.to != version or change.stage not in (Stage.FORTH, Stage.AHEAD):
-        raise CitadelleError(f"{next(upgrade_state.warnings(cluster.home))}.")
+        raise CitadelleError(f"{change.message}.")
     untouched = cluster.settings.pg_major == change.before and Patroni(cluster).leader()
     if change.stage is Stage.FORTH and untouched:
         # It was interrupted before PostgreSQL stopped. Start over, as the roles may have changed.
@@ -189,7 +189,7 @@ def _require_stage(cluster: Cluster, *stages: Stage) -> Change:
     """Return the recorded upgrade; CitadelleError unless it is done or at one of these stages."""
     change = _require_change(cluster)
     if change.stage not in (Stage.KEPT, *stages):
-        raise CitadelleError(change.again)
+        raise CitadelleError(change.message)
     return change
 
 

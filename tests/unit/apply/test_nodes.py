@@ -17,7 +17,6 @@ from citadelle.deploy import containers
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from tests.unit import factory
 
@@ -78,7 +77,6 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(executor, "require_rolling", Status.require)
     monkeypatch.setattr(engine, "require", lambda: None)
     monkeypatch.setattr(pki, "require", lambda _: None)
-    monkeypatch.setattr(dr_state, "refuse", lambda *_: None)
     monkeypatch.setattr(postgres, "run_sql", lambda *_: found.followers)
     monkeypatch.setattr(preflight, "nodes_with_data", lambda _: set())
     return found

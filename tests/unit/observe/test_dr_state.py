@@ -39,20 +39,6 @@ def test_found_again(home: Home) -> None:
     assert (again.node, again.steps) == ("pg3", {"promu": 4.2})
 
 
-def test_none_without_a_takeover(tmp_path: Path) -> None:
-    """And then nothing is refused."""
-    assert dr_state.load(Home(tmp_path)) is None
-    dr_state.refuse(Home(tmp_path), "Démarrer")
-
-
-def test_unreadable_is_not_absent(home: Home) -> None:
-    """A truncated journal must not let `up` start the lost site."""
-    home.takeover.write_text('{"node": "pg3"')
-
-    with pytest.raises(CitadelleError, match="illisible"):
-        dr_state.refuse(home, "Démarrer")
-
-
 def test_up(home: Home) -> None:
     """It would start the lost site."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):

@@ -1,4 +1,4 @@
-"""A change of major version: in the way of `up` while it is under way, told until it is over."""
+"""The record of a major upgrade, and the versions that lack security fixes."""
 
 from __future__ import annotations
 
@@ -18,32 +18,6 @@ def home(folder: Path, stage: Stage) -> Home:
     place.build.mkdir()
     upgrade_state.save(place, Change("17", "18", "pg1", "pg2", "2026-12-17T10:41:00+00:00", stage))
     return place
-
-
-@pytest.mark.parametrize(
-    ("stage", "refused", "told"),
-    [
-        (Stage.FORTH, True, "invoke upgrade --to 18"),
-        (Stage.AHEAD, False, "invoke upgrade --to 18"),
-        (Stage.KEPT, False, "« --keep »"),
-        (Stage.BACK, True, "invoke upgrade --back"),
-        (Stage.UNDONE, False, "invoke upgrade --back"),
-    ],
-)
-def test_each_stage_is_told(tmp_path: Path, stage: Stage, refused: bool, told: str) -> None:
-    """With the command that goes on; `up` may start PostgreSQL only from whole data."""
-    place = home(tmp_path, stage)
-
-    assert bool([*upgrade_state.interrupted(place)]) is refused
-    assert told in next(upgrade_state.warnings(place))
-
-
-def test_nothing_to_tell(tmp_path: Path) -> None:
-    """Before any change, and once it is over."""
-    place = home(tmp_path, Stage.KEPT)
-    upgrade_state.forget(place)
-
-    assert [*upgrade_state.interrupted(place), *upgrade_state.warnings(place)] == []
 
 
 def test_unreadable_file_is_told(tmp_path: Path) -> None:

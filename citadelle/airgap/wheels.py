@@ -67,9 +67,11 @@ def run(cluster: Cluster, to: str, steps: Steps) -> Path:
     """Write every set under ``to`` (``dist/wheels`` if it is empty), and return that folder.
 
     Raises:
-        CitadelleError: a wheel is unavailable, the index is unreachable, or the disk is full.
+        CitadelleError: the folder holds something else than an earlier run's wheels, a wheel is
+            unavailable, the index is unreachable, or the disk is full.
     """
     folder = Path(to).expanduser().resolve() if to else FOLDER
+    _require_only_wheels(folder)
     image_build.wheels(cluster, steps)
     partial = folder.with_name(f"{folder.name}.partial")
     with disk_space.explain_disk_full(folder):
@@ -78,6 +80,16 @@ def run(cluster: Cluster, to: str, steps: Steps) -> Path:
         shutil.rmtree(folder, ignore_errors=True)
         partial.rename(folder)
     return folder
+
+
+def _require_only_wheels(folder: Path) -> None:
+    """Refuse a folder whose replacement would delete files that this command did not write."""
+    ours = {IMAGES, *(one.place.partition("/")[0] for one in sets())}
+    if others := sorted(p.name for p in folder.glob("*") if p.name not in ours or p.is_file()):
+        raise CitadelleError(
+            f"{folder} contient autre chose que des wheels ({others[0]}), et serait remplacé : "
+            "donnez à --to un dossier neuf ou vide."
+        )
 
 
 def report(folder: Path) -> None:

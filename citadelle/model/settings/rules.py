@@ -87,8 +87,8 @@ def _hba_lines_name_no_internal_role(s: Settings) -> Iterator[str]:
     }
     for line in s.pg_hba_extra:
         for role in line.split(" ")[2].split(","):
-            if role.removeprefix("+") in internal:
-                yield f"PG_HBA_EXTRA : « {line} » vise {internal[role]}, rôle interne au cluster"
+            if variable := internal.get(role.removeprefix("+")):
+                yield f"PG_HBA_EXTRA : « {line} » vise {variable}, rôle interne au cluster"
 
 
 def _one_address_leaves_slots(s: Settings) -> Iterator[str]:

@@ -62,6 +62,7 @@ def test_address_gets_its_length() -> None:
         ("hostssl app rapports 192.0.2.0/24 cert clientcert=verify-ca", "clientcert=verify-full"),
         ("hostssl sameuser rapports 192.0.2.0/24 scram-sha-256", "« sameuser » refusé"),
         ("hostssl app postgres 192.0.2.0/24 scram-sha-256", "rôle interne"),
+        ("hostssl app +postgres 192.0.2.0/24 scram-sha-256", "rôle interne"),
         ("hostssl app replicator 192.0.2.0/24 scram-sha-256", "rôle interne"),
         ("hostssl app rapports,rewind 192.0.2.0/24 cert", "rôle interne"),
     ],

@@ -1,4 +1,4 @@
-"""A healthy cluster with rows to lose, and what the tests of repairs ask of it."""
+"""A healthy cluster with a table of known rows, and helpers for the tests that break it."""
 
 import json
 from contextlib import closing, contextmanager
@@ -20,11 +20,12 @@ def until(condition, what):
 
 
 class Scene(FaultContext):
-    """Roles are those of when it began."""
+    """The nodes keep the roles that they had when the scene began."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, *, healthy=False):
         super().__init__(cluster)
-        self.wait_healthy()
+        if not healthy:
+            self.wait_healthy()
         (self.remote,) = {*cluster.pg} - {self.primary, self.standby}
         self.write("DROP TABLE IF EXISTS kept; CREATE TABLE kept AS SELECT 1 AS n")
 

@@ -1,8 +1,9 @@
-"""The arena: a cluster of its own, where these tests stop, cut and kill what they like."""
+"""Provide the arena: a cluster in which these tests may stop, isolate and kill any node."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,11 +20,25 @@ def arena() -> Iterator[Cluster]:
         yield arena
 
 
+@pytest.fixture(scope="session")
+def last_test():
+    """Whether the last test ended by seeing the cluster fully healthy."""
+    return SimpleNamespace(ended_healthy=False)
+
+
+@pytest.fixture(autouse=True)
+def known_healthy(last_test):
+    """Tell a test so; each test forgets it for the next, since any of them may break a node."""
+    healthy, last_test.ended_healthy = last_test.ended_healthy, False
+    return healthy
+
+
 @pytest.fixture
-def scene(arena):
+def scene(arena, known_healthy, last_test):
     """Whatever the test stopped is started again, and the cluster must heal by itself."""
-    found = Scene(Cluster.load(arena.home))
+    found = Scene(Cluster.load(arena.home), healthy=known_healthy)
     yield found
     containers.revive(found)
     found.wait_healthy()
     found.write("DROP TABLE kept")
+    last_test.ended_healthy = True

@@ -77,7 +77,7 @@ def rotated(arena: Cluster) -> Rotated:
 
 def test_clients_saw_nothing(rotated: Rotated) -> None:
     """No error through the poolers, nothing lost."""
-    assert (rotated.writers.errors, rotated.consumers.errors) == ((), ())
+    assert (rotated.writers.errors, rotated.readers.errors) == ((), ())
     assert (rotated.writers.verdict.lost, rotated.writers.verdict.phantom) == (0, 0)
 
 

@@ -26,12 +26,12 @@ def _shown(home: Home, *names: str) -> ssl.SSLContext:
 @pytest.mark.parametrize("names", [("etcd1",), ("peer.etcd", "etcd-peer2")])
 def test_peer_without_the_peers_name_is_refused(cluster: Cluster, names: tuple[str, ...]) -> None:
     """The right authority is not enough to speak Raft: the name must be there."""
-    place = PEERS.inventory(cluster.topology)[0]
+    place = PEERS.listen_addresses(cluster.topology)[0]
     assert tls.judgement(_shown(cluster.home, *names), PEERS, place) == "BAD_CERTIFICATE"
 
 
 def test_minted_peer_with_the_name_passes_tls(cluster: Cluster) -> None:
     """The counter-proof of the test above: only the name differs, and TLS takes it."""
     assert tls.passes(
-        _shown(cluster.home, ETCD_PEER_NAME), PEERS, PEERS.inventory(cluster.topology)[0]
+        _shown(cluster.home, ETCD_PEER_NAME), PEERS, PEERS.listen_addresses(cluster.topology)[0]
     )

@@ -125,7 +125,7 @@ class Flood:
             await asyncio.sleep(target["rest"] or 0)
         return tried
 
-    async def door(self, target: dict[str, Any]) -> int:
+    async def listener(self, target: dict[str, Any]) -> int:
         """Attack one listener; return how often it was tried."""
         return sum(await asyncio.gather(*(self.slot(target, n) for n in range(target["count"]))))
 

@@ -293,7 +293,7 @@ def test_nobody_is_told_to_enter_an_unverified_bundle(page: Path) -> None:
 def test_differences_name_all_that_runs_inside_a_component():
     """And only files that exist."""
     page, docker = (ROOT / "docs/differences.md").read_text(), ROOT / "docker"
-    named = {*re.findall(r"`(\w+/[\w./-]+)`", page)} - {"dcs/etcd3.py"}
+    named = {*re.findall(r"`(\w+/(?:preload/)?[\w.-]+)`", page)} - {"dcs/etcd3.py"}
     patterns = ("**/*.c", "overrides/[a-z]*.py", "postgres/*.py", "pgbouncer/*.py")
     inside = {str(p.relative_to(docker)) for one in patterns for p in docker.glob(one)}
 

@@ -203,7 +203,7 @@ def test_site_accepts_its_own_deviations(installed, tmp_path):
     ]
     files.replace(tmp_path / "config/audit/ecarts.yml", "\n".join(lines).encode())
     code = """if True:
-        from citadelle.prove.audit.deviations import accepted
+        from citadelle.audit.deviations import accepted
         print(*(accepted()[name].reviewer for name in ("LI-04", "XX-01", "LI-05")), sep=",")"""
 
     said = installed.succeed(tmp_path, "-c", code, program="python")

@@ -85,7 +85,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(switchover, "Patroni", lambda *_: cluster)
     monkeypatch.setattr(switchover, "Routing", lambda *_: cluster)
     monkeypatch.setattr(postgres, "run_sql", sql)
-    monkeypatch.setattr(switchover.unlogged, "warning", lambda *_: "")
+    monkeypatch.setattr(switchover, "unlogged_warning", lambda *_: "")
     monkeypatch.setattr(switchover.pgbackrest, "damaged_nodes", lambda _: [])
     monkeypatch.setattr(switchover.etcd, "alarms", lambda _: [])
     monkeypatch.setattr("citadelle.apply.switchover.pause.Pause.left", lambda _: PATIENCE_SECONDS)

@@ -203,7 +203,7 @@ def test_little_is_asked_at_rest() -> None:
 
 def monitor_sees(monkeypatch, *paths):
     """What this node's monitor has touched lately."""
-    monkeypatch.setattr("succession.succession.touched_within", lambda path, _: path in paths)
+    monkeypatch.setattr("failover.agent.touched_within", lambda path, _: path in paths)
 
 
 @pytest.mark.parametrize(("seen", "holder"), [([PROBE_PASSED], "pg2"), ([], "pg1")])

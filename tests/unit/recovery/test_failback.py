@@ -22,11 +22,11 @@ def fail_back(monkeypatch, home, restarting):
     monkeypatch.setattr(containers, "health", lambda _cluster: seen)
     monkeypatch.setattr(restart_stopped, "HEALTHY_SECONDS", 0)
     for module, name in (
-        (quorum, "alone"),
+        (quorum, "is_sole_member"),
         (fence, "lift"),
         (readiness, "wait_settled"),
         (bootstrap, "resume_strict"),
-        (failback, "_hand_over"),
+        (failback, "_switch_back"),
     ):
         monkeypatch.setattr(module, name, lambda *_: None)
     return failback.run(factory.cluster(home), Steps(), lambda sentence: sentence)

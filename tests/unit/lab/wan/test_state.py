@@ -8,7 +8,7 @@ from citadelle.clients.oneoff import namespace
 from citadelle.lab.wan.cross_site import TABLE
 from citadelle.lab.wan.emulation import CUT, DELAY_LINE, NETEM, Impairment, LinkState
 from tests.laboratory import NODES
-from tests.unit.lab.wan.test_crossing import REMOTE, TWO
+from tests.unit.lab.wan.test_cross_site import REMOTE, TWO
 
 SLOW = Impairment(DELAY_LINE, "", "latency=40ms jitter=10ms")
 # nft's longest comment (NFTNL_UDATA_COMMENT_MAXLEN).

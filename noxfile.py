@@ -198,5 +198,5 @@ def lifecycle(session: nox.Session) -> None:
 
 @nox.session(default=False)
 def verify(session: nox.Session) -> None:
-    """Le cœur de tout ; « -- --ci » : aussi restauration, PRA, bundle ; « -- --complet » : tout."""
+    """Le cœur de tout ; après « -- » : --ci, --changed COMMIT ou --complet, et --resume."""
     _python(session, "citadelle.lab.verify.runner", *session.posargs)

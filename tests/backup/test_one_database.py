@@ -21,6 +21,7 @@ from citadelle.recovery.restore import one_database, side_copy
 from citadelle.recovery.restore.copies import Request
 from citadelle.recovery.restore.one_database import Swap
 from tests.operator import invoke
+from tests.probes.operations import in_progress
 
 BASE, OWNER, PASSWORD = "DPI-Prod", "marie.dupont", secrets.token_hex(16)
 CONTENTS = """
@@ -84,6 +85,7 @@ def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> No
                 with pytest.raises(KeyboardInterrupt):
                     back_to(dpi, moment)
             assert run(dpi, COUNT) == [(rows,)]
+            assert in_progress(dpi) == {"swap": f'invoke restore --to "{moment}" --base {BASE}'}
 
         back_to(dpi, moment)
 
@@ -95,6 +97,7 @@ def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> No
     found = declared.observe(dpi.topology, Patroni(dpi).require_leader())
     assert state.differences(dpi.topology, found) == []
     assert one_database.STAGING not in found.databases
+    assert in_progress(dpi) == {}
 
 
 def test_former_state_serves_again(dpi: Cluster) -> None:

@@ -26,6 +26,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place, side_copy
 from citadelle.recovery.restore.copies import Copy, Request
+from tests.probes.operations import in_progress
 
 # More than a pipe holds: a dump that is refused must end all the same.
 PATIENTS = "CREATE TABLE patients AS SELECT n AS dossier FROM generate_series(1, 100000) AS n"
@@ -146,6 +147,7 @@ def test_whole_cluster_goes_back(
             in_place.run(arena, Request(accident.before), lambda _: None, Steps())
     with pytest.raises(CitadelleError, match="restauration est inachevée"):
         bootstrap.up(arena)
+    assert in_progress(arena) == {"restore": f'invoke restore --to "{accident.before}"'}
     with monkeypatch.context() as interrupted:
         interrupted.setattr(bootstrap, "start_primary", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):

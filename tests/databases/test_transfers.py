@@ -25,6 +25,7 @@ from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
 from tests.operator import invoke, started
 from tests.probes import audit
+from tests.probes.operations import in_progress
 
 pytestmark = pytest.mark.disruptive
 
@@ -214,9 +215,11 @@ def test_a_clone_that_was_killed_with_its_name_is_finished(arena):
     source, target = Source.node(cluster.topology, leader, "modele"), Database("copie", "copie")
     command = '["clone", "modele"]'
     loading.copy(cluster, source, target, lambda _: None, apart_from=["modele"], command=command)
+    assert in_progress(arena) == {"load": "invoke db.clone modele copie"}
 
     with entered(done(arena, "db.clone", "modele", "copie")) as db:
         db.execute("CREATE TABLE public.t ()")
+    assert in_progress(arena) == {}
     assert "déjà déclarée" in refused(arena, "db.clone", "modele", "copie")
     for name in ("copie", "modele"):
         assert "Rôles qui partent" in done(arena, "db.drop", name, "--yes")

@@ -1,4 +1,4 @@
-"""A cluster of its own for tests that stop, cut and kill what they like."""
+"""Provide a dedicated cluster for the tests that stop, disconnect or kill its nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""A machine on this one: its own processes, mounts, devices and engine, gone when it ends.
+"""Simulate a machine on this host, with its own processes, mounts, devices and engine.
+
+All of them are removed when the machine ends.
 
 It has no network until somebody gives it one.
 

@@ -1,4 +1,6 @@
-"""A hardened Debian 13 server, booted by systemd-nspawn: systemd, sshd, sudo, firewalld, an engine.
+"""Boot a hardened Debian 13 server with systemd-nspawn.
+
+It runs systemd, sshd, sudo, firewalld and a container engine.
 
 It shares this machine's kernel: no module, SELinux or dm-crypt of its own.
 """

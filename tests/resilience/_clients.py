@@ -1,4 +1,4 @@
-"""Pooled clients that write and read while a planned operation runs: none may see an error."""
+"""Run pooled clients that write and read during a planned operation, and must see no error."""
 
 from __future__ import annotations
 

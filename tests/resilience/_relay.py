@@ -1,4 +1,4 @@
-"""A TCP relay in front of an entrance: it can hang up on everybody, or fall silent."""
+"""Provide a TCP relay in front of an endpoint, which can drop all connections or go silent."""
 
 from __future__ import annotations
 

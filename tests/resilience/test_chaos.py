@@ -1,4 +1,7 @@
-"""Each fault on a cluster under load: it took place, nothing lost, one primary, back to health.
+"""Inject each fault into a cluster under load, and check that the cluster survives it.
+
+The fault must take effect, no write may be lost, there must be one primary at a time, and the
+cluster must become healthy again.
 
 The short set is in every verification; the others, and the targets of all, are marked `slow`.
 """

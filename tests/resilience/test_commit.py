@@ -1,4 +1,4 @@
-"""A commit is acknowledged once a standby has it, whatever interrupts its wait."""
+"""Test that a commit is acknowledged only once a standby has it, even if it is interrupted."""
 
 from concurrent.futures import ThreadPoolExecutor, wait
 

@@ -1,4 +1,4 @@
-"""etcd elects another leader, and PostgreSQL's primary stays."""
+"""Test that the PostgreSQL primary stays in place when etcd elects another leader."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A pod that was frozen serves again as soon as it wakes up."""
+"""Test that a frozen pod serves again as soon as it is unfrozen."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from citadelle.model.cluster import Cluster
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-# Health checks of both load balancers, of the heirs and of the supervision: the queue that HAProxy
-# asks for by itself (200) had lost 77 of them by then.
+# Health checks of both load balancers, of the failover candidates and of the supervision: the queue
+# that HAProxy asks for by itself (200) had lost 77 of them by then.
 FROZEN_SECONDS = 90
 AWAKE_SECONDS = 10
 

@@ -1,4 +1,4 @@
-"""Two ordinary events in a row: restores follow the cluster's branch, and lack no WAL."""
+"""Test that restores follow the right timeline and lack no WAL after two events in a row."""
 
 from contextlib import nullcontext
 from datetime import UTC, datetime

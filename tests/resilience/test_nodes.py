@@ -1,4 +1,4 @@
-"""A PostgreSQL joins a cluster under load, then leaves it: nobody but the balancers restarts."""
+"""Test that adding and removing a PostgreSQL node under load restarts only the balancers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""etcd's leadership leaves the primary's rack, and the remote datacentre, on a real cluster."""
+"""Test that etcd's leadership moves off the primary's rack and the remote datacentre."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a planned switchover does to session entries, and to descriptions of prepared statements."""
+"""Test how a switchover affects session pools and the descriptions of prepared statements."""
 
 import contextlib
 import itertools

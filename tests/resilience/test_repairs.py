@@ -1,4 +1,4 @@
-"""When a person is needed: the cause is named, and the command that is named mends it."""
+"""Test failures that need an operator: the cause is named, with a command that repairs it."""
 
 import base64
 from datetime import UTC, datetime

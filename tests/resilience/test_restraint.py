@@ -1,4 +1,4 @@
-"""What looks like a broken node and is none is named, and neither overwritten nor failed over."""
+"""Test that a node that only looks broken is reported, but not overwritten or failed over."""
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
@@ -105,7 +105,7 @@ def test_synchronous_standby_that_opens_no_session(scene):
 
 
 def test_damaged_etcd_member(scene):
-    """Its own error, and the command that mends it."""
+    """Its own error, and the command that repairs it."""
     node = scene.etcd_followers[0]
     containers.stop(scene, node)
     damage = "dd if=/dev/urandom bs=4096 count=4 conv=notrunc"

@@ -1,4 +1,4 @@
-"""`invoke roll` on a cluster of its own: everything restarted under load, and what stops it."""
+"""Test that `invoke roll` restarts a dedicated cluster under load, and when it must stop."""
 
 from __future__ import annotations
 

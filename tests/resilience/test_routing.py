@@ -1,4 +1,4 @@
-"""Who gets sessions, and who keeps them, when replay is held back."""
+"""Test which nodes receive and keep sessions while WAL replay is held back."""
 
 from contextlib import contextmanager
 

@@ -1,4 +1,4 @@
-"""Stalls that the catalogue does not play: a file system that is really frozen, a walsender."""
+"""Test two stalls that the fault catalogue lacks: a frozen file system, a frozen walsender."""
 
 import os
 import subprocess

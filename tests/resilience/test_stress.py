@@ -1,4 +1,4 @@
-"""The load on a healthy cluster: nothing lost, and what is lost or invented is seen."""
+"""Test that a load on a healthy cluster loses nothing, and detects lost or phantom rows."""
 
 from __future__ import annotations
 

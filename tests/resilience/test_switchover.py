@@ -1,4 +1,4 @@
-"""`invoke switchover` on a cluster of its own: under load, refused, and killed at every step."""
+"""Test `invoke switchover` on a dedicated cluster: under load, refused, killed at each step."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Loss of the preferred datacentre: the remote takes over when told to, and hands back.
+"""Test the takeover by the remote site after the preferred one is lost, then the failback.
 
-Whatever is interrupted and whoever comes back meanwhile: never two primaries.
+The remote site takes over only when told to. There must never be two primaries, whichever step is
+interrupted and whichever node comes back meanwhile.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`invoke update` for real, on a cluster of its own: Debian's packages of the day, under load."""
+"""Test `invoke update` on a dedicated cluster under load, with Debian's current packages."""
 
 from __future__ import annotations
 

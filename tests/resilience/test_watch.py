@@ -1,4 +1,4 @@
-"""A failover as the supervision sees it."""
+"""Test that the monitoring sees the new primary after a failover."""
 
 from __future__ import annotations
 

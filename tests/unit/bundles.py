@@ -1,4 +1,4 @@
-"""A small bundle, made by the exporter's own functions, and the receiving side's two programs."""
+"""Provide a small bundle, built by the exporter's own functions, and the two receiving scripts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fakes and sample data for the tests of citadelle/lab/faults: outcomes, Docker and instruments."""
+"""Provide fake outcomes, Docker and instruments for the tests of citadelle/lab/faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``build/compose.yaml`` as compose reads it, with the values of factory's cluster."""
+"""Provide ``build/compose.yaml`` as compose reads it, with the values of factory's cluster."""
 
 from __future__ import annotations
 

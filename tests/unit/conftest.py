@@ -1,4 +1,4 @@
-"""What unit tests share: one home with certificates, and the switch that rewrites golden files."""
+"""Provide a shared home with certificates, and the option that rewrites golden files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ways to write ``.env`` and ``machines.yml``, and to hear why one is refused."""
+"""Provide helpers that write ``.env`` and ``machines.yml``, and return why one is refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Valid settings and places for tests: no ``.env`` nor ``machines.yml`` is needed.
+"""Build valid settings and inventories for tests, without ``.env`` or ``machines.yml``.
 
 ``factory.cluster(CERT_DAYS="90", pg3={"priority": 0})`` is a cluster like any other but for one
 variable of the first, and one value of the second.

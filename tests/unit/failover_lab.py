@@ -1,4 +1,4 @@
-"""etcd's keys and the answers of pods, for the tests of docker/failover."""
+"""Fake etcd's keys and the answers of pods, for the tests of docker/failover."""
 
 from __future__ import annotations
 

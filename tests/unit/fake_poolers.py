@@ -1,4 +1,4 @@
-"""Poolers that only remember what they are told: consoles without PgBouncer."""
+"""Provide fake PgBouncer consoles that only record the commands that they receive."""
 
 from __future__ import annotations
 

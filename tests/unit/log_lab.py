@@ -1,4 +1,4 @@
-"""What the log keeper's tests share: lines, and files of them."""
+"""Provide sample log lines and log files for the tests of the log keeper."""
 
 from __future__ import annotations
 

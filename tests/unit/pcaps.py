@@ -1,4 +1,4 @@
-"""Captures made by hand: a conversation's packets as a bridge would show them, TLS bytes included.
+"""Build synthetic captures of a conversation as a bridge would see it, TLS bytes included.
 
 ``Talk`` keeps the sequence numbers; tests drop, double or reorder its frames as they please.
 """

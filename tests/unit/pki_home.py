@@ -1,4 +1,4 @@
-"""A home whose certificates are issued, and ways to look at it and to spoil it."""
+"""Provide a home with issued certificates, and helpers that inspect or damage it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster's files, a site that signs for it, and handshakes with what would be delivered."""
+"""Provide a cluster's files, a site CA that signs for it, and handshakes with delivered files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fakes for the tests of the load generator: an in-memory cluster and a manual clock."""
+"""Provide an in-memory cluster and a manual clock for the tests of the load generator."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/succession.md against the configurations: its timers are theirs, its sums are right."""
+"""Test that the timers in docs/succession.md match the configurations, and its sums are right."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The documentation says what the tables of the code say: a page that drifts is a failure."""
+"""Test that the documentation agrees with the tables in the code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was written against a release keeps working: commands, JSON keys, and its ``.env``."""
+"""Test that the commands, JSON keys and ``.env`` files of earlier releases keep working."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What prepares a machine, often as root, runs nothing that others left where one stands."""
+"""Test that setup scripts, often run as root, run no code planted in the current directory."""
 
 from __future__ import annotations
 

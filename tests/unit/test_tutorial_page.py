@@ -1,4 +1,4 @@
-"""What can be checked of docs/tutoriel.md without a cluster; tests/lifecycle runs it."""
+"""Check docs/tutoriel.md as far as possible without a cluster; tests/lifecycle runs it."""
 
 from __future__ import annotations
 

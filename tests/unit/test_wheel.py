@@ -1,4 +1,4 @@
-"""The installed `citadelle`: the current folder is the site, and the checkout is not needed."""
+"""Test that the installed `citadelle` uses the current folder as its site, without a checkout."""
 
 from __future__ import annotations
 

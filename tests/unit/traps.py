@@ -1,4 +1,4 @@
-"""Files that note who runs them: what others could leave where an operator works."""
+"""Provide files that record being run, to imitate code planted where an operator works."""
 
 from __future__ import annotations
 

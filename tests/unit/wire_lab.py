@@ -1,4 +1,4 @@
-"""Whole captures of a small, correct cluster, to which a test adds what should not be there."""
+"""Build complete captures of a small, correct cluster, to which a test adds faulty traffic."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A bundle, and the engine of the machine that receives it."""
+"""Provide fixtures for a bundle and for the engine of the machine that receives it."""
 
 from __future__ import annotations
 

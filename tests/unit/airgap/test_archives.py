@@ -1,4 +1,4 @@
-"""Archives that depend on their content alone."""
+"""Test that archives are reproducible: their bytes depend only on their content."""
 
 from __future__ import annotations
 

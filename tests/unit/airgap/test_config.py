@@ -1,4 +1,4 @@
-"""The YAML files that come with the project: whole for each target, pinned, documented."""
+"""Test that the shipped air-gap YAML files cover each target, and are pinned and documented."""
 
 from __future__ import annotations
 

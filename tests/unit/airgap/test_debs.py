@@ -1,4 +1,4 @@
-"""The Debian packages of a bundle are those that the project's own script installs."""
+"""Test that a bundle holds the Debian packages that the project's own script installs."""
 
 from __future__ import annotations
 

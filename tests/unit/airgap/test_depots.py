@@ -1,4 +1,4 @@
-"""depots.yml and paquets.yml: every mistake is told, and nothing unproven is accepted."""
+"""Test that mistakes and unverifiable sources in depots.yml and paquets.yml are refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""airgap-verify's own Ed25519: the RFC's vectors, the library's verdicts, and forgeries."""
+"""Test airgap-verify's own Ed25519 against the RFC's vectors, the library and forgeries."""
 
 from __future__ import annotations
 

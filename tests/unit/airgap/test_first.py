@@ -1,4 +1,7 @@
-"""Nobody's code runs before the bundle is verified, whatever lies beside it or where one stands."""
+"""Test that no foreign code runs before the bundle is verified.
+
+This holds whatever files lie beside the bundle or in the current directory.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""airgap-install: nothing before everything is verified; then a checkout that can be updated."""
+"""Test that airgap-install verifies everything first, then installs an updatable checkout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nothing secret leaves: what is planted anywhere in a bundle is found, and named."""
+"""Test that a secret planted anywhere in a bundle is found and named."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lock, sorted out for a Python and a machine that are not these ones."""
+"""Test how the lock file is filtered for another Python version and another platform."""
 
 from __future__ import annotations
 

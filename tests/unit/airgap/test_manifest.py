@@ -1,4 +1,4 @@
-"""The manifest: every file, its part, its digest, one moment."""
+"""Test that the manifest lists every file with its part and digest, under one timestamp."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The manual's site is whole, and needs nothing but its folder."""
+"""Test that the manual's website is complete and needs nothing outside its folder."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_same_pages_give_the_same_bytes(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("link", ["absente.md", "index.md#absent", "../absent.yml"])
 def test_broken_link_is_refused(tmp_path, link):
-    """Nobody could mend it on the other side."""
+    """Nobody could repair it on the other side."""
     with pytest.raises(CitadelleError, match="absent"):
         manual.build(tmp_path / "site", project(tmp_path, f"[lien]({link})"))
 

@@ -1,4 +1,4 @@
-"""The signature of a bundle: what minisign accepts, and who may read the key."""
+"""Test that minisign accepts a bundle's signature, and that the signing key must be private."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The inventory: components, licences, and nothing that changes between two exports."""
+"""Test that the SBOM lists components and licences, and is identical between two exports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A bundle that is not what was signed is refused, naming the file."""
+"""Test that a bundle that differs from what was signed is refused, and the file is named."""
 
 from __future__ import annotations
 

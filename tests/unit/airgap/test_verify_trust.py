@@ -1,4 +1,4 @@
-"""Whose key it is, and what that key has signed."""
+"""Test how airgap-verify authenticates the signing key and the manifest that it signed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster as data, on which actions have the effects that the executor gives them."""
+"""Model a cluster as data, on which actions have the same effects as in the executor."""
 
 from dataclasses import replace
 from itertools import count

@@ -1,4 +1,4 @@
-"""What the cluster remembers, and which workstation may change it."""
+"""Test the record of the applied configuration, and which workstation may change it."""
 
 import json
 import shutil

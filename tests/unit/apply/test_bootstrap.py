@@ -1,4 +1,4 @@
-"""In which order files are validated, remembered and delivered."""
+"""Test that files are validated, then recorded, then delivered, in that order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Dedicated disks in machines.yml: what is refused, what is mounted, and the plan."""
+"""Test the validation, the mounts and the plan of dedicated disks in machines.yml."""
 
 from dataclasses import replace
 

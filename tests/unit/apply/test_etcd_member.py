@@ -1,4 +1,4 @@
-"""A member of etcd that is let go: it leads no longer, then the quorum forgets it alone."""
+"""Test that a departing etcd member gives up leadership, and that it alone is then removed."""
 
 from __future__ import annotations
 

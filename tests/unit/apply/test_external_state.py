@@ -1,4 +1,4 @@
-"""Whether etcd's members must be told of a new peer port before they restart on it."""
+"""Test when etcd's members must be told of a new peer port before they restart on it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When the directory is called before `up`, and what is said of a server that is none."""
+"""Test when the LDAP directory is checked before `up`, and how a bad server is reported."""
 
 import socket
 import threading

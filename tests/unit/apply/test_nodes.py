@@ -1,4 +1,4 @@
-"""Nodes that join or leave: when the others go on, and what keeps a node."""
+"""Test how nodes join or leave: when the others proceed, and what blocks a node's removal."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ def test_new_node_joins_a_healthy_cluster(scene: Scene, beside: tuple[str, ...])
     ids=["nothing is new", "everything is", "no synchronous standby"],
 )
 def test_ordinary_start(scene: Scene, absent: tuple[str, ...], roles: dict[str, str]) -> None:
-    """`up` then brings everything up, or mends it, at once."""
+    """`up` then brings everything up, or repairs it, at once."""
     scene.absent = absent
     scene.roles |= roles
 

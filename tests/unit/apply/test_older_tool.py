@@ -1,4 +1,4 @@
-"""An older Citadelle leaves alone the cluster that a newer one has applied."""
+"""Test that an older Citadelle does not change a cluster that a newer one has applied."""
 
 import base64
 import json

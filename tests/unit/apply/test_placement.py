@@ -1,4 +1,4 @@
-"""Where etcd's leader should be, for every place of the primary."""
+"""Test where etcd's leader should be for each location of the primary."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The plan of each kind of change, and what holds for any two descriptions."""
+"""Test the plan for each kind of change, and its invariants between any two configurations."""
 
 import json
 import random

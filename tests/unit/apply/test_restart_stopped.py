@@ -1,4 +1,4 @@
-"""What `start` starts, what it leaves, and what it says of what does not start."""
+"""Test which stopped containers `start` starts, and how it reports those that fail to start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients are held between arming and disarming, and let go whatever happens inside."""
+"""Test that clients are paused only while the timer is armed, and resumed after any failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a switchover refuses before it touches anything, and whom it chooses."""
+"""Test the preconditions of a switchover, and which standby it chooses."""
 
 from __future__ import annotations
 

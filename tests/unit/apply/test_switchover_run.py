@@ -1,4 +1,4 @@
-"""The steps of a switchover in order, and what a failure of each one leaves."""
+"""Test the order of the steps of a switchover, and the state left when each one fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""After a switchover, the wait for a synchronous standby."""
+"""Test the wait for a synchronous standby after a switchover."""
 
 import httpx
 

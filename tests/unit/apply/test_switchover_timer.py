@@ -1,4 +1,4 @@
-"""The dead man's switch, run by this machine's shell with a psql that only tells its orders."""
+"""Test the switchover's dead man's switch in a local shell, with a psql that only logs."""
 
 from __future__ import annotations
 

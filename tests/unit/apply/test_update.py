@@ -1,4 +1,4 @@
-"""An update: what is told, what is done, and what is left alone."""
+"""Test what an update reports, what it changes and what it leaves alone."""
 
 from __future__ import annotations
 

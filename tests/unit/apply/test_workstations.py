@@ -1,4 +1,4 @@
-"""An operator whose files are older than the cluster is refused."""
+"""Test that an operator whose files are older than the cluster's configuration is refused."""
 
 from __future__ import annotations
 

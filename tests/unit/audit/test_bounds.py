@@ -1,4 +1,4 @@
-"""What one session could take from all others: each bound that is missing turns its control red."""
+"""Test that the audit fails for each missing limit on the resources that a session may use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operator's certificates under the audit's eyes: what is spoiled turns its control red."""
+"""Test that the audit detects damage to the operator's certificates."""
 
 from __future__ import annotations
 

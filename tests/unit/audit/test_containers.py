@@ -1,4 +1,4 @@
-"""Each rule on the containers is silent on a sound one, and speaks up on a doctored one."""
+"""Test that each audit rule on containers passes a sound one and reports an altered one."""
 
 from __future__ import annotations
 

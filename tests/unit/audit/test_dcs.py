@@ -1,4 +1,4 @@
-"""etcd under the audit's eyes: what it grants beyond its two users and their roles is seen."""
+"""Test that the audit detects etcd permissions beyond its two users and their roles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file of accepted deviations: what it must say, and when an entry is stale."""
+"""Test what the file of accepted deviations must contain, and when an entry is stale."""
 
 from __future__ import annotations
 

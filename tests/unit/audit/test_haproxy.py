@@ -1,4 +1,4 @@
-"""HAProxy's configuration under the audit's eyes: a weakened copy turns its control red."""
+"""Test that the audit detects a weakened HAProxy configuration."""
 
 from __future__ import annotations
 

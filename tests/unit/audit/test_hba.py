@@ -1,4 +1,4 @@
-"""pg_hba.conf under the audit's eyes: each line that must not be there is seen."""
+"""Test that the audit detects each line that must not be in pg_hba.conf."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules on what the kernel says inside a container: silent when sound, loud when altered."""
+"""Test the audit rules on what the kernel reports inside a sound or an altered container."""
 
 from __future__ import annotations
 

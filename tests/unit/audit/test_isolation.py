@@ -1,4 +1,4 @@
-"""Networks under the audit: closed ones are silent, an opening or a stranger is reported."""
+"""Test that the audit passes closed networks, and reports open ones and unknown containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PostgreSQL's settings under the audit's eyes: each weakening turns its control red."""
+"""Test that the audit detects each weakened PostgreSQL setting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Patroni under the audit's eyes: an API that answers more than it must is seen."""
+"""Test that the audit detects a Patroni API that allows more than it should."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PG-07: a line of the directory that .env and databases.yml do not ask for is seen."""
+"""Test that control PG-07 detects an LDAP line that .env and databases.yml do not ask for."""
 
 import pytest
 

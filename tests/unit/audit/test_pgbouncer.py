@@ -1,4 +1,4 @@
-"""PgBouncer under the audit's eyes: each weakened setting, each login let in, is seen."""
+"""Test that the audit detects each weakened PgBouncer setting and each login wrongly let in."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_weaker_setting_is_seen(
     value: str,
     control: str,
 ) -> None:
-    """On whatever pooler: each of the two is the door."""
+    """On whatever pooler: each of the two is a listener."""
     weaken(monkeypatch, node, {name: value})
 
     assert failing(cluster) == {control}

@@ -1,4 +1,4 @@
-"""Replication under the audit's eyes: a replica that proves or asks less is seen."""
+"""Test that the audit detects a replica with weakened authentication or verification."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The audit's report: safe to open, complete, and no more than it claims."""
+"""Test that the audit's report is safe to open, is complete and states its own limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The audit's verdicts: each state, its exit, and what never leaves it."""
+"""Test the audit's verdicts and exit codes, and that no secret reaches its report."""
 
 from __future__ import annotations
 

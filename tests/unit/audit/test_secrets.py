@@ -1,4 +1,4 @@
-"""A secret that was planted is found, wherever and however; its value is never shown."""
+"""Test that the audit finds a planted secret in any place or form, and never shows its value."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The audit's live probes, against doors of this machine that do what they must not."""
+"""Test the audit's live TLS probes against deliberately misconfigured local listeners."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ CLIENTS = named("etcd-client")
 
 @pytest.fixture(autouse=True)
 def _near(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These doors are in the same process: their alert does not take two seconds to come."""
+    """These listeners are in the same process: their alert does not take two seconds to come."""
     monkeypatch.setattr(probes, "SILENCE_SECONDS", 0.2)
 
 
@@ -85,14 +85,14 @@ def _listening(answer: Answer) -> Iterator[int]:
 
 
 def only(monkeypatch: pytest.MonkeyPatch, port: int) -> TlsEndpoint:
-    """Make a port of this machine the cluster's only door: that of etcd's clients."""
+    """Make a port of this machine the cluster's only listener: that of etcd's clients."""
     entrance = TlsEndpoint(CLIENTS, ListenAddress("etcd1", "127.0.0.1", port))
     monkeypatch.setattr(probes, "endpoints", lambda _: (entrance,))
     return entrance
 
 
 def failing(monkeypatch: pytest.MonkeyPatch, home: Home, answer: Answer) -> set[str]:
-    """Return the live controls that fail when the cluster's only door is this one."""
+    """Return the live controls that fail when the cluster's only listener is this one."""
     with _listening(answer) as port:
         only(monkeypatch, port)
         cluster = factory.cluster(home)
@@ -106,7 +106,7 @@ def test_honest_door_passes(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> 
 
 
 def test_older_tls_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
-    """A door that also speaks TLS 1.2."""
+    """A listener that also speaks TLS 1.2."""
     context = _context(ready.home)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-02"}
@@ -123,7 +123,7 @@ def test_missing_client_verification_is_seen(
 def test_another_certificate_is_seen(
     monkeypatch: pytest.MonkeyPatch, ready: Cluster, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """A door that serves what the inventory does not hold: an old delivery, or an intruder."""
+    """A listener serves what the inventory does not hold: an old delivery, or an intruder."""
     context = _context(ready.home)
     monkeypatch.setattr(tls, "certificates", lambda *_: iter(()))
     assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-05"}
@@ -177,7 +177,7 @@ def test_empty_table_is_no_success(monkeypatch: pytest.MonkeyPatch, node: str) -
 
 
 def test_every_published_port_and_inner_address_is_knocked_on() -> None:
-    """But for the doors that only know certain addresses: the operator's machine has none."""
+    """Except for listeners that admit only certain addresses: the operator's machine has none."""
     found = {(e.place.host, e.place.port) for e in probes.endpoints(CLUSTER.topology)}
     known = {
         (p.host, p.port)
@@ -258,7 +258,7 @@ def test_door_without_a_bound_is_seen(
     ],
 )
 def test_chosen_tls_1_2(monkeypatch, ready, suites, fault):
-    """An applications' door may speak it, with strong suites alone; TL-02 leaves it to TL-10."""
+    """An application listener may speak it, with strong suites only; TL-02 leaves it to TL-10."""
     context = _context(ready.home, mutual=False)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_ciphers(suites)

@@ -1,4 +1,4 @@
-"""The audit trail under the audit's eyes: a class, a table or a trigger less turns it red."""
+"""Test that the audit fails when the audit trail lacks a class, a table or a trigger."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules on delivered files: modes, owners, secrets and keys, each in its only place."""
+"""Test the audit rules on the modes and owners of delivered files, and on where secrets go."""
 
 from __future__ import annotations
 
@@ -248,7 +248,7 @@ def test_missing_volume_is_not_made(monkeypatch: pytest.MonkeyPatch, ready: Clus
 
 
 def test_every_secret_has_its_row() -> None:
-    """A new secret without doors and holders would be checked nowhere."""
+    """A new secret without listeners and holders would be checked nowhere."""
     assert sorted(c.secret for c in CREDENTIALS) == sorted(CLUSTER.settings.secrets())
 
 
@@ -259,7 +259,7 @@ def test_users_are_variables_or_imposed_names() -> None:
 
 
 def test_doors_are_known_and_all_used() -> None:
-    """A door that no secret opens, or that has no description, is a mistake."""
+    """A listener that no secret opens, or that has no description, is a mistake."""
     assert {listener for c in CREDENTIALS for listener in c.listeners} == set(PASSWORD_LISTENERS)
 
 

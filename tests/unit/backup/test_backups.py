@@ -1,4 +1,4 @@
-"""What can be restored, and what an operator is told when something cannot."""
+"""Test what can be restored, and what an operator is told when something cannot."""
 
 from __future__ import annotations
 

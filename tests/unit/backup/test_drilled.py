@@ -1,4 +1,4 @@
-"""When an operator is told to restore a backup to see."""
+"""Test that the operator is warned when the last restore drill is old or has failed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An export on a disk that others may have held, of a repository that may be another's."""
+"""Test backup exports on an untrusted disk, and exports that belong to another repository."""
 
 import io
 

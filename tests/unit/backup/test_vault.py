@@ -1,4 +1,4 @@
-"""The vault: it gives back what was put in, and nothing else than a cluster's own files."""
+"""Test that the vault returns what was stored, and nothing but a cluster's own files."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pyrage.passphrase, "decrypt", decrypt)
 
 
-# What signed the certificates of the house's own servers.
+# What signed the certificates of the site's own servers.
 HOUSE = "autorite-de-la-maison.crt"
 
 

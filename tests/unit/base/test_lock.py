@@ -1,4 +1,4 @@
-"""One command at a time, and the second is told who is at work."""
+"""Test that only one command runs at a time, and that a second is told who holds the lock."""
 
 from __future__ import annotations
 

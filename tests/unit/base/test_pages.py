@@ -1,4 +1,4 @@
-"""Reports share one look, and an index that says what each found."""
+"""Test the common layout of the reports, and the index that gives the verdict of each."""
 
 from __future__ import annotations
 

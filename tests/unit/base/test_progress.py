@@ -1,4 +1,4 @@
-"""Waiting has a deadline and a last word; steps show what they did."""
+"""Test that waits have a deadline and report the last state, and that steps show their result."""
 
 from __future__ import annotations
 

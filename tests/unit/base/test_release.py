@@ -1,4 +1,4 @@
-"""The tool names its version and its commit, wherever its files come from."""
+"""Test that the tool reports its version and its commit, however it was installed."""
 
 import subprocess
 from datetime import UTC, datetime

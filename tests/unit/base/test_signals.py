@@ -1,4 +1,4 @@
-"""The end of a session counts as Ctrl-C, unless it was told to be ignored."""
+"""Test that the end of a session acts as Ctrl-C, unless its signal is ignored (nohup)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A command line goes to the engine of what it names."""
+"""Test that a command is sent to the engine that hosts the object that it names."""
 
 from __future__ import annotations
 

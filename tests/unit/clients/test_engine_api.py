@@ -1,4 +1,4 @@
-"""The interface against a small Engine API on a Unix socket."""
+"""Test the engine client against a small fake Engine API on a Unix socket."""
 
 import json
 import socketserver

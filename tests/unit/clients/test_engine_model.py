@@ -1,4 +1,4 @@
-"""One description for both engines, and one package that speaks to them."""
+"""Test that one model serves Docker and Podman, and that only one package talks to them."""
 
 import ast
 

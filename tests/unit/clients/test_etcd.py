@@ -1,4 +1,4 @@
-"""The keys that Patroni may touch in etcd: this cluster's, to the letter."""
+"""Test that Patroni's key range in etcd covers exactly this cluster's keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where load balancers send connections, from HAProxy's statistics."""
+"""Test how HAProxy's statistics are read to tell where the load balancers send connections."""
 
 from __future__ import annotations
 

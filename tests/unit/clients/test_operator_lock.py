@@ -1,4 +1,4 @@
-"""One operator at a time: what is not clearly the lock is not taken for it."""
+"""Test that the operator lock counts as acquired only when the answer clearly says so."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Orders to several consoles at once, over sockets that answer when they are told to."""
+"""Test commands sent to several PgBouncer consoles at once, using scripted sockets."""
 
 from __future__ import annotations
 

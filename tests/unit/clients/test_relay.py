@@ -1,4 +1,4 @@
-"""Both ends of the relay, with a shell in the place of SSH."""
+"""Test both ends of the relay, with a shell in place of SSH."""
 
 import random
 import socket

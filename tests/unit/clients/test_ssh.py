@@ -1,4 +1,4 @@
-"""What an operator is told when a machine does not let him in."""
+"""Test what an operator is told when the SSH connection to a machine fails."""
 
 from __future__ import annotations
 

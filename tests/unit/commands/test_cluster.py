@@ -1,4 +1,4 @@
-"""What every command does of an interruption, of a missing terminal, of its arguments."""
+"""Test how every command handles an interruption, a missing terminal and its arguments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`invoke top` and `invoke pgbadger`, as far as they go without a cluster."""
+"""Test the parts of `invoke top` and `invoke pgbadger` that need no cluster."""
 
 from __future__ import annotations
 

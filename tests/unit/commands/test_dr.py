@@ -1,4 +1,4 @@
-"""Drills: shown and confirmed before anything is broken."""
+"""Test that a DR drill is shown and confirmed before it breaks anything."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Going back in time: what is asked for is what happens."""
+"""Test that the restore command restores what was asked for, and nothing else."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The help, and the name of the program in what is printed."""
+"""Test the help, and the name of the program in what is printed."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""SCRAM verifiers: a password never reaches the server, and is recognised without it."""
+"""Test SCRAM verifiers, which let a password be set and checked without sending it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A dump's text: where its statements end, what it needs, and what an ordinary role is given."""
+"""Test how a dump is split into statements, surveyed and rewritten for an ordinary role."""
 
 from __future__ import annotations
 

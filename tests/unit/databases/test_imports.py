@@ -1,4 +1,4 @@
-"""What a former server answers is data: it runs nothing here."""
+"""Test that the answers of an import's source server are treated as data, and never run."""
 
 from __future__ import annotations
 

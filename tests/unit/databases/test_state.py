@@ -1,4 +1,4 @@
-"""What differs between databases.yml and the primary, without one."""
+"""Test the comparison of databases.yml with the primary's state, without a real primary."""
 
 from dataclasses import replace
 

@@ -1,4 +1,7 @@
-"""What Alertmanager is told when .env names somebody; without, the reviewed files show it."""
+"""Test Alertmanager's configuration when .env names a recipient.
+
+The golden files cover the case without one.
+"""
 
 from __future__ import annotations
 

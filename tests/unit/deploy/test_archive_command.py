@@ -1,4 +1,4 @@
-"""Which files archive_command sends, keeps on its node, or passes over."""
+"""Test which files archive_command sends, keeps on its node or skips."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""What misses in the archives, and which backup and timeline lead back to a moment."""
+"""Test how gaps in the WAL archive are found, and which backup and timeline reach a time."""
 
 import os
 import random

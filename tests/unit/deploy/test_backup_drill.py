@@ -1,4 +1,4 @@
-"""When the last backup is restored to see."""
+"""Test when the automatic restore drill of the last backup is due."""
 
 from __future__ import annotations
 

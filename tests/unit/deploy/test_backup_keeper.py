@@ -1,4 +1,4 @@
-"""When a backup is due, and what misses in the archives."""
+"""Test when a backup is due, and how gaps in the archives are found."""
 
 from __future__ import annotations
 

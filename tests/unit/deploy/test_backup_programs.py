@@ -1,4 +1,4 @@
-"""When WAL is given up, when a replay ends, when a backup is no longer waited for."""
+"""Test when WAL is dropped, when a replay ends, and when a stalled backup is given up."""
 
 import json
 import os

@@ -1,6 +1,6 @@
-"""What PgBouncer cancels, sent on under TLS (docker/pod/cancels.py).
+"""Test that docker/pod/cancels.py forwards PgBouncer's cancel requests over TLS.
 
-The kernel's part, and what the packet filter does with the answer: tests/pgbouncer/test_cancel.py.
+tests/pgbouncer/test_cancel.py covers the kernel's part, and how the packet filter treats the reply.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Each container of ``build/compose.yaml`` is as locked as the design says."""
+"""Test that each container of ``build/compose.yaml`` is as confined as the design says."""
 
 from __future__ import annotations
 

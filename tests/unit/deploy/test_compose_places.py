@@ -1,4 +1,4 @@
-"""Each container of ``build/compose.yaml`` is where the topology says, under its own name."""
+"""Test that ``build/compose.yaml`` places and names each container as the topology says."""
 
 from __future__ import annotations
 

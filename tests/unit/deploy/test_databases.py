@@ -1,4 +1,4 @@
-"""Several databases share what one had: neither HAProxy nor PostgreSQL has to change."""
+"""Test that several databases share the resources of one, with no HAProxy or PostgreSQL change."""
 
 from __future__ import annotations
 

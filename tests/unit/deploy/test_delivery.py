@@ -1,4 +1,4 @@
-"""What is delivered to each container: its own files, private to its account, nothing else."""
+"""Test that each container receives only its own files, private to its account."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copies between disks, and the WAL's own disk (docker/postgres/disks.py)."""
+"""Test copies between disks and the dedicated WAL disk (docker/postgres/disks.py)."""
 
 import itertools
 import os

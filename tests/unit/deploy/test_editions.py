@@ -1,4 +1,4 @@
-"""Editions: when Debian's packages were last taken anew, and which of them a cluster goes by."""
+"""Test image editions, which date the refresh of Debian's packages, and which one is in force."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Up to which day the images in use surely hold what Debian has corrected."""
+"""Test the date up to which the images in use are known to include Debian's fixes."""
 
 from __future__ import annotations
 

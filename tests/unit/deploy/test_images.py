@@ -1,4 +1,4 @@
-"""The images: their tag, which is what they are made of, and those that a bundle has brought."""
+"""Test that image tags derive from their sources, and when a bundle's images are used."""
 
 from __future__ import annotations
 

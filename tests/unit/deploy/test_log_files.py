@@ -1,4 +1,4 @@
-"""PostgreSQL's log on disk: nothing is lost between files, a flood costs only its own day."""
+"""Test that log rotation loses no PostgreSQL line, and that a flood costs only its own day."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What PostgreSQL writes reaches the house's collector: in TLS, whole, whatever breaks."""
+"""Test that PostgreSQL's log reaches the site's collector over TLS, whole, despite failures."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class House:
 
 @pytest.fixture
 def house(ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[House]:
-    """A house without a keeper yet."""
+    """A site without a keeper yet."""
     monkeypatch.setattr(keeper, "RETRY_SECONDS", 0.01)
     monkeypatch.setattr(keeper, "IDLE_SECONDS", 0.01)
     found = House(ready.home, tmp_path)

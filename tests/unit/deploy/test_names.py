@@ -1,4 +1,4 @@
-"""Outside servers given by DNS name: what is accepted, rendered, followed and refused."""
+"""Test how external servers given by DNS name are validated, rendered and resolved again."""
 
 from collections import defaultdict
 from ipaddress import IPv4Address

@@ -1,4 +1,4 @@
-"""What is read of an image's packages, and of what apt answers about them."""
+"""Test the parsing of an image's package list, and of apt's answers about those packages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What a pod believes of etcd (docker/overrides/filters.py): patroni.yml's own names and places."""
+"""Test that a pod accepts from etcd only the names and locations that patroni.yml gives.
+
+The filters are in docker/overrides/filters.py.
+"""
 
 from __future__ import annotations
 

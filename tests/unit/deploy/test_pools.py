@@ -1,4 +1,4 @@
-"""How a pooler shares its connections (docker/pgbouncer/pools.py)."""
+"""Test how a pooler shares its connections among databases (docker/pgbouncer/pools.py)."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Who may be ended for taking everybody's memory (docker/postgres/governor.py), and when."""
+"""Test which processes docker/postgres/governor.py may end for using too much memory, and when."""
 
 from __future__ import annotations
 

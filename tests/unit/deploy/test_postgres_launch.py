@@ -1,4 +1,4 @@
-"""PostgreSQL's command line (docker/postgres/launch.py): what is fixed, where it belongs."""
+"""Test where docker/postgres/launch.py puts the fixed settings on PostgreSQL's command line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the templates of ``config/`` become, compared with golden files reviewed in diffs.
+"""Compare the rendered templates of ``config/`` with golden files that are reviewed in diffs.
 
 After a change of a template: ``pytest tests/unit/deploy/test_render.py --write-golden``.
 """

@@ -1,4 +1,4 @@
-"""What the place of a node changes in what it reads."""
+"""Test how the location of a node changes its rendered configuration."""
 
 from __future__ import annotations
 

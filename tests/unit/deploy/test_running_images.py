@@ -1,4 +1,4 @@
-"""Which images a command takes that only looks: those that run, whatever was changed since."""
+"""Test that a read-only command uses the running images, even if their sources have changed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Secrets as they may have leaked are found, in whatever writing; nothing else is."""
+"""Test that the scan finds leaked secrets in any encoding, and reports nothing else."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service file of libpq: what an operator's psql reads."""
+"""Test the libpq service file that an operator's psql reads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The timer that renews certificates."""
+"""Test the systemd timer that renews certificates."""
 
 import shlex
 

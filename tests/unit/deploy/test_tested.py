@@ -1,4 +1,4 @@
-"""A build says when Debian testing has left the tested range."""
+"""Test that a build warns when the versions in Debian testing leave the tested range."""
 
 from types import SimpleNamespace
 

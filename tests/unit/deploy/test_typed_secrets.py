@@ -1,4 +1,4 @@
-"""A password from a password manager is the same text in ``.env`` and for every component."""
+"""Test that every component reads a password manager's password exactly as ``.env`` has it."""
 
 from __future__ import annotations
 

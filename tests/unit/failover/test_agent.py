@@ -1,4 +1,4 @@
-"""When a standby takes the lock of a silent primary, and when it leaves it alone."""
+"""Test when a standby takes the leader lock of a silent primary, and when it does not."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""No acknowledged write is lost, in whatever order things happen.
+"""Check on a model that no acknowledged write is lost, in whatever order events happen.
 
-Every interleaving of a primary P, two synchronous standbys and etcd, looked through one by one. P
-never steps down here, and may fall silent or come back at any moment: nothing depends on it, nor on
-its lease, which a stalled primary goes on renewing. What
-Patroni does is that of 4.1.5 (``Ha._process_multisync_replication``, ``KVCache``).
+The tests explore every interleaving of a primary P, two synchronous standbys and etcd. P never
+steps down here, and may fall silent or come back at any moment: nothing depends on it, nor on its
+lease, which a stalled primary goes on renewing. Patroni is modelled on version 4.1.5
+(``Ha._process_multisync_replication``, ``KVCache``).
 """
 
 from __future__ import annotations
@@ -138,7 +138,7 @@ WRONG = {
 
 @pytest.mark.parametrize("takeover", WRONG.values(), ids=WRONG)
 def test_each_part_is_needed(takeover: Takeover) -> None:
-    """Without it P strikes the heir, acknowledges a write alone, and the heir is promoted."""
+    """Without it a failover candidate is promoted after P drops it and acknowledges alone."""
     story = loss(takeover)
 
     assert [what for what in story if "strikes" in what or "acknowledges" in what] != []

@@ -1,4 +1,4 @@
-"""What pods and etcd answer, or do not: who is dead, who is silent, who is asked next."""
+"""Test how the failover agent tells dead peers from silent ones, and which it asks next."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a restored copy lacks: a hole is a loss, an end is only the age of the last archive."""
+"""Test that a restore drill counts a gap as data loss, but not an end that is not yet archived."""
 
 from __future__ import annotations
 

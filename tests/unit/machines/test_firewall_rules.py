@@ -1,4 +1,4 @@
-"""The same ports for a network team, and for the firewalls of two families."""
+"""Test that the network team's sheet, nftables and firewalld are given the same ports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What test servers cannot have, for want of a kernel or a proxy of their own."""
+"""Test the hardening that test servers cannot exercise, as they have no kernel or proxy."""
 
 import hashlib
 import os

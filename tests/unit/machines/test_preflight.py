@@ -1,4 +1,4 @@
-"""What is refused before anything is touched, and in which words."""
+"""Test what the preflight checks refuse before anything is changed, and their messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a machine says of itself, and what is made of it."""
+"""Test how the facts that a machine reports about itself are parsed and assessed."""
 
 from __future__ import annotations
 

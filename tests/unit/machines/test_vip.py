@@ -1,4 +1,4 @@
-"""The virtual address: what is refused, who may hold it, what changes for the others."""
+"""Test the validation of the virtual IP, which machines may hold it, and what else it changes."""
 
 from __future__ import annotations
 

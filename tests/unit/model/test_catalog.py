@@ -1,4 +1,4 @@
-"""databases.yml as people type it: what it means, what is refused and where, and its edits."""
+"""Test how databases.yml is parsed and edited, and that its errors are located."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""``.env.example`` says everything, and ``invoke env`` makes a private ``.env`` of it."""
+"""Test that ``.env.example`` is complete, and that ``invoke env`` makes a private ``.env``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file ``.env`` itself: how it is read, and when it is refused unread."""
+"""Test how the ``.env`` file is read, and when it is refused without being read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What enters each machine is what the flow table says of its nodes, and no more."""
+"""Test that each machine admits only the traffic that the flow table gives for its nodes."""
 
 from __future__ import annotations
 

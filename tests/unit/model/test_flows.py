@@ -1,4 +1,4 @@
-"""The flow table holds together: with the networks, with the settings, with the documentation."""
+"""Test that the flow table agrees with the networks, the settings and the documentation."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from citadelle.model.settings import FIELDS
 from citadelle.model.topology import ATTACHED, NETWORKS
 from tests.unit import factory
 
-# An application is on the published side, the house's collector beyond the only way out.
+# An application is on the published side, the site's collector beyond the only way out.
 REACH = {**ATTACHED, "client": ("front",), "collector": ("out", "pg")}
 # Beside their pods: who keeps a log, who carries the backups.
 REACH |= {kind: (*ATTACHED[kind], "out") for kind in ("pg", "backup")}
@@ -128,7 +128,7 @@ def test_strangers_have_a_place(network: str, last: int, party: Party) -> None:
 
 @pytest.mark.parametrize("network", NETWORKS)
 def test_who_may_be_elsewhere(network: str) -> None:
-    """Applications, the house's collector; a spoofed address on an inner network is nobody's."""
+    """Applications, the site's collector; a spoofed address on an inner network is nobody's."""
     found = flows.party(TOPOLOGY, network, ip_address("192.0.2.1"))
 
     assert found == Party("192.0.2.1", {"front": "client", "out": "collector"}.get(network, ""))

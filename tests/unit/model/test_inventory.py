@@ -1,4 +1,4 @@
-"""``machines.yml`` as a text: what is read, and each refusal with its line."""
+"""Test how ``machines.yml`` is parsed, and that each error gives its line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where ``machines.yml`` may put the nodes: each contradiction refused, each unwise choice told."""
+"""Test that ``machines.yml`` refuses contradictory placements and warns of unwise ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The doors hold together with the flows, the inventory, the networks and the settings."""
+"""Test that the listeners agree with the flows, the inventory, the networks and the settings."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ TOPOLOGY = factory.topology()
 ALL = certificates(TOPOLOGY)
 # Between a gateway and its own Patroni, on the pod's loopback: no network leads there.
 INSIDE_A_POD = ("gateway.", "loopback.")
-# The collector of logs is the house's: its port is no door of the cluster.
+# The collector of logs is the site's: its port is no listener of the cluster.
 HOUSE, HOUSE_PLANE = "collector", "syslog"
 
 
 def label(listener: Listener) -> str:
-    """Name a door in pytest's output."""
+    """Name a listener in pytest's output."""
     return listener.name
 
 
@@ -29,7 +29,7 @@ every_listener = pytest.mark.parametrize("listener", LISTENERS, ids=label)
 
 
 def _encryption(listener: Listener) -> str:
-    """Say a door's encryption as the flow table does, as far as every flow to it says it."""
+    """Say a listener's encryption as the flow table does, as far as every flow to it says it."""
     if listener.client_auth is ClientAuth.REQUIRED or listener.accepts:
         return f"mTLS {listener.client_plane}"
     if listener.protocol is Protocol.TLS:
@@ -38,7 +38,7 @@ def _encryption(listener: Listener) -> str:
 
 
 def test_every_flow_leads_to_a_door_and_back() -> None:
-    """A port that nobody needs should be shut; a flow without a door would be tried by no test."""
+    """A port that nobody needs should be shut; no test would try a flow without a listener."""
     listeners = [(d.kind, d.network, d.port) for d in LISTENERS]
 
     assert sorted(listeners) == sorted(
@@ -53,7 +53,7 @@ def test_names_are_distinct() -> None:
 
 @every_listener
 def test_flows_say_the_door_s_encryption(listener: Listener) -> None:
-    """The flow matrix, from which the documentation is made, promises what the door asks for."""
+    """The flow matrix, the source of the documentation, promises what the listener asks for."""
     flows = [
         f
         for f in FLOWS
@@ -71,7 +71,7 @@ def test_door_speaks_the_flow_s_protocol(listener: Listener) -> None:
 
 @every_listener
 def test_door_is_on_a_network_of_its_node(listener: Listener) -> None:
-    """An address that the node does not have is no door."""
+    """An address that the node does not have is no listener."""
     assert listener.network in NETWORKS
     assert listener.network in ATTACHED[listener.kind]
 
@@ -93,7 +93,7 @@ def test_accepted_certificates_are_of_the_client_plane(listener: Listener) -> No
 
 @every_listener
 def test_shown_certificates_are_servers_of_the_server_plane(listener: Listener) -> None:
-    """Every node's door has a certificate in the inventory."""
+    """Every node's listener has a certificate in the inventory."""
     issued = {c.name for c in ALL if c.plane == listener.server_plane and c.server}
 
     for place in listener.listen_addresses(TOPOLOGY):
@@ -102,7 +102,7 @@ def test_shown_certificates_are_servers_of_the_server_plane(listener: Listener) 
 
 @every_listener
 def test_guard_is_delivered_the_client_authority(listener: Listener) -> None:
-    """A door judges clients by an authority that its guard has; one without none has none."""
+    """A listener judges clients by an authority that its guard has; one without none has none."""
     trusted = TRUSTED[listener.guard]
 
     assert listener.client_plane is None or listener.client_plane in trusted

@@ -1,4 +1,4 @@
-"""What a pod's filter puts in the place of what, when the nodes are on several machines."""
+"""Test the address translation in a pod's packet filter when nodes are on several machines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Limits on open files: enough for the rendered configurations, and seldom changed."""
+"""Test that open-file limits suffice for the rendered configurations, and seldom change."""
 
 from __future__ import annotations
 

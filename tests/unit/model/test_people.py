@@ -1,4 +1,4 @@
-"""The directory and the DBA in .env and databases.yml: what is refused, and who enters where."""
+"""Test the LDAP and DBA settings in .env and databases.yml, and who may connect where."""
 
 import pytest
 import yaml

@@ -1,4 +1,4 @@
-"""Dates as people write them: understood, or refused with an example."""
+"""Test that schedules and durations written in words are parsed, or refused with an example."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The session entries' connections, and the choice about session state."""
+"""Test the connection counts of session pools, and the setting for session state."""
 
 import json
 import re

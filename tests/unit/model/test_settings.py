@@ -1,4 +1,4 @@
-"""What ``.env`` may hold, and each thing that it may not."""
+"""Test which values ``.env`` accepts and which it refuses."""
 
 from __future__ import annotations
 

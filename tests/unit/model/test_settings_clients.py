@@ -1,4 +1,4 @@
-"""Who enters, and how many: the extra lines of pg_hba.conf, and the bounds per address."""
+"""Test the extra lines of pg_hba.conf, and the limits on connections per address."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_address_gets_its_length() -> None:
     ],
 )
 def test_line_that_weakens_is_refused(line: str, reason: str) -> None:
-    """No door in clear, without a proof, or to an internal role."""
+    """No listener in clear, without a proof, or to an internal role."""
     with pytest.raises(CitadelleError, match="PG_HBA_EXTRA") as refused:
         env_file.parse(factory.env(PG_HBA_EXTRA=line))
 

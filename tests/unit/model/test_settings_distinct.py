@@ -1,4 +1,4 @@
-"""What must differ in ``.env`` (ports of one address, users, secrets), and what stays hidden."""
+"""Test that users, secrets and the ports of one address differ, and that secrets stay hidden."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_user_serves_one_role(name: str) -> None:
 
 @pytest.mark.parametrize("name", SECRETS[1:])
 def test_secret_serves_once(name: str) -> None:
-    """A secret that leaks opens one door, not two."""
+    """A secret that leaks gives access to one listener, not two."""
     found = refusal(**{name: factory.env()[SECRETS[0]]})
 
     assert found.startswith(f".env : le même secret sert deux fois ({SECRETS[0]}, {name})")

@@ -1,4 +1,4 @@
-"""What `invoke tune` proposes fits the machines, and is always a valid ``.env``."""
+"""Test that what `invoke tune` proposes fits the machines, and is always a valid ``.env``."""
 
 from __future__ import annotations
 

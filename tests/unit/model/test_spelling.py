@@ -1,4 +1,4 @@
-"""``.env`` as people type and save it: every spelling is one value, or is refused with its line."""
+"""Test that each spelling of a ``.env`` value gives the same value, or is refused with its line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Moments as people, logs and psql write them: understood, or refused with the reason."""
+"""Test that timestamps from people, logs and psql are parsed, or refused with the reason."""
 
 import random
 from datetime import UTC, datetime

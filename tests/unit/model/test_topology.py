@@ -1,4 +1,4 @@
-"""Where each machine is: addresses, networks, datacentres and published services."""
+"""Test the addresses, networks, datacentres and published services of each machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PG_SETTINGS tunes PostgreSQL, and touches no promise of the cluster."""
+"""Test that PG_SETTINGS tunes PostgreSQL, but cannot weaken the cluster's guarantees."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What no reader of YAML should be given."""
+"""Test that unbounded YAML is refused, and how search paths and empty limits are read."""
 
 import pytest
 

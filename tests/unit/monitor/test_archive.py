@@ -1,4 +1,4 @@
-"""Which of the segments that a node keeps it sends, when, and which it deletes."""
+"""Test which of its retained WAL segments a node sends, when, and which it deletes."""
 
 import time
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""Which repair is tried when, and what must keep a replica's data from being replaced."""
+"""Test which repair is tried when, and what must keep a replica's data from being replaced."""
 
 import itertools
 import time
@@ -15,7 +15,7 @@ PRIMARY = {"role": "primary", "state": "running", "timeline": 3}
 
 
 class Stuck:
-    """pg3, which nothing mends."""
+    """pg3, which nothing repairs."""
 
     archives = True
 

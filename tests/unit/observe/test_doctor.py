@@ -1,4 +1,4 @@
-"""What is advised of which figures; that the figures can be read is tested on a real cluster."""
+"""Test the doctor's advice for given figures; reading the figures is tested on a real cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The journal of a takeover: found again, and in the way of what would wreck it."""
+"""Test that the takeover record is read back, and blocks commands that would break a takeover."""
 
 from __future__ import annotations
 

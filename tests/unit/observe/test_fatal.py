@@ -1,4 +1,4 @@
-"""Which line of a component's log says why it does not start."""
+"""Test which line of a component's log is chosen to explain why it does not start."""
 
 import json
 

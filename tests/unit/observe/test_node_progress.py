@@ -1,4 +1,4 @@
-"""Who copies is waited for; who fails at it is not."""
+"""Test that a node is waited for while it copies data, but not once its copy fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What pgBadger is given of the logs, and what becomes of its page."""
+"""Test how logs are filtered for pgBadger, and how its page is post-processed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A wait for health lasts as long as a node advances, and no longer."""
+"""Test that a wait for health lasts as long as a node's replay advances, and no longer."""
 
 from types import SimpleNamespace
 

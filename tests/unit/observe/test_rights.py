@@ -1,4 +1,4 @@
-"""The review of rights: how hba lines are read, and what a spreadsheet is given."""
+"""Test how the review of rights reads hba lines, and what it exports to a spreadsheet."""
 
 import csv
 import io

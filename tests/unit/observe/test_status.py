@@ -1,4 +1,4 @@
-"""What is said of each node: how late it is, and whether it could take over without a loss."""
+"""Test the status of each node: its lag, and whether it could be promoted without loss."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who did what: a line of PostgreSQL becomes an act, a forged one does not."""
+"""Test that PostgreSQL's log lines become audit trail events, and that forged lines do not."""
 
 from __future__ import annotations
 

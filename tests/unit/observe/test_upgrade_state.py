@@ -1,4 +1,4 @@
-"""The record of a major upgrade, and the versions that lack security fixes."""
+"""Test the record of a major upgrade, and the detection of versions without security fixes."""
 
 from __future__ import annotations
 

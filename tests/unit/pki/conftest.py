@@ -1,4 +1,4 @@
-"""Certificates are issued once; a test that spoils them has a copy."""
+"""Issue the certificates once, and give a copy to each test that damages them."""
 
 from __future__ import annotations
 

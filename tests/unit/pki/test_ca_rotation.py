@@ -1,4 +1,4 @@
-"""A new authority takes a plane over in three steps, and whoever was interrupted goes on."""
+"""Test the three steps that rotate a trust domain's CA, and that an interrupted one resumes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `invoke certs.check` reports, what stops `invoke up`, what `invoke certs.list` shows."""
+"""Test what `invoke certs.check` and `invoke certs.list` report, and what stops `invoke up`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `invoke certs` issues, leaves alone and renews."""
+"""Test which certificates `invoke certs` issues, leaves alone and renews."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_client_is_verified_by_its_plane(issued: Home, spec: CertificateSpec) ->
 
 @every(*CLIENTS)
 def test_client_is_refused_by_every_other_plane(issued: Home, spec: CertificateSpec) -> None:
-    """A stolen certificate opens the doors of its plane, no other."""
+    """A stolen certificate is accepted only by the listeners of its trust domain."""
     others = v.Store([stored(issued, plane, "ca") for plane in PLANES if plane != spec.plane])
     verifier = v.PolicyBuilder().store(others).time(NOW).build_client_verifier()
 

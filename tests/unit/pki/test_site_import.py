@@ -1,4 +1,4 @@
-"""What the site's authority sends back is taken in any form, or refused with nothing written."""
+"""Test that the site CA's answer is imported in any format, or refused with nothing written."""
 
 from __future__ import annotations
 

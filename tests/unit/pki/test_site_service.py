@@ -1,4 +1,7 @@
-"""The site's certificates in service: links hold, no other of the site's enters, none is lost."""
+"""Test the certificates signed by the site's CA once they are in service.
+
+Connections keep working, the site's other certificates are refused, and no certificate is lost.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What may be lost: bounded by what is known, « inconnue » otherwise, and never zero by default."""
+"""Test that the data loss estimate is bounded when known, else « inconnue », never a default 0."""
 
 from __future__ import annotations
 

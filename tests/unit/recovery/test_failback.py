@@ -1,4 +1,4 @@
-"""What a failback reads back before it reports success."""
+"""Test what a failback verifies before it reports success."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a takeover that goes on remembers, and what it asks again."""
+"""Test what a resumed takeover remembers, and what it asks the operator to confirm again."""
 
 from __future__ import annotations
 

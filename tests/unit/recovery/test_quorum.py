@@ -1,4 +1,4 @@
-"""The one start that makes a quorum of one member: its configuration, its secrets, its answers."""
+"""Test the configuration, secrets and checks of the start that forms a one-member etcd quorum."""
 
 from __future__ import annotations
 

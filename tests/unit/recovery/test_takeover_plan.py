@@ -1,4 +1,4 @@
-"""What forbids a takeover, and the sentence that has to be typed."""
+"""Test what forbids a takeover, and the confirmation sentence that the operator must type."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ REMOTE = Candidate("pg3", "replica", 2, ReplicaProgress(1000, 1000, NOON))
 DEAD = tuple(LostNode(name, {name: "exited"}, "") for name in ("etcd1", "etcd2", "pg1", "pg2"))
 
 
-def assessment(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Sight
+def assessment(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Assessment
     """Return what is seen when the preferred site is gone, but for ``changes``."""
     usual: dict[str, Any] = {"at": NOON + timedelta(seconds=9), "lost": DEAD, "remote": REMOTE}
     usual |= {"quorum": (), "etcd_state": PAST, "etcd_problem": "", "stopped": NOON}
     return Assessment(**usual | changes)
 
 
-def judged(**changes: Any) -> takeover_plan.PromotionPlan:  # noqa: ANN401  # fields of Sight
-    """Return the plan for such a sight."""
+def judged(**changes: Any) -> takeover_plan.PromotionPlan:  # noqa: ANN401  # fields of Assessment
+    """Return the plan for such an assessment."""
     return takeover_plan.plan(TOPOLOGY, "pg3", assessment(**changes))
 
 

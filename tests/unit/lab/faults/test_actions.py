@@ -1,4 +1,4 @@
-"""Undoing a fault when the engine fails, or twice; tests/resilience plays the faults."""
+"""Test undoing a fault twice, or when the engine fails; tests/resilience injects the faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The list of faults: complete, documented, and in step with the configuration that it breaks."""
+"""Test that the fault catalogue is complete, documented and in step with the configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Verdicts, medians, and a report that needs no network."""
+"""Test the fault report's verdicts and medians, and that its page needs no network."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The order of one experiment, and the promise that it leaves nothing broken."""
+"""Test the order of the steps of a fault experiment, and that it leaves nothing broken."""
 
 from __future__ import annotations
 

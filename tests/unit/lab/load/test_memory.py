@@ -1,4 +1,4 @@
-"""An hour of load costs no more memory than a minute: what is kept does not grow with requests."""
+"""Test that the load generator's memory does not grow with the number of requests."""
 
 from __future__ import annotations
 

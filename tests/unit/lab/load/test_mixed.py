@@ -1,4 +1,4 @@
-"""The mixed workload on the load generator, with real threads and fake connections."""
+"""Test the mixed workload on the load generator, with real threads and fake connections."""
 
 from __future__ import annotations
 

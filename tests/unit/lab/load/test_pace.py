@@ -1,4 +1,4 @@
-"""When requests are due: the plan decides, not how fast the cluster answers."""
+"""Test that the load plan decides when requests are due, however fast the cluster answers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A plan that contradicts itself is refused, in French, every reason at once."""
+"""Test that a contradictory load plan is refused, in French, with every reason at once."""
 
 from __future__ import annotations
 

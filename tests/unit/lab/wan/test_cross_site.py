@@ -1,4 +1,4 @@
-"""Who crosses the line between sites, and the rules that say so."""
+"""Test which traffic crosses the link between sites, and the rules that select it."""
 
 from __future__ import annotations
 

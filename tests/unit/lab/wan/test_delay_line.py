@@ -1,4 +1,4 @@
-"""The delay line's clock: in order, within its bounds, with the loss and the rate asked for."""
+"""Test that the delay line keeps order and applies the requested delay, loss and rate."""
 
 from __future__ import annotations
 

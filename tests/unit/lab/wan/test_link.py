@@ -1,4 +1,4 @@
-"""A slow line's options: what is understood, and what is refused before anything is touched."""
+"""Test that the options of a slow link are parsed, or refused before anything is changed."""
 
 from __future__ import annotations
 

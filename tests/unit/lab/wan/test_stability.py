@@ -1,4 +1,4 @@
-"""What makes ten minutes over a slow line a failure."""
+"""Test which events fail the ten-minute stability check over a slow link."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said to be in place: read back from the namespaces, never remembered."""
+"""Test that the state of the simulated link is read back from the namespaces, never stored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A correct cluster's captures are accepted; a proof that lacks something is none."""
+"""Test that a correct cluster's captures are accepted, and that incomplete evidence is not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The capture proves itself: whole, to the end, or nothing is proven."""
+"""Test that a packet capture is refused unless it is complete and ran to the end."""
 
 from __future__ import annotations
 

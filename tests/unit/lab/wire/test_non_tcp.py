@@ -1,4 +1,4 @@
-"""What is not TCP is counted apart; nothing of it leaves, and nothing of it carries a canary."""
+"""Test that non-TCP traffic is counted apart, and is reported if it leaves or holds a canary."""
 
 from __future__ import annotations
 

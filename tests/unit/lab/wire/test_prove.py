@@ -1,4 +1,4 @@
-"""What the proof looks for: nothing of what must stay unreadable is forgotten."""
+"""Test that the encryption proof searches for every value that must stay unreadable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The walker reads what OpenSSL really says, not only what these tests make up."""
+"""Test the TLS parser on real OpenSSL traffic, in addition to the synthetic captures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The report says what was seen, prints without a network, and is the same for the same packets."""
+"""Test that the capture report says what was seen, needs no network and is reproducible."""
 
 from __future__ import annotations
 

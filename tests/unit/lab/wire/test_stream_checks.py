@@ -1,4 +1,4 @@
-"""Each stream is judged: who talks to whom, how it is encrypted, what is wrong with it."""
+"""Test the checks on each stream: its endpoints, its encryption and its problems."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TCP streams are put together as the ends saw them, whatever the capture did to their packets."""
+"""Test that TCP streams are reassembled as their ends saw them, despite capture artefacts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every byte of a direction is in a TLS record, or it is found out where it is not."""
+"""Test that the TLS parser assigns every byte to a record, or reports where it cannot."""
 
 from __future__ import annotations
 

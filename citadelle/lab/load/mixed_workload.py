@@ -26,7 +26,7 @@ from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.mixed_databases import BATCHES, REPORTS, Databases
 from citadelle.lab.load.recorder import Recorder
 from citadelle.lab.load.result import ClientReport, ErrorClass, MixedReport
-from citadelle.lab.load.session import STOP_SECONDS, Connection, Dedicated
+from citadelle.lab.load.session import ANSWER_SECONDS, STOP_SECONDS, Connection, Dedicated
 from citadelle.lab.load.worker import Client
 from citadelle.model.cluster import Cluster
 
@@ -120,6 +120,9 @@ class MixedClient(Client):
             self.pace.wait(self.kind.pause_seconds)
             self.recorder.resume()
 
+    def _counts(self, _stage: str) -> bool:
+        return True
+
     def _back_off(self, _stage: str) -> None:
         self.pace.wait(RETRY_SECONDS)
 
@@ -183,6 +186,11 @@ class Workload(LoadGenerator):
         super().__init__(LoadPlan(threads=len(KINDS)))
         self.clients = [MixedClient(kind, databases, self) for kind in KINDS]
         self.report: MixedReport | None = None
+
+    def expired(self, since: float) -> bool:
+        """Time each statement by itself: a bulk load may need several after the stop."""
+        limit = STOP_SECONDS if self.pace.over() else ANSWER_SECONDS
+        return self.pace.clock() - since > limit
 
     def idle(self) -> str | None:
         """Describe the clients that are not at work yet; return None when all are.

@@ -48,11 +48,15 @@ class Client(ABC):
                 stage = ASKING
                 self._ask(connection, due)
         except psycopg.Error as error:
-            if stage == ASKING or not self.pace.over():
+            if self._counts(stage):
                 self.recorder.failed(stage, error)
                 self._back_off(stage)
             return
         self.backoff = FIRST_BACKOFF_SECONDS
+
+    def _counts(self, stage: str) -> bool:
+        """Tell whether an error counts; a wait for the pool that the stop cuts short does not."""
+        return stage == ASKING or not self.pace.over()
 
     def _back_off(self, stage: str) -> None:
         if stage == CONNECTING:

@@ -14,7 +14,7 @@ from citadelle.lab.verify.stages import PAGES, SEQUENTIAL, STAGES, STATIC, Sourc
 # `*` also matches `/`. "stage" selects a whole stage, and "stage:name" its module test_name.py.
 # A path that matches no pattern selects everything: so do the code that every command runs, the
 # dependencies, the Dockerfile and the Compose model. A file of tests/, or a page that a test
-# executes, selects the modules that use it.
+# executes, selects the modules that use it. Any file of the product selects all the unit tests.
 TABLE = {
     # Documentation, which the quick unit tests check.
     "*.md": "",
@@ -24,8 +24,8 @@ TABLE = {
     ".ci/*": "",
     ".gitignore": "",
     # The test lab.
-    "citadelle/lab/verify/*": "unit",
-    "citadelle/lab/report/*": "unit e2e:bench chaos:stress attacks:wire",
+    "citadelle/lab/verify/*": "",
+    "citadelle/lab/report/*": "e2e:bench chaos:stress attacks:wire",
     "citadelle/lab/restore_drill.py": "backup:drill",
     "citadelle/lab/bench/*": "e2e:bench",
     "config/bench/*": "e2e:bench",
@@ -35,10 +35,10 @@ TABLE = {
     "docker/wan/*": "multidc",
     "citadelle/lab/wire/*": "attacks:wire",
     # Air gap and servers.
-    "citadelle/airgap/*": "unit airgap_rpms airgap",
+    "citadelle/airgap/*": "airgap_rpms airgap",
     "config/airgap/*": "airgap_rpms",
     "docker/dnf/*": "airgap_rpms",
-    "scripts/airgap-*": "unit airgap engine",
+    "scripts/airgap-*": "airgap engine",
     "scripts/install_local_tools.sh": "machines engine",
     "scripts/server/*": "machines",
     "citadelle/clients/engine/podman.py": "engine machines",
@@ -48,7 +48,7 @@ TABLE = {
     "citadelle/apply/maintenance/*": "machines",
     "config/keepalived/*": "machines",
     "docker/vip/*": "machines",
-    "citadelle/deploy/images/*": "unit e2e:update airgap_rpms airgap",
+    "citadelle/deploy/images/*": "e2e:update airgap_rpms airgap",
     # Commands of one subject.
     "citadelle/commands/airgap.py": "airgap_rpms airgap",
     "citadelle/commands/backups.py": "backup",
@@ -147,5 +147,6 @@ def _selected(path: str, sources: Sources) -> Iterator[tuple[str, str]]:
             yield from ((stage, module) for module in users)
     else:
         row = next(row for pattern, row in TABLE.items() if fnmatchcase(path, pattern))
+        yield from [("unit", "")] if path in sources.product else []
         for stage, _, name in (word.partition(":") for word in row.split()):
             yield stage, name and sources.module(stage, name)

@@ -74,6 +74,8 @@ class Verification:
 
     wanted: Selection
     failures: Failures = field(default_factory=list)
+    # The digest of the product from which the shared cluster was made.
+    shared_product: str = ""
 
     def run(self) -> list[Result]:
         """Run every stage, and return the results."""
@@ -91,7 +93,7 @@ class Verification:
         if len(earlier) == len(self.wanted.shared):
             return earlier
         stages: list[Result] = []
-        start = time.monotonic()
+        start, self.shared_product = time.monotonic(), sources.product_key()
         try:
             with _cluster(self.wanted) as environment:
                 stages.append(Result("cluster", time.monotonic() - start))
@@ -119,7 +121,7 @@ class Verification:
         passed = [*_passed_modules(run, keys).values()]
         whole = len(passed) == len(keys)
         total = _added(Result(str(run), 0, resumed=True), passed)
-        return total if whole and (total.passed or run.modules) else None
+        return total if whole and total.passed else None
 
     def _stage(self, run: Run, environment: dict[str, str]) -> Result:
         """Run what is left of a stage, and keep its result."""
@@ -134,16 +136,19 @@ class Verification:
             plan = {"folder": str(results.folder), "keys": left, "first": first}
             environment = environment | {MODULES_VARIABLE: json.dumps(plan)}
         results.forget_passes(left or [run.stage])
-        result = _added(self._session(run, environment), [*passed.values()])
-        if not (result.passed or result.problem or run.modules or run.stage in WITHOUT_TESTS):
-            result = replace(result, problem="aucun test n'a tourné")
-        if changed := Sources().stage_key(run.stage) != key:
-            console.print("[yellow]⚠[/] Les sources ont changé : --resume refera cette étape.")
-        # When a stage fails and no module is to blame, none of them counts as passed.
-        if changed or (result.problem and not any(map(results.failed, left))):
-            results.forget_passes(left)
-        elif not keys:
+        try:
+            result = _added(self._session(run, environment), [*passed.values()])
+        finally:  # also after Ctrl-C, since the modules have written their results already
+            now = Sources()
+            stale = run in self.wanted.shared and now.product_key() != self.shared_product
+            if changed := stale or now.stage_key(run.stage) != key:
+                console.print("[yellow]⚠[/] Les sources ont changé : --resume refera cette étape.")
+                results.forget_passes(left)
+        result = _judged(run, result)
+        if not (keys or changed):
             results.keep(result, key)
+        elif result.problem and not any(map(results.failed, left)):
+            results.forget_passes(left)  # no module is to blame, so none counts as passed
         verdict = plain(result.problem) or "réussie"
         console.print(f"Étape {run} : {verdict} ({duration(result.seconds)})")
         return result
@@ -246,6 +251,17 @@ def _added(result: Result, modules: list[Result]) -> Result:
         passed=result.passed + sum(module.passed for module in modules),
         skipped=result.skipped + sum(module.skipped for module in modules),
     )
+
+
+def _judged(run: Run, result: Result) -> Result:
+    """Fail a stage that ran no test; a few chosen modules may have only variants."""
+    if result.passed or result.problem or run.stage in WITHOUT_TESTS:
+        return result
+    if not run.modules:
+        return replace(result, problem="aucun test n'a tourné")
+    advice = f"« nox -s {run.stage} -- -m variant » joue les variantes"
+    console.print(f"[yellow]⚠[/] Aucun test de {run} n'a tourné : {advice}.", soft_wrap=True)
+    return result
 
 
 def _junit(stage: str) -> Path:

@@ -80,6 +80,10 @@ class Sources:
         """Return the path of the module ``test_NAME.py`` of a stage."""
         return f"tests/{FOLDERS.get(stage, stage)}/test_{name}.py"
 
+    def product_key(self) -> str:
+        """Return the digest of everything but the tests and the documentation."""
+        return self._key(self.product)
+
     def stage_key(self, stage: str) -> str:
         """Return the digest of the files on which the result of a stage depends."""
         if stage in STATIC:  # the linters and the unit tests read the manual and the other tests
@@ -115,13 +119,13 @@ class Sources:
         except SyntaxError:  # pytest reports it
             return
         for node in ast.walk(tree):
-            paths = []
-            if isinstance(node, ast.ImportFrom) and node.module:
-                folder = node.module.replace(".", "/")
-                paths = [f"{folder}.py", *(f"{folder}/{one.name}.py" for one in node.names)]
+            if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("tests"):
+                # Also the files that do not exist, so that the deletion of one is noticed.
+                folder = str(node.module).replace(".", "/")
+                yield from (f"{folder}.py", *(f"{folder}/{one.name}.py" for one in node.names))
             elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-                paths = [f"{name.rpartition('/')[0]}/{node.value}"]
-            yield from (p for p in paths if p.startswith("tests/") and p in self.digests)
+                beside = f"{name.rpartition('/')[0]}/{node.value}"
+                yield from [beside] if beside in self.digests else []
 
     def _key(self, names: Iterable[str]) -> str:
         rows = "".join(f"{name} {self.digests.get(name)}\n" for name in sorted(names))

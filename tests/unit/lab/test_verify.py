@@ -348,6 +348,51 @@ def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports
 
 
 @pytest.mark.usefixtures("apart")
+def test_pass_on_a_cluster_made_from_earlier_sources_is_not_kept(monkeypatch, reports, sources):
+    """The edit comes during the first stage; the second starts after it, on the same cluster."""
+    nox = Nox(etcd=junit(tests=3), haproxy=junit(tests=3))
+
+    def edit_and_run(*arguments):
+        sources.digests["config/haproxy/haproxy.cfg.j2"] = "edited"
+        return nox.run(*arguments)
+
+    monkeypatch.setattr(watchdog, "run", edit_and_run)
+    runner.main(["etcd", "haproxy"])
+    play(monkeypatch, nox, "etcd", "haproxy", "--resume")
+
+    assert nox.ran == ["etcd", "haproxy"] * 2
+
+
+@pytest.mark.usefixtures("apart")
+def test_interruption_does_not_keep_passes_on_edited_sources(monkeypatch, reports, sources):
+    """The edit is undone before the run resumes."""
+    nox, before = Nox(etcd=junit(tests=3)), sources.digests["tasks.py"]
+
+    def edit_and_interrupt(*arguments):
+        sources.digests["tasks.py"] = "edited"
+        nox.run(*arguments)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(watchdog, "run", edit_and_interrupt)
+    assert runner.main(["etcd"]) == 130
+    sources.digests["tasks.py"] = before
+    play(monkeypatch, nox, "etcd", "--resume")
+
+    assert nox.ran == ["etcd", "etcd"]
+
+
+def test_deleted_helper_selects_the_modules_that_still_import_it():
+    """They can no longer be collected."""
+    sources = Sources()
+    del sources.digests["tests/site/_loops.py"]
+
+    assert (
+        "tests/compat/test_format3.py"
+        in changes.concerned(["tests/site/_loops.py"], sources)["compat"]
+    )
+
+
+@pytest.mark.usefixtures("apart")
 def test_resume_starts_with_the_failed_module_and_skips_the_passed(monkeypatch, reports, sources):
     """Even after the failed module and the changelog were edited; the counts cover all modules."""
     failed, edited = "tests/etcd/test_rights.py", "tests/etcd/test_login.py"
@@ -445,7 +490,11 @@ def test_pages_lists_every_page_that_a_stage_opens(tree):
     opened = {}
     for stage in stages.STAGES[len(stages.STATIC) :]:
         for name in tree.test_inputs(stage, *tree.modules(stage)):
-            text = (ROOT / name).read_text() if name.startswith("tests/") else ""
+            text = (
+                (ROOT / name).read_text()
+                if name.startswith("tests/") and name in tree.digests
+                else ""
+            )
             for path in re.findall(r'ROOT((?: / "[^"]+")+)', text):
                 if (page := "/".join(re.findall(r'"([^"]+)"', path))).startswith("docs/"):
                     opened.setdefault(page, set()).add(stage)

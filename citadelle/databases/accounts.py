@@ -100,9 +100,9 @@ def ensure_roles(
     return bool(statements)
 
 
-def can_log_in(topology: Topology, leader: str, role: str) -> bool:
+def can_log_in(topology: Topology, leader: str, role: str, seconds: float = 60) -> bool:
     """Tell whether a role has LOGIN, which it receives with its first password."""
-    return role in _verifiers(partial(run_sql, topology, leader))
+    return role in _verifiers(partial(run_sql, topology, leader, seconds=seconds))
 
 
 def set_password(topology: Topology, leader: str, role: str, password: str) -> None:

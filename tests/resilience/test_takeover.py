@@ -33,6 +33,7 @@ from citadelle.observe import status
 from citadelle.observe.operations import dr_state
 from citadelle.recovery.dr import assessment, failback, fence, promote, quorum
 from tests.laboratory import ETCD, PG
+from tests.probes.operations import in_progress
 
 # An election of etcd, a lease, a promotion: had a second primary to come, it would be there.
 SETTLED_SECONDS = 90
@@ -159,7 +160,9 @@ def test_interrupted_after_each_step(arena: Cluster, watched: SplitBrainDetector
         with pytest.raises(KilledError):
             take_over(arena, Interrupted(word))
 
+    assert in_progress(arena) == {"takeover": f"invoke dr.promote --node {REMOTE}"}
     assert take_over(arena).changed
+    assert in_progress(arena) == {"takeover": "invoke dr.failback"}
     assert not take_over(arena).changed
     assert Patroni(arena).leader() == REMOTE
     assert watched.violations == []

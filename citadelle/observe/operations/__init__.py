@@ -243,7 +243,10 @@ def _loads(cluster: Cluster, leader: str) -> Iterator[Operation]:
     """Yield the databases that are loaded, but not yet declared and open to their owner."""
     for name, arguments in load_state.unfinished(cluster.topology, leader).items():
         owner = cluster.settings.databases.get(name)
-        if not (owner and accounts.can_log_in(cluster.topology, leader, owner)):
+        if not (
+            owner
+            and accounts.can_log_in(cluster.topology, leader, owner, load_state.STATUS_SECONDS)
+        ):
             command = shlex.join(["invoke", *arguments])
             message = f"La base « {name} » est chargée, mais pas ouverte : « {command} » l'ouvre."
             yield Operation(Kind.LOAD, command, message)

@@ -107,7 +107,7 @@ def machines_drain(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
-    """Vider une machine pour sa maintenance, sans coupure.
+    """Vider une machine pour sa maintenance ; les autres continuent de servir.
 
     Code 0 : ses nœuds sont arrêtés, le cluster sert sans elle. Exemple : invoke machines.drain srv1
     """
@@ -178,7 +178,7 @@ def machines_reboot(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
-    """Redémarrer les machines une à une, sans coupure.
+    """Redémarrer les machines une à une ; les autres continuent de servir.
 
     Chacune est vidée, redémarrée par sudo, puis remise en service. Relancez pour reprendre.
     """

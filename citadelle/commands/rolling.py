@@ -161,10 +161,11 @@ def switchover(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
-    """Changer de primaire sans une erreur pour les clients.
+    """Changer de primaire, pendant que les clients du pooler attendent.
 
     Les transactions longues sont attendues, puis PgBouncer fait patienter ses clients le temps de
-    la bascule. Exemple : invoke switchover --to pg2 --terminate-after 60
+    la bascule. Les sessions directes vers le primaire sont coupées.
+    Exemple : invoke switchover --to pg2 --terminate-after 60
     """
     from citadelle.apply.switchover import drain
     from citadelle.apply.switchover import switchover as switchover_
@@ -201,7 +202,7 @@ def roll(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
-    """Redémarrer nœud par nœud, sans erreur.
+    """Redémarrer nœud par nœud ; les sessions directes sont coupées.
 
     Applique aussi .env, fichiers et images en attente ; s'arrête au premier nœud qui ne
     revient pas, les autres intacts. Exemple : invoke roll --node pgbouncer1
@@ -232,7 +233,7 @@ def update(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
-    """Mettre à jour les paquets des images, sans erreur.
+    """Mettre à jour les paquets des images, nœud par nœud.
 
     Dit quels paquets ont une version plus récente, refait les images, puis remplace nœud par
     nœud, comme « invoke roll ». Sans Internet, prend celles d'un bundle plus récent.

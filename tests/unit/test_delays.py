@@ -92,12 +92,15 @@ TTL, LOOP, SILENCE = (seconds(n, "Patroni") for n in ("ttl", "loop_wait", "succe
 ELECTION = seconds("election-timeout", "etcd")
 # How the lock goes, for the words after the colon.
 DETECTION = {
-    "un tour": (0.0, LOOP),
-    "personne": (SILENCE / 2, SILENCE / 2 + REST_SECONDS),
+    "Patroni constate la panne à son prochain cycle": (0.0, LOOP),
+    "plus rien n'écoute sur le primaire": (SILENCE / 2, SILENCE / 2 + REST_SECONDS),
     # Renewed up to a round before the end, the lease is too old a second after the next round.
-    "silence et bail": (SILENCE, max(SILENCE + REST_SECONDS, LOOP + LATE_SECONDS)),
+    "le primaire se tait, et son bail est en retard": (
+        SILENCE,
+        max(SILENCE + REST_SECONDS, LOOP + LATE_SECONDS),
+    ),
     # A member waits once to twice its timeout; the silence is over by then.
-    "élection d'etcd": (ELECTION, 2 * ELECTION),
+    "etcd doit d'abord élire un leader": (ELECTION, 2 * ELECTION),
 }
 ROWS = [
     (fault, *row[1:])

@@ -148,9 +148,11 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
         if watch:
             _watch(cluster)
         health = status.health(cluster)
-        with ThreadPoolExecutor(1) as pool:
+        with ThreadPoolExecutor(2) as pool:
             pending = pool.submit(planner.pending, cluster, health)
-            seen = replace(status.observe(cluster, health), pending=pending.result())
+            operations = pool.submit(status.operations_in_progress, cluster, health)
+            seen = status.observe(cluster, health)
+            seen = replace(seen, pending=pending.result(), operations=operations.result())
         _print_status(seen, as_json=json)
         if seen.problems():
             raise Exit("", code=1)
@@ -169,8 +171,10 @@ def doctor(_c: Context, json: bool = False) -> None:
     with handle_errors():
         cluster = current_cluster()
         seen = status.observe(cluster)
+        seen = replace(seen, operations=status.operations_in_progress(cluster, seen))
         if not seen.leader:
             why = seen.causes or [*seen.problems(), "« invoke up » relance ce qui est arrêté."]
+            why = [*why, *(operation.message for operation in seen.operations)]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         try:
             found = doctor_.advise(seen, doctor_facts.read(cluster, seen.leader))

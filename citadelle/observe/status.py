@@ -65,6 +65,11 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
     )
 
 
+def operations_in_progress(cluster: Cluster, seen: Status) -> list[operations.Operation]:
+    """Return the unfinished operations; `observe` leaves them out, since waits call it often."""
+    return operations.in_progress(cluster, seen.containers, seen.leader, seen.maintenance)
+
+
 def observe(cluster: Cluster, seen: Status | None = None) -> Status:
     """Collect the full status; ``seen`` is the result of `health`, if the caller has it."""
     seen = seen or health(cluster)
@@ -75,9 +80,6 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         seconds = pool.submit(postgres.replica_lag, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
         held = pool.submit(_paused_databases, cluster, poolers)
-        running = pool.submit(
-            operations.in_progress, cluster, seen.containers, seen.leader, seen.maintenance
-        )
         asked = [seen.leader] if seen.leader else []
         files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in asked]
         roles = [
@@ -119,7 +121,6 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         ],
         unkept=vault.advice(cluster.home),
         saved=saved,
-        operations=running.result(),
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
             *(line for found in roles for line in found.result()),

@@ -8,6 +8,7 @@ import posixpath
 import re
 import sys
 import tempfile
+import textwrap
 from pathlib import Path
 
 from mkdocs.commands.build import build as mkdocs_build
@@ -22,6 +23,7 @@ HOME = "index.html"
 # Matches the path of a relative Markdown link, without its anchor.
 _LINK = re.compile(r"(?<=\]\()[^)#:\s]+(?=[#)])")
 _ENTRY = re.compile(r"^- \[(.+?)\]\((.+?)\)", re.MULTILINE)
+_FENCE_IN_LIST = re.compile(r"^( +)```.*?^\1```$", re.MULTILINE | re.DOTALL)
 # Other files are wrapped in a page, or a browser would download them or guess their encoding.
 _SHOWN_AS_IS = (".png", ".json")
 
@@ -55,7 +57,7 @@ def _gather(root: Path, folder: Path) -> None:
         content = (root / name).read_bytes()
         if name.endswith(".md"):
             waiting += [_resolve_link(name, link) for link in _LINK.findall(content.decode())]
-            content = _rewrite_links(name, content.decode()).encode()
+            content = _unindent_fences(_rewrite_links(name, content.decode())).encode()
         elif not name.endswith(_SHOWN_AS_IS):
             content = b"# `%b`\n\n````text\n%b\n````\n" % (name.encode(), content.rstrip())
         copy.parent.mkdir(parents=True, exist_ok=True)
@@ -79,6 +81,11 @@ def _rewrite_links(page: str, text: str) -> str:
     )
 
 
+def _unindent_fences(text: str) -> str:
+    """Move code blocks out of their list items: MkDocs only knows a fence at the margin."""
+    return _FENCE_IN_LIST.sub(lambda block: textwrap.dedent(block[0]), text)
+
+
 def _render(pages: Path, target: Path) -> None:
     # MkDocs logs each broken link, but its exception gives only their number.
     warnings = logging.StreamHandler(io.StringIO())
@@ -92,7 +99,8 @@ def _render(pages: Path, target: Path) -> None:
             nav=_menu((pages / "index.md").read_text(encoding="utf-8")),
             # MkDocs' own themes search in a web worker, which file:// forbids.
             theme={"name": None, "custom_dir": str(THEME), "search_index_only": True},
-            markdown_extensions=[{"toc": {"slugify": _anchor}}],
+            # With sane_lists, the steps that follow a code block keep their numbers.
+            markdown_extensions=["sane_lists", {"toc": {"slugify": _anchor}}],
             use_directory_urls=False,
             validation=dict.fromkeys(("anchors", "absolute_links", "unrecognized_links"), "warn"),
             strict=True,

@@ -81,6 +81,8 @@ def test_no_markdown_is_left_unrendered(pages):
     paragraphs = [one for text in pages.values() for one in re.findall(r"(?s)<p>(.*?)</p>", text)]
 
     assert [one for one in paragraphs if re.search(r"(?m)^(- |1\. |\||```)", one)] == []
+    # A fence that was read as inline code starts with the name of its language.
+    assert [one for one in paragraphs if re.search(r"<code>(console|ini|sql|ya?ml)\n", one)] == []
 
 
 def test_same_pages_give_the_same_bytes(tmp_path, monkeypatch):

@@ -24,6 +24,8 @@ databases:
     pool_mode: transaction
     # En mode transaction, un état de session : « refus » ou « avertissement » ; sinon PGBOUNCER_SESSION_STATE (.env).
     session_state: refus
+    # En mode session, un client peut reprendre le processus d'un autre : pour un logiciel qui se connecte à chaque requête.
+    reuse_sessions: non
     # Connexions réservées à cette base sur chaque PgBouncer ; sinon, elles suivent la demande.
     pool_size: 10
     # Tables dont la trace d'audit garde les lectures, et les écritures (docs/trace.md).

@@ -95,6 +95,8 @@ class Database:
     pool_size: int = 0
     # Empty means PGBOUNCER_SESSION_STATE. Older releases stored a digest of repr, so it omits this.
     session_state: str = field(default="", repr=False)
+    # Whether a session client may get a backend that another client has used.
+    reuse_sessions: bool = field(default=False, repr=False)
     # These are libc locales; ``lc_collate`` is used instead of ``locale``.
     lc_collate: str = field(default="", repr=False)
     lc_ctype: str = field(default="", repr=False)

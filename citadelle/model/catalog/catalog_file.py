@@ -308,6 +308,7 @@ class _Reader:
                 ),
                 "pool_size": _one(partial(_number, 1, 1000)),
                 "session_state": _one(lambda word: spelling.parse_choice(word, SESSION_STATES)),
+                "reuse_sessions": _one(_yes),
                 **dict.fromkeys(AUDITED, _list(_table)),
                 "slots": partial(self.each, self._slot),
                 "servers": partial(self.each, self._server),

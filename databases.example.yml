@@ -20,6 +20,10 @@ databases:
     settings:
       work_mem: 32MB
       search_path: public, recherche
+    # « read-write » ; « read-only » refuse les écritures par défaut, « closed » toute nouvelle connexion (docs/ecarts.md).
+    access: read-write
+    # Connexions simultanées à cette base, au plus, celles des PgBouncer comprises.
+    connection_limit: 100
     # Mode des entrées NOM et NOM_ro de PgBouncer : « transaction » ou « session ». NOM_session est toujours en session.
     pool_mode: transaction
     # En mode transaction, un état de session : « refus » ou « avertissement » ; sinon PGBOUNCER_SESSION_STATE (.env).
@@ -65,6 +69,8 @@ roles:
     connection_limit: 5
     # Dernier jour où le mot de passe est accepté, à l'heure de TIME_ZONE.
     expires: 2027-06-30
+    # « non » verrouille ce compte, sans effacer son mot de passe ni ses droits.
+    login: oui
     # Laisse entrer dans template1, où des logiciels lisent la liste des bases.
     list_databases: non
     # Son mot de passe est celui de l'annuaire (LDAP_ADDRESS, docs/personnes.md) ; sur un groupe, vaut pour ses membres.

@@ -20,7 +20,7 @@ from citadelle.apply.nodes import disk_moves, election, etcd_member
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
@@ -326,10 +326,16 @@ def ensure_dynamic_configuration(cluster: Cluster) -> None:
 
 def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
     """Show members, roles and addresses, then how long everything took."""
-    console.print(show.cluster(seen or status.observe(cluster)))
+    console.print(show.cluster(seen := seen or status.observe(cluster)))
     total = sum(seconds for _, seconds in steps.durations)
     authority = pki.clients_file(cluster.home).relative_to(cluster.home.path)
-    console.print(f"Prêt en {total:.0f} s. Autorité des clients : {authority}")
+    closed = seen.access_problems()
+    verdict = (
+        f"Fini en {total:.0f} s, mais des accès sont fermés" if closed else f"Prêt en {total:.0f} s"
+    )
+    console.print(f"{verdict}. Autorité des clients : {authority}")
+    for problem in closed:
+        console.print(f"[red]✘[/] {plain(problem)}", soft_wrap=True)
 
 
 def _last_environment(cluster: Cluster) -> dict[str, str]:

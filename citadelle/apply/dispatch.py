@@ -16,6 +16,7 @@ from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import delivery
+from citadelle.observe import probe
 
 # How long to wait for the cluster to be healthy before a node is restarted.
 HEALTH_SECONDS = 30
@@ -44,7 +45,8 @@ def perform(
                 left = [one for after in batches[done + 1 :] for one in after]
                 raise CitadelleError(
                     f"{batch[0].target} : {error}\nArrêt ici ; nœuds pas touchés : "
-                    f"{planner.targets(left) or 'aucun'}. « invoke up » reprend."
+                    f"{planner.targets(left) or 'aucun'}. « invoke up » reprend.\n"
+                    f"{probe.what_clients_get(operation.cluster)}"
                 ) from None
 
 

@@ -23,13 +23,13 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
-from citadelle.databases import collations, declared, extensions
+from citadelle.databases import access, collations, declared, extensions
 from citadelle.deploy import compose, images, reloadable, validate
 from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.deploy.images import freshness, image_build
 from citadelle.machines import dns, preflight
 from citadelle.model.cluster import Cluster
-from citadelle.observe import operations, status
+from citadelle.observe import operations, routes, status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki.site import activation
@@ -184,6 +184,8 @@ def _converge(
     for _ in range(ROUNDS):
         if not plan.actions:
             break
+        if _stops_postgres(plan):
+            routes.require_open(cluster.topology)
         approve(plan)
         changed |= dict.fromkeys(one.name for action in plan.actions for one in action.changes)
         scope = _carry_out(operation, plan, scope)
@@ -210,6 +212,14 @@ def _converge(
     return seen
 
 
+def _stops_postgres(plan: Plan) -> bool:
+    """Tell whether the plan's next steps take a PostgreSQL node out of service, or promote one."""
+    topology = plan.desired.topology
+    if any(not action.containers for action in plan.of(Kind.START, Kind.ADD, Kind.REPLACE_ALL)):
+        return False
+    return any(action.target in topology.pg for action in plan.of(*dispatch.RESTARTS))
+
+
 def _finish(operation: OperationContext, plan: Plan) -> Status | None:
     """Check that the cluster serves, then see to backups, collations and etcd's leader."""
     cluster, steps, health = operation.cluster, operation.steps, plan.observed.health
@@ -220,7 +230,10 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
         applied.record(cluster)
     if not left and compose.read_env(cluster.home.compose_env) != plan.desired.environment:
         compose.write(cluster)  # another workstation applied these files
-    with steps.step("Écriture et lecture par chaque entrée"), ThreadPoolExecutor() as pool:
+    operation.drift = plan.observed.drift
+    refused = access.application_refusal(cluster.settings, plan.observed.refusals)
+    trouble = refused or health.application_trouble
+    with steps.step(readiness.probe_title(trouble)), ThreadPoolExecutor() as pool:
         # Collations are only checked once every PostgreSQL node has the same libraries.
         mixed = any(action.target in cluster.pg for action in left)
         stale = (
@@ -231,7 +244,7 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
         state = pool.submit(status.observe, cluster, health)
         tidied = pool.submit(disk_moves.clean_up, cluster)
         etcd_users.ensure_auth(cluster)
-        readiness.wait_endpoints(cluster)
+        readiness.wait_endpoints(cluster, trouble)
     tidied.result()
     freshness.cache_dates(cluster.home, health.running)
     done, saved = len(steps.durations), state.result().saved

@@ -8,13 +8,13 @@ from functools import partial
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_progressing, wait_until
+from citadelle.base.progress import Steps, console, plain, wait_progressing, wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import node_progress, status, translate
+from citadelle.observe import node_progress, probe, routes, status, translate
 
 # These timeouts are sized for a machine with two slow cores.
 PRIMARY_SECONDS = 180
@@ -39,7 +39,7 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
 
 def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: None) -> None:
     """Wait until every replica streams, one of them synchronously; report their progress."""
-    patroni, advice = Patroni(cluster), "Voir « invoke logs --node pg2 »."
+    patroni, advice = Patroni(cluster), "« invoke status » dit ce qui retient chaque réplica."
 
     def missing() -> str | None:
         found = _unready(patroni)
@@ -73,17 +73,38 @@ def wait_settled(cluster: Cluster) -> None:
     wait_endpoints(cluster)
 
 
-def wait_endpoints(cluster: Cluster) -> None:
-    """Wait until a row written through each read-write endpoint can be read through the others."""
+def probe_title(trouble: str) -> str:
+    """Return the title of the step that runs `wait_endpoints`."""
+    if trouble:
+        return "Écriture et lecture par HAProxy, avec le compte de la supervision"
+    return "Écriture et lecture par chaque entrée"
+
+
+def wait_endpoints(cluster: Cluster, trouble: str = "") -> None:
+    """Wait until a row written through each read-write endpoint can be read through the others.
+
+    If the application has its own ``trouble``, or turns out to have, HAProxy is tried without it.
+    """
+    closed: list[str] = []
 
     def missing() -> str | None:
+        nonlocal trouble
         try:
-            connect.round_trip(cluster)
+            (connect.monitoring_round_trip if trouble else connect.round_trip)(cluster)
         except (psycopg.Error, CitadelleError) as error:
-            return str(error).strip().splitlines()[0]
+            if leader := Patroni(cluster).leader():
+                closed.extend(routes.closed_to(cluster.topology, leader))
+                if not trouble and (trouble := probe.application_trouble(cluster, leader)):
+                    return missing()
+            return None if closed else str(error).strip().splitlines()[0]
         return None
 
     wait_until(missing, "Écriture puis lecture", ENDPOINTS_SECONDS, "Voir « invoke status ».")
+    if closed:  # waiting would not reopen them
+        raise CitadelleError("\n  ".join(["Des clients n'arrivent pas à PostgreSQL :", *closed]))
+    if trouble:
+        text = f"Les entrées n'ont pas été essayées avec {cluster.settings.app_user} : {trouble}."
+        console.print(f"[yellow]⚠[/] {plain(text)}", soft_wrap=True)
 
 
 def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
@@ -111,7 +132,10 @@ def wait_vip(cluster: Cluster, steps: Steps) -> None:
             with psycopg.connect(**connect.parameters(cluster, "pooled") | alone) as connection:
                 connection.execute(connect.WRITE)
         except psycopg.Error as error:
-            return str(error).strip().splitlines()[0]
+            # A refusal of the application proves as well that the address leads to a pooler.
+            leader = Patroni(cluster).leader() if "FATAL:" in str(error) else None
+            if not (leader and probe.application_trouble(cluster, leader)):
+                return str(error).strip().splitlines()[0]
         return None
 
     advice = "Ce poste doit la joindre comme une application : voir docs/adresse-unique.md."

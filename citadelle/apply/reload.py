@@ -17,7 +17,6 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from citadelle.apply import applied
 from citadelle.apply.plan import desired, observed, parameters
 from citadelle.apply.plan.actions import Action
-from citadelle.apply.switchover import resume_timer
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, haproxy, https, pgbouncer, postgres
@@ -143,25 +142,11 @@ def reconnect(cluster: Cluster) -> None:
     """Have the poolers replace each server connection once it is free, to get the new settings."""
     for pooler in cluster.pgbouncer:
         with suppress(CitadelleError):  # a pooler that is down has no connection
-            send_pooler_command(cluster, pooler, "RECONNECT")
-
-
-def send_pooler_command(cluster: Cluster, pooler: str, word: str = "RELOAD") -> None:
-    """Send a console command to a pooler through its Unix socket, which needs no password."""
-    port = f"--port={cluster.settings.pgbouncer_port}"
-    way = (
-        "psql",
-        f"--host={resume_timer.DIRECTORY}",
-        port,
-        "--username=pgbouncer",
-        "--no-password",
-    )
-    order = ("--no-psqlrc", "--quiet", f"--command={word}", pgbouncer.CONSOLE)
-    engine.execute(cluster.topology.container(pooler), *way, *order)
+            pgbouncer.send_locally(cluster.topology, pooler, "RECONNECT")
 
 
 def _pooler(cluster: Cluster, container: Container, _files: Collection[str]) -> None:
-    send_pooler_command(cluster, container.name)
+    pgbouncer.send_locally(cluster.topology, container.name, "RELOAD")
     entries = pools.entries(cluster.topology)
     wanted = {one.name: (one.port, one.most, one.session) for one in entries}
     with pgbouncer.closing_console(cluster, container.name) as connection:

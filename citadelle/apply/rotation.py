@@ -209,7 +209,7 @@ def _change_roles(new: Cluster, prefixes: Sequence[str]) -> None:
 
 def _reload_poolers(cluster: Cluster) -> None:
     for pooler in cluster.pgbouncer:
-        reload.send_pooler_command(cluster, pooler)
+        pgbouncer.send_locally(cluster.topology, pooler, "RELOAD")
 
 
 def _pooler_accepts_password(cluster: Cluster, pooler: str) -> bool:

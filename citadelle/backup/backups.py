@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
@@ -42,6 +44,9 @@ SELECT count(*) FROM pg_ls_dir('/var/lib/citadelle/unarchived', true, false) AS 
 """
 # A flush fails after this long without any segment being archived.
 FLUSH_SECONDS = 60
+# After this long, the causes that waiting cannot cure are looked for.
+QUICK_SECONDS = 3
+PUSH_ERROR, LOG_LINES = re.compile(r"P00 +ERROR: (.+)"), 2000
 # pgBackRest waits a few seconds for each replica that is not up yet.
 OPEN_SECONDS = 300
 REASON_WIDTH = 240
@@ -223,7 +228,8 @@ def _job(cluster: Cluster, what: str, report: Callable[[str], None], *words: str
     with jobs.reports(engine.exec_command(container, *pgbackrest.program("jobs"), *words)) as rows:
         end = jobs.watch(rows, report)
     if error := end.get("error", f"{container} ne répond pas (« invoke status »)"):
-        raise CitadelleError(f"{what} impossible : {reason(error)}")
+        stopped = pgbackrest.stopped(cluster.topology, cluster.pg) if "stop file" in error else []
+        raise CitadelleError("\n".join([f"{what} impossible : {reason(error)}", *stopped]))
     return end
 
 
@@ -245,8 +251,27 @@ def flush(cluster: Cluster) -> str:
         return None if kept == "0" else f"segments de l'ancien primaire à envoyer : {kept}"
 
     advice = f"Voir « invoke logs --node {leader} » et « invoke logs --node {topology.backup[0]} »."
-    wait_advancing(missing, "WAL au dépôt", FLUSH_SECONDS, advice)
+    with suppress(CitadelleError):
+        wait_advancing(missing, "WAL au dépôt", QUICK_SECONDS, advice)
+        return segment
+    # Waiting cannot cure this cause.
+    if stopped := pgbackrest.stopped(topology, [leader]):
+        raise CitadelleError(f"Le WAL n'arrive pas au dépôt. {'. '.join(stopped)}.")
+    try:
+        wait_advancing(missing, "WAL au dépôt", FLUSH_SECONDS, advice)
+    except CitadelleError as error:
+        raise CitadelleError(f"{error}{_archiving_error(topology, leader)}") from None
     return segment
+
+
+def _archiving_error(topology: Topology, leader: str) -> str:
+    """Return, on a new line, the last error that archive_command has logged, if any."""
+    for name in (leader, f"{leader}-log"):
+        with suppress(CitadelleError):
+            log = engine.logs(topology.container(name), f"{2 * FLUSH_SECONDS}s", LOG_LINES)
+            if errors := PUSH_ERROR.findall(log):
+                return f"\nDernière erreur de pgBackRest : {printable(reason(errors[-1]))}"
+    return ""
 
 
 def dropped_segment_warnings(topology: Topology, segment: str) -> Iterator[str]:

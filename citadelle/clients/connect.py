@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import select
+import time
+from dataclasses import dataclass
 from typing import Any
 
 import psycopg
+from psycopg.pq import ExecStatus
 
 from citadelle import pki
 from citadelle.base.progress import wait_until
@@ -18,11 +22,24 @@ PROBE_SECONDS = 2
 REPLICATION_SECONDS = 10
 # This transaction writes WAL but creates no object, as the database is the application's.
 WRITE = "SELECT pg_current_xact_id()::text FROM pg_logical_emit_message(true, 'citadelle', '')"
+# A read-only session accepts that one too; with this one, it gets no row.
+TRUE_WRITE = f"{WRITE} WHERE current_setting('transaction_read_only') = 'off'"
 # pg_xact_status() rejects a transaction ID that the replica has not seen yet.
 COMMIT_STATUS = """
 SELECT pg_xact_status(written) FROM (SELECT %s::xid8 AS written) AS asked
 WHERE written < pg_snapshot_xmax(pg_current_snapshot())
 """
+
+
+@dataclass(frozen=True)
+class Failure:
+    """Why a client failed; ``from_server`` means that PostgreSQL or PgBouncer said so."""
+
+    text: str
+    from_server: bool = False
+
+    def __str__(self) -> str:
+        return self.text
 
 
 def parameters(cluster: Cluster, service: str) -> dict[str, Any]:
@@ -65,6 +82,45 @@ def pooler_refusal(cluster: Cluster, pooler: str) -> str | None:
         # A timeout is not a refusal: the pooler may be paused, or a failover may be under way.
         return str(error).partition("FATAL:")[2].strip() or None
     return None
+
+
+def attempt(cluster: Cluster, service: str) -> Failure | None:
+    """Log in, then write (or read, on a replica's endpoint), within a few seconds."""
+    try:
+        link = connection(cluster, service)
+    except psycopg.Error as error:
+        reason = str(error).rpartition("FATAL:")[2] if "FATAL:" in str(error) else ""
+        first = (reason or str(error).rpartition("failed: ")[2]).strip().partition("\n")[0]
+        return Failure(first, from_server=bool(reason))
+    # A paused pooler would keep the query waiting, and only the asynchronous calls can give up.
+    raw, deadline = link.pgconn, time.monotonic() + CONNECT_SECONDS
+    try:
+        raw.send_query(b"SELECT 1" if service.endswith("ro") else TRUE_WRITE.encode())
+        while raw.is_busy():
+            if not select.select([raw.socket], [], [], max(deadline - time.monotonic(), 0))[0]:
+                return Failure(f"pas de réponse en {CONNECT_SECONDS} s")
+            raw.consume_input()
+        if (result := raw.get_result()) and result.status == ExecStatus.FATAL_ERROR:
+            text = result.get_error_message().partition("\n")[0].partition(":  ")[2]
+            return Failure(text or "connexion coupée", from_server=bool(text))
+        if result and not result.ntuples:
+            return Failure("session en lecture seule", from_server=True)
+    except psycopg.Error:
+        return Failure("connexion coupée")
+    finally:
+        link.close()
+    return None
+
+
+def monitoring_round_trip(cluster: Cluster) -> None:
+    """Commit through HAProxy and see the commit on a replica, without any application's account."""
+    s = cluster.settings
+    account = {"user": s.monitoring_user, "password": s.monitoring_password.reveal()}
+    rw, ro = (parameters(cluster, one) | account | {"dbname": "postgres"} for one in ("rw", "ro"))
+    with psycopg.connect(**rw, autocommit=True) as writer:
+        [(written,)] = writer.execute(WRITE).fetchall()
+    with psycopg.connect(**ro, autocommit=True) as reader:
+        _await_commit(reader, written)
 
 
 def round_trip(cluster: Cluster) -> None:

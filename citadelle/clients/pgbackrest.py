@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from typing import Any
 
@@ -14,6 +15,8 @@ from citadelle.model.topology import Topology
 STANZA = "main"
 COMMAND = ("pgbackrest", "--config=/etc/citadelle/pgbackrest.conf", f"--stanza={STANZA}")
 KEEPER = ("python3", "/usr/local/lib/citadelle/backup/keeper.py")
+# These files of lock-path make every command of the container fail.
+STOP_FILES = f"cd /tmp/pgbackrest 2> /dev/null && ls -d all.stop {STANZA}.stop 2> /dev/null; true"
 # A repository that is down is reported within this time.
 PROBE_SECONDS = 10
 # A four-week repository has hundreds of thousands of segments, and may be busy.
@@ -96,3 +99,28 @@ def running_backup(topology: Topology) -> dict[str, Any]:
     found = json.loads(output, strict=False)  # with a wrong key, the output may quote binary data
     locks = (stanza["status"]["lock"]["backup"] for stanza in found)
     return next((lock for lock in locks if lock["held"]), {})
+
+
+def stopped(topology: Topology, nodes: Sequence[str]) -> list[str]:
+    """Return, in French, where `pgbackrest stop` was run: on these nodes or at the repository."""
+    names = [name for node in nodes for name in (node, f"{node}-agent")]
+    names += [name for node in topology.backup for name in (node, f"{node}-jobs")]
+
+    def messages(name: str) -> list[str]:
+        container = topology.container(name)
+        try:
+            files = engine.execute(container, "sh", "-c", STOP_FILES, seconds=PROBE_SECONDS).split()
+        except CitadelleError:  # `status` names a container that does not run
+            return []
+        # `start` only removes the file that `stop` made with the same --stanza.
+        options = ("" if file == "all.stop" else f" --stanza={STANZA}" for file in files)
+        return [
+            f"pgBackRest a été arrêté dans {name} par « pgbackrest stop » : sur sa machine, "
+            f"« docker exec {container} {' '.join(COMMAND[:2])}{option} start »"
+            for option in options
+        ]
+
+    with ThreadPoolExecutor() as pool:
+        return [
+            line for lines in pool.map(messages, names if topology.backup else ()) for line in lines
+        ]

@@ -20,7 +20,7 @@ from psycopg.pq import ExecStatus
 from psycopg.rows import dict_row
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import connect
+from citadelle.clients import connect, engine
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.clients.ssh import tunnel
 from citadelle.model.cluster import Cluster
@@ -29,6 +29,10 @@ from citadelle.model.topology import Topology
 
 # The admin console is this virtual database.
 CONSOLE = "pgbouncer"
+# The container's private tmpfs (docker/compose.yaml), and the file in which a command that pauses
+# the clients names its resume timer.
+SOCKET_DIRECTORY = "/run/pgbouncer"
+PAUSE_TOKEN = f"{SOCKET_DIRECTORY}/citadelle.operate.pause"
 # In this pool mode, a client keeps its server connection until it disconnects.
 SESSION = "session"
 # PgBouncer answers this to a RESUME without a PAUSE (src/admin.c).
@@ -92,6 +96,14 @@ def _console_address(topology: Topology, pooler: str) -> dict[str, str]:
     """
     address, port = topology.inside(pooler, "front"), topology.settings.pgbouncer_port
     return tunnel.libpq(address.machine, address, port)
+
+
+def send_locally(topology: Topology, pooler: str, command: str) -> None:
+    """Send a console command through the pooler's Unix socket, which needs no password."""
+    place = (f"--host={SOCKET_DIRECTORY}", f"--port={topology.settings.pgbouncer_port}")
+    options = ("--username=pgbouncer", "--no-password", "--no-psqlrc", "--quiet")
+    argv = ("psql", *place, *options, f"--command={command}", CONSOLE)
+    engine.execute(topology.container(pooler), *argv)
 
 
 def listens(topology: Topology, pooler: str) -> bool:
@@ -174,16 +186,6 @@ def set_wait_timeouts(connection: Connection, seconds: int) -> None:
 def paused(connection: Connection) -> bool:
     """Tell whether the pooler as a whole is paused or suspended (``PAUSE`` without a name)."""
     return {"key": "active", "value": "yes"} not in _rows(connection, "SHOW STATE")
-
-
-def paused_databases(connection: Connection) -> list[str]:
-    """Return the applications' databases whose clients wait for a RESUME."""
-    whole = paused(connection)
-    return [
-        row["name"]
-        for row in _rows(connection, "SHOW DATABASES")
-        if row["name"] != CONSOLE and (whole or str(row["paused"]) == "1")
-    ]
 
 
 def pools(connection: Connection) -> list[dict[str, Any]]:

@@ -154,7 +154,7 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
             seen = status.observe(cluster, health)
             seen = replace(seen, pending=pending.result(), operations=operations.result())
         _print_status(seen, as_json=json)
-        if seen.problems():
+        if not seen.healthy:
             raise Exit("", code=1)
 
 

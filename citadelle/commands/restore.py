@@ -224,10 +224,12 @@ def _confirm_base(name: str, to: str, slots: list[str], *, agreed: bool = False)
 
 def _report_kept(swap: Swap) -> None:
     """Print the last kept state of the database, and how to revert to it or drop it."""
+    from citadelle.databases import kept_databases
     from citadelle.recovery.restore.one_database import read_properties
 
     _print(f"« {swap.database.name} » est en service.")
-    for name in [*swap.kept()][-1:]:
+    recorded = kept_databases.read(swap.topology, swap.leader)
+    for name in [name for name in swap.kept() if name in recorded][-1:]:
         _print(
             f"Dernier état gardé, fermé aux applications : « {name} ».\n"
             f"  y revenir :   invoke restore.back {shlex.quote(name)}\n"

@@ -52,9 +52,10 @@ def drain_timeout(wait: int, terminate_after: str) -> DrainTimeout:
     }
 )
 def plan(_c: Context, json: bool = False, history: bool = False) -> None:
-    """Dire ce que ferait « invoke up », sans rien changer."""
+    """Dire ce que ferait « invoke up », et ce qui a été changé à la main."""
     from citadelle.apply import executor
     from citadelle.apply.plan import planner
+    from citadelle.observe import drift
     from citadelle.pki.site import activation
 
     with handle_errors():
@@ -63,19 +64,23 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
             _history(cluster, as_json=json)
             return
         found = executor.prepare(cluster)
-        actions, lost = found.actions, found.observed.lost
+        actions, lost, states = found.actions, found.observed.lost, found.observed.health.containers
+        running = [name for name, word in states.items() if word == "healthy"]
+        changed = [*found.observed.drift, *drift.runtime(cluster.topology, running).drift]
         if json:
             outage = any(action.outage for action in actions)
-            write_json({"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost})
+            content = {"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost}
+            write_json(content | {"drift": [one.as_json() for one in changed]})
             return
         later = [*activation.unfinished(cluster.home)]
         later += [str(state)] if (state := found.observed.health.maintenance) else []
         for line in (*lost, *later):
             console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
+        drift.show(changed)
         if actions:
             planner.show(actions)
             console.print("« invoke up » applique ce plan.")
-        elif not (lost or later):
+        elif not (lost or later or [*drift.warnings(changed)]):
             console.print("Rien à faire : le cluster est tel qu'il est décrit.")
 
 
@@ -99,6 +104,7 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
     help={
         "yes": "Accepter une coupure sans confirmation.",
         "force": "Appliquer ces fichiers même si un autre poste en a appliqué d'autres.",
+        "revert_drift": "Annuler aussi ce qui a été changé à la main (« invoke plan » le montre).",
         **DRAIN_HELP,
         **WAIT_HELP,
     }
@@ -110,6 +116,7 @@ def up(
     drain: int = IntOption(DRAIN_SECONDS),
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
+    revert_drift: bool = False,
 ) -> None:
     """Amener le cluster à l'état décrit, prêt à servir.
 
@@ -117,13 +124,15 @@ def up(
     annoncée, et confirmée sur un terminal. « invoke plan » le montre d'avance.
     """
     from citadelle import pki
-    from citadelle.apply import applied, bootstrap, executor
+    from citadelle.apply import applied, bootstrap, executor, revert
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
+    from citadelle.model.drift import Repair
     from citadelle.model.env import env_file
     from citadelle.model.validation import inventory_rules
+    from citadelle.observe import drift, status
 
     def approve(found: Plan) -> None:
         if found.observed.containers:
@@ -141,9 +150,17 @@ def up(
         if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
             warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
+            if revert_drift:
+                executor.prepare(cluster)  # refuse bad input before anything is undone
+                # A stopped cluster is started first.
+                if not revert.run(cluster, work.steps):
+                    executor.run(work, approve=approve)
+                    revert.run(cluster, work.steps)
             seen = executor.run(work, approve=approve)
         operator_files.write_pg_service(cluster)
         warn(work.notes)
+        seen = seen or status.observe(cluster)
+        drift.show([d for d in (*work.drift, *seen.runtime_drift) if d.repair is not Repair.NEVER])
         bootstrap.show_summary(cluster, work.steps, seen)
 
 
@@ -169,6 +186,7 @@ def switchover(
     """
     from citadelle.apply.switchover import drain
     from citadelle.apply.switchover import switchover as switchover_
+    from citadelle.observe import probe
 
     with handle_errors("« invoke status » dit qui est primaire"), cluster_lock("switchover"):
         cluster, asked = current_cluster(), drain_timeout(wait, terminate_after)
@@ -180,7 +198,10 @@ def switchover(
             if long := [one for one in seen if one.seconds >= drain.LONG_SECONDS]:
                 console.print(f"Elle attendrait :\n{plain(drain.format_transactions(long))}")
             return
-        outcome = switchover_.run(cluster, Steps(), to, asked)
+        try:
+            outcome = switchover_.run(cluster, Steps(), to, asked)
+        except CitadelleError as error:
+            raise CitadelleError(f"{error}\n{probe.what_clients_get(cluster)}") from None
         switchover_.show(outcome)
         if outcome.problem:
             raise Exit("", code=1)

@@ -11,16 +11,18 @@ import hashlib
 import hmac
 import json
 import re
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 
 from psycopg import pq
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import declared, role_settings, state
+from citadelle.databases import access, declared, drift, role_settings, state
+from citadelle.databases.drift import internal
 from citadelle.deploy import render
+from citadelle.model.drift import Drift, Repair
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.settings import Settings
@@ -33,15 +35,10 @@ OWN_ROLES = ("app", "monitoring", "pgbouncer_auth")
 READER_COMMENT = "Citadelle : compte de lecture"
 # Keeps a verifier out of pg_stat_activity and out of the slow-query log.
 HIDE_FROM_LOGS = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
-SCHEMA = "postgresql/schema.sql.j2"
 VERIFIERS = r"""
-SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid
-WHERE rolcanlogin AND rolname !~ '\n';
+SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid WHERE rolname !~ '\n';
 """
-APPLIED = r"""
-SELECT 'SELECT digest FROM citadelle.schema_version'
-WHERE to_regclass('citadelle.schema_version') IS NOT NULL \gexec
-"""
+OPENED = "SELECT FROM pg_authid WHERE rolname = {} AND (rolcanlogin OR rolpassword IS NOT NULL)"
 
 
 @dataclass(frozen=True)
@@ -55,30 +52,40 @@ class Pending:
     differences: tuple[state.Difference, ...] = ()
     lost: tuple[str, ...] = ()
     unstartable: tuple[str, ...] = ()
+    # What was changed by hand; `ensure` only undoes what concerns the cluster's own objects.
+    drift: tuple[Drift, ...] = ()
+    # The declared databases that refuse logins or writes.
+    refusals: Mapping[str, access.Refusal] = field(default_factory=dict)
 
 
 def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lambda _: None) -> bool:
     """Create what is missing, correct what differs; return whether anything was written."""
     changed = ensure_roles(topology, partial(run_sql, topology, leader))
     changed |= ensure_schema(topology, leader)
+    changed |= bool(drift.undo(topology, leader, [Repair.UP]))
     return declared.ensure(topology, leader, report) or changed
 
 
 def pending(topology: Topology, leader: str) -> Pending:
-    """Return what `ensure` would write, using a single psql call."""
-    sql = f"{VERIFIERS}\n\\echo\n{APPLIED}\n\\echo\n{state.QUERY}"
-    verifiers, digest, rest = re.split(r"(?m)^\n", run_sql(topology, leader, sql), maxsplit=2)
-    known, s, found = _by_role(verifiers.splitlines()), topology.settings, state.State.parse(rest)
+    """Return what `ensure` would write, and the drift that it would leave."""
+    s = topology.settings
+    sql = f"{VERIFIERS}\n\\echo\n{access.query(s)}\n\\echo\n{drift.QUERY}"
+    verifiers, refusals, rest = re.split(r"(?m)^\n", run_sql(topology, leader, sql), maxsplit=2)
+    known, (digest, catalog, found) = _by_role(verifiers.splitlines()), drift.parse(rest)
     pairs = (_credentials(s, prefix) for prefix in (*PATRONI_ROLES, *OWN_ROLES))
     reasons = [
         f"mot de passe de {u}"
         for u, password in pairs
         if not password_matches(known.get(u, ""), password)
     ]
-    differences = tuple(state.differences(topology, found))
-    reasons += ["bases et droits"] if differences or digest.strip() != _digest(s) else []
+    wanted = state.wanted(topology, found)
+    differences = tuple(state.differences(topology, found, wanted))
+    reasons += ["bases et droits"] if differences or digest != internal.schema_digest(s) else []
+    changed = drift.of(topology, leader, (digest, catalog, found), wanted)
+    reasons += ["objets du cluster changés à la main"] * any(d.repair is Repair.UP for d in changed)
     lost, unstartable = tuple(state.lost(s, found)), tuple(state.startup_blockers(s, found))
-    return Pending(tuple(reasons), differences, lost, unstartable)
+    closed = access.parse(s, refusals)
+    return Pending(tuple(reasons), differences, lost, unstartable, tuple(changed), closed)
 
 
 def ensure_roles(
@@ -93,16 +100,18 @@ def ensure_roles(
         user, password = _credentials(topology.settings, prefix)
         if user in known and password_matches(known[user], password):
             continue
-        verb = "ALTER" if user in known else "CREATE"
-        statements.append(f"{verb} ROLE \"{user}\" LOGIN PASSWORD '{verifier(user, password)}';\n")
+        # A role that exists keeps its LOGIN or NOLOGIN: a DBA may have locked it.
+        order = f'ALTER ROLE "{user}"' if user in known else f'CREATE ROLE "{user}" LOGIN'
+        statements.append(f"{order} PASSWORD '{verifier(user, password)}';\n")
     if statements:
         run(HIDE_FROM_LOGS + "".join(statements))
     return bool(statements)
 
 
 def can_log_in(topology: Topology, leader: str, role: str, seconds: float = 60) -> bool:
-    """Tell whether a role has LOGIN, which it receives with its first password."""
-    return role in _verifiers(partial(run_sql, topology, leader, seconds=seconds))
+    """Tell whether a role has received its first password, even if it was locked since."""
+    sql = f"SELECT EXISTS ({OPENED.format(literal(role))});"
+    return run_sql(topology, leader, sql, seconds=seconds).strip() == "t"
 
 
 def set_password(topology: Topology, leader: str, role: str, password: str) -> None:
@@ -212,16 +221,8 @@ def password_matches(stored: str, password: str) -> bool:
 
 def ensure_schema(topology: Topology, leader: str) -> bool:
     """Create the cluster's own objects and grants; return whether anything was written."""
-    digest = _digest(topology.settings)
-    if _applied(topology, leader) == digest:
+    s, digest = topology.settings, internal.schema_digest(topology.settings)
+    if run_sql(topology, leader, drift.APPLIED_SCHEMA).strip() == digest:
         return False
-    run_sql(topology, leader, render.template(SCHEMA, s=topology.settings, digest=digest))
+    run_sql(topology, leader, drift.SESSION + render.template(internal.SCHEMA, s=s, digest=digest))
     return True
-
-
-def _digest(settings: Settings) -> str:
-    return hashlib.sha256(render.template(SCHEMA, s=settings, digest="").encode()).hexdigest()
-
-
-def _applied(topology: Topology, leader: str) -> str:
-    return run_sql(topology, leader, APPLIED).strip()

@@ -34,6 +34,10 @@ COLLATIONS = """
 SELECT pg_import_system_collations('pg_catalog')
 WHERE NOT EXISTS (SELECT FROM pg_collation WHERE collname = 'fr_FR.utf8');
 """
+CLOSE = r"""
+SELECT format('ALTER DATABASE %I ALLOW_CONNECTIONS true CONNECTION LIMIT 0', datname)
+FROM pg_database WHERE datname = {} AND NOT datallowconn \gexec
+"""
 
 
 def observe(topology: Topology, leader: str) -> State:
@@ -106,12 +110,14 @@ def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lamb
         name for one in s.catalog.databases for name in state.group_roles(s, one)
     )
     roles = [*(role.name for role in s.catalog.roles), *holders]
-    run("".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles))
+    sql = "".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles)
+    # A database that is declared closed stays so, but upgrades and base.sql need to enter it.
+    run(sql + "".join(CLOSE.format(literal(d.name)) for d in databases if not d.connection_limit))
     for one in databases:
         report(one.name)
         try:
             before = differences[DATABASE, one.name].before
-            _apply_database(topology, leader, one, before, new=one.name not in found.databases)
+            _apply_database(topology, leader, one, before, found)
         except CitadelleError as error:
             problems.append(_rejection(one, error))
     settings = (_role_settings_sql(s, one, found.roles) for one in differences.values())
@@ -132,7 +138,7 @@ def reapply(topology: Topology, leader: str, one: Database) -> None:
     s, found = topology.settings, observe(topology, leader)
     holders = {*state.group_roles(s, one)} - found.roles.keys()
     run_sql(topology, leader, "".join(f"CREATE ROLE {identifier(name)};\n" for name in holders))
-    _apply_database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), new=False)
+    _apply_database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), found)
 
 
 def _apply_slot(topology: Topology, leader: str, slot: Slot, one: Difference, there: bool) -> None:
@@ -166,22 +172,22 @@ def creation_sql(s: Settings, one: Database) -> str:
 
 
 def _apply_database(
-    topology: Topology, leader: str, one: Database, before: Spec, *, new: bool
+    topology: Topology, leader: str, one: Database, before: Spec, found: State
 ) -> None:
-    s, key = topology.settings, (DATABASE, one.name)
+    """Apply what has changed since ``before``; what was changed by hand stays."""
+    s, key, there = topology.settings, (DATABASE, one.name), found.databases.get(one.name, {})
     inside = partial(run_sql, topology, leader, database=one.name, seconds=CHECKPOINT_SECONDS)
-    if new:
+    if new := not there:
         sql = creation_sql(s, one) + _record_sql(key, {"owner": one.owner})
         run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
-    former = [name for name, _ in before.get("settings", ())]
-    settings = _settings_sql(f"DATABASE {identifier(one.name)}", one.settings, former)
-    accounts = s.catalog.accounts(Role(one.owner))
-    settings += role_settings.reset_overrides_sql(
-        accounts, _changed(before, one.settings), one.name
-    )
-    sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings)
+    # A database of the same name, as after a restore, has received nothing yet.
+    applied = "sql" in before and before.get("oid") == there.get("oid")
+    settings = _database_settings_sql(s, one, before, applied=applied)
+    sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings, applied=applied)
     for profile in state.profiles(s, one):
-        sql += profile_grants_sql(one.owner, one.group_role(profile), profile)
+        role = one.group_role(profile)
+        known = applied and profile in before.get("profiles", ()) and role in found.roles
+        sql += profile_grants_sql(one.owner, role, profile, connect=not known)
     sql += COLLATIONS if new else ""
     if DBA in state.group_roles(s, one):
         sql += render.template("postgresql/dba.sql.j2", d=one)
@@ -199,6 +205,15 @@ def _apply_database(
     run_sql(topology, leader, _record_sql(key, spec))
 
 
+def _database_settings_sql(s: Settings, one: Database, before: Spec, *, applied: bool) -> str:
+    target = f"DATABASE {identifier(one.name)}"
+    sql = _settings_sql(target, one.settings, before.get("settings", ()), everything=not applied)
+    if one.connection_limit != int(before.get("connection_limit", -1) if applied else -1):
+        sql += f"ALTER {target} CONNECTION LIMIT {one.connection_limit};\n"
+    accounts, changed = s.catalog.accounts(Role(one.owner)), _changed(before, one.settings)
+    return sql + role_settings.reset_overrides_sql(accounts, changed, one.name)
+
+
 def _can_install(topology: Topology, leader: str, wanted: Iterable[Extension]) -> bool:
     """Tell whether the primary runs with the image and the settings that these extensions need."""
     names = {one.name for one in wanted}
@@ -212,22 +227,29 @@ def _can_install(topology: Topology, leader: str, wanted: Iterable[Extension]) -
     )
 
 
-def grants_sql(owner: str, role: str, *, writes: bool) -> str:
-    """Return SQL that lets a role read, or also write, an owner's present and future objects."""
-    return render.template("postgresql/droits.sql.j2", owner=owner, role=role, writes=writes)
+def grants_sql(owner: str, role: str, *, writes: bool, connect: bool = True) -> str:
+    """Return SQL that lets a role read, or also write, an owner's present and future objects.
+
+    Without ``connect``, the role's privileges on the database itself are left as they are.
+    """
+    values = {"owner": owner, "role": role, "writes": writes, "connect": connect}
+    return render.template("postgresql/droits.sql.j2", **values)
 
 
-def profile_grants_sql(owner: str, role: str, profile: Profile) -> str:
+def profile_grants_sql(owner: str, role: str, profile: Profile, *, connect: bool = True) -> str:
     """Return SQL that grants a role the privileges of a profile in the current database."""
     if profile is not Profile.CONNECT:
-        return grants_sql(owner, role, writes=profile is Profile.WRITE)
+        return grants_sql(owner, role, writes=profile is Profile.WRITE, connect=connect)
     order = "'GRANT CONNECT, TEMPORARY ON DATABASE %I TO %I'"
-    return f"SELECT format({order}, current_database(), {literal(role)}) \\gexec\n"
+    return f"SELECT format({order}, current_database(), {literal(role)}) \\gexec\n" * connect
 
 
-def _settings_sql(target: str, settings: Pairs, former: Iterable[str]) -> str:
-    sql = "".join(f"ALTER {target} RESET {identifier(name)};\n" for name in former)
-    return sql + "".join(f"ALTER {target} {role_settings.assignment(*one)}" for one in settings)
+def _settings_sql(target: str, settings: Pairs, former: Pairs, *, everything: bool = False) -> str:
+    """Return SQL that goes from the ``former`` settings to these; or that sets ``everything``."""
+    old, new = dict(former), dict(settings)
+    sql = "".join(f"ALTER {target} RESET {identifier(name)};\n" for name in old if name not in new)
+    changed = (one for one in new.items() if everything or one not in old.items())
+    return sql + "".join(f"ALTER {target} {role_settings.assignment(*one)}" for one in changed)
 
 
 def _changed(before: Spec, settings: Pairs) -> list[str]:
@@ -238,7 +260,7 @@ def _changed(before: Spec, settings: Pairs) -> list[str]:
 
 def _role_settings_sql(s: Settings, one: Difference, there: Collection[str]) -> str:
     """Return SQL that applies a role's settings, to its second and read-only accounts too."""
-    role, former = one.key[1], [name for name, _ in one.before.get("settings", ())]
+    role, former = one.key[1], one.before.get("settings", ())
     accounts = {role, *(name for name in s.catalog.accounts(Role(role)) if name in there)}
     orders = (
         _settings_sql(f"ROLE {identifier(n)}", one.now.get("settings", ()), former)
@@ -261,12 +283,6 @@ def _roles_sql(differences: Iterable[Difference], *, record: bool) -> Iterator[s
             now, before = defaultdict(str, one.now), defaultdict(str, one.before)
             values = {"role": one.key[1], "now": now, "before": before}
             yield render.template("postgresql/role.sql.j2", **values)
-            # A NOINHERIT role must inherit this membership too, or it could not connect.
-            yield from (
-                f"GRANT {identifier(name)} TO {identifier(one.key[1])} WITH INHERIT TRUE;\n"
-                for name in now["member_of"]
-                if name.endswith(f":{Profile.CONNECT}")
-            )
             if {"ldap", "dba"} & {*one.now, *one.before}:
                 yield render.template(
                     "postgresql/personne.sql.j2", **values, powers=DBA_PREDEFINED_ROLES

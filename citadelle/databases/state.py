@@ -24,13 +24,14 @@ REMOVED: Spec = {"removed": True}
 # The spec of a slot that is being created and that nobody has read yet.
 CREATING: Spec = {"creating": True}
 # The keys of a spec that a plan does not show.
-INTERNAL = ("sql", "oid")
+INTERNAL = ("sql", "oid", "accounts")
 # Prints one line, or two once citadelle.declared is there.
 QUERY = r"""
 SELECT json_build_object(
   'databases', (SELECT json_object_agg(datname, json_build_object('oid', oid::int8,
       'encoding', pg_encoding_to_char(encoding), 'locale', coalesce(datlocale, datcollate),
       'lc_collate', coalesce(datlocale, datcollate), 'lc_ctype', datctype,
+      'open', datallowconn AND datconnlimit <> -2,
       'creators', ARRAY(SELECT pg_get_userbyid(grantee) FROM aclexplode(datacl)
         WHERE privilege_type = 'CREATE' AND grantee NOT IN (0, datdba))))
     FROM pg_database),
@@ -101,11 +102,19 @@ def _shown(value: object) -> str:
     return "oui" if value is True else str(value or "")
 
 
-def differences(topology: Topology, state: State) -> list[Difference]:
-    """Return the changes to apply; a database or a slot that has vanished is not recreated."""
-    specs = wanted(topology, state)
+def differences(
+    topology: Topology, state: State, declared: Mapping[Key, Spec] | None = None
+) -> list[Difference]:
+    """Return the changes to apply; ``declared`` is the result of `wanted`, if the caller has it.
+
+    A database or a slot that has vanished is not recreated.
+    """
+    specs = {**(declared or wanted(topology, state))}
     gone = {key for key in specs if state.vanished(key)}
     for one in topology.settings.catalog.databases:
+        # Nothing can be applied in a database that admits nobody, until it is declared closed.
+        if not state.databases.get(one.name, {}).get("open", True) and one.connection_limit:
+            gone.add((DATABASE, one.name))
         if (DATABASE, one.name) in gone:
             gone |= {(SLOT, slot.name) for slot in one.slots}
     for key in state.applied.keys() - specs.keys():
@@ -163,6 +172,9 @@ def spec(topology: Topology, one: Database, oid: int | None) -> Spec:
         "lc_ctype": one.lc_ctype,
         "extensions": [(extension.name, extension.schema) for extension in one.extensions],
         "settings": one.settings,
+        "connection_limit": str(one.connection_limit) if one.connection_limit >= 0 else "",
+        # config/postgresql/ouverture.sql.j2 judges the database by these accounts.
+        "accounts": s.catalog.writers.get(one.name),
         "profiles": profiles(s, one),
         "dba": any(role.dba for role in s.catalog.roles),
         "trace": one.audited,
@@ -181,6 +193,7 @@ def _role_spec(s: Settings, role: Role, state: State) -> Spec:
     owned = (one for one in owned if not state.vanished((DATABASE, one.name)))
     return {
         "group": role.group,
+        "locked": not (role.group or role.login),
         "member_of": sorted({*group_names, *role.groups} - {role.name}),
         "acts_as": [(d.name, d.owner) for d in owned if d.owner != role.name and not role.group],
         "connection_limit": str(role.connection_limit) if role.connection_limit >= 0 else "",
@@ -226,7 +239,8 @@ def lost(s: Settings, state: State) -> Iterator[str]:
 def conflicts(s: Settings, state: State) -> Iterator[str]:
     """Yield the declarations that contradict an existing object and cannot be applied in place."""
     for role in s.catalog.roles:
-        if state.roles.get(role.name):
+        # A role that became a superuser after its declaration is drift.
+        if state.roles.get(role.name) and (ROLE, role.name) not in state.applied:
             yield refusal(
                 role.line, f"« {role.name} » est un superutilisateur : prenez un autre nom"
             )

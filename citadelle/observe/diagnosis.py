@@ -19,6 +19,7 @@ from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import QUARANTINE, Keys, Member
+from citadelle.databases import access
 from citadelle.databases.dump.loader import LOADER
 from citadelle.model.topology import Topology
 
@@ -31,11 +32,14 @@ ETCD_LOST = "etcd a perdu ses données : « invoke up » le refait, et retrouve 
 LOG_LINES, ERROR_WIDTH = 400, 240
 # Two minutes of log are enough for a running container: PostgreSQL is restarted every few seconds.
 RECENT_LOG = "2m"
+# A Go program that crashes prints the stack of every goroutine after the cause.
+CRASH_LOG_LINES = 5000
+GO_CRASH = re.compile(r"(?ms)^(?:fatal error|panic): ([^\n]+)\n.*?^goroutine \d+(.*?)\n\n")
 # The alternatives match etcd; Patroni, PgBouncer, and PostgreSQL before its log is open; HAProxy;
 # pgBackRest; PostgreSQL's tools; and Python.
 FATAL_LINE = re.compile(
-    r"(?:^panic: |\b(?:FATAL|PANIC|CRITICAL)\b:? +|^\[ALERT\][^:]*: |\bP00 +ERROR: |pg_\w+: error: "
-    r"|^(?:OS|Permission|Memory|FileNotFound)Error: )(.+)"
+    r"(?:^panic: |^fatal error: |\b(?:FATAL|PANIC|CRITICAL)\b:? +|^\[ALERT\][^:]*: "
+    r"|\bP00 +ERROR: |pg_\w+: error: |^(?:OS|Permission|Memory|FileNotFound)Error: )(.+)"
 )
 # These errors only result from another error, a start, a stop or the loss of the primary.
 SECONDARY_ERRORS = re.compile(
@@ -44,6 +48,16 @@ SECONDARY_ERRORS = re.compile(
     "|closed the connection|closed unexpectedly|end-of-streaming"
 )
 REMEDIES = (
+    (
+        r"data directory .* has invalid permissions",
+        "ses données sont intactes ; « docker exec {container} chmod 750 {data} » sur sa machine",
+    ),
+    (
+        r"data directory .* has wrong ownership",
+        "ses données sont intactes ; rendez ce dossier au compte postgres du conteneur (chown)",
+    ),
+    (r"lock file .* (is empty|already exists)|bogus data in lock", "« invoke restart {node} »"),
+    ("has group or world access|must be owned by", "« invoke up » relivre ses fichiers"),
     ("No space left|quota exceeded", "faites de la place sur son disque"),
     ("Read-only file system|Input/output error", "vérifiez son disque"),
     ("Permission denied", "corrigez les droits de ce fichier, puis « invoke restart {node} »"),
@@ -52,11 +66,16 @@ REMEDIES = (
     ("already in use", "libérez ce port, ou changez-le dans .env, puis « invoke up »"),
     ("configuration|parameter|parsing|config :", "corrigez .env, puis « invoke up »"),
 )
+# Only these errors of PostgreSQL and etcd say that the node's own files are damaged.
 DAMAGED = re.compile(
-    r"corrupt|invalid|checksum|crc|mismatch|\bwal|snap|page|database|checkpoint|out of range"
-    r"|could not read|removed|bootstrapped|bolt|backend",
+    r"corrupt|checksum|crc mismatch|invalid (database|page|magic|record|checkpoint|resource)"
+    r"|valid (primary )?checkpoint|required checkpoint|could not (read|open) (file|block)"
+    r"|could not access status|control file|pg_control|is not a valid data directory"
+    r"|has already been (removed|bootstrapped)|\bwal(pb)?: |\bsnap: |bolt|out of range"
+    r"|(recover|open) (v3 )?(backend|database|snapshot)|snapshot file|(open|read) WAL",
     re.IGNORECASE,
 )
+PGDATA = "/var/lib/citadelle/pgdata"
 
 QUERY_SECONDS, MAX_SHOWN = 6, 5
 # This finds transactions with over 64 writing subtransactions: a standby that starts gets no
@@ -68,14 +87,12 @@ FROM pg_stat_get_backend_idset() AS id, pg_stat_get_backend_subxact(id), pg_stat
 WHERE subxact_overflowed AND pid = pg_stat_get_backend_pid(id) AND xact_start IS NOT NULL;
 """
 EXPIRING = f"""
-SELECT coalesce(json_agg(json_build_array(rolname, extract(epoch FROM rolvaliduntil))
+SELECT coalesce(jsonb_agg(json_build_array(rolname, extract(epoch FROM rolvaliduntil))
   ORDER BY rolvaliduntil), '[]')
 FROM pg_roles WHERE rolcanlogin AND rolvaliduntil < now() + interval '14 days'
   AND rolname <> '{LOADER}';
 """  # noqa: S608  # a constant
-UNREADABLE = (
-    "find -L /var/lib/citadelle/pgdata -ignore_readdir_race ! -readable -prune -printf '%s %P\\n'"
-)
+UNREADABLE = f"find -L {PGDATA} -ignore_readdir_race ! -readable -prune -printf '%s %P\\n'"
 
 
 def causes(topology: Topology, keys: Keys) -> Iterator[str]:
@@ -98,9 +115,10 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
                 f"node.rebuild {node} »"
             )
         if why := health.get("repair_blocked", ""):
+            # The monitor copies the node itself once it has evidence against the data.
             yield (
-                f"{node} ne se répare pas seul : {why}. La cause levée, il reprend ; sinon "
-                f"« invoke node.rebuild {node} »"
+                f"{node} ne se répare pas seul : {why}. La cause levée, il reprend "
+                "(docs/reparation.md)"
             )
         if keys.damaged(node):
             first = "« invoke switchover » et " if keys.texts.get("leader") == node else ""
@@ -205,6 +223,9 @@ def _fits(topology: Topology, member: str, primary: str) -> bool:
 
 def last_error(log: str) -> str:
     """Return the last fatal error of a log, or an empty string."""
+    # etcd maps its database into memory, so a truncated file gives a bare fault, inside bbolt.
+    if (crashes := GO_CRASH.findall(log)) and "bbolt" in crashes[-1][1]:
+        log += f"\npanic: {crashes[-1][0]}, en lisant son fichier snap/db (bbolt)"
     errors = (_fatal_error(line) for line in reversed(log.splitlines()))
     found = next((error for error in errors if error and not SECONDARY_ERRORS.search(error)), "")
     return printable(textwrap.shorten(found, ERROR_WIDTH, placeholder="…"))
@@ -225,11 +246,11 @@ def _fatal_error(line: str) -> str:
     return str(row.get("message")) if severity == "PANIC" or (own and severity == "FATAL") else ""
 
 
-def remedy_for(error: str, node: str, *, has_data: bool) -> str:
+def remedy_for(error: str, node: str, *, has_data: bool, container: str = "") -> str:
     """Return the advice for a fatal error, in French."""
     for pattern, text in REMEDIES:
         if re.search(pattern, error, re.IGNORECASE):
-            return text.format(node=node)
+            return text.format(node=node, container=container or node, data=PGDATA)
     if has_data and DAMAGED.search(error):
         return f"« invoke node.rebuild {node} » le recopie des autres"
     return f"« invoke logs --node {node} »"
@@ -250,14 +271,21 @@ def startup_failures(
         elif state.status in ("running", "restarting") or state.exit_code in (1, 2):
             since = state.started.isoformat() if state.status == "exited" else RECENT_LOG
             if error := _logged_error(topology, name, since):
-                advice = remedy_for(error, node, has_data=name in (*topology.pg, *topology.etcd))
+                has_data, full = name in (*topology.pg, *topology.etcd), topology.container(name)
+                advice = remedy_for(error, node, has_data=has_data, container=str(full))
                 yield f"{name} ne démarre pas ({error}) : {advice}"
+            elif state.status == "restarting":
+                yield (
+                    f"{name} s'arrête dès son démarrage (code {state.exit_code}) : "
+                    f"« invoke logs --node {name} »"
+                )
 
 
 def _logged_error(topology: Topology, name: str, since: str) -> str:
+    lines = CRASH_LOG_LINES if name in topology.etcd else LOG_LINES
     for writer in (f"{name}-log", name) if name in topology.pg else (name,):
         with suppress(CitadelleError):
-            if error := last_error(engine.logs(topology.container(writer), since, LOG_LINES)):
+            if error := last_error(engine.logs(topology.container(writer), since, lines)):
                 return error
     return ""
 
@@ -281,18 +309,26 @@ def blocking_transactions(
         )
 
 
-def expiring_passwords(topology: Topology, leader: str) -> list[str]:
-    """Return, in French, the roles whose password has expired, or soon will."""
+def accounts(topology: Topology, leader: str | None) -> tuple[dict[str, access.Refusal], list[str]]:
+    """Return the databases that refuse their accounts, and warnings on passwords that expire."""
+    s, output = topology.settings, "[]"
+    with suppress(CitadelleError):  # a primary that does not answer is reported elsewhere
+        if leader:
+            sql = EXPIRING + access.query(s)
+            output = postgres.run_sql(topology, leader, sql, seconds=QUERY_SECONDS)
+    expiring, _, refusals = output.partition("\n")
+    return access.parse(s, refusals), _expiry_warnings(topology, json.loads(expiring))
+
+
+def _expiry_warnings(topology: Topology, rows: Sequence[tuple[str, float | str]]) -> list[str]:
     found, now = [], datetime.now(UTC)
-    for role, seconds in _primary_rows(topology, leader, EXPIRING):
+    for role, seconds in rows:
         end = datetime.fromtimestamp(max(float(seconds), 0), UTC)
         day = format_time(end, topology.settings)
         state = f"expire le {day}"
         if end <= now:
             state = f"a expiré le {day}, d'où « SASL authentication failed »"
-        advice = (
-            "changez expires dans databases.yml puis « invoke up », ou ALTER ROLE … VALID UNTIL"
-        )
+        advice = "changez expires dans databases.yml, puis « invoke up »"
         found.append(printable(f"le rôle {role} {state} : {advice}"))
     return found
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 
 from rich.markup import escape
 
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
+from citadelle.model.drift import Effect, Repair
 from citadelle.model.parsing.quoting import entry, identifier
 from citadelle.observe.doctor_facts import Facts, Row
 from citadelle.observe.snapshot import Status
@@ -29,11 +30,12 @@ USED_CONNECTIONS = 0.8
 # Autovacuum starts at 20% of dead rows; twice as many means that it is not keeping up.
 BLOATED, BLOATED_ROWS = 0.4, 50_000
 UNANALYZED_ROWS = 10_000
-USED_SEQUENCE = 0.7
+USED_SEQUENCE, NEARLY_EXHAUSTED = 0.7, 0.99
 SPILLED_BYTES_PER_DAY = 20 * GIB
 # Blocks are 8 kB. The hit ratio is ignored below 80 GB read, while the cache may still be cold.
 READ_BLOCKS, CACHED = 10_000_000, 0.9
 WAITING_SECONDS = 1
+LOCK_WAIT_SECONDS = 10
 
 
 class Urgency(IntEnum):
@@ -64,7 +66,11 @@ class Advice:
 def advise(status: Status, facts: Facts) -> list[Advice]:
     """Return every piece of advice, most urgent first."""
     found = [Advice(Urgency.NOW, problem) for problem in status.summary()]
-    found += [Advice(Urgency.SOON, warning) for warning in status.warnings()]
+    # `status` only counts this drift; here each one gets its own advice.
+    rest = replace(status, runtime_drift=[])
+    found += [Advice(Urgency.SOON, warning) for warning in rest.warnings()]
+    lesser = [{"drift": one} for one in status.runtime_drift if one.effect is not Effect.CLOSES]
+    facts = facts | {"drift": [*facts["drift"], *lesser]}
     found += [advice for rule in RULES for advice in rule(facts)]
     return sorted(found, key=lambda advice: advice.urgency)
 
@@ -101,13 +107,32 @@ def _unexamined(facts: Facts) -> Iterator[Advice]:
             "levez cette cause, puis relancez « invoke doctor »",
         )
     for row in facts["databases"]:
-        if row["closed"]:
+        if row["kept_from"] and not row["declared"]:
             yield Advice(
                 Urgency.LATER,
-                f"Base {row['name']} : fermée aux applications, pas examinée",
-                "Gardée par une restauration, sans doute : elle pèse sur disques et sauvegardes.",
+                f"Base {row['name']} : état de {row['kept_from']} gardé par une restauration",
+                "Elle pèse sur les disques et sur les sauvegardes.",
                 f"si elle ne sert plus : invoke db.drop {shlex.quote(row['name'])}",
             )
+        elif row["closed"] and not row["declared"]:
+            yield Advice(
+                Urgency.LATER,
+                f"Base {row['name']} : fermée aux applications et absente de databases.yml",
+                "Elle n'est pas examinée, et rien ici ne dit à quoi elle sert.",
+                "« invoke trace --about 'ALTER DATABASE' » dit qui l'a fermée",
+            )
+
+
+def _drift(facts: Facts) -> Iterator[Advice]:
+    for row in facts["drift"]:
+        if (one := row["drift"]).effect is not Effect.NONE or one.repair is Repair.UP:
+            urgency = Urgency.NOW if one.effect is Effect.CLOSES else Urgency.SOON
+            yield Advice(urgency, str(one), "Cela a été changé à la main.", one.remedy)
+
+
+def _stopped_archiving(facts: Facts) -> Iterator[Advice]:
+    reason = "L'archivage du WAL et les sauvegardes échouent dès qu'ils passent par là."
+    return (Advice(Urgency.NOW, row["text"], reason) for row in facts["stopped"])
 
 
 def _wraparound(facts: Facts) -> Iterator[Advice]:
@@ -150,7 +175,7 @@ def _slots(facts: Facts) -> Iterator[Advice]:
                 Urgency.SOON,
                 f"Slot {row['name']} : personne ne le lit, il retient {row['bytes'] // 2**20} Mio",
                 "Le journal s'accumule sur le disque du primaire, jusqu'à max_slot_wal_keep_size.",
-                "relancez qui le lit, ou supprimez-le (pg_drop_replication_slot)",
+                "relancez qui le lit ; ne le supprimez que si son consommateur est abandonné",
             )
 
 
@@ -189,9 +214,60 @@ def _connections(facts: Facts) -> Iterator[Advice]:
         )
 
 
+def _terminate(pids: list[int]) -> str:
+    calls = ", ".join(f"pg_terminate_backend({pid})" for pid in pids)
+    return f"par « invoke psql --path superuser » : SELECT {calls}"
+
+
+def _idle_transactions(facts: Facts) -> Iterator[Advice]:
+    """Name the idle transactions, whatever their age, once clients wait for their connections."""
+    waiting = {row["base"] for row in facts["pools"] if int(row["maxwait"]) >= WAITING_SECONDS}
+    (server,) = facts["connections"]
+    full = server["used"] > USED_CONNECTIONS * server["most"]
+    for row in facts["holders"]:
+        if not row["locked"] and (full or row["base"] in waiting):
+            yield Advice(
+                Urgency.NOW,
+                f"Base {row['base']}, rôle {row['name']} : "
+                f"{quantity(row['sessions'], 'transaction ouverte')} sans rien faire (idle in "
+                f"transaction), depuis {duration(row['seconds'])} au plus ; application "
+                f"{row['application'] or '(sans nom)'}",
+                "Chacune garde une connexion, alors que d'autres clients en manquent.",
+                "faites-lui finir ses transactions ; pour annuler les plus anciennes, "
+                + _terminate(row["pids"]),
+            )
+
+
+def _blockers(facts: Facts) -> Iterator[Advice]:
+    waiting = {row["base"] for row in facts["pools"] if int(row["maxwait"]) >= WAITING_SECONDS}
+    for row in facts["blockers"]:
+        if row["seconds"] >= LOCK_WAIT_SECONDS or row["base"] in waiting:
+            who = f"le processus {row['pid']} ({row['name']}, {row['state']})"
+            yield Advice(
+                Urgency.NOW if row["base"] in waiting else Urgency.SOON,
+                f"Base {row['base']} : {who if row['pid'] else 'une transaction préparée'} retient "
+                f"{quantity(row['sessions'], 'session')} par un verrou, depuis "
+                f"{duration(row['seconds'])}",
+                "Chaque session retenue garde sa connexion.",
+                f"attendez sa fin ; pour l'annuler, {_terminate([row['pid']])}"
+                if row["pid"]
+                else "terminez-la (pg_prepared_xacts) par COMMIT PREPARED ou ROLLBACK PREPARED",
+            )
+
+
 def _pools(facts: Facts) -> Iterator[Advice]:
+    # Where sessions hold connections for nothing, a larger pool is no remedy.
+    explained = {row["base"] for row in facts["holders"]}
     for row in facts["pools"]:
-        if int(row["maxwait"]) >= WAITING_SECONDS:
+        if int(row["maxwait"]) >= WAITING_SECONDS and row["base"] in explained:
+            clients = quantity(int(row["cl_waiting"]), "client")
+            yield Advice(
+                Urgency.SOON,
+                f"{row['name']} : {clients} en attente, depuis {row['maxwait']} s",
+                "Des sessions inactives ou bloquées tiennent les connexions du pool.",
+                "traitez d'abord celles qui sont nommées ici",
+            )
+        elif int(row["maxwait"]) >= WAITING_SECONDS:
             yield Advice(
                 Urgency.SOON,
                 f"{row['name']} : {quantity(int(row['cl_waiting']), 'client')} en attente, depuis "
@@ -292,19 +368,34 @@ def _collations(facts: Facts) -> Iterator[Advice]:
 
 
 def _sequences(facts: Facts) -> Iterator[Advice]:
+    # A serial column overflows together with its sequence: one piece of advice is enough.
+    narrow = {(r["base"], r["name"], r["used"]) for r in facts["sequences"] if r["column"]}
     for row in facts["sequences"]:
-        if row["used"] > USED_SEQUENCE:
-            yield Advice(
-                Urgency.SOON,
-                f"Base {row['base']}, séquence {row['name']} : {100 * row['used']:.0f} % des "
-                "numéros sont pris",
-                "Au dernier, toute insertion échoue.",
-                "passez la colonne en bigint, avant que la table soit trop grande pour attendre",
+        if row["used"] <= USED_SEQUENCE:
+            continue
+        what, remedy = f"séquence {row['name']}", "passez-la en bigint, ou relevez son MAXVALUE"
+        if row["column"]:
+            source = f"séquence {row['name']}" if row["name"] else "clé qu'elle référence"
+            what = f"colonne {row['column']} ({source})"
+            remedy = (
+                "passez la colonne en bigint, avant que la table soit trop grande pour attendre"
             )
+        elif (row["base"], row["name"], row["used"]) in narrow:
+            continue
+        yield Advice(
+            Urgency.NOW if row["used"] > NEARLY_EXHAUSTED else Urgency.SOON,
+            f"Base {row['base']}, {what} : {int(100 * row['used'])} % des numéros sont pris",
+            "Au dernier, toute insertion échoue.",
+            remedy,
+        )
 
 
 RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _lost,
+    _drift,
+    _stopped_archiving,
+    _idle_transactions,
+    _blockers,
     _unexamined,
     _wraparound,
     _collations,

@@ -9,9 +9,10 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from citadelle.clients import engine, postgres
-from citadelle.databases import declared, state
+from citadelle.clients import engine, pgbackrest, postgres
+from citadelle.databases import declared, drift, kept_databases, state
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import pools
 from citadelle.model.parsing import quoting
 from citadelle.model.topology import Topology
 from citadelle.observe import pooling
@@ -21,10 +22,9 @@ Row = dict[str, Any]
 Facts = dict[str, list[Row]]
 
 SERVER = {
-    # A closed database (connection limit 0) was kept, or left unfinished, by a restore.
     "databases": """
-        SELECT datname AS name, datconnlimit = 0 AS closed FROM pg_database
-        WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY 1""",
+        SELECT datname AS name, datconnlimit IN (0, -2) OR NOT datallowconn AS closed
+        FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY 1""",
     "identifiers": "SELECT datname AS name, age(datfrozenxid) AS age FROM pg_database",
     "feedback": """
         SELECT slot_name AS name, age(xmin) AS age
@@ -48,6 +48,24 @@ SERVER = {
         FROM pg_stat_activity WHERE backend_type = 'client backend'
             AND xact_start IS NOT NULL AND pid <> pg_backend_pid()
         ORDER BY xact_start LIMIT 3""",
+    # These sessions hold a connection while they do no work of their own.
+    "holders": """
+        SELECT datname AS base, usename AS name, state = 'active' AS locked,
+            count(*) AS sessions, (array_agg(pid ORDER BY state_change))[:5] AS pids,
+            extract(epoch FROM now() - min(state_change))::bigint AS seconds,
+            min(application_name) AS application
+        FROM pg_stat_activity WHERE backend_type = 'client backend'
+            AND (state LIKE 'idle in transaction%' OR wait_event_type = 'Lock')
+            AND state_change < now() - interval '1 s' GROUP BY 1, 2, 3 ORDER BY 4 DESC""",
+    # These sessions are at the head of a chain of lock waits; PID 0 is a prepared transaction.
+    "blockers": """
+        SELECT blocker AS pid, w.datname AS base, count(*) AS sessions, min(b.usename) AS name,
+            min(b.state) AS state,
+            extract(epoch FROM now() - min(w.state_change))::bigint AS seconds
+        FROM pg_stat_activity w, unnest(CASE WHEN w.wait_event_type = 'Lock'
+            THEN pg_blocking_pids(w.pid) END) AS blocker
+            LEFT JOIN pg_stat_activity b ON b.pid = blocker
+        WHERE b.wait_event_type IS DISTINCT FROM 'Lock' GROUP BY 1, 2 ORDER BY 3 DESC LIMIT 3""",
     "connections": """
         SELECT count(*) AS used, current_setting('max_connections')::int AS most
         FROM pg_stat_activity WHERE backend_type = 'client backend'""",
@@ -74,18 +92,49 @@ DATABASE = {
         WHERE NOT i.indisvalid AND NOT EXISTS
             (SELECT FROM pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)
         ORDER BY 1 LIMIT 3""",
-    # A column's type may overflow before its sequence does.
+    # A column's type may overflow before its sequence does. A sequence feeds the column that owns
+    # it or whose default calls it, and then every foreign key to that column. A key without a
+    # sequence is judged by its statistics: reading the table could run the application's functions.
     "sequences": """
-        SELECT format('%I.%I', s.schemaname, s.sequencename) AS name,
-            s.last_value / least(s.max_value, CASE a.atttypid
-                WHEN 'int2'::regtype THEN 32767 WHEN 'int4'::regtype THEN 2147483647
-                ELSE s.max_value END)::float AS used
-        FROM pg_sequences s JOIN pg_namespace n ON n.nspname = s.schemaname
-            JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = s.sequencename
-            LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid
-                AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0
-            LEFT JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-        WHERE s.increment_by > 0 AND s.last_value > 0 ORDER BY 2 DESC LIMIT 3""",
+        WITH RECURSIVE sequence AS (
+            SELECT c.oid, format('%I.%I', schemaname, sequencename) AS name, last_value AS reached,
+                CASE WHEN cycle THEN NULL WHEN increment_by > 0 THEN max_value ELSE min_value END
+                AS bound
+            FROM pg_sequences JOIN pg_namespace n ON nspname = schemaname
+                JOIN pg_class c ON (relnamespace, relname) = (n.oid, sequencename)
+            WHERE last_value IS NOT NULL
+        ), link AS (
+            SELECT conrelid, child, confrelid, parent
+            FROM pg_constraint, unnest(conkey, confkey) AS k (child, parent) WHERE contype = 'f'
+        ), fed (name, reached, relation, number) AS (
+            SELECT name, reached, refobjid, refobjsubid::int2 FROM sequence s
+                JOIN pg_depend ON (classid, objid) = ('pg_class'::regclass, s.oid)
+                WHERE refobjsubid > 0
+            UNION SELECT name, reached, adrelid, adnum FROM sequence s
+                JOIN pg_depend ON (refclassid, refobjid) = ('pg_class'::regclass, s.oid)
+                JOIN pg_attrdef a ON (classid, objid) = (a.tableoid, a.oid)
+            UNION SELECT '', (SELECT max(v) FROM unnest(histogram_bounds::text::int8[]
+                    || most_common_vals::text::int8[]) AS v), conrelid, child
+                FROM link JOIN pg_attribute p ON (p.attrelid, p.attnum) = (confrelid, parent)
+                JOIN pg_attribute f ON (f.attrelid, f.attnum) = (conrelid, child)
+                JOIN pg_class c ON c.oid = confrelid JOIN pg_namespace n ON n.oid = relnamespace,
+                LATERAL (SELECT * FROM pg_stats s WHERE f.attlen < p.attlen
+                    AND p.atttypid IN ('int4'::regtype, 'int8'::regtype)
+                    AND (schemaname, tablename, s.attname) = (nspname, relname, p.attname)
+                    OFFSET 0) AS statistics
+            UNION SELECT name, reached, conrelid, child
+                FROM fed JOIN link ON (confrelid, parent) = (relation, number)
+        )
+        SELECT * FROM (
+            SELECT name, '' AS "column", reached / nullif(bound, 0)::float AS used FROM sequence
+            UNION ALL (SELECT DISTINCT ON (2) name, format('%s.%I', relation::regclass, attname),
+                abs(reached::float) / CASE attlen WHEN 2 THEN 32767 ELSE 2147483647 END
+            FROM fed JOIN pg_attribute ON (attrelid, attnum) = (relation, number)
+                JOIN pg_type t ON t.oid = atttypid
+            WHERE reached IS NOT NULL
+                AND ARRAY[atttypid, typbasetype] && ARRAY['int2', 'int4']::regtype[]::oid[]
+            ORDER BY 2, 3 DESC, 1 DESC)
+        ) AS counters WHERE used > 0 ORDER BY used DESC, 2 DESC LIMIT 10""",
 }
 QUERY_SECONDS = 30
 # The lock timeout avoids waiting for a sequence that a migration has locked.
@@ -103,8 +152,15 @@ def read(cluster: Cluster, primary: str) -> Facts:
     # A declared slot that is lost has its own remedy.
     own = {slot.name for slot in s.catalog.slots}
     found["slots"] = [r for r in found["slots"] if r["status"] != "lost" or r["name"] not in own]
+    kept = kept_databases.read(topology, primary)
+    for row in found["databases"]:
+        row.update(declared=row["name"] in s.databases, kept_from=kept.get(row["name"], ""))
+    found["drift"] = [{"drift": one} for one in drift.read(topology, primary)]
+    found["stopped"] = [{"text": text} for text in pgbackrest.stopped(topology, cluster.pg)]
     names = [row["name"] for row in found["databases"] if not row["closed"]]
     found["pools"] = list(pooling.pool_rows(cluster))
+    served = {one.name: one.database for one in pools.entries(topology)}
+    found["pools"] = [row | {"base": served.get(row["database"])} for row in found["pools"]]
     found["shortage"] = list(pooling.session_shortage(topology, found["pools"]))
     found["needs"] = [row for row in pooling.session_needs(cluster) if row["base"] in s.databases]
     return found | _per_database(topology, primary, names)

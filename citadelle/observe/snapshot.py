@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from datetime import date
 from typing import Any
@@ -13,10 +13,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import Container
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.patroni import Member
+from citadelle.databases import access
 from citadelle.deploy import containers
+from citadelle.model.drift import Drift, Effect
 from citadelle.model.topology import Topology
 from citadelle.model.validation import inventory_rules
-from citadelle.observe import diagnosis, translate
+from citadelle.observe import diagnosis, drift, translate
 from citadelle.observe.operations import Operation
 from citadelle.observe.operations.maintenance_state import Maintenance
 
@@ -43,6 +45,12 @@ class Status:
     unstarted: list[str] = field(default_factory=list)
     # The running poolers that accept no application, each with the reason.
     refusals: dict[str, str] = field(default_factory=dict)
+    # Why the poolers refuse APP_USER, if the cause is that application's own.
+    application_trouble: str = ""
+    # The declared databases that refuse logins or writes.
+    closed_databases: Mapping[str, access.Refusal] = field(default_factory=dict)
+    # What was changed through the proxies' sockets and the poolers' consoles.
+    runtime_drift: list[Drift] = field(default_factory=list)
     # Warnings on the load balancers that recently refused connections.
     crowded: list[str] = field(default_factory=list)
     # Warnings on the poolers that have paused databases.
@@ -130,7 +138,7 @@ class Status:
         ]
 
     def problems(self, but: Collection[str] = ()) -> list[str]:
-        """Return, in French, what keeps the cluster from being healthy.
+        """Return, in French, the faults of the cluster itself, which block planned operations.
 
         ``but`` lists the containers that need not run.
         """
@@ -148,13 +156,28 @@ class Status:
             found.append("etcd n'a pas un leader et un seul")
         return found + replication_problems(self.topology, self.members, self.paused)
 
+    def access_problems(self) -> list[str]:
+        """Return, in French, what was closed to clients by hand; the cluster itself may be well."""
+        found = [*access.messages(self.closed_databases)]
+        # The catalog does not show every cause; nor is a database closed on purpose a problem.
+        if self.application_trouble.startswith("PostgreSQL") and not found:
+            found.append(f"{self.application_trouble} (« invoke plan »)")
+        closing = (one for one in self.runtime_drift if one.effect is Effect.CLOSES)
+        return found + [f"{one} : {one.remedy}" for one in closing]
+
+    @property
+    def healthy(self) -> bool:
+        """Whether the cluster is well, and each declared database takes logins and writes."""
+        return not (self.problems() or self.access_problems())
+
     def summary(self) -> list[str]:
         """Return the problems to display, without the symptoms of a lost site or drained nodes."""
         lost = diagnosis.lost_sites(self.topology, self.containers)
         if lost and not self.leader:
             return self.causes
         nodes = (*self.drained, *(node for nodes in lost.values() for node in nodes))
-        return [one for one in self.problems() if one in self.causes or not one.startswith(nodes)]
+        shown = [one for one in self.problems() if one in self.causes or not one.startswith(nodes)]
+        return shown + self.access_problems()
 
     def require(self, but: Collection[str] = (), *, complete: bool = True) -> Status:
         """Return this status, or raise CitadelleError if it has a problem that is not in ``but``.
@@ -172,6 +195,7 @@ class Status:
             *(" ".join(operation.message.splitlines()) for operation in self.operations),
             *inventory_rules.warnings(self.topology),
             *self.held,
+            *drift.warnings([d for d in self.runtime_drift if d.effect is not Effect.CLOSES]),
             *self.crowded,
             *backups.warnings(self.topology, self.saved),
             *self.unfinished,
@@ -185,7 +209,7 @@ class Status:
         for e in self.topology.endpoints:
             endpoints[e.service].append({"host": e.host, "port": e.port})
         return {
-            "healthy": not self.problems(),
+            "healthy": self.healthy,
             "leader": self.leader,
             "members": [self._member_json(m) for m in self.members],
             "etcd": [{"name": m.name, "healthy": m.healthy, "leader": m.leader} for m in self.etcd],
@@ -202,7 +226,7 @@ class Status:
                 "heirs": self.failover_candidates,
             },
             "backups": repository.as_json(self.saved),
-            "problems": self.problems(),
+            "problems": [*self.problems(), *self.access_problems()],
             "warnings": self.warnings(),
             "pending_changes": bool(self.pending),
             "maintenance": self.maintenance

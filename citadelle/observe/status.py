@@ -20,11 +20,14 @@ from citadelle.deploy import containers
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import diagnosis, operations
+from citadelle.observe import diagnosis, drift, operations, probe
 from citadelle.observe.operations import maintenance_state
 from citadelle.observe.snapshot import CLOSED, Status
 from citadelle.pki import ca_rotation
 from citadelle.pki.site import activation
+
+# `observe` waits for this many readings at once.
+READERS = 6
 
 
 def health(cluster: Cluster, looked: containers.Observation | None = None) -> Status:
@@ -44,6 +47,11 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
     voters, state = Etcd(cluster).members(), None
     with suppress(CitadelleError):  # etcd's problems are reported separately
         state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None
+    refusals = dict(
+        _refusals(cluster, [p for p in cluster.pgbouncer if states[p] == "healthy"], leader)
+    )
+    logins = {pooler for pooler, reason in refusals.items() if not reason.startswith(CLOSED)}
+    trouble = probe.application_trouble(cluster, leader) if logins and leader else ""
     return Status(
         maintenance=state,
         topology=cluster.topology,
@@ -56,9 +64,8 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
         containers=states,
         paused=paused,
         unstarted=containers.failed_to_start(cluster.topology, found),
-        refusals=dict(
-            _refusals(cluster, [p for p in cluster.pgbouncer if states[p] == "healthy"], leader)
-        ),
+        refusals={p: why for p, why in refusals.items() if not (trouble and p in logins)},
+        application_trouble=trouble,
         silent=silent,
         inspected=found,
         running=containers.images(cluster.topology, found),
@@ -74,20 +81,18 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
     """Collect the full status; ``seen`` is the result of `health`, if the caller has it."""
     seen = seen or health(cluster)
     balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
-    poolers = [p for p in cluster.pgbouncer if seen.containers[p] == "healthy"]
-    with ThreadPoolExecutor() as pool:
+    running = [name for name, word in seen.containers.items() if word == "healthy"]
+    with ThreadPoolExecutor(READERS) as pool:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
         seconds = pool.submit(postgres.replica_lag, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
-        held = pool.submit(_paused_databases, cluster, poolers)
+        changed = pool.submit(drift.runtime, cluster.topology, running)
         asked = [seen.leader] if seen.leader else []
         files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in asked]
-        roles = [
-            pool.submit(diagnosis.expiring_passwords, cluster.topology, node) for node in asked
-        ]
+        accounts = pool.submit(diagnosis.accounts, cluster.topology, seen.leader)
         crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
-    saved = kept.result()
+    saved, runtime, (refused, expiring) = kept.result(), changed.result(), accounts.result()
     try:
         keys = etcd.read_keys(cluster)
         causes = [*diagnosis.causes(cluster.topology, keys)]
@@ -98,7 +103,9 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         seen,
         seconds=seconds.result(),
         crowded=crowded,
-        held=held.result(),
+        held=[*_paused_databases(runtime)],
+        runtime_drift=runtime.drift,
+        closed_databases=refused,
         expiry=pki.expiry(cluster),
         packages=packages.result(),
         watched=keys.below("succession/"),
@@ -123,7 +130,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         saved=saved,
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
-            *(line for found in roles for line in found.result()),
+            *expiring,
             *backups.drill_warnings(saved),
             *mirror.warnings(cluster.topology, saved),
             *ca_rotation.unfinished(cluster.home),
@@ -158,19 +165,15 @@ def _refusals(
             yield pooler, f"l'application n'entre pas ({reason})"
 
 
-def _paused_databases(cluster: Cluster, poolers: Iterable[str]) -> list[str]:
-    """Return a warning, not a problem, for paused databases: a switchover pauses them too."""
-    found = []
-    for pooler in poolers:
-        # A pooler that does not answer is already reported as a problem.
-        with suppress(CitadelleError), pgbouncer.closing_console(cluster, pooler) as console:
-            if names := pgbouncer.paused_databases(console):
-                more = f" (et {quantity(len(names) - 1, 'autre')})" if len(names) > 1 else ""
-                found.append(
-                    f"{pooler} : la base {names[0]}{more} est en pause, ses clients attendent "
-                    "(RESUME dans sa console : docs/alertes.md, PoolerEnPause)"
-                )
-    return found
+def _paused_databases(runtime: drift.Runtime) -> Iterator[str]:
+    """Yield a warning for each pooler that a command is pausing; another pause is drift."""
+    for pooler in runtime.poolers:
+        if pooler.held and (names := pooler.paused):
+            more = f" (et {quantity(len(names) - 1, 'autre')})" if len(names) > 1 else ""
+            yield (
+                f"{pooler.name} : la base {names[0]}{more} est en pause, ses clients attendent la "
+                "fin d'une commande en cours"
+            )
 
 
 def _refused_connections(cluster: Cluster, balancers: Iterable[str]) -> Iterator[str]:

@@ -5,11 +5,16 @@ It then looks at a stopping PostgreSQL once a second; and when it sees the shutd
 the last segment is still being archived, it sleeps another one before it releases the lock
 (``on_shutdown``). Here it looks more often, and waits for the postmaster's end first: it then goes
 on as after any quick stop.
+
+PostgreSQL ends only once its archiver has. If the repository is frozen, the archiver is
+interrupted, so that the node can come back as a standby: the segments stay marked as ready, and are
+sent later.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
 
@@ -23,6 +28,8 @@ from overrides import override, require
 
 # For the last segment, on a busy machine. Behind a backlog, Patroni's own way is the quicker.
 LAST_SEGMENT_SECONDS, BACKLOG_SEGMENTS = 2.0, 2
+# The archiver is interrupted once no segment has left for this long.
+STALLED_SECONDS = 5.0
 _stepping_down = ContextVar("stepping_down", default=False)
 
 
@@ -48,13 +55,37 @@ def _stop_without_sleep(
         return _stop(server, *arguments, on_shutdown=on_shutdown, **named)
 
     def unless_stopped(checkpoint: int, previous: int) -> None:
-        waiting = [*Path(server.wal_dir).glob("archive_status/*.ready")]
-        try:
-            postmaster.wait(0 if len(waiting) > BACKLOG_SEGMENTS else LAST_SEGMENT_SECONDS)
-        except psutil.TimeoutExpired:
+        if not _ends(
+            postmaster, 0 if _waiting(server) > BACKLOG_SEGMENTS else LAST_SEGMENT_SECONDS
+        ):
             on_shutdown(checkpoint, previous)
+            _await_archiver(server, postmaster)
 
     return _stop(server, *arguments, on_shutdown=unless_stopped, **named)
+
+
+def _waiting(server: Postgresql) -> int:
+    return len([*Path(server.wal_dir).glob("archive_status/*.ready")])
+
+
+def _ends(postmaster: psutil.Process, seconds: float) -> bool:
+    try:
+        postmaster.wait(seconds)
+    except psutil.TimeoutExpired:
+        return False
+    return True
+
+
+def _await_archiver(server: Postgresql, postmaster: psutil.Process) -> None:
+    """Wait while segments leave; then kill the pgBackRest that PostgreSQL still waits for."""
+    left = None
+    while left != (left := _waiting(server)):
+        if _ends(postmaster, STALLED_SECONDS):
+            return
+    with suppress(psutil.NoSuchProcess):
+        for process in postmaster.children(recursive=True):
+            if process.name() == "pgbackrest":
+                process.kill()
 
 
 _demote = override(Ha, "demote", "mode", _demote_at_once)

@@ -12,6 +12,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 PROGRAM = f"{sys.argv[0]}.distrib"
@@ -52,6 +53,16 @@ def loadable(parameters: dict[str, object], folder: Path) -> dict[str, object]:
     return parameters | {"shared_preload_libraries": ",".join(kept)}
 
 
+def remove_garbled_lock(file: Path) -> None:
+    """Remove a postmaster.pid that names no process, as a power cut leaves it.
+
+    PostgreSQL refuses to start on such a file. A running server always has its number there.
+    """
+    with suppress(OSError):
+        if not re.match(rb"-?\d+\n", file.read_bytes()):
+            file.unlink()
+
+
 def main(arguments: list[str]) -> None:
     """Replace this process with PostgreSQL."""
     # Without a node's files, as in the tools container, it is a plain PostgreSQL: Patroni would not
@@ -66,6 +77,8 @@ def main(arguments: list[str]) -> None:
         libraries = Path(PROGRAM).resolve().parents[1] / "lib"
         arguments = pinned(arguments, loadable(postgresql["parameters"], libraries))
         os.environ.update(DIRECTORY)
+        if "-C" not in arguments:
+            remove_garbled_lock(Path(postgresql["data_dir"], "postmaster.pid"))
         if "-C" not in arguments and WAL.exists():
             # If it fails, the WAL stays whole among the data, and the audit says so (CT-23).
             subprocess.run(("/usr/bin/python3", "-IS", DISKS), check=False)

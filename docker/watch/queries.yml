@@ -11,6 +11,15 @@ citadelle_database:
   metrics:
     - datname: {usage: LABEL, description: Name of the database}
     - lock_waits: {usage: GAUGE, description: Sessions that wait for a lock}
+# config/postgresql/ouverture.sql.j2 decides, for `invoke status` too.
+citadelle_database_access:
+  query: |
+    SELECT datname, rolname, reason, 1 AS refused FROM citadelle.database_access WHERE reason <> ''
+  metrics:
+    - datname: {usage: LABEL, description: Name of the database}
+    - rolname: {usage: LABEL, description: Name of the account that was judged}
+    - reason: {usage: LABEL, description: What refuses it}
+    - refused: {usage: GAUGE, description: A declared database refuses logins or writes}
 # A consumer that polls by SQL is nearly never seen active: only this age tells that it still comes.
 citadelle_logical_slot:
   query: |

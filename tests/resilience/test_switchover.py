@@ -85,8 +85,8 @@ def timers(arena: Cluster) -> str | None:
     """Return which pooler still has a timer's token, if any."""
     for pooler in PGBOUNCER:
         container = arena.topology.container(pooler)
-        found = engine.execute(container, "ls", resume_timer.DIRECTORY)
-        if resume_timer.TOKEN.rpartition("/")[2] in found:
+        found = engine.execute(container, "ls", resume_timer.SOCKET_DIRECTORY)
+        if resume_timer.PAUSE_TOKEN.rpartition("/")[2] in found:
             return pooler
     return None
 

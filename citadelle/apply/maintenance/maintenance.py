@@ -27,7 +27,7 @@ from citadelle.clients.ssh import Sudo
 from citadelle.machines import survey
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import Machine
-from citadelle.observe import alerts, operations, status
+from citadelle.observe import alerts, operations, probe, routes, status
 from citadelle.observe.operations import maintenance_state
 from citadelle.observe.operations.maintenance_state import Maintenance
 from citadelle.observe.snapshot import NO_STANDBY, Status
@@ -171,6 +171,8 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
         raise CitadelleError(
             f"Cluster pas sain, rien n'est touché : {'; '.join(problems)} (« invoke status »)."
         )
+    if any(action.target in cluster.pg for action in actions):
+        routes.require_open(cluster.topology)
     remote = maintenance_plan.substitute_standbys(cluster.topology, name)
     if not state and any(rollout.new_image(found.desired, found.observed, n) for n in remote):
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
@@ -192,7 +194,7 @@ def drain(operation: OperationContext, state: Maintenance, hours: int) -> None:
     except CitadelleError as error:
         raise CitadelleError(
             f"{error}\nNe redémarrez pas {name} : relancez, ou annulez par "
-            "« invoke machines.resume »."
+            f"« invoke machines.resume ».\n{probe.what_clients_get(cluster)}"
         ) from None
 
 

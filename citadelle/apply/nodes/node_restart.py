@@ -34,6 +34,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import AdminCommand, Connection
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
+from citadelle.model.drift import Drift
 from citadelle.model.parsing.quoting import console_word
 
 # After `--drain`, connections that have been idle for this long are closed, stage by stage. An
@@ -60,6 +61,8 @@ class OperationContext:
     drain_seconds: float = DRAIN_SECONDS
     drain_timeout: DrainTimeout = field(default_factory=DrainTimeout)
     notes: list[str] = field(default_factory=list)
+    # What was changed by hand in the catalog, and is still there when the operation ends.
+    drift: Sequence[Drift] = ()
 
     def note(self, held: Pause) -> None:
         """Record a pause's problem, if clients may have noticed one."""

@@ -12,6 +12,7 @@ from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.reloadable import Effect
+from citadelle.model.drift import Repair
 from citadelle.model.topology.roles import Container, Role
 
 # The variables of build/compose.env that may differ between nodes during a rolling change.
@@ -34,7 +35,11 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
     start = [*_start(desired, observed)]
     if not observed.health.leader:
         return [*build, *start]
-    sql = Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts), changes=observed.declarations)
+    repairs = (
+        Change(d.title, d.found, d.declared) for d in observed.drift if d.repair is Repair.UP
+    )
+    changes = (*repairs, *observed.declarations)
+    sql = Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts), changes=changes)
     accounts = [sql] if observed.accounts else []
     # SQL comes after the restarts if the image changes: the schema may need the new image.
     late = any(rollout.new_image(desired, observed, node) for node in desired.topology.pg)

@@ -15,10 +15,11 @@ from citadelle.apply.plan.actions import Change
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts
+from citadelle.databases import access, accounts
 from citadelle.deploy import compose, containers, delivery, disk_checks, images, reloadable
 from citadelle.deploy.delivery import Delivered
 from citadelle.model.cluster import Cluster
+from citadelle.model.drift import Drift
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.observe import operations, status
 from citadelle.observe.snapshot import Status
@@ -88,6 +89,9 @@ class Observed:
     lost: tuple[str, ...] = ()
     # Why PostgreSQL would not start on its data with the desired settings.
     unstartable: tuple[str, ...] = ()
+    # What was changed by hand in the catalog, and the databases that refuse logins or writes.
+    drift: tuple[Drift, ...] = ()
+    refusals: Mapping[str, access.Refusal] = field(default_factory=dict)
     record: Record | None = None
     # The cluster-wide values last applied (build/compose.env), and the certificate authorities
     # among them that are still trusted.
@@ -139,6 +143,8 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
         declarations=tuple(Change(*row) for one in sql.differences for row in one.values()),
         lost=sql.lost,
         unstartable=sql.unstartable,
+        drift=sql.drift,
+        refusals=sql.refusals,
         record=known,
         environment=environment if environment.get("CLUSTER_NAME") == cluster.name else {},
         trusted=frozenset(

@@ -23,6 +23,7 @@ from citadelle.base.progress import console, plain
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS
+from citadelle.observe import drift
 from citadelle.observe.snapshot import Status
 
 TITLES = {
@@ -133,8 +134,9 @@ def pending(cluster: Cluster, health: Status) -> list[str]:
         found = make(cluster, health=health)
     except (CitadelleError, OSError):  # as for a new node, which has no certificates yet
         return ["Des changements attendent peut-être : « invoke plan » le dit."]
+    notes = [*found.observed.lost, *drift.warnings(found.observed.drift)]
     if not (actions := found.changes):
-        return [*found.observed.lost]
+        return notes
     record = found.observed.record
     if applied.conflict(cluster, record):
         what = "Le cluster a été changé depuis un autre poste"
@@ -142,7 +144,7 @@ def pending(cluster: Cluster, health: Status) -> list[str]:
         what = "Le cluster s'écarte de ce qui a été appliqué"
     else:
         what = "Des changements attendent"
-    return [*found.observed.lost, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."]
+    return [*notes, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."]
 
 
 def refuse_pending(cluster: Cluster) -> None:

@@ -36,6 +36,8 @@ MARGIN_SECONDS = 1.0
 RENEW_SECONDS, SENT_SECONDS = 2.0, 0.1
 # query_wait_timeout (pgbouncer.ini), of which a database paused early may have used a part.
 USUAL_WAIT_SECONDS = 60
+# PgBouncer looks up passwords through this entry (config/pgbouncer/databases.ini.j2).
+LOOKUPS = "postgres"
 DEFAULT_WAIT = DrainOptions()
 
 
@@ -238,20 +240,24 @@ def _longer_timeouts(consoles: Collection[Connection], seconds: int) -> Iterator
 def pausable_databases(
     topology: Topology, consoles: dict[str, Connection], *, with_sessions: bool = True
 ) -> list[Database]:
-    """Return the databases of every pooler; CitadelleError when one is paused on purpose."""
+    """Return the databases of every pooler, except those that an operator has paused.
+
+    Raises:
+        CitadelleError: if a whole pooler is paused, or its lookups of passwords.
+    """
     databases = [
         d
         for name, c in consoles.items()
         for d in pgbouncer.databases(topology, name, c, sessions=with_sessions)
     ]
     stopped = [name for name, connection in consoles.items() if pgbouncer.paused(connection)]
-    already = stopped + [pgbouncer.names([d]) for d in databases if d.paused]
+    already = stopped + [pgbouncer.names([d]) for d in databases if d.paused and d.name == LOOKUPS]
     if already:
         raise CitadelleError(
             f"Déjà en pause : {', '.join(already)}. Rien n'a été touché : RESUME d'abord, ou "
             "demandez à qui l'a posée."
         )
-    return databases
+    return [one for one in databases if not one.paused]
 
 
 def _wait_no_login(consoles: dict[str, Connection]) -> None:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.pgbouncer import CONSOLE, NOT_PAUSED, Database
+from citadelle.clients.pgbouncer import CONSOLE, NOT_PAUSED, PAUSE_TOKEN, SOCKET_DIRECTORY, Database
 from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
 
@@ -31,9 +31,6 @@ TIMER_SECONDS = LIMIT_SECONDS - 1
 ENDED_SECONDS = 35
 # Starting a process in a container takes up to a second on two busy cores.
 ARM_SECONDS = 5
-# pgbouncer's private tmpfs (docker/compose.yaml); its name is the console's user on the socket.
-DIRECTORY = "/run/pgbouncer"
-TOKEN = f"{DIRECTORY}/citadelle.operate.pause"
 
 # Arguments: token file, token, seconds, socket directory, port, databases. PgBouncer refuses a
 # RESUME of what is not paused: that is success. Anything else is tried again for a minute.
@@ -81,7 +78,7 @@ class Timers:
     def renew(self) -> None:
         """Restart every timer's countdown; raise CitadelleError if one has already ended."""
         _everywhere(
-            self.topology, lambda pooler: _sh(self.topology, pooler, RENEW, TOKEN, self.token)
+            self.topology, lambda pooler: _sh(self.topology, pooler, RENEW, PAUSE_TOKEN, self.token)
         )
 
     def disarm(self, but: Collection[str] = ()) -> None:
@@ -94,7 +91,7 @@ class Timers:
             if pooler in but:
                 return
             with suppress(CitadelleError):
-                _sh(self.topology, pooler, DISARM, TOKEN, self.token)
+                _sh(self.topology, pooler, DISARM, PAUSE_TOKEN, self.token)
 
         _everywhere(self.topology, cancel)
 
@@ -117,7 +114,7 @@ def wait_ended(topology: Topology) -> None:
 
     def alive(pooler: str) -> bool:
         try:
-            _sh(topology, pooler, ANY_ARMED, TOKEN)
+            _sh(topology, pooler, ANY_ARMED, PAUSE_TOKEN)
         except CitadelleError:
             return False
         return True
@@ -136,7 +133,7 @@ def timer_arguments(
     """Return the arguments of one pooler's timer; they hold no secret."""
     port = str(switch.topology.settings.pgbouncer_port)
     mine = [console_word(d.name) for d in databases if d.pooler == pooler]
-    return [TOKEN, switch.token, str(seconds), DIRECTORY, port, *mine]
+    return [PAUSE_TOKEN, switch.token, str(seconds), SOCKET_DIRECTORY, port, *mine]
 
 
 def _start(switch: Timers, pooler: str, databases: Sequence[Database], seconds: int) -> None:
@@ -148,7 +145,7 @@ def _start(switch: Timers, pooler: str, databases: Sequence[Database], seconds: 
 def _wait_armed(switch: Timers, pooler: str) -> None:
     def missing() -> str | None:
         try:
-            _sh(switch.topology, pooler, ARMED, TOKEN, switch.token)
+            _sh(switch.topology, pooler, ARMED, PAUSE_TOKEN, switch.token)
         except CitadelleError:
             return "pas de minuterie, ou celle d'une autre commande"
         return None

@@ -34,7 +34,7 @@ from citadelle.clients.pgbouncer import Database
 from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import translate
+from citadelle.observe import routes, translate
 
 # What a synchronous standby may still have to replay: less than a second of work.
 LAG_BYTES = 16 * 1024 * 1024
@@ -178,6 +178,8 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     problems += target_problems(cluster.topology, members, leader, chosen)
     if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
         problems.append(wrong)
+    if chosen in cluster.pg and chosen != leader:
+        problems += routes.to_new_primary(cluster.topology, chosen)
     with pgbouncer.consoles(cluster) as consoles:
         pause.pausable_databases(cluster.topology, consoles)
     if problems:
@@ -282,7 +284,9 @@ def _ready(cluster: Cluster, plan: SwitchoverPlan) -> None:
     checkpoint(cluster.topology, (plan.leader, plan.target))
     leader, target = plan.leader, plan.target
     _, members, _ = _caught_up(cluster, leader, target)
-    if problems := target_problems(cluster.topology, members, leader, target):
+    problems = target_problems(cluster.topology, members, leader, target)
+    problems += routes.to_new_primary(cluster.topology, target)
+    if problems:
         raise _refused(problems)
 
 
@@ -323,10 +327,7 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
         # Patroni only answers after the clients have been resumed, so do not wait for it.
         pool.shutdown(wait=False)
     if refusal := _refusal(order):
-        raise CitadelleError(
-            f"Patroni refuse la bascule ({refusal}) : {plan.leader} reste le primaire, les "
-            "clients continuent."
-        )
+        raise CitadelleError(f"Patroni refuse la bascule de {plan.leader} ({refusal}).")
     return int(state["timeline"])
 
 
@@ -354,7 +355,7 @@ def _unpromoted(plan: SwitchoverPlan, state: dict[str, Any]) -> str | None:
 
 def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
     """Wait for a condition, renewing the pause; on timeout, clients resume whatever the primary."""
-    advice = "Les clients continuent ; voir « invoke status » : Patroni peut avoir fini depuis."
+    advice = "La pause est levée ; voir « invoke status » : Patroni peut avoir fini depuis."
     for _ in range(RENEWALS):
         with suppress(CitadelleError):
             wait_until(missing, "Bascule", held.left() / 2, poll=haproxy.POLL_SECONDS)

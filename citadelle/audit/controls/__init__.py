@@ -26,7 +26,7 @@ AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("Certificats", certificates.CONTROLS),
     ("PostgreSQL : qui entre", (*hba.CONTROLS, hba.LDAP_CONTROL, hba.ROLE_LIMITS_CONTROL)),
     ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + parameters.RESOURCE_CONTROLS),
-    ("PostgreSQL : rôles et droits", (*roles.CONTROLS, roles.DBA_CONTROL)),
+    ("PostgreSQL : rôles et droits", (*roles.CONTROLS, roles.DBA_CONTROL, *roles.DRIFT_CONTROLS)),
     ("PostgreSQL : trace d'audit", trail.CONTROLS),
     ("Réplication", replication.CONTROLS),
     ("Sauvegardes", backups.CONTROLS),

@@ -6,10 +6,13 @@ from collections.abc import Callable, Collection
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import conclude, leader, sql, sql_command
+from citadelle.databases.drift import internal
 from citadelle.model.catalog import DBA, DBA_PREDEFINED_ROLES
 from citadelle.model.cluster import Cluster
+from citadelle.model.drift import Effect
 from citadelle.model.settings import Settings
 from citadelle.model.topology.credentials import BACKUP_ROLE
+from citadelle.observe import drift
 
 Check = Callable[[Cluster], Finding]
 CIS = "CIS PostgreSQL 17 v1.1.0, "
@@ -131,6 +134,22 @@ WHERE d.rolname = '{DBA}' AND NOT r.rolsuper AND pg_has_role(r.oid, d.oid, 'MEMB
 """  # noqa: S608  # a constant
 
 
+# This lists the privileges on PostgreSQL's own functions and tables that initdb did not give. PG-44
+# reads those of `postgres`. pgAudit's role is given some, which only make their use audited.
+SYSTEM_GRANTS = """
+SELECT name || ' : ' || privilege_type || ' à '
+    || coalesce(pg_get_userbyid(nullif(grantee, 0)), 'PUBLIC')
+FROM (SELECT oid::regprocedure::text, tableoid, oid, proacl, acldefault('f', proowner) FROM pg_proc
+        WHERE pronamespace = 'pg_catalog'::regnamespace AND oid < 16384 AND proacl IS NOT NULL
+    UNION ALL SELECT oid::regclass::text, tableoid, oid, relacl, NULL FROM pg_class
+        WHERE relnamespace = 'pg_catalog'::regnamespace) AS o (name, class, oid, acl, usual)
+    LEFT JOIN pg_init_privs ON (classoid, objoid, objsubid) = (class, oid, 0), aclexplode(acl) a
+WHERE current_database() <> 'postgres' AND grantee NOT IN (10, 'citadelle_audit'::regrole::oid)
+AND NOT EXISTS (SELECT FROM aclexplode(coalesce(initprivs, usual)) i
+    WHERE (i.grantee, i.privilege_type) = (a.grantee, a.privilege_type));
+"""
+
+
 def _nothing(_cluster: Cluster) -> tuple[()]:
     return ()
 
@@ -207,21 +226,12 @@ def _overrides(s: Settings) -> list[str]:
 
     A role that can read everything has all its statements audited.
     """
-    statistics_users = (s.postgres_user, s.monitoring_user)
-    plain = (s.monitoring_user, s.replicator_user, s.pgbouncer_auth_user)
-    empty, traced = 'search_path=""', "pgaudit.log=all"
-    no_timeouts = [
-        f"{name}_timeout=0" for name in ("statement", "lock", "transaction", "idle_session")
-    ]
-    own = {
-        s.postgres_user: [empty, traced, *no_timeouts, "log_min_duration_statement=-1"],
-        s.rewind_user: [empty, traced],
-        **{user: [empty] for user in plain},
-        BACKUP_ROLE: [empty, *no_timeouts],
-    }
+    own = (
+        (f"{role} ({database})" if database else role, sorted(map("=".join, values.items())))
+        for (role, database), values in internal.settings(s).items()
+    )
     return [
-        *(f"{user} : {', '.join(sorted(settings))}" for user, settings in own.items()),
-        *(f"{user} (postgres) : search_path=public" for user in statistics_users),
+        *(f"{who} : {', '.join(values)}" for who, values in own),
         *(
             f"tous ({one.name}) : {', '.join(sorted(dict(one.settings)))}"
             for one in s.catalog.databases
@@ -245,6 +255,13 @@ def _administrators(cluster: Cluster) -> Finding:
         )
     command = sql_command(cluster, node, " ".join(ADMINISTRATORS.split()))
     return conclude((f"en trop : {row}" for row in sorted(found - allowed)), good, command)
+
+
+def _no_wider_access(cluster: Cluster) -> Finding:
+    found = drift.read(cluster, leader(cluster))
+    faults = (str(one) for one in found if one.effect is Effect.WIDENS)
+    good = "rôles, bases et PgBouncer ne donnent rien de plus que ce qui est déclaré"
+    return conclude(faults, good, "invoke plan")
 
 
 CONTROLS = (
@@ -354,4 +371,13 @@ DBA_CONTROL = Control(
     "Les DBA sont ceux qui sont déclarés, tracés, sans pouvoir de plus",
     ("Manuel PostgreSQL 17, 21.5",),
     _administrators,
+)
+DRIFT_CONTROLS = (
+    Control("PG-44", "Aucun accès élargi à la main", (), _no_wider_access),
+    Control(
+        "PG-45",
+        "Aucun droit de plus sur les objets du système",
+        (),
+        _in_every_database(SYSTEM_GRANTS, "pg_catalog a ses droits d'origine"),
+    ),
 )

@@ -157,6 +157,8 @@ def _account(cluster: Cluster, name: str, *, of_base: bool) -> tuple[str, str]:
     role = s.databases.get(name, name)
     if role == s.app_user and not of_base:
         raise CitadelleError(f"Le mot de passe de {role} se change dans .env (APP_PASSWORD).")
+    if role in roles and not roles[role].login:
+        raise CitadelleError(f"« {role} » est verrouillé : ôtez « login: non » de {FILE} d'abord.")
     if role in s.catalog.ldap_accounts:
         raise CitadelleError(f"Le mot de passe de « {role} » est celui de l'annuaire (ldap: oui).")
     entered = [name] if name in s.databases else [*s.catalog.profiles(roles[name])]

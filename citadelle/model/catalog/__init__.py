@@ -6,6 +6,7 @@ import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cached_property
 
 from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
@@ -24,12 +25,20 @@ STATISTICS_DATABASE = "postgres"
 # A transaction pool either refuses or warns of session state whose loss would change results.
 SESSION_STATES = ("refus", "avertissement")
 
+# `access: read-only` gives a database this setting.
+READ_ONLY = "default_transaction_read_only"
+
 Pairs = tuple[tuple[str, str], ...]
 
 
 def refusal(line: int, text: str) -> str:
     """Prefix an error with its line in the file; line 0 means that it comes from ``.env``."""
     return f"{FILE}, ligne {line} : {text}" if line else text
+
+
+def is_on(value: str) -> bool:
+    """Tell whether PostgreSQL reads this value of a Boolean setting as true."""
+    return value.lower() in ("on", "1", "t", "tr", "tru", "true", "y", "ye", "yes")
 
 
 class Profile(StrEnum):
@@ -95,6 +104,8 @@ class Database:
     pool_size: int = 0
     # Empty means PGBOUNCER_SESSION_STATE. Older releases stored a digest of repr, so it omits this.
     session_state: str = field(default="", repr=False)
+    # -1 means no limit; 0 closes the database to every role but the superuser.
+    connection_limit: int = field(default=-1, repr=False)
     # Whether a session client may get a backend that another client has used.
     reuse_sessions: bool = field(default=False, repr=False)
     # These are libc locales; ``lc_collate`` is used instead of ``locale``.
@@ -126,6 +137,7 @@ class Role:
     ldap: bool = False
     dba: bool = False
     settings: Pairs = field(default=(), repr=False)
+    login: bool = field(default=True, repr=False)
     # These are the restriction keys that the file leaves empty, each with its line.
     blank: tuple[tuple[str, int], ...] = field(default=(), compare=False, repr=False)
     line: int = field(default=0, compare=False, repr=False)
@@ -199,6 +211,18 @@ class Catalog:
         for one in (role, *self.groups_of(role)):
             for name, profile in one.databases:
                 found[name] = _highest(profile, found.get(name, profile))
+        return found
+
+    @cached_property
+    def writers(self) -> dict[str, dict[str, bool]]:
+        """Each database's owner and read-write accounts; false for those declared read-only."""
+        found: dict[str, dict[str, bool]] = {one.name: {} for one in self.databases}
+        default = {one.name: dict(one.settings).get(READ_ONLY, "") for one in self.databases}
+        for role in self.roles:
+            own = dict(self.settings(role))
+            for name, profile in self.profiles(role).items():
+                if name in found and profile in (Profile.WRITE, Profile.OWNER):
+                    found[name][role.name] = not is_on(own.get(READ_ONLY, default[name]))
         return found
 
     def is_ldap(self, role: Role) -> bool:

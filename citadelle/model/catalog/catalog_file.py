@@ -21,6 +21,7 @@ from yaml import MappingNode, Node, ScalarNode, SequenceNode
 from citadelle.base import yaml_text
 from citadelle.base.errors import CitadelleError
 from citadelle.model.catalog import (
+    READ_ONLY,
     SESSION_STATES,
     Catalog,
     Database,
@@ -56,8 +57,15 @@ PROFILES = {
     **dict.fromkeys(("readwrite", "rw", "write", "ecriture", "lectureecriture"), Profile.WRITE),
     **dict.fromkeys(("readonly", "ro", "read", "lecture", "lectureseule"), Profile.READ),
 }
+# The values of a database's `access`.
+CLOSED = "closed"
+ACCESSES: dict[str, str] = {
+    **{word: one for word, one in PROFILES.items() if one in (Profile.READ, Profile.WRITE)},
+    **dict.fromkeys(("open", "ouvert", "ouverte"), Profile.WRITE),
+    **dict.fromkeys((CLOSED, "ferme", "fermee"), CLOSED),
+}
 # PG_SETTINGS refuses these, but applications may set them: the cluster's roles set their own.
-PER_DATABASE = ("search_path", "temp_file_limit", "intervalstyle", "default_transaction_read_only")
+PER_DATABASE = ("search_path", "temp_file_limit", "intervalstyle", READ_ONLY)
 LIBC = ("lc_collate", "lc_ctype")
 AUDITED = {"trace_reads": "SELECT", "trace_writes": "INSERT, UPDATE, DELETE"}
 
@@ -146,6 +154,12 @@ def _profile(value: str) -> Profile:
     if found := PROFILES.get(re.sub(r"[^a-z]", "", spelling.folded(value))):
         return found
     raise ValueError(f"profil « {value} » refusé (« base: profil » ; {', '.join(Profile)})")
+
+
+def _access(value: str) -> str:
+    if found := ACCESSES.get(re.sub(r"[^a-z]", "", spelling.folded(value))):
+        return found
+    raise ValueError(f"accès « {value} » refusé ({Profile.WRITE}, {Profile.READ} ou {CLOSED})")
 
 
 def _yes(value: str) -> bool:
@@ -308,12 +322,19 @@ class _Reader:
                 ),
                 "pool_size": _one(partial(_number, 1, 1000)),
                 "session_state": _one(lambda word: spelling.parse_choice(word, SESSION_STATES)),
+                "access": _one(_access),
+                "connection_limit": _one(partial(_number, 0, 5000)),
                 "reuse_sessions": _one(_yes),
                 **dict.fromkeys(AUDITED, _list(_table)),
                 "slots": partial(self.each, self._slot),
                 "servers": partial(self.each, self._server),
             },
         )
+        access = found.pop("access", "")
+        if access == CLOSED:
+            found["connection_limit"] = 0
+        elif access == Profile.READ:
+            found["settings"] = (*(dict(found.get("settings", ())) | {READ_ONLY: "on"}).items(),)
         libc = partial(_libc, found.get("encoding", "UTF8"))
         found |= {word: _scalar(libc, found[word]) for word in LIBC if word in found}
         audited = tuple(
@@ -336,6 +357,7 @@ class _Reader:
                 "connection_limit": _one(partial(_number, 0, 5000)),
                 "expires": _one(_day),
                 "list_databases": _one(_yes),
+                "login": _one(_yes),
                 "ldap": _one(_yes),
                 "dba": _one(_yes),
                 "settings": self._settings,

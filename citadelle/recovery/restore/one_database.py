@@ -24,7 +24,7 @@ from citadelle.base.progress import Steps, console, plain, wait_advancing
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import comparison, declared, extensions, state
+from citadelle.databases import comparison, declared, extensions, kept_databases, state
 from citadelle.databases.dump import loading
 from citadelle.databases.dump.source import Source
 from citadelle.databases.state import DATABASE
@@ -270,7 +270,8 @@ class Swap:
         sql = f"SET application_name = '{SESSION_NAME}'; BEGIN;\n"
         if current:
             now = datetime.now(ZoneInfo(self.topology.settings.time_zone))
-            kept = identifier(suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
+            kept = identifier(aside := suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
+            sql += kept_databases.record_sql(current["oid"], aside, name)
             sql += f"ALTER DATABASE {identifier(name)} RENAME TO {kept};\n"
             # ALLOW_CONNECTIONS is not used: pg_upgrade refuses a database that it cannot open.
             sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is current else ""

@@ -1,0 +1,196 @@
+"""Derive from the specs of roles and databases the facts that the catalog must show. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from citadelle.databases.drift import internal
+from citadelle.databases.drift.live import YES, Fact, Facts, Live, Topic, setting_value
+from citadelle.databases.state import DATABASE, ROLE, Key, Spec
+from citadelle.model.catalog import (
+    DBA,
+    DBA_PREDEFINED_ROLES,
+    GROUP_PROFILES,
+    LISTING_DATABASE,
+    Database,
+    Profile,
+)
+from citadelle.model.parsing.quoting import suffixed
+from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
+from citadelle.model.settings import Settings
+
+PRIVILEGES = {
+    Profile.CONNECT: ("CONNECT", "TEMPORARY"),
+    Profile.READ: ("CONNECT",),
+    Profile.WRITE: ("CONNECT", "TEMPORARY"),
+    Profile.OWNER: ("CONNECT", "TEMPORARY", "CREATE"),
+}
+# `db.load` and `db.clone` make roles with this prefix for as long as they run.
+TEMPORARY_PREFIX = "citadelle_load"
+# The comment of a role that `db.load` made for a dump's objects; the owner is a member of it.
+DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
+
+
+@dataclass
+class Expected:
+    """What the catalog must show if ``specs`` are in force."""
+
+    s: Settings
+    specs: Mapping[Key, Spec]
+    live: Live
+    facts: Facts = field(default_factory=dict)
+    # Values that a fact may also have; an empty one means that the fact may be absent.
+    tolerated: set[tuple[Fact, str]] = field(default_factory=set)
+    # The roles and the databases that are declared, or that belong to the cluster.
+    roles: set[str] = field(default_factory=set)
+    databases: set[str] = field(default_factory=set)
+    # The databases that each group role or owner opens, with the profile that it gives there.
+    opens: dict[str, list[tuple[str, Profile]]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.facts |= internal.facts(self.s)
+        self.roles |= {*internal.roles(self.s)}
+        self.databases |= {*internal.DATABASES}
+        for (kind, name), spec in self.specs.items():
+            if kind == DATABASE and "sql" in spec:
+                self._database(name, spec)
+        for (kind, name), spec in self.specs.items():
+            if kind == ROLE and name in self.live.roles:
+                self._role(name, spec)
+                self._extra_accounts(name, spec)
+        self._dba()
+
+    def differences(self) -> Iterator[Fact]:
+        """Yield the facts whose live value is not the expected one."""
+        for fact in self.facts.keys() | self.live.facts.keys():
+            found = self.live.facts.get(fact, "")
+            differs = found != self.facts.get(fact, "") and (fact, found) not in self.tolerated
+            if differs and self._counts(fact):
+                yield fact
+
+    def _counts(self, fact: Fact) -> bool:
+        topic, role = fact.topic, fact.role
+        if topic in (Topic.ROLE, Topic.OBJECT):
+            return fact in self.facts
+        # The other facts about a missing role are compared once it exists again.
+        if role and (role not in self.live.roles or role.startswith(TEMPORARY_PREFIX)):
+            return False
+        if topic in (Topic.MEMBERSHIP, Topic.MEMBERSHIP_OPTION):
+            return self._membership_counts(fact)
+        if topic in (Topic.POWER, Topic.LOGIN, Topic.GRANT, Topic.OWNER):
+            return (topic, role) != (Topic.POWER, self.s.postgres_user)
+        # The limits and the settings of an undeclared role or database are nobody's promise.
+        known_role = not role or role in self.roles or topic is Topic.DATABASE_GRANT
+        return known_role and (not fact.place or fact.place in self.databases)
+
+    def _membership_counts(self, fact: Fact) -> bool:
+        if fact.topic is Topic.MEMBERSHIP_OPTION:  # an undeclared membership is reported whole
+            return Fact(Topic.MEMBERSHIP, fact.role, detail=fact.place) in self.facts
+        group = fact.detail
+        if group not in self.live.roles or group.startswith(TEMPORARY_PREFIX):
+            return False
+        if group in self.roles or group.startswith("pg_"):
+            return True
+        if self.live.roles[group] == DUMP_ROLE_COMMENT:
+            return False
+        # A membership between undeclared roles matters only to one that can log in.
+        return fact.role in self.roles or Fact(Topic.LOGIN, fact.role) in self.live.facts
+
+    def _grant(self, role: str, database: str, profile: Profile, *, required: bool) -> None:
+        for privilege in PRIVILEGES[profile]:
+            fact = Fact(Topic.DATABASE_GRANT, role, database, privilege)
+            if required:
+                self.facts[fact] = YES
+            else:
+                self.tolerated.add((fact, YES))
+
+    def _settings(self, role: str, database: str, spec: Spec) -> Facts:
+        return {
+            Fact(Topic.SETTING, role, database, name): setting_value(name, value)
+            for name, value in spec.get("settings", ())
+        }
+
+    def _database(self, name: str, spec: Spec) -> None:
+        self.databases.add(name)
+        one, limit = Database(name, spec["owner"]), spec.get("connection_limit", "")
+        self.facts |= self._settings("", name, spec)
+        self.facts[Fact(Topic.DATABASE_LIMIT, place=name)] = limit
+        for profile in (*GROUP_PROFILES, Profile.OWNER):
+            # A group role keeps its privileges when its last member is removed.
+            role, used = one.group_role(profile), profile in (*spec.get("profiles", ()), "owner")
+            self.roles.add(role)
+            self.opens.setdefault(role, []).append((name, profile))
+            self._grant(role, name, profile, required=used)
+            if used and profile is not Profile.OWNER:
+                self.facts[Fact(Topic.ROLE, role)] = YES
+            if limit == "0":
+                self.tolerated.add((Fact(Topic.DATABASE_GRANT, role, name, "CONNECT"), ""))
+        self._grant(self.s.monitoring_user, name, Profile.READ, required=True)
+        self._grant(DBA, name, Profile.READ, required=bool(spec.get("dba")))
+        self._grant(suffixed(one.owner, READER_SUFFIX), name, Profile.READ, required=False)
+        if spec.get("trace"):
+            self.facts[Fact(Topic.TRIGGER, place=name)] = YES
+
+    def _role(self, name: str, spec: Spec) -> None:
+        if spec.get("removed"):
+            return
+        self.roles.add(name)
+        if not (spec.get("group") or spec.get("locked")):
+            self._login(name, opened=bool(spec.get("ldap")) or name == self.s.app_user)
+        end = spec.get("expires") and str(int(datetime.fromisoformat(spec["expires"]).timestamp()))
+        self.facts[Fact(Topic.EXPIRY, name)] = end or ""
+        self.facts[Fact(Topic.ROLE_LIMIT, name)] = spec.get("connection_limit", "")
+        self.facts |= self._settings(name, "", spec)
+        for group in spec.get("member_of", ()):
+            self.facts[Fact(Topic.MEMBERSHIP, name, detail=group)] = YES
+        for database, owner in spec.get("acts_as", ()):
+            self.facts[Fact(Topic.SETTING, name, database, "role")] = owner
+        if spec.get("replication"):
+            self.facts[Fact(Topic.POWER, name, detail="REPLICATION")] = YES
+        if spec.get("dba"):
+            self.facts[Fact(Topic.SETTING, name, detail="pgaudit.log")] = "all"
+        if spec.get("list_databases"):
+            self._grant(name, LISTING_DATABASE, Profile.READ, required=True)
+        self._tolerate_direct_grants(name)
+
+    def _tolerate_direct_grants(self, name: str) -> None:
+        """Accept a direct grant of a privilege that the role already has through its profiles."""
+        family = [name]
+        for role in family:
+            groups = self.specs.get((ROLE, role), {}).get("member_of", ())
+            family += [group for group in groups if group not in family]
+            for database, profile in self.opens.get(role, ()):
+                self._grant(name, database, profile, required=False)
+
+    def _login(self, name: str, *, opened: bool) -> None:
+        """Expect LOGIN of an account once `db.password` has given it a password."""
+        login = Fact(Topic.LOGIN, name)
+        if opened or name in self.live.with_password:
+            self.facts[login] = YES
+        elif login in self.live.facts:
+            self.facts[login] = self.facts[Fact(Topic.PASSWORD, name)] = YES
+
+    def _extra_accounts(self, owner: str, spec: Spec) -> None:
+        """Expect the second and the read-only account of an owner, if `db.password` made them."""
+        second, reader = (suffixed(owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX))
+        if not (owner in self.opens or spec.get("removed")):
+            return
+        for name in {second, reader} & self.live.roles.keys():
+            if (ROLE, name) in self.specs:
+                continue
+            self.roles.add(name)
+            self._login(name, opened=False)
+            self.tolerated |= self._settings(name, "", spec).items()
+            if name == second:
+                self.facts[Fact(Topic.MEMBERSHIP, second, detail=owner)] = YES
+                self.facts[Fact(Topic.SETTING, second, detail="role")] = owner
+
+    def _dba(self) -> None:
+        """Expect the rights of the DBAs' group, which it keeps when the last of them is removed."""
+        rights = [Fact(Topic.MEMBERSHIP, DBA, detail=group) for group in DBA_PREDEFINED_ROLES]
+        rights += [Fact(Topic.ROLE, DBA), Fact(Topic.DATABASE_GRANT, DBA, "postgres", "CONNECT")]
+        if any(spec.get("dba") for (kind, _), spec in self.specs.items() if kind == ROLE):
+            self.facts |= dict.fromkeys(rights, YES)
+        self.tolerated |= {(fact, YES) for fact in rights}

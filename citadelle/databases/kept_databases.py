@@ -1,0 +1,34 @@
+"""Record the former states of databases that a restore keeps under another name.
+
+Only this record justifies the advice to drop one: a name or a connection limit proves nothing.
+"""
+
+from __future__ import annotations
+
+import json
+
+from citadelle.clients.postgres import run_sql
+from citadelle.model.parsing.quoting import literal
+from citadelle.model.topology import Topology
+
+TABLE = """
+SET LOCAL client_min_messages = warning;
+CREATE TABLE IF NOT EXISTS citadelle.kept (datid oid, name text, original text);
+"""
+# A database that was renamed, or that serves again, no longer matches its row.
+QUERY = r"""
+SELECT 'SELECT jsonb_object_agg(name, original) FROM citadelle.kept
+  JOIN pg_database d ON (d.oid, datname) = (datid, name)'
+WHERE to_regclass('citadelle.kept') IS NOT NULL \gexec
+"""
+
+
+def record_sql(oid: int, name: str, original: str) -> str:
+    """Return the SQL that records a kept database, for the transaction that renames it."""
+    row = f"{oid}, {literal(name)}, {literal(original)}"
+    return f"{TABLE}INSERT INTO citadelle.kept VALUES ({row});\n"  # noqa: S608  # literals
+
+
+def read(topology: Topology, leader: str) -> dict[str, str]:
+    """Return the name of each kept database, with that of the database which replaced it."""
+    return dict(json.loads(run_sql(topology, leader, QUERY).strip() or "{}"))

@@ -1,0 +1,58 @@
+"""Try the endpoints as a client, and tell the application's own trouble from the cluster's."""
+
+from __future__ import annotations
+
+import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import printable
+from citadelle.clients import connect, postgres
+from citadelle.databases import access
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import ENTRIES, entry
+from citadelle.observe import drift
+
+QUERY_SECONDS = 6
+# PostgreSQL gives these errors to every application alike, or because of the cluster's files.
+GENERAL = re.compile(
+    "the database system|too many clients|remaining connection slots|pg_hba|password authentication"
+    "|administrator command|recovery"
+)
+
+
+def application_trouble(cluster: Cluster, leader: str) -> str:
+    """Return why APP_USER cannot serve as a probe of the cluster; empty if nothing shows that."""
+    topology, s = cluster.topology, cluster.settings
+    with suppress(CitadelleError):  # a primary that does not answer is the cluster's trouble
+        output = postgres.run_sql(topology, leader, access.query(s), seconds=QUERY_SECONDS)
+        if reason := access.application_refusal(s, access.parse(s, output)):
+            return reason
+    entries = {f"base {entry(s.app_database, suffix)}" for suffix in ENTRIES}
+    for one in drift.runtime(topology, topology.pgbouncer).drift:
+        if one.attribute in entries:
+            return f"{one.title} : {one.found}"
+    for service in ("rw", "ro") if s.pooling != "strict" else ():
+        error = connect.attempt(cluster, service)
+        if error and error.from_server and not GENERAL.search(error.text):
+            return printable(f"PostgreSQL refuse {s.app_user} dans « {s.app_database} » : {error}")
+    return ""
+
+
+def what_clients_get(cluster: Cluster) -> str:
+    """Try a write and a read as the application, and return the results in French."""
+    s = cluster.settings
+    ways = {"pooled": "écriture par PgBouncer", "pooled_ro": "lecture par PgBouncer"}
+    if s.pooling != "strict":
+        ways |= {
+            "rw": f"écriture par {s.haproxy_rw_port}",
+            "ro": f"lecture par {s.haproxy_ro_port}",
+        }
+    with ThreadPoolExecutor(len(ways)) as pool:
+        errors = pool.map(lambda service: connect.attempt(cluster, service), ways)
+    results = (
+        f"{label} : {f'échec ({error})' if error else 'passe'}"
+        for label, error in zip(ways.values(), errors, strict=True)
+    )
+    return printable(f"Essai à l'instant, comme {s.app_user} : {' ; '.join(results)}.")

@@ -62,11 +62,11 @@ def blocks(file: IO[bytes]) -> Iterator[bytes]:
 
 @contextmanager
 def pipe_through(
-    what: str, argv: Sequence[str], feed: Feed, heard: Callable[[str], None] = lambda _: None
+    what: str, argv: Sequence[str], feed: Feed, *, by_block: bool = False
 ) -> Iterator[Iterable[bytes]]:
     """Yield the lines of a command's output while ``feed`` writes its input.
 
-    ``heard`` is called with each line of its standard error.
+    With ``by_block``, the output comes in blocks that need not end with a line.
 
     Raises:
         CitadelleError: with its last messages, if it fails. Errors of ``feed`` are re-raised.
@@ -83,10 +83,9 @@ def pipe_through(
     def listen() -> None:
         for line in messages:
             last_messages.append(line.decode(errors="replace").rstrip()[:MESSAGE_WIDTH])
-            heard(last_messages[-1])
 
     def lines() -> Iterator[bytes]:
-        yield from output
+        yield from blocks(output) if by_block else output
         code = process.wait()
         listening.result()
         writing.result()

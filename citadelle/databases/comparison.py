@@ -104,6 +104,26 @@ def _settings(source: Inventory, result: Inventory, application: tuple[str, str]
                 yield f"Réglage {name} de {here} : {new} au lieu de {old}."
 
 
+def role_differences(
+    source: Mapping[str, Mapping[str, str]], result: Mapping[str, Mapping[str, str]]
+) -> Iterator[str]:
+    """Yield how each role differs from its source; a role maps French labels to their values."""
+    for role, before in source.items():
+        if (after := result.get(role)) is None:
+            yield f"Rôle {role} : absent ici."
+            continue
+        for label in {**before, **after}:
+            old, new = (found.get(label) or "(rien)" for found in (before, after))
+            if old != new:
+                yield f"Rôle {role}, {label} : {new} au lieu de {old}."
+
+
+def roles_verdict(found: Collection[str]) -> str:
+    """Return the summary of :func:`role_differences`."""
+    head = "Rôles comparés à leur source (attributs, mot de passe, fin, limite, groupes, réglages)"
+    return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found))
+
+
 def _listed(names: Iterable[str]) -> str:
     found = sorted(names)
     return " ; ".join(found[:MAX_NAMES]) + (

@@ -12,8 +12,10 @@ from citadelle.clients.postgres import run_sql
 from citadelle.databases import collations
 from citadelle.deploy import images, render
 from citadelle.deploy.images import packages
-from citadelle.model.catalog import Extension
+from citadelle.model.catalog import FILE, Extension
+from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
+from citadelle.model.validation.catalog_rules import PACKAGES
 
 TEMPLATE = "postgresql/extension.sql.j2"
 # The longest time that DDL waits behind the database's open transactions.
@@ -22,6 +24,28 @@ WAIT_SECONDS = 60
 SECONDS = 900
 # Excludes pgaudit, which Citadelle manages, and dblink, which lets anybody connect anywhere.
 AVAILABLE = "SELECT name FROM pg_available_extensions WHERE name NOT IN ('dblink', 'pgaudit')"
+# A dump cannot bring these extensions, even when the image has them.
+BARRED = {
+    "dblink": "dblink est refusée ici, car elle connecte n'importe qui n'importe où",
+    "pgaudit": "Citadelle trace sans l'extension pgaudit",
+    "pg_cron": f"pg_cron n'existe que dans la base où {FILE} la déclare",
+    "timescaledb": "les tables de TimescaleDB ne se rechargent que sous un superutilisateur",
+}
+# These complete PACKAGES: each extension maps to the suffix of its Debian package.
+OTHER_PACKAGES = {
+    **{name: name for name in ("hll", "ip4r", "jsquery", "orafce", "periods", "pgrouting")},
+    **{name: name for name in ("pgtap", "pointcloud", "prefix", "q3c", "rum", "semver", "unit")},
+    **{f"pg_{name}": name for name in ("rational", "repack", "similarity")},
+    **dict.fromkeys(
+        ("address_standardizer", "postgis_sfcgal", "postgis_tiger_geocoder"), "postgis-3"
+    ),
+    "plpgsql_check": "plpgsql-check",
+}
+# Selects the extensions that only a superuser can create.
+UNTRUSTED = """
+SELECT name FROM pg_available_extensions a JOIN pg_available_extension_versions v USING (name)
+WHERE version = default_version AND superuser AND NOT trusted;
+"""
 INSTALLED = """
 SELECT json_object_agg(extname, nspname)
 FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace;
@@ -38,6 +62,20 @@ JOIN pg_extension e ON e.oid = refobjid WHERE probin IS NOT NULL;
 def available(topology: Topology, leader: str) -> list[str]:
     """Return the extensions that the primary's image offers."""
     return run_sql(topology, leader, f"{AVAILABLE} ORDER BY 1;").split()
+
+
+def how_to_add(s: Settings, name: str) -> str:
+    """Say, in French, how to add to the image an extension that it lacks."""
+    if package := (PACKAGES | OTHER_PACKAGES).get(name):
+        line = f"PG_EXTENSIONS={','.join(dict.fromkeys((*s.pg_extensions, package)))}"
+        return (
+            f"{name} vient du paquet postgresql-{s.pg_major}-{package} : mettez {line} dans .env, "
+            "puis lancez « invoke up »"
+        )
+    return (
+        f"Citadelle ne connaît aucun paquet de Debian pour {name}. S'il en existe un "
+        f"(postgresql-{s.pg_major}-…), PG_EXTENSIONS l'ajoute, dans .env"
+    )
 
 
 def installed(topology: Topology, leader: str, database: str) -> dict[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 from collections.abc import Mapping
 from dataclasses import replace
@@ -13,7 +14,7 @@ from yaml import MappingNode, Node, ScalarNode
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model import env
-from citadelle.model.catalog import FILE, Catalog, Database, catalog_file
+from citadelle.model.catalog import FILE, Catalog, Database, Profile, Role, catalog_file
 from citadelle.model.cluster import Cluster, validated_topology
 
 Entries = Mapping[str, Mapping[str, object]]
@@ -56,6 +57,11 @@ def extended(cluster: Cluster, databases: Entries, roles: Entries) -> tuple[str,
         if new := {n: keys for n, keys in entries.items() if n.removeprefix("+") not in known}:
             content = _inserted(content, title, new)
     return content, _with_catalog(cluster, catalog_file.parse(content))
+
+
+def without_lines(error: CitadelleError) -> str:
+    """Return a refusal without its line numbers, for entries that were never written."""
+    return re.sub(rf"(?m)^{re.escape(FILE)}, ligne \d+ : ", "", str(error))
 
 
 def _inserted(content: str, title: str, entries: Entries) -> str:
@@ -101,22 +107,54 @@ def remove(cluster: Cluster, name: str) -> Cluster:
 def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
     """Return the file's text and the cluster without a database; nothing is written.
 
+    The roles lose their ``connect`` profile on it, which `db.load` gives, and the accounts that had
+    no other access are removed too.
+
     Raises:
-        CitadelleError: while a role or a foreign server names it.
+        CitadelleError: while a role has another profile on it, or a foreign server names it.
     """
     content = catalog_file.text(cluster.home.databases)
     lines, before = content.splitlines(keepends=True), catalog_file.parse(content)
-    key, value = _child(_child(catalog_file.tree(content), "databases")[1], name)
-    if key and value:
-        del lines[key.start_mark.line : max(_end(key), _end(value))]
-    after = replace(before, databases=tuple(d for d in before.databases if d.name != name))
-    if catalog_file.parse("".join(lines)) != after:
-        raise CitadelleError(BY_HAND.format(f"retirez « {name} »"))
+    top, going, entry = catalog_file.tree(content), visitors(cluster, name), (name, Profile.CONNECT)
+    cuts, roles = [_child(_child(top, "databases")[1], name)], []
+    for role in before.roles:
+        pair = _child(_child(top, "roles")[1], "+" * role.group + role.name)
+        if role.name in going:
+            cuts.append(pair)
+            continue
+        if entry in role.databases:
+            section = _child(pair[1], "databases")
+            cuts.append(_child(section[1], name) if role.databases[1:] else section)
+        roles.append(replace(role, databases=tuple(d for d in role.databases if d != entry)))
+    spans = (range(k.start_mark.line, max(_end(k), _end(v))) for k, v in cuts if k and v)
+    cut = {number for span in spans for number in span}
+    lines = [line for number, line in enumerate(lines) if number not in cut]
+    after = Catalog(tuple(d for d in before.databases if d.name != name), tuple(roles))
+    if not _describes("".join(lines), after):
+        raise CitadelleError(BY_HAND.format(f"retirez « {name} », partout où il la nomme,"))
     others = tuple(one for one in cluster.settings.extra_databases if one != name)
     try:
         return "".join(lines), _with_catalog(cluster.with_settings(extra_databases=others), after)
     except CitadelleError as error:
         raise CitadelleError(f"Sans « {name} », corrigez d'abord :\n{error}") from None
+
+
+def visitors(cluster: Cluster, name: str) -> list[str]:
+    """Return the declared accounts whose only access is the ``connect`` profile on a database."""
+    catalog = cluster.settings.catalog
+
+    def only_there(role: Role) -> bool:
+        elsewhere = catalog.is_dba(role) or role.list_databases or role.group or role.groups
+        return role.databases == ((name, Profile.CONNECT),) and not elsewhere
+
+    return [role.name for role in catalog.roles if only_there(role)]
+
+
+def _describes(content: str, wanted: Catalog) -> bool:
+    try:
+        return catalog_file.parse(content) == wanted
+    except CitadelleError:
+        return False
 
 
 def _child(node: Node | None, name: str) -> tuple[Node | None, Node | None]:

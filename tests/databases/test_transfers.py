@@ -143,13 +143,13 @@ def test_an_empty_database_is_filled_once_and_keeps_its_accounts(arena, dumps):
         ("CREATE EXTENSION IF NOT EXISTS absente WITH SCHEMA public;", "PG_EXTENSIONS"),
         ("CREATE EVENT TRIGGER espion ON sql_drop EXECUTE FUNCTION public.two();", "espion"),
         ("\\! true", "commande de psql"),
-        ("SELECT 1 \\! true\n;", "backslash commands are restricted"),
+        ("SELECT 1 \\! true\n;", "syntax error"),
         (
             "RESET ROLE; RESET SESSION AUTHORIZATION; RESET ROLE; COPY (SELECT) TO '/dev/null';",
             "denied",
         ),
         ("GRANT ALL ON FUNCTION pg_catalog.pg_read_file(text) TO PUBLIC;", "pg_read_file"),
-        ("ALTER TABLE public.acts ADD CHECK (stay = 0);", "violated"),
+        ("INSERT INTO public.acts (stay) VALUES (-1);", "violates"),
     ],
 )
 def test_a_dump_that_cannot_be_whole_leaves_nothing(arena, dumps, tmp_path, added, named):

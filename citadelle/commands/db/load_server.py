@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
-from contextlib import closing
+import json
+import shlex
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import partial
 
 from invoke.exceptions import Exit
 
@@ -13,14 +16,14 @@ from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, printable
-from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
+from citadelle.commands.db.load_file import CHECKED, KEPT, Request, made_role, try_schema
 from citadelle.commands.shared import confirm, warn
-from citadelle.databases import accounts, declared
+from citadelle.databases import accounts, comparison, declared
 from citadelle.databases.dump import dumpall, load_state, loader, loading
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dumpall import Plan
-from citadelle.databases.dump.load_job import Lines, LoadJob, Outcome, Report
+from citadelle.databases.dump.load_job import LoadJob, ObstaclesError, Outcome
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
@@ -29,28 +32,69 @@ from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
 MARKED = "FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = {}"
 SETTINGS = "SELECT lower(name), context = 'user' FROM pg_settings;"
+ONE_AT_A_TIME = "chargez une base à la fois (--source NOM --base AUTRE)"
+
+
+def _ask_order(example: str) -> str:
+    """Ask the operator how to read an ambiguous date."""
+    question = f"« {printable(example)} » : tapez DMY si le jour est avant le mois, sinon MDY : "
+    with suppress(EOFError):
+        if (answer := input(question).strip().upper()) in dumpall.DATE_ORDERS:
+            return answer
+    raise CitadelleError(
+        f"La date « {example} » (VALID UNTIL) est ambiguë : ajoutez --date-order DMY si le jour "
+        "est avant le mois, sinon --date-order MDY (« SHOW DateStyle », à la source, le dit)."
+    )
+
+
+def _given(keys: dict[str, object]) -> dict[str, object]:
+    return {key: value for key, value in keys.items() if value}
 
 
 class DumpallLoad:
     """One load. Its roles carry a marker comment until the end, so that a rerun reuses them."""
 
-    def __init__(self, cluster: Cluster, lines: Callable[[Report], Lines], command: str) -> None:
-        self.cluster, self.topology, self.lines, self.command = (
-            cluster,
-            cluster.topology,
-            lines,
-            command,
-        )
-        self.leader = Patroni(cluster).require_leader()
+    def __init__(self, request: Request) -> None:
+        self.request, self.cluster, dump = request, request.cluster, request.dump
+        self.topology, self.leader = dump.topology, dump.leader
+        self.cursor = dumpall.Cursor(dump.items)
+        # The file's date is ignored here: it may be corrected after one database has failed.
+        self.command = command = json.dumps(["dumpall", str(dump.path.resolve())])
         self.mark = f"Citadelle : pg_dumpall {hashlib.sha256(command.encode()).hexdigest()[:16]}"
         self.marked = MARKED.format(literal(self.mark))
         loader.clear(self.topology, self.leader)
         self.there = declared.observe(self.topology, self.leader)
 
-    def run(self, *, yes: bool) -> None:
+    def run(self, *, yes: bool, date_order: str) -> None:
         """List what is skipped and load the rest; exit with code 1 if a database was skipped."""
-        with Steps().step("Lecture du pg_dumpall") as report, closing(self.lines(report)) as sql:
-            server = dumpall.Server.of(sql)
+        plan, refused = self._plan(date_order)
+        left = [*(f"base {name} : {why}" for name, why in refused.items()), *plan.left()]
+        warn(f"Non repris, {one}" for one in left)
+        future = self._check(plan)
+        names = ", ".join(map(printable, refused))
+        if self.request.check:
+            if refused:
+                raise CitadelleError(f"Ces bases ne seraient pas reprises : {names}.")
+            console.print(CHECKED, soft_wrap=True)
+            return
+        if refused and not yes:
+            confirm("Tapez « oui » pour charger le reste : ", "oui", "Rien n'a été chargé.")
+        try:
+            self._load_databases(plan, future)
+        except CitadelleError as error:
+            raise CitadelleError(
+                f"{error}\nVous pouvez aussi corriger cette base dans le fichier, ou l'en ôter. "
+                "Les précédentes sont gardées, et seront ouvertes à la fin."
+            ) from None
+        self._declare(plan)
+        if refused:
+            raise Exit(f"Bases non reprises : {names}.", code=1)
+
+    def _plan(self, date_order: str) -> tuple[Plan, dict[str, str]]:
+        """Return the plan for the databases that can be loaded, and why each other one cannot."""
+        with Steps().step("Lecture du pg_dumpall") as report:
+            server = dumpall.Server.of(self.request.dump.items(report))
+        self._read_dates(server, date_order)
         wanted = [d for d in server.databases if d.name not in SYSTEM_DATABASES or d.holds_data]
         refused = {one.name: why for one in wanted if (why := self._refusal(one))}
         known = dict(row.split("|") for row in self._sql(SETTINGS).split())
@@ -59,21 +103,57 @@ class DumpallLoad:
         plan = Plan(
             self.cluster.settings, server, [d for d in wanted if d.name not in refused], own
         )
-        left = [*(f"base {name} : {why}" for name, why in refused.items()), *plan.left()]
-        warn(f"Non repris, {one}" for one in left)
-        future = self._check(plan)
-        if refused and not yes:
-            confirm("Tapez « oui » pour charger le reste : ", "oui", "Rien n'a été chargé.")
-        try:
-            self._load_databases(plan, future)
-        except CitadelleError as error:
+        self._require_new_roles(plan)
+        refused |= self._try_schemas(plan)
+        plan.taken = [one for one in plan.taken if one.name not in refused]
+        return plan, refused
+
+    def _read_dates(self, server: dumpall.Server, order: str) -> None:
+        """Have PostgreSQL read the roles' dates, which the source wrote in its own DateStyle."""
+        if not (dates := server.dates):
+            return
+        zone = self.cluster.settings.time_zone
+        readings = {
+            one: json.loads(self._sql(dumpall.dates_sql(dates, one, zone)))
+            for one in ([order] if order else dumpall.DATE_ORDERS)
+        }
+        if not (orders := dumpall.possible_orders(readings)):
+            unread = {date for one in readings.values() for date in one if one[date] is None}
             raise CitadelleError(
-                f"{error}\nCorrigez cette base dans le fichier, ou ôtez-l'en, puis relancez : les "
-                "précédentes sont gardées, et seront ouvertes à la fin."
-            ) from None
-        self._declare(plan)
-        if refused:
-            raise Exit(f"Bases non reprises : {', '.join(map(printable, refused))}.", code=1)
+                f"Date illisible{f' en {order}' * bool(order)} (VALID UNTIL) : "
+                f"{', '.join(sorted(unread) or dates)}. Écrivez-la AAAA-MM-JJ dans le fichier, ou "
+                "refaites-le par « PGDATESTYLE=ISO pg_dumpall »."
+            )
+        if len(orders) > 1:
+            example = next(one for one in dates if readings["DMY"][one] != readings["MDY"][one])
+            orders = [_ask_order(example)]
+        for one in server.roles.values():
+            one.end = readings[orders[0]].get(one.until)
+
+    def _try_schemas(self, plan: Plan) -> Iterator[tuple[str, str]]:
+        """Yield the name and the obstacles of each database whose schema fails."""
+        entries = plan.databases()
+        for one in self._to_load(plan):
+            job = self._job(plan, catalog_edit.entry(one.name, _given(entries[one.name])), one)
+            if self.request.check or not job.resumable():
+                try:
+                    notes = try_schema(job)
+                except ObstaclesError as error:
+                    yield one.name, str(error)
+                else:
+                    # The roles of the file are only created without LOGIN for the trial.
+                    own = (note for note in notes if not note.startswith("Rôles créés"))
+                    warn(own if self.request.check else ())
+
+    def _job(self, plan: Plan, target: Database, one: Survey) -> LoadJob:
+        rank = next(rank for rank, other in enumerate(plan.server.databases) if other is one)
+        job = self.request.job(target, one, partial(self.cursor.database, rank), self.command)
+        job.family = plan.roles.keys()
+        return job
+
+    def _to_load(self, plan: Plan) -> list[Survey]:
+        there = self.there.databases
+        return [one for one in plan.taken if not (one.name in there and self._loaded(one.name))]
 
     def _sql(self, sql: str) -> str:
         return run_sql(self.topology, self.leader, sql)
@@ -83,39 +163,51 @@ class DumpallLoad:
         return Outcome(**found) if found else None
 
     def _refusal(self, one: Survey) -> str:
+        rename = f"--source {shlex.quote(one.name)} --base AUTRE la charge sous un autre nom"
         if one.name in (*self.there.databases, *self.cluster.settings.databases):
-            return (
-                ""
-                if self._loaded(one.name)
-                else "ce nom est pris (--source et --base la renomment)"
-            )
+            return "" if self._loaded(one.name) else f"ce nom est pris ({rename})"
         try:
-            catalog_edit.added(self.cluster, one.name, loading.declaration(one.name, one))
-            LoadJob(self.topology, self.leader, Database(one.name), one).check()
+            # Its owner is checked later, with the other roles.
+            keys = {**loading.declaration(one.name, one), "owner": self.cluster.settings.app_user}
+            catalog_edit.added(self.cluster, one.name, keys)
         except CitadelleError as error:
-            return " ; ".join(str(error).split("\n  ")[1:]) or str(error)
+            return f"{catalog_edit.without_lines(error)} ({rename})"
         return ""
+
+    def _require_new_roles(self, plan: Plan) -> None:
+        ours = {*self._sql(f"SELECT rolname {self.marked};").splitlines()}
+        owners = {plan.owner(one): one.name for one in self._to_load(plan)}
+        taken = [
+            role
+            for role in sorted({*plan.roles, *owners} & self.there.roles.keys() - ours)
+            if not (role in owners and made_role(self.cluster, self.leader, owners[role], role))
+        ]
+        if taken:
+            raise CitadelleError(
+                f"Ces rôles existent déjà ici : {', '.join(taken)}. Rien n'est chargé : "
+                f"renommez-les à la source, ou {ONE_AT_A_TIME}."
+            )
 
     def _check(self, plan: Plan) -> Cluster:
         """Return the cluster as it will be declared; raise CitadelleError if that would fail."""
         if not (plan.taken or plan.roles):
             raise CitadelleError("Rien à charger.")
-        todo = [one for one in plan.taken if not self._loaded(one.name)]
+        todo = self._to_load(plan)
         if kept := ", ".join(one.name for one in plan.taken if one not in todo):
             warn(
                 [f"Déjà chargées, d'après le fichier d'alors : {kept} (« invoke db.drop » sinon)."]
             )
-        ours = {*self._sql(f"SELECT rolname {self.marked};").splitlines()}
-        if taken := sorted({*plan.roles, *map(plan.owner, todo)} & self.there.roles.keys() - ours):
+        try:
+            future = catalog_edit.extended(self.cluster, plan.databases(), plan.declared_roles())[1]
+        except CitadelleError as error:
             raise CitadelleError(
-                f"Ces rôles existent déjà ici : {', '.join(taken)}. Rien n'est chargé : "
-                "renommez-les à la source, ou prenez une base à la fois (--source NOM)."
-            )
-        future = catalog_edit.extended(self.cluster, plan.databases(), plan.declared_roles())[1]
+                f"{catalog_edit.without_lines(error)}\nRien n'est chargé : corrigez cela, ou "
+                f"{ONE_AT_A_TIME}."
+            ) from None
         if future.settings.declared != self.cluster.settings.declared:
             declared.check(future.topology, self.leader)
             planner.refuse_pending(self.cluster)
-        loading.require_free_space(self.topology, sum(one.size for one in todo))
+        loading.Space.of(self.topology).require(sum(one.size for one in todo))
         for one in todo:
             target = future.settings.catalog.database(one.name)
             warn(
@@ -127,14 +219,13 @@ class DumpallLoad:
     def _load_databases(self, plan: Plan, future: Cluster) -> None:
         if plan.roles.keys() - self.there.roles.keys():
             self._sql(f"{accounts.HIDE_FROM_LOGS}{plan.creation(self.mark)}")
-        with Steps().step("Chargement des bases") as report, closing(self.lines(report)) as sql:
-            for one, (_, dump) in zip(plan.server.databases, dumpall.parts(sql), strict=False):
-                if dump and one in plan.taken and not self._loaded(one.name):
-                    console.print(plain(f"    {one.name}"))
-                    target = future.settings.catalog.database(one.name)
-                    work = LoadJob(self.topology, self.leader, target, one, command=self.command)
-                    work.family = plan.roles.keys()
-                    loading.load(work, dump, report)
+        with Steps().step("Chargement des bases") as report, closing(self.cursor):
+            for one in self._to_load(plan):
+                console.print(plain(f"    {one.name}"))
+                job = self._job(plan, future.settings.catalog.database(one.name), one)
+                if job.resumable():
+                    console.print(plain(KEPT.format(one.name)), soft_wrap=True)
+                loading.load(job, report)
 
     def _declare(self, plan: Plan) -> None:
         cluster = catalog_edit.extend(self.cluster, plan.databases(), plan.declared_roles())
@@ -148,6 +239,8 @@ class DumpallLoad:
                 console.print(
                     plain(f"« {owner} » attend son mot de passe : « invoke db.password ».")
                 )
+        found = [*plan.differences(json.loads(self._sql(dumpall.ROLES)))]
+        console.print(plain(comparison.roles_verdict(found)), soft_wrap=True)
         unmarked = f"SELECT format('COMMENT ON ROLE %I IS NULL', rolname) {self.marked} \\gexec\n"
         notes = "".join(load_state.FORGOTTEN.format(literal(one.name)) for one in plan.taken)
         self._sql(f"BEGIN;\n{unmarked}{notes}COMMIT;")

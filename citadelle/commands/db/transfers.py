@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
-from contextlib import closing
-from functools import partial
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.tasks import task
@@ -15,20 +13,14 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.db.manage import declare, give_password, valid_name
+from citadelle.commands.db.manage import valid_name
 from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors, warn
 
 if TYPE_CHECKING:
     from citadelle.databases import dropping
-    from citadelle.databases.dump.load_job import Lines, Outcome, Report
     from citadelle.model.catalog import Database
-    from citadelle.model.cluster import Cluster
 
 AGAIN = "aucune base n'est à moitié chargée : relancez la même commande"
-SCRIPT = (
-    "Ce fichier est un script SQL, pas un pg_dump : rien ne dit s'il est entier. --script le joue "
-    "sous le rôle de la base."
-)
 
 
 @task(
@@ -39,9 +31,12 @@ SCRIPT = (
         "file": "Ce qu'a écrit pg_dump ou pg_dumpall : custom, directory, tar, SQL, ou SQL gzippé.",
         "base": "Une nouvelle base, ou une base vide ; sinon le nom que dit le dump, ou le sien.",
         "owner": "Le rôle d'une nouvelle base ; sinon, un rôle de son nom.",
-        "script": "Un script SQL, à jouer tel quel sous le rôle de la base.",
+        "script": "Accepter un script SQL, qui ne finit pas comme un pg_dump.",
         "source": "D'un pg_dumpall, ne prendre que cette base, sans les comptes.",
         "yes": "D'un pg_dumpall, charger sans confirmation les bases qui peuvent l'être.",
+        "check": "Essayer le schéma et dire chaque obstacle, sans rien charger.",
+        "skip_unsupported": "Charger tout ce qui peut l'être ; le reste va dans un fichier SQL.",
+        "date_order": "D'un pg_dumpall, l'ordre des dates ambiguës : DMY (jour/mois) ou MDY.",
     },
 )
 def db_load(
@@ -52,83 +47,40 @@ def db_load(
     script: bool = False,
     source: str = "",
     yes: bool = False,
+    check: bool = False,
+    skip_unsupported: bool = False,
+    date_order: str = "",
 ) -> None:
     """Charger un pg_dump dans une nouvelle base, avec ses extensions et ses rôles.
 
-    Tout ou rien. Exemple : invoke db.load dpi.dump --base dpi
+    Le schéma est essayé avant la copie des lignes. Exemple : invoke db.load dpi.dump --base dpi
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.commands.db import load_server
-    from citadelle.databases.dump import reader
-    from citadelle.databases.dump.reader import Kind
+    from citadelle.commands.db.load_file import Request, load_one
+    from citadelle.databases.dump import dumpall, reader
 
     with handle_errors(AGAIN), cluster_lock("db.load"):
         reader.require(path := Path(file).expanduser())
-        kind, cluster = reader.kind(path, script=script), current_cluster()
-        if (kind is Kind.SCRIPT) != script:
-            raise CitadelleError("Ce fichier est un dump : ôtez --script." if script else SCRIPT)
-        if (whole := kind is Kind.DUMPALL and not source) and (base or owner):
+        if date_order.upper() not in ("", *dumpall.DATE_ORDERS):
+            raise CitadelleError("--date-order vaut DMY (jour/mois) ou MDY (mois/jour).")
+        cluster = current_cluster()
+        dump = reader.DumpFile(cluster.topology, Patroni(cluster).require_leader(), path, script)
+        if (whole := dump.kind is reader.Kind.DUMPALL and not source) and (base or owner):
             raise CitadelleError(
                 "C'est un pg_dumpall : ôtez --base et --owner, ou ajoutez --source NOM."
             )
-        if source and kind is not Kind.DUMPALL:
+        if source and dump.kind is not reader.Kind.DUMPALL:
             raise CitadelleError(
                 "--source choisit une base d'un pg_dumpall ; ce fichier n'en est pas un."
             )
         if page := reader.misread_code_page(path):
             warn([f"PowerShell a lu ce dump en {page} : ses accents sont rétablis."])
-        lines = partial(reader.lines, cluster.topology, Patroni(cluster).require_leader(), path)
-        # A different file under the same name must not resume the earlier load.
-        identity = ["load", str(path.resolve()), path.stat().st_mtime_ns, owner]
-        command = json.dumps(identity + ([source] if source else []))
+        request = Request(cluster, dump, check, skip_unsupported)
         if whole:
-            # The file's date is ignored here: it may be corrected after one database has failed.
-            load_server.DumpallLoad(
-                cluster, lines, json.dumps(["dumpall", str(path.resolve())])
-            ).run(yes=yes)
-            return
-        _load(cluster, lines, command, _LoadOptions(path, base, owner, source, script))
-
-
-class _LoadOptions(NamedTuple):
-    path: Path
-    base: str
-    owner: str
-    source: str
-    script: bool
-
-
-def _load(
-    cluster: Cluster, lines: Callable[[Report], Lines], command: str, options: _LoadOptions
-) -> None:
-    """Load one database."""
-    from citadelle.clients.patroni import Patroni
-    from citadelle.databases.dump import dumpall, load_state, loading
-    from citadelle.databases.dump.dump_survey import Survey
-    from citadelle.databases.dump.load_job import LoadJob
-
-    path, base, owner, source, script = options
-    topology, leader, steps = cluster.topology, Patroni(cluster).require_leader(), Steps()
-    keys: dict[str, object] = {"owner": valid_name(owner) if owner else ""}
-    # Check the target before reading the dump, which can take a long time.
-    if base and not load_state.find(topology, leader, valid_name(base), command):
-        _target(cluster, leader, valid_name(base), keys)
-    with steps.step("Lecture du dump") as report, closing(lines(report)) as sql:
-        if source:
-            survey, rank = dumpall.one_database(sql, source)
+            load_server.DumpallLoad(request).run(yes=yes, date_order=date_order.upper())
         else:
-            survey = Survey(size=sum(map(len, sql))) if script else Survey.read(sql)
-    name = valid_name(base or survey.name or path.resolve().name.partition(".")[0])
-    if new := name not in cluster.settings.databases:
-        keys |= loading.declaration(name, survey)
-    if not (outcome := _resumed(cluster, leader, name, command)):
-        target = _target(cluster, leader, name, keys)
-        warn(() if script else loading.locale_warnings(topology, leader, target, survey))
-        with steps.step(f"Chargement de « {plain(name)} »") as report:
-            work = LoadJob(topology, leader, target, survey, command=command, script=script)
-            sql = dumpall.dump(lines(report), rank) if source else lines(report)
-            outcome = loading.load(work, sql, report)
-    _declare_loaded(cluster, name, keys if new else {}, outcome)
+            load_one(request, base, owner, source)
 
 
 @task(
@@ -142,6 +94,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     Exemple : invoke db.clone dpi dpi_recette
     """
     from citadelle.clients.patroni import Patroni
+    from citadelle.commands.db.load_file import checked_target, declare_loaded, resumed
     from citadelle.databases import declared
     from citadelle.databases.dump import loading
     from citadelle.databases.dump.source import Source
@@ -157,12 +110,12 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         if source in SYSTEM_DATABASES or source not in there:
             raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
         one = s.catalog.database(source) if source in s.databases else Database(source, source)
-        if outcome := _resumed(cluster, leader, name, command := json.dumps(["clone", source])):
-            _declare_loaded(cluster, name, {} if name in s.databases else _clone_keys(one), outcome)
+        if outcome := resumed(cluster, leader, name, command := json.dumps(["clone", source])):
+            declare_loaded(cluster, name, {} if name in s.databases else _clone_keys(one), outcome)
             return
         if name in s.databases:
             raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
-        target = _target(cluster, leader, name, keys := _clone_keys(one))
+        target = checked_target(cluster, leader, name, keys := _clone_keys(one))
         theirs = [
             one.owner,
             *map(one.group_role, GROUP_PROFILES),
@@ -173,20 +126,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
             outcome = loading.copy(
                 cluster, origin, target, report, apart_from=theirs, command=command
             )
-        _declare_loaded(cluster, name, keys, outcome)
-
-
-def _resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome | None:
-    """Return the outcome of an earlier run that loaded this database and was then interrupted."""
-    from citadelle.databases.dump import load_state, loader
-    from citadelle.databases.dump.load_job import Outcome
-
-    if not (found := load_state.find(cluster.topology, leader, name, command)):
-        return None
-    message = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
-    console.print(plain(message), soft_wrap=True)
-    loader.clear(cluster.topology, leader)
-    return Outcome(**found)
+        declare_loaded(cluster, name, keys, outcome)
 
 
 def _clone_keys(one: Database) -> dict[str, object]:
@@ -213,69 +153,6 @@ def _clone_keys(one: Database) -> dict[str, object]:
     }
 
 
-def _target(cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]) -> Database:
-    """Return the database to load; CitadelleError if loading or declaring it would fail."""
-    from citadelle.apply.plan import planner
-    from citadelle.databases import declared
-    from citadelle.databases.dump import loader, loading
-    from citadelle.model import catalog_edit
-    from citadelle.model.parsing.variables import WORKLOAD_DATABASES
-    from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
-
-    topology, s = cluster.topology, cluster.settings
-    given = {key: value for key, value in keys.items() if value}
-    loader.clear(topology, leader)
-    found = declared.observe(topology, leader)
-    if name in s.databases:
-        target = s.catalog.database(name)
-        if given.get("owner", target.owner) != target.owner:
-            raise CitadelleError(f"« {name} » est à « {target.owner} » : ôtez --owner.")
-        if name in found.databases:
-            loading.require_empty(topology, leader, name)
-    else:
-        if name in (*SYSTEM_DATABASES, *WORKLOAD_DATABASES):
-            raise CitadelleError(f"« {name} » est réservé au cluster : prenez un autre nom.")
-        future = catalog_edit.added(cluster, name, given)[1]
-        if name in found.databases:
-            raise CitadelleError(
-                f"PostgreSQL a déjà une base « {name} », non déclarée : « invoke db.add » la "
-                "déclare, « invoke db.drop » la supprime."
-            )
-        if "owner" not in given and name in found.roles:
-            raise CitadelleError(
-                f"PostgreSQL a déjà un rôle « {name} » : prenez un autre nom de base, ou dites à "
-                "qui elle sera (db.load --owner)."
-            )
-        declared.check(future.topology, leader)
-        target = future.settings.catalog.database(name)
-    planner.refuse_pending(cluster)
-    return target
-
-
-def _declare_loaded(
-    cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome
-) -> None:
-    """Declare a fully loaded database, and print how to connect to it."""
-    from citadelle.clients.patroni import Patroni
-    from citadelle.databases import accounts
-    from citadelle.databases.dump import load_state
-
-    warn(outcome.notes)
-    try:
-        cluster = declare(cluster, name, keys)
-    except CitadelleError as error:
-        raise CitadelleError(
-            f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
-        ) from None
-    one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
-    console.print(plain(outcome.shown(one.name)), soft_wrap=True)
-    if accounts.can_log_in(cluster.topology, leader, one.owner):
-        console.print(plain(f"« {one.owner} » garde son mot de passe."))
-    else:
-        give_password(cluster, one.name, one.owner)
-    load_state.forget(cluster.topology, leader, name)
-
-
 @task(
     name="drop",
     positional=["name"],
@@ -299,6 +176,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         one = dropping.plan_drop(cluster.topology, leader, name)
         future = cluster
         if listed := name in cluster.settings.databases:
+            one = replace(one, owners={*one.owners, *catalog_edit.visitors(cluster, name)})
             future = catalog_edit.removed(cluster, name)[1]
             if not one.begun:
                 planner.refuse_pending(cluster)
@@ -317,7 +195,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         gone, left = dropping.finish(cluster.topology, Patroni(cluster).require_leader(), one)
         lines = [f"« {name} » n'existe plus."]
         lines += [f"Rôles supprimés : {', '.join(gone)}."] if gone else []
-        lines += [f"Rôles gardés, qui servent ailleurs : {', '.join(left)}."] if left else []
+        lines += [f"Rôles gardés, déclarés ou utiles ailleurs : {', '.join(left)}."] if left else []
         console.print(plain("\n".join(lines)), soft_wrap=True)
 
 

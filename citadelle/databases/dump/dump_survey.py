@@ -1,4 +1,4 @@
-"""Survey a dump: find what it needs, and what only a superuser could load. Pure."""
+"""Survey a dump: collect its schema, and the roles and extensions that it needs. Pure."""
 
 from __future__ import annotations
 
@@ -8,35 +8,54 @@ from dataclasses import dataclass, field
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import EVERYBODY, Inventory
-from citadelle.databases.dump import dump_text
-from citadelle.databases.dump.dump_text import NAME, Rows, Statement
-from citadelle.model.parsing.quoting import LISTS, format_list
+from citadelle.databases.dump.dump_text import (
+    COMPLETE,
+    COPY,
+    NAME,
+    START,
+    TRUNCATED,
+    Comment,
+    Item,
+    Rows,
+    Statement,
+)
+from citadelle.model.parsing.quoting import LISTS, format_list, identifier
+
+SCRIPT = (
+    "Ce fichier est un script SQL, pas un pg_dump : rien ne dit s'il est entier. --script le joue "
+    "sous le rôle de la base."
+)
+NO_FOOTER = TRUNCATED.format(f"il lui manque la dernière ligne d'un pg_dump, « {COMPLETE} »")
 
 QUALIFIED = rf"{NAME}(?:\.{NAME})?"
+# Matches a role's name as pg_dump writes it. A statement that spells it otherwise is not rewritten.
+ROLE = r'(?!(?:public|(?:current|session)_(?:user|role))\b)(?:"_*"|[^\WA-Z]+\b)'
 # These patterns capture role names in the groups `owner`, `actor`, `grantee` and `subjects`.
-OWNER = rf"ALTER .* OWNER TO (?P<owner>{NAME});$"
-DEFAULTS = rf"ALTER DEFAULT PRIVILEGES FOR ROLE (?P<owner>{NAME}) "
-ACTOR = rf"SET SESSION AUTHORIZATION (?!DEFAULT;)(?P<actor>{NAME}|'_*');$"
-MAPPING = rf"CREATE USER MAPPING FOR (?!public )(?P<actor>{NAME}) "
+OWNER = rf"ALTER .* OWNER TO (?P<owner>{ROLE});$"
+DEFAULTS = rf"ALTER DEFAULT PRIVILEGES FOR ROLE (?P<owner>{ROLE}) "
+ACTOR = rf"SET SESSION AUTHORIZATION (?P<actor>{ROLE}|'_*');$"
+MAPPING = rf"CREATE USER MAPPING FOR (?P<actor>{ROLE}) "
 GRANTEE = (
-    r"(?:GRANT|REVOKE|ALTER DEFAULT PRIVILEGES) .* (?:TO|FROM) (?!PUBLIC;)"
-    rf"(?P<grantee>{NAME})(?: WITH GRANT OPTION)?;$"
+    r"(?:GRANT|REVOKE|ALTER DEFAULT PRIVILEGES) .* (?:TO|FROM) "
+    rf"(?P<grantee>{ROLE})(?: WITH GRANT OPTION)?;$"
 )
-POLICY = rf"CREATE POLICY [^(]* TO (?P<subjects>{NAME}(?:, {NAME})*)"
-EXTENSION = rf"CREATE EXTENSION IF NOT EXISTS ({NAME}) WITH SCHEMA ({NAME});"
+POLICY = rf"CREATE POLICY [^(]* TO (?P<subjects>{ROLE}(?:, {ROLE})*)"
+EXTENSION = rf"(?i)CREATE\s+EXTENSION\s+(?:IF\s+NOT\s+EXISTS\s+)?({NAME})(?:.*\bSCHEMA\s+({NAME}))?"
 SERVER = rf"CREATE SERVER ({NAME}) "
-RELATION = (
-    r"CREATE (?:UNLOGGED |FOREIGN |MATERIALIZED )?(?:TABLE|VIEW|SEQUENCE) " rf"({NAME}\.{NAME})"
+INSERT = re.compile(r'(?i)INSERT\s+INTO\s+((?:"[^"]*"|[\w.$])+)')
+LARGE_OBJECT = re.compile(
+    r"SELECT (?:pg_catalog\.)?lo(?:_\w+|write)\(|(?:ALTER|(?:GRANT|REVOKE|COMMENT)[A-Z, ]* ON) "
+    "LARGE OBJECT "
 )
 # Statements about the database itself rather than its contents (pg_dump --create).
 DATABASE = (
     r"(?:CREATE|ALTER|DROP|COMMENT ON) DATABASE |(?:GRANT|REVOKE) [A-Z, ]+ ON DATABASE "
-    rf"|ALTER ROLE {NAME} IN DATABASE |\\connect |\\encoding SQL_ASCII$"
+    rf"|ALTER ROLE {NAME} IN DATABASE |\\encoding SQL_ASCII$"
 )
+CONNECT = r"\\c(?:onnect)? "
 # The audit trigger in a dump of a Citadelle database; config/postgresql/base.sql.j2 recreates it.
 AUDIT_TRIGGER = r'(?:CREATE|ALTER) EVENT TRIGGER "?citadelle_audit"? '
 RESTRICT = r"\\(?:un)?restrict \w+$"
-ROUTINE = rf"CREATE (?:FUNCTION|PROCEDURE) ({QUALIFIED})\("
 DECIDED = (
     r"GRANT \S*(?:ALL|CREATE)|REVOKE TEMP|ALTER .* (?:CONNECTION LIMIT|IS_TEMPLATE) =|COMMENT "
 )
@@ -55,27 +74,17 @@ PRIVILEGE = (
     rf"(?:(ALTER DEFAULT PRIVILEGES) FOR ROLE {NAME}( IN SCHEMA {NAME})? )?"
     rf"((?:GRANT|REVOKE) .* ON (?!LARGE OBJECT ).*) (?:TO|FROM) ({NAME})( WITH GRANT OPTION)?;$"
 )
-REFUSED = {
-    rf"CREATE EVENT TRIGGER ({NAME})": "déclencheur d'événement",
-    rf"CREATE SUBSCRIPTION ({NAME})": "souscription",
-    rf"CREATE FOREIGN DATA WRAPPER ({NAME})": "connecteur de données étrangères",
-    rf"CREATE (?:OR REPLACE |TRUSTED |PROCEDURAL )*LANGUAGE ({NAME})": "langage",
-    rf"CREATE OPERATOR (?:CLASS|FAMILY) ({QUALIFIED})": "classe d'opérateurs",
-    rf"CREATE ACCESS METHOD ({NAME})": "méthode d'accès",
-    rf"CREATE TEXT SEARCH (?:PARSER|TEMPLATE) ({QUALIFIED})": "analyseur de texte",
-    rf"CREATE TYPE ({QUALIFIED}) \(\s*INTERNALLENGTH": "type de base",
-    r"CREATE CAST (\(.*\)) WITHOUT FUNCTION": "conversion binaire",
-    r"CREATE TRANSFORM (FOR \S+)": "transformation",
-    r"SECURITY LABEL (.*) IS ": "étiquette de sécurité",
-    rf"{ROUTINE}.*\n    LANGUAGE \w+[^\n]* LEAKPROOF": "fonction LEAKPROOF",
-    rf"CREATE USER MAPPING FOR public (SERVER {NAME})": "correspondance pour PUBLIC",
-    r"(\\\S*)": "commande de psql",
-}
+# Before version 9.6, the heading of these objects leaves out their table.
+OF_TABLE = ("CONSTRAINT", "FK CONSTRAINT", "DEFAULT", "TRIGGER", "RULE", "POLICY")
+TABLE = rf"(?:ALTER TABLE(?: ONLY)?|CREATE RULE .*? TO|CREATE .*? ON) (?:{NAME}\.)?({NAME})"
+# Until early 2018, pg_dump set the search path instead of qualifying names.
+SEARCH_PATH = rf"SET search_path = ({NAME})(?:, pg_catalog)?;"
+IN_A_SCHEMA = rf"(?:GRANT|REVOKE) .* ON (?:TABLE|SEQUENCE|FUNCTION|TYPE) ({NAME})[ (]"
 
 
 @dataclass
 class Survey:
-    """The findings of one pass over a dump; ``size`` is its data size, ``obstacles`` are French."""
+    """The findings of one pass over a dump; ``size`` is the size of the data that it went over."""
 
     name: str = ""
     owner: str = ""
@@ -92,8 +101,15 @@ class Survey:
     owners: set[str] = field(default_factory=set)
     actors: set[str] = field(default_factory=set)
     grantees: set[str] = field(default_factory=set)
-    obstacles: list[str] = field(default_factory=list)
     size: int = 0
+    # True if the text has the last line of a pg_dump, which other SQL may follow.
+    complete: bool = False
+    # The line where that other SQL begins, or 0.
+    appended: int = 0
+    # True for SQL that was accepted as a script, and does not begin like a pg_dump.
+    script: bool = False
+    # The statements without the data. For each table, an empty COPY or an EXPLAIN stands for them.
+    schema: list[Statement | Rows] = field(default_factory=list, repr=False, compare=False)
 
     @property
     def holds_data(self) -> bool:
@@ -103,88 +119,153 @@ class Survey:
         )
 
     @classmethod
-    def read(cls, lines: Iterable[bytes]) -> Survey:
-        """Survey a dump from its lines, reading them all."""
-        objects: dict[str, str] = {}
-        versions = [0]
+    def of(cls, items: Iterable[Item], *, script: bool = False) -> Survey:
+        """Survey a dump, reading all its items.
 
-        def heading(comment: Statement) -> None:
-            versions.extend(map(int, re.findall(r"^-- Dumped from \D+(\d+)", comment.text)))
-            if header := HEADING.match(comment.text.replace('"', "")):
-                schema = f"{header[3]}.".removeprefix("-.")
-                objects[f"{header[2]} {schema}{header[1]}"] = "" if header[4] == "-" else header[4]
-
-        found = cls.of(dump_text.read(lines, heading))
-        found.inventory.objects, found.version = objects, versions[-1]
-        return found
-
-    @classmethod
-    def of(cls, items: Iterable[Statement | Rows]) -> Survey:
-        """Survey a dump from its parsed statements and rows."""
-        found = cls()
+        Raises:
+            CitadelleError: if a pg_dump is truncated, or for other SQL unless it is a ``script``.
+        """
+        reading = _Reading(cls(script=script))
         for item in items:
             if isinstance(item, Rows):
-                found.size += len(item.data)
-            elif item.text.startswith(("INSERT ", "SELECT ")):
-                found.size += len(item.text)
-            elif item.match(DATABASE):
-                found._database(item)
-            elif not (item.match(RESTRICT) or re.match(AUDIT_TRIGGER, item.text)):
-                found._roles(item)
-                found._objects(item)
-        return found
+                reading.found.size += len(item.data)
+            elif isinstance(item, Comment):
+                reading.comment(item.text)
+            else:
+                reading.statement(item)
+        if reading.started or not (script or reading.found.complete):
+            raise CitadelleError(NO_FOOTER if reading.started else SCRIPT)
+        return reading.found
+
+
+@dataclass
+class _Reading:
+    """The state of the pass that fills a survey."""
+
+    found: Survey
+    begun: bool = False
+    # True between the first and the last line of a pg_dump.
+    started: bool = False
+    heading: re.Match[str] | None = None
+    search_path: str = ""
+    filled: set[str] = field(default_factory=set)
+    # Statements that follow appended rows may depend on them, so they cannot be tried without.
+    after_rows: bool = False
+
+    def comment(self, text: str) -> None:
+        if text in (START, COMPLETE):
+            self.started = text == START
+            self.found.script &= self.begun
+            self.found.complete |= text == COMPLETE
+        elif version := re.match(r"-- Dumped from \D+(\d+)", text):
+            self.found.version = int(version[1])
+        elif heading := HEADING.match(text.replace('"', "")):
+            self.heading = heading
+
+    def statement(self, one: Statement) -> None:
+        found, self.begun = self.found, True
+        if found.complete and not (self.started or found.appended or one.text[0] == "\\"):
+            found.appended = one.line
+        if insert := INSERT.match(one.text):
+            found.size += len(one.text)
+            if insert[1] not in self.filled:
+                self.filled.add(insert[1])
+                self._keep(Statement(f"EXPLAIN {insert[0]} DEFAULT VALUES;", one.codec, one.line))
+            self.after_rows = bool(found.appended)
+        elif LARGE_OBJECT.match(one.text):
+            found.size += len(one.text)
+            if not one.text.startswith("SELECT "):
+                self._roles(one)
+        else:
+            self._definition(one)
+
+    def _keep(self, *items: Statement | Rows) -> None:
+        if not (self.found.script or self.after_rows):
+            self.found.schema += items
+
+    def _definition(self, one: Statement) -> None:
+        if one.match(COPY):
+            self._keep(one, Rows(b"", last=True))
+            self.after_rows = bool(self.found.appended)
+        elif not one.text.startswith("REFRESH MATERIALIZED VIEW "):
+            self._keep(one)
+        if one.match(DATABASE):
+            self.heading = None
+            self._database(one)
+        elif not re.match(AUDIT_TRIGGER, one.text):
+            self._roles(one)
+            self._rights(one)
+            self._objects(one)
 
     def _database(self, one: Statement) -> None:
+        survey, settings = self.found, self.found.inventory.settings
         if one.match(DECIDED):
-            self.decided.append(one.text)
+            survey.decided.append(one.text)
         if found := one.match(rf"CREATE DATABASE ({NAME})"):
-            if self.name:
-                raise CitadelleError("Ce fichier a plusieurs bases : un pg_dump par base.")
-            self.name = one.name(found)
-            self.inventory.options = options(one)
-        elif found := one.match(rf"ALTER DATABASE {NAME} SET ({QUALIFIED}) TO (.*);"):
-            self.inventory.settings.setdefault(EVERYBODY, {}).update(setting(one, found))
+            if survey.name:
+                raise CitadelleError("Ce fichier a plusieurs bases : un fichier par base.")
+            survey.name, survey.inventory.options = one.name(found), options(one)
+        elif found := one.match(rf"ALTER DATABASE {NAME} SET ({QUALIFIED}) ?(?:TO|=) ?(.*);"):
+            settings.setdefault(EVERYBODY, {}).update(setting(one, found))
         elif found := one.match(ROLE_SETTING):
-            self.inventory.settings.setdefault(one.name(found), {}).update(setting(one, found, 2))
+            settings.setdefault(one.name(found), {}).update(setting(one, found, 2))
         elif found := one.match(OWNER):
-            self.owner = one.name(found)
+            survey.owner = one.name(found)
         elif found := one.match(rf"(GRANT|REVOKE) \S*(?:ALL|CONNECT).* (?:TO|FROM) ({NAME})"):
-            self.closed = found[1] == "REVOKE" if found[2] == "PUBLIC" else self.closed
-            self.connecting.update([one.name(found, 2)] if found[1] == "GRANT" else [])
+            survey.closed = found[1] == "REVOKE" if found[2] == "PUBLIC" else survey.closed
+            survey.connecting.update([one.name(found, 2)] if found[1] == "GRANT" else [])
 
     def _roles(self, one: Statement) -> None:
-        if one.match("CREATE ROLE "):
-            raise CitadelleError("Ce pg_dump crée des rôles : ôtez ces lignes, ils seront créés.")
-        if found := one.match(PRIVILEGE):
-            what = " ".join(
-                one.part(found, group).strip() for group in (1, 2, 3, 5) if found[group]
-            )
-            # Normalized across pg_dump versions, with or without --quote-all-identifiers.
-            self.inventory.rights.add(
-                (one.name(found, 4), re.sub(r'"|(?<=[(,]) ?(IN )?', "", what))
-            )
         for patterns, roles in (
-            ((OWNER, DEFAULTS), self.owners),
-            ((ACTOR, MAPPING), self.actors),
-            ((GRANTEE, POLICY), self.grantees),
+            ((OWNER, DEFAULTS), self.found.owners),
+            ((ACTOR, MAPPING), self.found.actors),
+            ((GRANTEE, POLICY), self.found.grantees),
         ):
             for found in filter(None, map(one.match, patterns)):
                 roles.update(one.names(found))
 
+    def _rights(self, one: Statement) -> None:
+        """Record a privilege in a form that does not depend on the version of pg_dump."""
+        if self.search_path and (found := one.match(IN_A_SCHEMA)):
+            one = one.replaced(found, 1, f"{identifier(self.search_path)}.{one.part(found)}")
+        if not (found := one.match(PRIVILEGE)):
+            return
+        what = " ".join(one.part(found, group).strip() for group in (1, 2, 3, 5) if found[group])
+        role, what, rights = one.name(found, 4), _normalized(what), self.found.inventory.rights
+        # Before version 9.6, pg_dump revokes everything first, then grants the defaults again.
+        if (undone := (role, what.replace("GRANT ALL ", "REVOKE ALL ", 1))) in rights:
+            rights.remove(undone)
+        elif not (role == "PUBLIC" and re.match("REVOKE ALL ON (TABLE|SEQUENCE|SCHEMA) ", what)):
+            rights.add((role, what))
+
     def _objects(self, one: Statement) -> None:
-        self.collations.update(one.name(found, 2) for found in collations(one))
+        self.found.collations.update(one.name(found, 2) for found in collations(one))
         if found := one.match(EXTENSION):
-            self.extensions[one.name(found)] = one.name(found, 2)
+            self.found.extensions[folded(one, found)] = folded(one, found, 2)
         elif found := one.match(SERVER):
-            self.servers.append(one.name(found))
-        elif found := one.match(rf"{ROUTINE}.*?\n    LANGUAGE ({NAME})"):
-            language = one.name(found, 2)
-            # The constructors of a range type are internal too, but are not dumped.
-            if language in ("c", "internal") or re.fullmatch(r"pl\w+u", language):
-                self.obstacles.append(f"fonction {one.part(found)}, en langage {language}")
-        for pattern, kind in REFUSED.items():
-            if found := one.match(pattern):
-                self.obstacles.append(f"{kind} {one.part(found)}")
+            self.found.servers.append(one.name(found))
+        elif found := one.match(SEARCH_PATH):
+            self.search_path = one.name(found)
+        if self.heading and not one.text.startswith("SET "):
+            name, kind, schema, owner = self.heading.groups()
+            if kind in OF_TABLE and (found := one.match(TABLE)):
+                table = one.name(found).replace('"', "")
+                name = f"{table} {name.removeprefix(f'{table} ')}"
+            key = _normalized(f"{kind} {f'{schema}.'.removeprefix('-.')}{name}")
+            self.found.inventory.objects[key] = "" if owner == "-" else owner
+            self.heading = None
+
+
+def _normalized(text: str) -> str:
+    """Drop the quotes of a description, and the schemas and IN modes of a routine's arguments."""
+    name, opening, arguments = text.replace('"', "").partition("(")
+    return name + opening + re.sub(r"\w+\.|(?:^|(?<=,)) ?(?:IN )?", "", arguments)
+
+
+def folded(one: Statement, found: re.Match[str], group: int = 1) -> str:
+    """Return the name in a match group as PostgreSQL reads it, or "" if the group is empty."""
+    written = one.part(found, group)
+    return one.name(found, group) if written.startswith('"') else written.lower()
 
 
 def options(creation: Statement) -> dict[str, str]:

@@ -6,32 +6,57 @@ The file contains the roles, then one pg_dump for each database.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import cached_property
-from itertools import chain, islice
+from itertools import chain
+from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.base.errors import CitadelleError
-from citadelle.databases import role_settings
-from citadelle.databases.dump import dump_survey, dump_text, load_job, loading
+from citadelle.databases import comparison, role_settings
+from citadelle.databases.dump import dump_survey, load_job, loading
 from citadelle.databases.dump.dump_survey import QUALIFIED, Survey
-from citadelle.databases.dump.dump_text import COMPLETE, NAME, START, Statement
-from citadelle.databases.dump.load_job import Lines
+from citadelle.databases.dump.dump_text import (
+    COMPLETE,
+    NAME,
+    START,
+    TRUNCATED,
+    Comment,
+    Item,
+    Items,
+    Statement,
+)
+from citadelle.databases.dump.load_job import Report
 from citadelle.model.catalog import Profile
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
-from citadelle.model.validation.catalog_rules import SYSTEM_ROLES
+from citadelle.model.validation.catalog_rules import SYSTEM_ROLES, cluster_users
 
 PRIVILEGED_ATTRIBUTES = ("SUPERUSER", "CREATEROLE", "CREATEDB", "REPLICATION", "BYPASSRLS")
 SCRAM = re.compile(r"SCRAM-SHA-256\$\d{1,6}:[\w+/=]+\$[\w+/=]+:[\w+/=]+")
 
-FIRST, LAST = (
-    b"-- PostgreSQL database cluster dump",
-    b"-- PostgreSQL database cluster dump complete",
-)
+FIRST, LAST = "-- PostgreSQL database cluster dump", "-- PostgreSQL database cluster dump complete"
+# The orders in which DateStyle may have put the day and the month.
+DATE_ORDERS = ("DMY", "MDY")
+# databases.yml takes the days from 1970 to 9999, and this many connections at most.
+LAST_SECOND, MAX_CONNECTIONS = 253402128000, 5000
+# A role's last day ends this many seconds after it begins.
+DAY = 86399
+# Selects what :meth:`Plan.differences` compares.
+ROLES = """
+SELECT json_object_agg(rolname, json_build_object('verifier', coalesce(rolpassword, ''),
+  'attributes', ARRAY[CASE WHEN rolcanlogin THEN 'LOGIN' END,
+    CASE WHEN NOT rolinherit THEN 'NOINHERIT' END, CASE WHEN rolsuper THEN 'SUPERUSER' END,
+    CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
+    CASE WHEN rolreplication THEN 'REPLICATION' END, CASE WHEN rolbypassrls THEN 'BYPASSRLS' END],
+  'end', extract(epoch FROM nullif(rolvaliduntil, 'infinity'))::float8,
+  'limit', coalesce(nullif(rolconnlimit, -1)::text, ''),
+  'settings', (SELECT setconfig FROM pg_db_role_setting WHERE (setrole, setdatabase) = (a.oid, 0)),
+  'groups', ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = a.oid)))
+FROM pg_authid a;
+"""
 # Statements that do not describe the server: session setup, role comments and --clean.
 NEEDLESS = r"\\|SET |DROP |COMMENT ON ROLE "
 
@@ -51,7 +76,8 @@ class Plan:
         return {
             name: one
             for name, one in self.server.roles.items()
-            if not (load_job.is_internal_role(self.settings, name) or name in SYSTEM_ROLES)
+            if not load_job.is_internal_role(self.settings, name)
+            if name not in (*SYSTEM_ROLES, *cluster_users(self.settings))
         }
 
     def owner(self, one: Survey) -> str:
@@ -82,8 +108,11 @@ class Plan:
                 entered = (d.name for d in self._accessible(name) if self.owner(d) != name)
                 keys["databases"] = dict.fromkeys(entered, str(Profile.CONNECT))
                 keys["settings"] = self._portable_settings(one)
-                keys |= {"connection_limit": one.limit, "expires": self._last_day(one.until)}
-            found[f"+{name}" if name in groups else name] = keys
+                limit = one.limit and str(min(int(one.limit), MAX_CONNECTIONS))
+                keys |= {"connection_limit": limit, "expires": self._last_day(one.end)}
+            # The entry of its database is enough to declare an owner, which then goes with it.
+            if name not in owners - groups or any(keys.values()):
+                found[f"+{name}" if name in groups else name] = keys
         return found
 
     def _portable_settings(self, one: Account) -> dict[str, str]:
@@ -101,13 +130,41 @@ class Plan:
             or (not one.closed and {*family} & (one.owners | one.grantees))
         ]
 
-    def _last_day(self, until: str) -> str:
-        if until in ("", "infinity"):
-            return ""
-        with suppress(ValueError, OverflowError):
-            end = datetime.fromisoformat(until) - timedelta(seconds=86399)
-            return end.astimezone(ZoneInfo(self.settings.time_zone)).date().isoformat()
-        return "1970-01-01"
+    def _last_day(self, end: float | None) -> str:
+        """Return the last day that is over at this time, so that no role lasts longer here."""
+        return "" if end is None else self._local(end - DAY).date().isoformat()
+
+    def _local(self, seconds: float) -> datetime:
+        zone = ZoneInfo(self.settings.time_zone)
+        return datetime.fromtimestamp(min(max(seconds, 0), LAST_SECOND), zone)
+
+    def differences(self, rows: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
+        """Yield how the roles that :data:`ROLES` selected differ from those of the file."""
+        here = {}
+        for name in self.roles.keys() & rows.keys():
+            one = Account(**rows[name])
+            one.attributes, one.settings = (
+                {*one.attributes},
+                role_settings.parse(one.settings or ()),
+            )
+            one.groups = {g: [] for g in one.groups if not g.endswith(f":{Profile.CONNECT}")}
+            here[name] = self._facts(one, self.roles[name])
+        source = {name: self._facts(one, one) for name, one in self.roles.items()}
+        return comparison.role_differences(source, here)
+
+    def _facts(self, one: Account, source: Account) -> dict[str, str]:
+        known = ("LOGIN", "NOINHERIT", *PRIVILEGED_ATTRIBUTES)
+        facts = {
+            "attributs": " ".join(word for word in known if word in one.attributes),
+            "groupes": ", ".join(sorted(one.groups)),
+        }
+        if "LOGIN" not in source.attributes:  # the rest only matters to a session
+            return facts
+        # A role that ends at midnight ends here one second earlier, with its last day.
+        end = "" if one.end is None else f"{self._local(one.end + 1):%Y-%m-%d %H:%M}"
+        password = "celui de la source" if one.verifier == source.verifier else "un autre"
+        facts |= {"mot de passe": one.verifier and password, "fin": end, "limite": one.limit}
+        return facts | {f"réglage {name}": value for name, value in one.settings.items()}
 
     def creation(self, mark: str) -> str:
         """Return SQL that creates the roles, without privileged attributes, and their grants."""
@@ -152,7 +209,9 @@ class Account:
 
     attributes: set[str] = field(default_factory=set)
     verifier: str = field(default="", repr=False)
+    # VALID UNTIL as the source wrote it, then in seconds since 1970 once PostgreSQL has read it.
     until: str = ""
+    end: float | None = None
     limit: str = ""
     settings: dict[str, str] = field(default_factory=dict)
     groups: dict[str, list[str]] = field(default_factory=dict)
@@ -167,19 +226,30 @@ class Server:
     others: list[str] = field(default_factory=list)
 
     @classmethod
-    def of(cls, lines: Iterator[bytes]) -> Server:
+    def of(cls, items: Iterable[Item]) -> Server:
         """Parse the whole file."""
         found = cls()
-        for between, dump in parts(lines):
+        # Before version 11, the statements on each database come with the roles.
+        described: dict[str, list[Statement]] = {}
+        for between, dump in parts(items):
             entered = ""
-            for one in dump_text.read([*between, COMPLETE]):
-                if isinstance(one, Statement):
+            for one in between:
+                if one.match(dump_survey.CONNECT):
+                    entered = _entered(one)
+                elif name := _described(one):
+                    described.setdefault(name, []).append(one)
+                else:
                     found._global(one)
-                    entered = one.text.split()[-1] if one.match(r"\\connect ") else entered
             if dump:
-                found.databases.append(survey := Survey.read(dump))
-                survey.name = survey.name or entered.strip('"')
+                found.databases.append(survey := Survey.of(chain(described.pop(entered, ()), dump)))
+                survey.name = survey.name or entered
         return found
+
+    @property
+    def dates(self) -> list[str]:
+        """The ends of validity of the accounts, as the source wrote them."""
+        accounts = (one for one in self.roles.values() if "LOGIN" in one.attributes)
+        return sorted({one.until for one in accounts} - {"", "infinity"})
 
     def _global(self, one: Statement) -> None:
         if found := one.match(rf"(?:CREATE|ALTER) ROLE ({NAME})"):
@@ -187,10 +257,21 @@ class Server:
         elif found := one.match(rf"GRANT ({NAME}) TO ({NAME})(.*)"):
             options = re.findall("ADMIN OPTION|(?:INHERIT|SET) (?:TRUE|FALSE)", found[3])
             self.roles.setdefault(one.name(found, 2), Account()).groups[one.name(found)] = options
-        elif one.match("CREATE DATABASE "):
-            raise CitadelleError("Ce fichier est trop ancien : prenez pg_dumpall 11 ou plus.")
         elif not one.match(NEEDLESS):
             self.others.append(one.text)
+
+
+def _entered(connect: Statement) -> str:
+    if found := re.search(r"""dbname='((?:[^'\\]|\\.)*)'""", connect.text):
+        return re.sub(r"\\(.)", r"\1", found[1]).replace('""', '"')
+    found = connect.match(rf"\S+ +({NAME})")
+    return connect.name(found) if found else ""
+
+
+def _described(one: Statement) -> str:
+    """Return the database that a statement creates or describes, or ""."""
+    found = one.match(dump_survey.DATABASE) and one.match(rf"(?!DROP).*?DATABASE ({NAME})")
+    return one.name(found) if found else ""
 
 
 def _describe(account: Account, one: Statement) -> None:
@@ -203,33 +284,59 @@ def _describe(account: Account, one: Statement) -> None:
         account.verifier, account.until, account.limit = values
 
 
-def parts(lines: Iterator[bytes]) -> Iterator[tuple[list[bytes], Lines | None]]:
-    """Yield each database's dump with the lines before it, then the final lines with None."""
-    between: list[bytes] = []
-    for line in lines:
-        if line.rstrip() != START:
-            between.append(line)
-            continue
-        dump = _dump(chain([line], lines))
-        yield between, (one for one in dump)
-        for _ in dump:  # skip what the caller did not read
-            continue
-        between = []
-    if LAST not in map(bytes.rstrip, between):
-        raise CitadelleError(dump_text.TRUNCATED)
+def dates_sql(dates: Iterable[str], order: str, zone: str) -> str:
+    """Return SQL that reads dates in one of ``DATE_ORDERS``; an invalid date gives null."""
+    return f"""
+SET datestyle = 'ISO, {order}'; SET timezone = {literal(zone)};
+SELECT json_object_agg(written, CASE WHEN pg_input_is_valid(written, 'timestamptz')
+  THEN extract(epoch FROM greatest(written::timestamptz, 'epoch'))::float8 END)
+FROM unnest(ARRAY[{", ".join(map(literal, dates))}]) AS written;
+"""  # noqa: S608  # literals
+
+
+def possible_orders(readings: Mapping[str, Mapping[str, float | None]]) -> list[str]:
+    """Return the orders that fit every date, leaving out those that would change nothing.
+
+    ``readings`` maps each order to the result of :func:`dates_sql`.
+    """
+    found: list[str] = []
+    for order, dates in readings.items():
+        # The German style, 31.12.2030, always has the day first.
+        german = order != "DMY" and any(re.match(r"\d+\.\d+\.", text) for text in dates)
+        if not (german or None in dates.values() or dates in (readings[one] for one in found)):
+            found.append(order)
+    return found
+
+
+def parts(items: Iterable[Item]) -> Iterator[tuple[list[Statement], Items | None]]:
+    """Yield each database's dump with the statements before it, then the last ones with None."""
+    between: list[Statement] = []
+    rest, complete = iter(items), False
+    for item in rest:
+        if isinstance(item, Statement):
+            between.append(item)
+        elif item == Comment(START):
+            dump = _dump(chain([item], rest))
+            yield between, (one for one in dump)
+            for _ in dump:  # skip what the caller did not read
+                continue
+            between, complete = [], False
+        complete |= item == Comment(LAST)
+    if not complete:
+        raise CitadelleError(TRUNCATED.format(f"il lui manque sa dernière ligne, « {LAST} »"))
     yield between, None
 
 
-def _dump(lines: Iterator[bytes]) -> Iterator[bytes]:
-    for line in lines:
-        yield line
-        if line == COMPLETE + b"\n":
+def _dump(items: Iterator[Item]) -> Iterator[Item]:
+    for item in items:
+        yield item
+        if isinstance(item, Comment) and item.text == COMPLETE:
             return
 
 
-def one_database(lines: Iterator[bytes], name: str) -> tuple[Survey, int]:
+def one_database(items: Iterable[Item], name: str) -> tuple[Survey, int]:
     """Return a database's survey, with its roles' global settings, and its index in the file."""
-    server = Server.of(lines)
+    server = Server.of(items)
     if name not in (names := [one.name for one in server.databases]):
         raise CitadelleError(f"Pas de base « {name} » dans ce fichier ({', '.join(names)}).")
     one = server.databases[rank := names.index(name)]
@@ -239,7 +346,30 @@ def one_database(lines: Iterator[bytes], name: str) -> tuple[Survey, int]:
     return one, rank
 
 
-def dump(lines: Lines, rank: int) -> Lines:
-    """Yield the lines of one database's dump."""
-    with closing(lines):
-        yield from next(islice(parts(lines), rank, None))[1] or ()
+class Cursor:
+    """Reads the databases of a file; one pass serves them all if they are asked for in order."""
+
+    def __init__(self, items: Callable[[Report], Items]) -> None:
+        self._items, self._rank = items, -1
+        self._report: Report = lambda _: None
+        self._open: Items | None = None
+        self._parts: Iterator[tuple[list[Statement], Items | None]] = iter(())
+
+    def database(self, rank: int, report: Report) -> Items:
+        """Yield the items of one database's dump."""
+        self._report = report
+        if self._open is None or rank <= self._rank:
+            self.close()
+            self._open = self._items(lambda text: self._report(text))  # noqa: PLW0108  # it changes
+            self._parts, self._rank = parts(self._open), -1
+        dump = None
+        while self._rank < rank:
+            dump, self._rank = next(self._parts, ([], None))[1], self._rank + 1
+        if dump is None:
+            raise CitadelleError("Le fichier a changé pendant sa lecture : relancez.")
+        yield from dump
+
+    def close(self) -> None:
+        """Close the file."""
+        if self._open is not None:
+            self._open.close()

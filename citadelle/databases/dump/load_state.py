@@ -1,12 +1,17 @@
-"""Record a loaded database until it is declared and open, so that its command can resume."""
+"""Record a loaded database until it is declared and open, so that its command can resume.
+
+A database whose rows are copied, but whose last statements failed, is kept under a name of its own.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import json
 from typing import Any
 
-from citadelle.clients.postgres import run_sql
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases.dump.loader import LOADER
+from citadelle.databases.dump.obstacles import SKIP
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import Topology
 
@@ -14,7 +19,8 @@ from citadelle.model.topology import Topology
 NOTED = """
 SET client_min_messages = warning;
 CREATE TABLE IF NOT EXISTS citadelle.loaded (base oid, command text, outcome text);
-INSERT INTO citadelle.loaded SELECT oid, {}, {} FROM pg_database WHERE datname = {};
+DELETE FROM citadelle.loaded USING pg_database d WHERE base = d.oid AND datname = {2};
+INSERT INTO citadelle.loaded SELECT oid, {0}, {1} FROM pg_database WHERE datname = {2};
 """
 FOUND = r"""
 SELECT format('SELECT outcome FROM citadelle.loaded WHERE base = %s::oid AND command = %L', oid, {})
@@ -25,6 +31,10 @@ SELECT 'SELECT json_object_agg(datname, command::json) FROM citadelle.loaded
   JOIN pg_database ON oid = base WHERE datname <> ''{LOADER}'''
 WHERE to_regclass('citadelle.loaded') IS NOT NULL \gexec
 """  # noqa: S608  # a constant
+KEPT = r"""
+SELECT format('SELECT outcome FROM citadelle.loaded WHERE base = %s::oid', oid)
+FROM pg_database WHERE datname = '{}' AND to_regclass('citadelle.loaded') IS NOT NULL \gexec
+"""
 STATUS_SECONDS = 6
 FORGOTTEN = """
 DELETE FROM citadelle.loaded WHERE base NOT IN (SELECT oid FROM pg_database WHERE datname <> {});
@@ -42,6 +52,33 @@ def find(topology: Topology, leader: str, name: str, command: str) -> dict[str, 
     return dict(json.loads(said.strip() or "{}"))
 
 
+def kept_name(name: str) -> str:
+    """Return the name under which an unfinished load of this database is kept."""
+    return f"{LOADER}_{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+
+
+def keep(topology: Topology, leader: str, name: str, command: str, state: object) -> None:
+    """Set the temporary database aside, with what its command needs to finish it."""
+    note(topology, leader, json.dumps(["kept", name, *json.loads(command)]), state)
+    run_sql(topology, leader, f"ALTER DATABASE {LOADER} RENAME TO {kept_name(name)};")
+
+
+def kept(topology: Topology, leader: str, name: str) -> dict[str, Any]:
+    """Return the state given to :func:`keep`; nothing if no load of this database is kept."""
+    return dict(json.loads(run_sql(topology, leader, KEPT.format(kept_name(name))).strip() or "{}"))
+
+
+def take_back(topology: Topology, leader: str, name: str) -> None:
+    """Make a kept database the temporary one again."""
+    run_sql(topology, leader, f"ALTER DATABASE {kept_name(name)} RENAME TO {LOADER};")
+
+
+def discard(topology: Topology, leader: str, name: str) -> None:
+    """Drop a kept database."""
+    sql = f"DROP DATABASE IF EXISTS {kept_name(name)} WITH (FORCE);"
+    run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
+
+
 def unfinished(topology: Topology, leader: str) -> dict[str, list[str]]:
     """Return, for each recorded database, the arguments of the task that finishes it."""
     rows = json.loads(run_sql(topology, leader, ALL, seconds=STATUS_SECONDS).strip() or "{}")
@@ -50,6 +87,8 @@ def unfinished(topology: Topology, leader: str) -> dict[str, list[str]]:
 
 def _arguments(name: str, kind: str, origin: str, *rest: str) -> list[str]:
     """Turn a command, as commands/db/transfers.py identifies it, back into a command line."""
+    if kind == "kept":
+        return [*_arguments(origin, *rest), SKIP]
     if kind == "clone":
         return ["db.clone", origin, name]
     # After the file's path, a load has its date, the owner and the database of a pg_dumpall.

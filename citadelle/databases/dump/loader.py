@@ -1,15 +1,19 @@
-r"""Run a dump as an unprivileged role, in a confined container.
+"""Run a dump as an unprivileged role, in a confined container.
 
 A dump is untrusted code, and so are the defaults, checks and index expressions that its rows
-trigger. The role logs in directly, so that no RESET leads back to the superuser, and psql rejects
-meta-commands (``\restrict``). Only one load runs at a time: callers hold the operator's lock.
+trigger. The role logs in directly, so that no RESET leads back to the superuser, and its client
+(player.py) only speaks SQL. Only one load runs at a time: callers hold the operator's lock.
 """
 
 from __future__ import annotations
 
+import json
+import re
 import secrets
-from collections.abc import Iterable
-from typing import IO
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import IO, Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
@@ -17,7 +21,10 @@ from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import accounts
-from citadelle.databases.dump.rewrite import Roles
+from citadelle.databases.dump import dump_survey, dump_text, obstacles, player
+from citadelle.databases.dump.dump_text import Rows, Statement
+from citadelle.databases.dump.obstacles import Failure
+from citadelle.databases.dump.rewrite import Roles, Step
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
@@ -38,11 +45,12 @@ UNLIMITED = {
     "temp_file_limit": -1,
     "log_min_duration_statement": -1,
     "default_transaction_read_only": 0,
+    "lc_messages": "'C'",  # obstacles.py reads them
 }
-PSQL = 'read -r PGPASSWORD; export PGPASSWORD; exec psql -X -v ON_ERROR_STOP=1 -At -d "$1"'
-# PostgreSQL only warns of a GRANT or a REVOKE that does nothing.
-UNGRANTED = ("WARNING:  no privileges", "WARNING:  not all privileges")
-LAST = b"RESET ROLE;\nSET client_min_messages = error;\nANALYZE;\n"
+# Every statement of a transaction depends on these, so their failure is never skipped.
+TRANSACTION = re.compile(
+    r"(?i)(?:BEGIN|START|COMMIT|END|ROLLBACK|ABORT|SAVEPOINT|RELEASE|(?:SET|PREPARE)\s+TRANSACTION)\b"
+)
 TERMINATE_SESSIONS = f"""
 SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{LOADER}';
 """  # noqa: S608  # ours
@@ -81,39 +89,110 @@ def create_roles(topology: Topology, leader: str, roles: Roles) -> None:
     run_sql(topology, leader, f"BEGIN;\n{sql}COMMIT;")
 
 
-def run(topology: Topology, leader: str, roles: Roles, sql: Iterable[bytes]) -> int:
-    """Run a dump in the temporary database, then ANALYZE; return the number of rows copied."""
-    password, ungranted, rows = _create_loader(topology, leader, roles), [], 0
-    # No CA file is mounted: SCRAM with channel binding authenticates the server.
-    dsn = (
-        f"host=127.0.0.1 port={topology.settings.pg_port} dbname={LOADER} user={LOADER} "
-        "sslmode=require channel_binding=require client_encoding=UTF8"
-    )
+@dataclass
+class Run:
+    """One session of the loader in the temporary database.
 
-    def feed(pipe: IO[bytes]) -> None:
-        pipe.write(f"{password}\n\\restrict {secrets.token_hex(32)}\n".encode())
-        pipe.writelines(sql)
-        pipe.write(LAST)
+    With ``skip``, it goes on after rows that fail, and adds a violated constraint as NOT VALID.
+    A ``trial`` has no rows, and always goes on. ``handwritten`` is the line from which COPY rows
+    are not counted, since they may be CSV or meet a trigger. ``start`` are our own first
+    statements. The other fields are the results.
+    """
 
-    def on_message(message: str) -> None:
-        if any(warning in message for warning in UNGRANTED):
-            ungranted.append(message)
+    roles: Roles
+    skip: bool = False
+    handwritten: int = 0
+    trial: bool = False
+    start: Sequence[str] = ()
+    rows: int = 0
+    failures: list[Failure] = field(default_factory=list)
+    _refused: list[Failure] = field(default_factory=list)
+    _codec: str = "utf-8"
 
-    container = confined(topology, leader, f"container:{namespace.owner(topology, leader)}")
-    argv, line = container.command("sh", "-c", PSQL, "sh", dsn, stdin=True), b""
-    try:
-        with streams.pipe_through("Le chargement", argv, feed, on_message) as lines:
-            for line in lines:
-                rows += int(line[5:]) if line[:5] == b"COPY " and line[5:-1].isdigit() else 0
-    except CitadelleError as error:
-        hint = "\n« invoke up » ouvre l'entrée à ce rôle." if "pg_hba.conf" in str(error) else ""
-        raise CitadelleError(f"{error}{hint}") from None
-    if ungranted:
-        raise CitadelleError("\n".join(("Des droits n'ont pas pu être repris :", *ungranted)))
-    if line != b"ANALYZE\n":
-        raise CitadelleError("Le chargement s'est arrêté avant la fin du dump.")
-    _drop_loader(topology, leader, roles)
-    return rows
+    def play(self, topology: Topology, leader: str, steps: Iterable[Step | Rows]) -> None:
+        """Send the steps, up to their end or to a failure that stops the run."""
+        # No CA file is mounted: SCRAM with channel binding authenticates the server.
+        dsn = (
+            f"host=127.0.0.1 port={topology.settings.pg_port} dbname={LOADER} user={LOADER} "
+            "sslmode=require channel_binding=require client_encoding=UTF8 "
+            f"password={_create_loader(topology, leader, self.roles)}\n"
+        )
+
+        def feed(pipe: IO[bytes]) -> None:
+            pipe.write(dsn.encode())
+            pipe.writelines(self._frames(steps))
+
+        container = confined(topology, leader, f"container:{namespace.owner(topology, leader)}")
+        program = Path(player.__file__).read_text(encoding="utf-8")
+        argv, ended = container.command("python3", "-c", program, stdin=True), False
+        try:
+            with streams.pipe_through("Le chargement", argv, feed) as lines:
+                for line in lines:
+                    ended = self._hear(json.loads(line))
+        except CitadelleError as error:
+            hint = (
+                "\n« invoke up » ouvre l'entrée à ce rôle." if "pg_hba.conf" in str(error) else ""
+            )
+            raise CitadelleError(f"{error}{hint}") from None
+        if not ended:
+            raise CitadelleError("Le chargement s'est arrêté avant la fin du dump.")
+        self.failures = sorted((*self.failures, *self._refused), key=lambda one: one.number)
+        if not any(one.stopped for one in self.failures):
+            release(topology, leader, self.roles)
+
+    def _hear(self, said: dict[str, Any]) -> bool:
+        """Record a line of the player's output, and tell whether it is the last one."""
+        if "rows" in said:
+            if said["open"]:
+                raise CitadelleError("Ce fichier finit sans COMMIT : rien n'est chargé.")
+            self.rows = said["rows"]
+            return True
+        if "unvalidated" in said:
+            self.failures[-1].unvalidated = True
+            return False
+        for key in said.keys() & {"head", "message", "detail", "context"}:
+            said[key] = said[key].encode("latin1").decode(self._codec, "replace")
+        one = Failure(label=obstacles.label(said.pop("head")), **said)
+        if not (self.failures and self.failures[-1].absorb(one)):
+            self.failures.append(one)
+        return one.stopped
+
+    def _frames(self, steps: Iterable[Step | Rows]) -> Iterator[bytes]:
+        for sql in (self.roles.set_role_sql(), *self.start):
+            yield player.frame(player.STOP, sql.encode())
+        rows = line = 0
+        for step in steps:
+            if isinstance(step, Step):
+                line = step.statement.line
+                yield from self._statement(step)
+                continue
+            yield player.frame(player.ROWS, step.data)
+            rows += step.data.count(b"\n")
+            if step.last:
+                expected = -1 if 0 < self.handwritten <= line else rows
+                yield player.frame(player.END_OF_ROWS, number=expected)
+                rows = 0
+        if not self.trial:
+            yield player.frame(player.STOP, b"RESET ROLE;")
+            yield player.frame(player.GO_ON, b"ANALYZE;")
+        yield player.frame(player.END)
+
+    def _statement(self, step: Step) -> Iterator[bytes]:
+        one = step.statement
+        if step.refusal:
+            label = obstacles.label(one.text)
+            self._refused.append(Failure(step.number, one.line, label, step.refusal))
+            return
+        self._codec = one.codec
+        yield player.frame(kind := self._kind(one), one.data, step.number, one.line)
+        if self.skip and kind == player.GO_ON and one.match(obstacles.CONSTRAINT):
+            yield player.frame(player.FALLBACK, one.data[:-1] + b" NOT VALID;", step.number)
+
+    def _kind(self, one: Statement) -> bytes:
+        if dump_survey.INSERT.match(one.text) or one.match(dump_text.COPY):
+            return player.GO_ON_IF_INVALID if self.skip or self.trial else player.STOP
+        fatal = TRANSACTION.match(one.text) or dump_survey.LARGE_OBJECT.match(one.text)
+        return player.STOP if fatal else player.GO_ON
 
 
 def _create_loader(topology: Topology, leader: str, roles: Roles) -> str:
@@ -138,7 +217,8 @@ COMMIT;
     return password
 
 
-def _drop_loader(topology: Topology, leader: str, roles: Roles) -> None:
+def release(topology: Topology, leader: str, roles: Roles) -> None:
+    """Drop the loader role, and give what it created to the owner."""
     sql = f"""{TERMINATE_SESSIONS}
 REASSIGN OWNED BY {LOADER} TO {identifier(roles.owner)};
 DROP OWNED BY {LOADER};

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import replace
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
 from itertools import chain
 
 from citadelle.base.errors import CitadelleError
@@ -19,17 +19,10 @@ from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
-from citadelle.databases.dump import dump_survey
+from citadelle.databases.dump import dump_survey, dump_text
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.dump_text import Statement
-from citadelle.databases.dump.load_job import (
-    NOT_LOADED,
-    Lines,
-    LoadJob,
-    Outcome,
-    Report,
-    with_progress,
-)
+from citadelle.databases.dump.dump_text import Items, Rows, Statement
+from citadelle.databases.dump.load_job import LoadJob, Outcome, Report, with_progress
 from citadelle.databases.dump.loader import LOADER, REPLACED
 from citadelle.databases.dump.source import Source
 from citadelle.deploy import render
@@ -158,31 +151,41 @@ def locale_warnings(
     yield from comparison.collation_differences(survey.collations, here["ENCODING"])
 
 
-def load(job: LoadJob, sql: Lines, report: Report) -> Outcome:
+def _prepared(job: LoadJob) -> bool:
+    """Tell whether a load replaces an empty database, and give it what that database has."""
+    topology, leader, target = job.topology, job.leader, job.target
+    if target.name not in declared.observe(topology, leader).databases:
+        return False
+    # These are recreated from databases.yml once the database has its final name.
+    later = {one.name for one in target.extensions} & extensions.BARRED.keys()
+    there = extensions.installed(topology, leader, target.name)
+    job.inherited = {name: schema for name, schema in there.items() if name not in later}
+    empty = Source.node(topology, leader, target.name)
+    job.entry = lambda: access_sql(empty, declared.observe(topology, leader).roles)
+    return True
+
+
+def trial(job: LoadJob, report: Report) -> list[str]:
+    """Run :meth:`LoadJob.trial` in a database like the one that :func:`load` creates."""
+    _prepared(job)
+    return job.trial(_creation_sql(job.topology, job.leader, job.target), report)
+
+
+def load(job: LoadJob, report: Report) -> Outcome:
     """Create a database from a dump; an existing empty database is replaced at the end.
 
     Raises:
-        CitadelleError: when anything would be missing; nothing has changed then.
+        CitadelleError: when anything would be missing; the target has not changed then.
     """
-    topology, leader, target, survey = job.topology, job.leader, job.target, job.survey
-    require_free_space(topology, survey.size)
-    creation = _creation_sql(topology, leader, target)
-    if target.name in declared.observe(topology, leader).databases:
-        # Also install the empty database's extensions; the dump's order and schemas come first.
-        there = extensions.installed(topology, leader, target.name)
-        # These are recreated from databases.yml once the database has its final name.
-        later = {one.name for one in target.extensions} & NOT_LOADED.keys()
-        there = {name: schema for name, schema in there.items() if name not in later}
-        job.survey = replace(survey, extensions=survey.extensions | there | survey.extensions)
-        empty = Source.node(topology, leader, target.name)
-        job.entry = lambda: access_sql(empty, declared.observe(topology, leader).roles)
-        with job.loaded_database(creation, sql, report) as outcome:
-            _enable_audit(job)
-            _replace(job)
-        return outcome
-    with job.loaded_database(creation, sql, report) as outcome:
+    replacing = _prepared(job)
+    with job.loaded_database(
+        _creation_sql(job.topology, job.leader, job.target), report
+    ) as outcome:
         _enable_audit(job)
-        job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
+        if replacing:
+            _replace(job)
+        else:
+            job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(job.target.name)};", "postgres")
     return outcome
 
 
@@ -238,25 +241,28 @@ def copy(
     topology, leader = cluster.topology, Patroni(cluster).require_leader()
     if target.name in declared.observe(topology, leader).databases:
         raise CitadelleError(f"PostgreSQL a déjà une base « {target.name} ».")
-    require_free_space(topology, int(source.ask("SELECT pg_database_size(current_database());")))
+    Space.of(topology).require(int(source.ask("SELECT pg_database_size(current_database());")))
     report("lecture des définitions")
-    others = f"{source.ask(LARGE_OBJECTS)}\n".encode().splitlines(keepends=True)
-    survey = Survey.read(chain(others, source.dump("--schema-only", "--create")))
+    others = f"{source.ask(LARGE_OBJECTS)}\n".encode()
+    survey = Survey.of(dump_text.read(chain([others], source.dump("--schema-only", "--create"))))
     survey.owner = former = apart_from[0] if apart_from else target.owner
     for base, setconfig in json.loads(source.ask(role_settings.OF_ROLE.format(literal(former)))):
         if apart_from and base is None:
             settings = survey.inventory.settings
             settings[former] = role_settings.parse(setconfig) | settings.get(former, {})
     same = apart_from is None
-    job = LoadJob(
-        topology, leader, target, survey, same_roles=same, trusted=True, strangers=apart_from or ()
-    )
-    job.command = command
+
+    def items(report: Report) -> Items:
+        with closing(source.dump()) as sql:
+            yield from dump_text.read(with_progress(sql, report))
+
+    job = LoadJob(topology, leader, target, survey, items, same_roles=same, trusted=True)
+    job.strangers, job.command = apart_from or (), command
     if same:
         job.entry = lambda: access_sql(source, declared.observe(topology, leader).roles)
-    with job.loaded_database(
-        source.ask(CREATION), with_progress(source.dump(), report), report
-    ) as outcome:
+    report("essai du schéma")
+    job.trial(creation := source.ask(CREATION), report)
+    with job.loaded_database(creation, report) as outcome:
         job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
 
@@ -277,21 +283,46 @@ def access_sql(source: Source, roles: Collection[str]) -> str:
     return sql
 
 
-def require_free_space(topology: Topology, size: int) -> None:
-    """Raise CitadelleError unless each reachable node has space for a database of this size."""
-    free: dict[str, int] = {}
-    for node in topology.pg:
-        try:
-            data = Source.node(topology, node, "postgres").ask("SHOW data_directory;")
-            output = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
-        except CitadelleError:  # a node that is down catches up later
-            continue
-        free[node] = int(output.split()[-1])
-    for node, available in free.items():
-        # Nodes of one machine may share a disk.
-        sharing = sum(topology.machine(other) == topology.machine(node) for other in free)
-        if (needed := SPACE_FACTOR * size * sharing) > available:
-            raise CitadelleError(
-                f"Pas assez de place sur {node} : {count(available / MEBI)} Mio libres, "
-                f"{count(needed / MEBI)} Mio nécessaires. Rien n'a été touché."
-            )
+@dataclass(frozen=True)
+class Space:
+    """The bytes that were free on each reachable node, and how many nodes may share its disk."""
+
+    nodes: Mapping[str, tuple[int, int]]
+
+    @classmethod
+    def of(cls, topology: Topology, leader: str = "", staged: int = 0) -> Space:
+        """Measure the nodes; ``staged`` bytes will also be written on the machine of ``leader``."""
+        free: dict[str, int] = {}
+        for node in topology.pg:
+            try:
+                data = Source.node(topology, node, "postgres").ask("SHOW data_directory;")
+                said = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
+            except CitadelleError:  # a node that is down catches up later
+                continue
+            beside = bool(staged) and topology.machine(node) == topology.machine(leader)
+            free[node] = max(int(said.split()[-1]) - staged * beside, 0)
+        machines = [*map(topology.machine, free)]
+        return cls({node: (free[node], machines.count(topology.machine(node))) for node in free})
+
+    def lacking(self, size: int) -> str:
+        """Say, in French, which node has no space for a database of this size, if any."""
+        for node, (available, sharing) in self.nodes.items():
+            if (needed := SPACE_FACTOR * size * sharing) > available:
+                return (
+                    f"Pas assez de place sur {node} : {count(available / MEBI)} Mio libres, "
+                    f"{count(needed / MEBI)} Mio nécessaires."
+                )
+        return ""
+
+    def require(self, size: int) -> None:
+        """Raise CitadelleError unless each node has space for a database of this size."""
+        if problem := self.lacking(size):
+            raise CitadelleError(f"{problem} Rien n'est chargé.")
+
+    def guard(self, items: Items) -> Items:
+        """Yield the items of a dump whose size is unknown, as long as they fit."""
+        size = 0
+        with closing(items):
+            for item in items:
+                self.require(size := size + len(item.data if isinstance(item, Rows) else item.text))
+                yield item

@@ -10,32 +10,41 @@ import codecs
 import gzip
 import io
 import re
-import shutil
 import tarfile
 import time
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from enum import Enum, auto
-from functools import cache
+from functools import cache, cached_property
 from itertools import islice
 from pathlib import Path
 from typing import IO, Any, cast
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import count
 from citadelle.clients import streams
 from citadelle.clients.oneoff import jobs
-from citadelle.clients.oneoff.confined import Volume
+from citadelle.clients.oneoff.confined import Tmpfs, Volume
 from citadelle.databases.dump import dump_text, dumpall, loader
-from citadelle.databases.dump.dump_text import ENCODING
-from citadelle.databases.dump.load_job import Lines, Report, with_progress
+from citadelle.databases.dump.dump_text import ENCODING, Items
+from citadelle.databases.dump.load_job import Chunks, Report, with_progress
 from citadelle.model.topology import Topology
 
 GZIP, CUSTOM, CONTENTS = b"\x1f\x8b", b"PGDMP", "toc.dat"
 HEAD_LINES = 100
-RESTORE = "exec pg_restore --create --file=-"
-# A directory dump is first copied into an anonymous volume of pg_restore's container.
-UNPACKED = f"tar --extract --directory=/tmp && {RESTORE} /tmp"
+WORK = "/tmp"  # noqa: S108  # in pg_restore's container
+RESTORE = "pg_restore --create"
+# Converts what a list of contents names, except the rows; only that list is read from the archive.
+WITHOUT_ROWS = (
+    r"sed -i '/^[0-9]*; [0-9]* [0-9]* \(TABLE DATA\|BLOBS\) /d' /tmp/list && "
+    f"exec {RESTORE} --use-list=/tmp/list --file=-"
+)
+# pg_restore cannot read a directory from a pipe, so it is first copied into an anonymous volume.
+UNPACKED = f"tar --extract --directory=/tmp && exec {RESTORE} --file=- /tmp"
+# That volume's disk may hold etcd, so the copy must leave this many bytes free.
+SPARE_BYTES = 1 << 30
 
 BOM_CODECS = {
     codecs.BOM_UTF8: "utf-8-sig",
@@ -84,34 +93,25 @@ def require(path: Path) -> None:
 
 
 class Kind(Enum):
-    """The kind of an input file: pg_dump output, pg_dumpall output or an SQL script."""
+    """The kind of an input: an archive of pg_dump, pg_dumpall output, or any other SQL."""
 
-    DUMP = auto()
+    ARCHIVE = auto()
     DUMPALL = auto()
-    SCRIPT = auto()
+    SQL = auto()
 
 
-def kind(path: Path, *, script: bool = False) -> Kind:
-    """Detect a file's kind; with ``script``, a whole pg_dump and the SQL after it are a script."""
+def kind(path: Path) -> Kind:
+    """Detect a file's kind from its first lines."""
     if path.is_dir():
-        return Kind.DUMP
+        return Kind.ARCHIVE
     with _opened(path) as file:
         if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
-            return Kind.DUMP
-        sql = map(bytes.rstrip, text_lines(file, misread_code_page(path)))
-        if dumpall.FIRST in (head := [*islice(sql, HEAD_LINES)]):
-            return Kind.DUMPALL
-        if not any(head) or b"\0" in b"".join(head):
-            raise CitadelleError(
-                f"{path} est vide, ou n'est ni un pg_dump ni du SQL (zip, zstd ?)."
-            )
-        if dump_text.START in head and not script:
-            return Kind.DUMP
-        if dump_text.COMPLETE in head or dump_text.COMPLETE in sql:
-            return Kind.SCRIPT if script else Kind.DUMP
-        if dump_text.START in head:
-            raise CitadelleError(f"{path} est un pg_dump tronqué.")
-    return Kind.SCRIPT
+            return Kind.ARCHIVE
+        sql = text_lines(file, misread_code_page(path))
+        head = [line.rstrip() for line in islice(sql, HEAD_LINES)]
+    if not any(head) or b"\0" in b"".join(head):
+        raise CitadelleError(f"{path} est vide, ou n'est ni un pg_dump ni du SQL (zip, zstd ?).")
+    return Kind.DUMPALL if dumpall.FIRST.encode() in head else Kind.SQL
 
 
 @cache
@@ -123,41 +123,104 @@ def misread_code_page(path: Path) -> str:
         return detect_code_page(file) if bom_codec(file) else ""
 
 
-def lines(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
-    """Yield the SQL lines of a dump file or directory."""
-    return (_directory if path.is_dir() else _file)(topology, leader, path, report)
+@dataclass(frozen=True)
+class DumpFile:
+    """A file or directory to load; ``script`` accepts SQL that does not end like a pg_dump."""
 
+    topology: Topology
+    leader: str
+    path: Path
+    script: bool = False
 
-def _directory(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
-    members = sorted(one for one in path.iterdir() if one.is_file())
-    progress = _Progress(sum(one.stat().st_size for one in members), report)
+    @cached_property
+    def kind(self) -> Kind:
+        """What the file is."""
+        return kind(self.path)
 
-    def feed(pipe: IO[bytes]) -> None:
-        with tarfile.open(fileobj=pipe, mode="w|") as archive:
-            for one in members:
-                header = tarfile.TarInfo(one.name)
-                header.size = one.stat().st_size
-                with progress.open(one) as file:
-                    archive.addfile(header, file)
+    @property
+    def size(self) -> int:
+        """Its size on the disk."""
+        return sum(one.stat().st_size for one in self._members)
 
-    container = loader.confined(topology, leader, "none", Volume("", "/tmp"))  # noqa: S108  # its own
-    argv = container.command("sh", "-c", UNPACKED, stdin=True)
-    with streams.pipe_through("pg_restore", argv, feed) as sql:
-        yield from with_progress(sql, report)
+    @property
+    def stamp(self) -> str:
+        """A text that changes when the file does."""
+        return f"{self.size} {max(one.stat().st_mtime_ns for one in self._members)}"
 
+    @property
+    def _members(self) -> list[Path]:
+        path = self.path
+        return sorted(one for one in path.iterdir() if one.is_file()) if path.is_dir() else [path]
 
-def _file(topology: Topology, leader: str, path: Path, report: Report) -> Lines:
-    with _opened(path, report) as file:
-        start = file.peek(len(CONTENTS))
-        if not start.startswith((CUSTOM, CONTENTS.encode())):
-            yield from text_lines(file, misread_code_page(path))
+    def items(self, report: Report) -> Items:
+        """Yield every statement, comment and row."""
+        with closing(self.chunks(report)) as chunks:
+            yield from dump_text.read(chunks, script=self.script)
+
+    def definitions(self, report: Report) -> Items:
+        """Yield at least every statement that does not bring rows, as fast as the format allows."""
+        if self.kind is not Kind.ARCHIVE:
+            yield from self.items(report)
             return
-        script = f"{RESTORE} --format={'custom' if start.startswith(CUSTOM) else 'tar'}"
-        argv = loader.confined(topology, leader).command("sh", "-c", script, stdin=True)
-        with streams.pipe_through(
-            "pg_restore", argv, lambda to: shutil.copyfileobj(file, to)
-        ) as sql:
+        with _opened(self.path / CONTENTS if self.path.is_dir() else self.path) as file:
+            if self.path.is_dir():
+                script, archive = f"cat > /tmp/{CONTENTS} && {RESTORE} --list /tmp", WORK
+            else:  # tee ends with pg_restore, and so keeps only the start of the archive
+                script = f"tee /tmp/start | {RESTORE} --list {_format(file)}"
+                archive = f"{_format(file)} /tmp/start"
+            script += f" > /tmp/list && {WITHOUT_ROWS} {archive}"
+            work = Tmpfs(WORK, loader.NOBODY)
+            with closing(self._restore(script, lambda to: _send(file, to), work)) as chunks:
+                yield from dump_text.read(chunks)
+
+    def chunks(self, report: Report) -> Chunks:
+        """Yield the SQL."""
+        if self.path.is_dir():
+            yield from self._directory(report)
+            return
+        with _opened(self.path, report) as file:
+            if self.kind is Kind.ARCHIVE:
+                script = f"exec {RESTORE} --file=- {_format(file)}"
+                yield from self._restore(script, lambda to: _send(file, to))
+            else:
+                sql = text_lines(file, misread_code_page(self.path))
+                yield from streams.blocks(file) if sql is file else sql
+
+    def _restore(self, script: str, feed: streams.Feed, *mounts: Tmpfs | Volume) -> Chunks:
+        container = loader.confined(self.topology, self.leader, "none", *mounts)
+        argv = container.command("sh", "-c", script, stdin=True)
+        with streams.pipe_through("pg_restore", argv, feed, by_block=True) as sql:
             yield from sql
+
+    def _directory(self, report: Report) -> Chunks:
+        progress, volume = _Progress(self.size, report), Volume("", WORK)
+        container = loader.confined(self.topology, self.leader, "none", volume)
+        free = int(container.run("df", "-B1", "--output=avail", WORK).split()[-1])
+        if free < (needed := self.size + SPARE_BYTES):
+            raise CitadelleError(
+                f"Pas assez de place pour copier ce dossier sur la machine de {self.leader} : "
+                f"{count(free / jobs.MEBI)} Mio libres, {count(needed / jobs.MEBI)} Mio "
+                f"nécessaires. Chargez plutôt son SQL : « {RESTORE} --file=dump.sql DOSSIER »."
+            )
+
+        def feed(pipe: IO[bytes]) -> None:
+            with tarfile.open(fileobj=pipe, mode="w|") as archive:
+                for one in self._members:
+                    header = tarfile.TarInfo(one.name)
+                    header.size = one.stat().st_size
+                    with progress.open(one) as file:
+                        archive.addfile(header, file)
+
+        with closing(self._restore(UNPACKED, feed, volume)) as sql:
+            yield from with_progress(sql, report)
+
+
+def _format(file: io.BufferedReader[Any]) -> str:
+    return f"--format={'custom' if file.peek(len(CUSTOM)).startswith(CUSTOM) else 'tar'}"
+
+
+def _send(file: io.BufferedReader[Any], pipe: IO[bytes]) -> None:
+    pipe.writelines(streams.blocks(file))
 
 
 @contextmanager

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
+from citadelle.databases import extensions
 from citadelle.databases.dump import dump_survey
-from citadelle.databases.dump.dump_text import NAME, Rows, Statement
+from citadelle.databases.dump.dump_text import NAME, Comment, Item, Rows, Statement
 from citadelle.model.parsing import locales
 from citadelle.model.parsing.quoting import identifier, literal
 
@@ -30,10 +31,34 @@ EXISTING = (
     r"(?:CREATE|ALTER|COMMENT ON) (SCHEMA|EXTENSION|SERVER|PUBLICATION) "
     rf"(?:IF NOT EXISTS )?({NAME})"
 )
+CREATION = (
+    rf"(?i)CREATE\s+(SCHEMA|EXTENSION)(\s+)(?!IF\s|AUTHORIZATION\s)({NAME})(?!.*AUTHORIZATION)"
+)
 # `invoke db.dump` writes these blocks. They are skipped, because the roles are created beforehand.
 CREATED_ROLE = "DO 'BEGIN IF pg_catalog.to_regrole("
 # The statements that pg_dump --clean writes before the first CREATE.
 CLEANING = r"DROP |ALTER [^(]* DROP |SELECT pg_catalog.lo_unlink"
+# PL/pgSQL is always there, and these psql commands only change what psql prints or when it stops.
+NEEDLESS = (
+    r"CREATE (?:OR REPLACE )?PROCEDURAL LANGUAGE plpgsql;"
+    r"|\\(?:q?echo|timing|pset|set (?:ON_ERROR_STOP|ECHO|QUIET|VERBOSITY))\b"
+)
+# Only a superuser may create these objects, and that superuser must remain their owner.
+SUPERUSER_OWNED = (
+    r"ALTER (?:EVENT TRIGGER|FOREIGN DATA WRAPPER|SUBSCRIPTION|(?:PROCEDURAL )?LANGUAGE) "
+    rf"{NAME} OWNER TO "
+)
+# These are the reasons for which a statement is not sent to PostgreSQL.
+PSQL_COMMAND, BARRED_EXTENSION, SYSTEM_PRIVILEGE = "psql", "extension", "privilege"
+
+
+@dataclass(frozen=True)
+class Step:
+    """A rewritten statement; ``number`` is its rank in the file, counted from 1."""
+
+    number: int
+    statement: Statement
+    refusal: str = ""
 
 
 @dataclass(frozen=True)
@@ -83,7 +108,7 @@ class Rewriter:
 
     ``present`` holds the kind and name of the objects created beforehand. ``reserved`` maps the
     superuser's objects to the privileges that a dump may grant on them. A ``trusted`` dump, taken
-    from one of our servers, may grant any privilege.
+    from one of our servers, may grant any privilege. A ``script`` may drop and recreate anything.
     """
 
     roles: Roles
@@ -91,37 +116,50 @@ class Rewriter:
     reserved: Mapping[tuple[str, ...], Collection[str]]
     trusted: bool = False
     encoding: str = "UTF8"
+    script: bool = False
     later: list[str] = field(default_factory=list)
-    refused: list[str] = field(default_factory=list)
     notes: dict[str, None] = field(default_factory=dict)
     # The objects that pass from one of the cluster's internal roles to the owner.
     given: list[str] = field(default_factory=list)
-    relations: list[str] = field(default_factory=list)
-    rows: int = 0
     begun: bool = False
 
-    def sql(self, items: Iterable[Statement | Rows]) -> Iterator[bytes]:
-        """Yield the SQL to send to psql."""
-        yield f"{self.roles.set_role_sql()}\n".encode()
+    def steps(self, items: Iterable[Item]) -> Iterator[Step | Rows]:
+        """Yield what must be sent to PostgreSQL."""
+        number = 0
         for item in items:
             if isinstance(item, Rows):
-                self.rows += item.count
-                yield item.data
-            elif text := self._statement(item):
-                yield f"{text}\n".encode(item.codec, "surrogateescape")
+                yield item
+            elif not isinstance(item, Comment):
+                number += 1
+                if item.text.startswith("INSERT "):
+                    yield Step(number, item)
+                elif self._needless(item) or self._defer_publication(item):
+                    continue
+                elif refusal := self._refusal(item):
+                    yield Step(number, item, refusal)
+                elif text := self._statement(item):
+                    yield Step(number, replace(item, text=text))
+
+    def _refusal(self, one: Statement) -> str:
+        if one.text.startswith("\\"):
+            return PSQL_COMMAND
+        if not self.script and (found := one.match(dump_survey.EXTENSION)):
+            return BARRED_EXTENSION if dump_survey.folded(one, found) in extensions.BARRED else ""
+        found = one.match(RIGHT)
+        system = found and one.names(found, "object")[0] in ("pg_catalog", "information_schema")
+        return SYSTEM_PRIVILEGE if found and system and self._granted(one, found) == [] else ""
 
     def _statement(self, one: Statement) -> str:
-        if one.text.startswith("INSERT "):
-            return one.text
-        if self._needless(one) or self._defer_publication(one):
-            return ""
-        if found := one.match(dump_survey.RELATION):
-            self.relations.append(one.part(found))
         if found := one.match(rf"SET default_tablespace = ({NAME});"):
             self.notes[f"Ce qui était dans le tablespace {one.part(found)} est avec le reste."] = (
                 None
             )
             return ""
+        if found := one.match(CREATION):
+            key = (found[1].upper(), dump_survey.folded(one, found, 3))
+            return (
+                one.replaced(found, 2, " IF NOT EXISTS ").text if key in self.present else one.text
+            )
         return self._with_roles(self._with_collations(one))
 
     def _with_collations(self, one: Statement) -> Statement:
@@ -183,17 +221,19 @@ class Rewriter:
         return one.replaced(found, 1, ", ".join(subjects.values())).text
 
     def _needless(self, one: Statement) -> bool:
-        if one.match(f"{dump_survey.DATABASE}|{dump_survey.RESTRICT}") or re.match(
-            dump_survey.AUDIT_TRIGGER, one.text
+        if one.match(
+            f"{dump_survey.DATABASE}|{dump_survey.RESTRICT}|{NEEDLESS}|{SUPERUSER_OWNED}"
+        ) or re.match(f"{dump_survey.AUDIT_TRIGGER}|{re.escape(CREATED_ROLE)}", one.text):
+            return True
+        self.begun |= one.text[:6].upper() == "CREATE"
+        if not self.begun and (
+            one.match(dump_survey.CONNECT) or (one.match(CLEANING) and not self.script)
         ):
             return True
-        if one.text.startswith(CREATED_ROLE):
-            return True
-        self.begun |= one.text.startswith("CREATE ")
-        if not self.begun and one.match(CLEANING):
-            return True
         if (found := one.match(EXISTING)) and (found[1], one.name(found, 2)) in self.present:
-            return found[1] != "SCHEMA" or one.text.startswith("CREATE ")
+            if one.text.startswith("CREATE "):
+                return not self.script or found[1] == "SERVER"
+            return found[1] != "SCHEMA" and not (self.script and one.text.startswith("ALTER EXT"))
         found = one.match(dump_survey.GRANTEE)
         return bool(found and one.name(found) in self.roles.ignored)
 
@@ -211,22 +251,25 @@ class Rewriter:
             self.later.append(f"ALTER PUBLICATION {name} ADD TABLES IN SCHEMA {schema};")
         return bool(found)
 
+    def _granted(self, one: Statement, found: re.Match[str]) -> list[str] | None:
+        """Return the privileges that may be applied, or None unless the object is reserved."""
+        kind = "FUNCTION" if found["kind"] == "PROCEDURE" else found["kind"]
+        if (allowed := self.reserved.get((kind, *one.names(found, "object")))) is None:
+            return None
+        rights = found["rights"].split(",")
+        if self.trusted or found["verb"] == "REVOKE":
+            return rights
+        return [] if found["option"] else [right for right in allowed if {right, "ALL"} & {*rights}]
+
     def _defer_privilege(self, one: Statement) -> bool:
         """Defer to the superuser a privilege on its objects, such as an extension's function."""
-        if not (found := one.match(RIGHT)):
+        if not (found := one.match(RIGHT)) or (rights := self._granted(one, found)) is None:
             return False
-        names = one.names(found, "object")
-        kind = "FUNCTION" if found["kind"] == "PROCEDURE" else found["kind"]
-        if (allowed := self.reserved.get((kind, *names))) is None:
-            return False
-        rights = found["rights"].split(",")
-        if not self.trusted and found["verb"] == "GRANT":
-            rights = [right for right in allowed if {right, "ALL"} & {*rights}]
-            if not rights or found["option"]:
-                self.refused.append(one.text)
-                return True
-            if kind == "TABLE" and {*rights} != {*found["rights"].split(",")}:
-                what = one.part(found, "object")
-                self.notes[f"{what} est à une extension : {', '.join(allowed)} au plus."] = None
+        if not rights:
+            self.notes[f"Non repris, car l'objet est au superutilisateur : {one.text}"] = None
+            return True
+        if found["kind"] == "TABLE" and {*rights} != {*found["rights"].split(",")}:
+            what = one.part(found, "object")
+            self.notes[f"{what} est à une extension : {', '.join(rights)} au plus."] = None
         self.later.append(one.replaced(found, "rights", ",".join(rights)).text)
         return True

@@ -59,12 +59,12 @@ class Source:
         ).strip()
 
     def dump(self, *options: str) -> Generator[bytes, None, None]:
-        """Yield the lines of pg_dump's output, in the database's own encoding."""
+        """Yield pg_dump's output by blocks, in the database's own encoding."""
         argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
         argv = engine.exec_command(self.container, *argv, user=self.account, stdin=True)
         try:
-            with streams.pipe_through("pg_dump", argv, lambda _: None) as lines:
-                yield from lines
+            with streams.pipe_through("pg_dump", argv, lambda _: None, by_block=True) as sql:
+                yield from sql
         except BaseException:
             with suppress(CitadelleError):  # the source may be what failed
                 self.ask(ABANDONED.format(self.mark))

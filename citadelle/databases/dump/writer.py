@@ -13,7 +13,7 @@ from pathlib import Path
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
 from citadelle.databases.dump import dump_survey, dump_text, load_job
-from citadelle.databases.dump.dump_text import NAME, Rows, Statement
+from citadelle.databases.dump.dump_text import END_OF_ROWS, NAME, Comment, Rows, Statement
 from citadelle.databases.dump.source import Source
 from citadelle.model.catalog import GROUP_PROFILES, Database
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
@@ -74,16 +74,23 @@ class Dump:
 
     def _sql(self, lines: Iterable[bytes]) -> Iterator[bytes]:
         created: set[str] = set()
-        comments: list[Statement] = []
-        for item in dump_text.read(lines, comments.append):
+        complete = False
+        comments: list[Comment] = []
+        for item in dump_text.read(lines):
+            if isinstance(item, Comment):
+                comments.append(item)
+                complete |= item.text == dump_text.COMPLETE
+                continue
             if isinstance(item, Rows):
-                self.rows += item.count
-                yield item.data
+                self.rows += item.data.count(b"\n")
+                yield item.data + END_OF_ROWS * item.last
                 continue
             if text := self._statement(item, created):
                 before = "".join(f"{comment.text}\n" for comment in comments)
                 yield f"{before}{text}\n".encode(item.codec, "surrogateescape")
             comments.clear()
+        if not complete:
+            raise CitadelleError("pg_dump s'est arrêté avant la fin : relancez.")
         yield "".join(f"{comment.text}\n" for comment in comments).encode()
 
     def _statement(self, one: Statement, created: set[str]) -> str:
@@ -107,6 +114,8 @@ class Dump:
             suffixed(own.owner, READER_SUFFIX),
             suffixed(own.owner, SECOND_SUFFIX),
         )
+        if any(one.name == role for one in self.settings.catalog.roles):
+            return False
         return role in derived or (
             load_job.is_internal_role(self.settings, role) and role[:3] != "pg_"
         )

@@ -96,10 +96,15 @@ def _slots(s: Settings, database: Database) -> Iterator[str]:
             yield refusal(slot.line, f"« {slot.role} » est un groupe : nommez un compte")
 
 
+def cluster_users(s: Settings) -> set[str]:
+    """Return the user names of ``.env`` that no application's role may take."""
+    users = {getattr(s, name.lower()) for name, kind in KINDS.items() if kind == "user"}
+    return users - {s.app_user}
+
+
 def _role(s: Settings, role: Role) -> Iterator[str]:
-    internal = {getattr(s, name.lower()) for name, kind in KINDS.items() if kind == "user"}
     name = role.name
-    if role.line and (name in (*SYSTEM_ROLES, *internal - {s.app_user}) or _is_reserved(name)):
+    if role.line and (name in (*SYSTEM_ROLES, *cluster_users(s)) or _is_reserved(name)):
         yield f"le rôle « {name} » est réservé à PostgreSQL ou au cluster : prenez un autre nom"
     elif name.startswith("pg_"):
         yield f"« {name} » : PostgreSQL garde les rôles en pg_ ; donnez plutôt un profil"

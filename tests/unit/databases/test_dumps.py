@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.databases import dropping
 from citadelle.databases.dump import dump_text, loading, reader
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.rewrite import Rewriter, Roles
+from citadelle.databases.dump.rewrite import SYSTEM_PRIVILEGE, Rewriter, Roles, Step
 from citadelle.model.parsing.quoting import parse_list
 
 END = "\n-- PostgreSQL database dump complete\n"
@@ -33,7 +33,13 @@ def _read(text, encoding="utf-8"):
 
 def _rewritten(text, roles=ROLES):
     rewriter = Rewriter(roles, {("SCHEMA", "public")}, RESERVED, trusted=roles.same)
-    return b"".join([*rewriter.sql(_read(text))][1:]).decode().strip(), rewriter
+    return "".join(map(_text, rewriter.steps(_read(text)))).strip(), rewriter
+
+
+def _text(step):
+    if isinstance(step, Step):
+        return f"{step.refusal or step.statement.text}\n"
+    return (step.data + dump_text.END_OF_ROWS * step.last).decode()
 
 
 @pytest.mark.parametrize(
@@ -107,32 +113,21 @@ def test_a_file_opens_nothing_of_the_superuser():
     text = "GRANT ALL ON FUNCTION pg_catalog.pg_read_file(text) TO chef;\n"
     given, rewriter = _rewritten(text + "GRANT ALL ON TABLE public.spatial_ref_sys TO chef;")
 
-    assert (given, len(rewriter.refused)) == ("", 1)
+    assert given == SYSTEM_PRIVILEGE
     assert rewriter.later == ['GRANT SELECT,INSERT ON TABLE public.spatial_ref_sys TO "chef";']
 
 
-@pytest.mark.parametrize("text", ["", "SELECT 'a", "COPY t FROM stdin;\n1\n", END + "SELECT 1;"])
+@pytest.mark.parametrize("text", ["", "SELECT 'a", "COPY t FROM stdin;\n1\n", END + "SELECT 1"])
 def test_a_dump_must_reach_its_end(text):
     """One cut between two statements would load without an error."""
     with pytest.raises(CitadelleError, match="tronqué"):
-        Survey.of(dump_text.read(text.encode().splitlines(keepends=True)))
+        Survey.of(dump_text.read([f"{dump_text.START}\n{text}".encode()]))
 
 
 def test_a_name_cannot_lose_its_closing_quote():
     """Names of roles go into the superuser's SQL."""
     with pytest.raises(CitadelleError, match="octet nul"):
         Survey.of(_read('ALTER TABLE t OWNER TO "a\0";'))
-
-
-def test_each_obstacle_is_named():
-    """All at once, before anything is touched."""
-    text = (
-        "CREATE FUNCTION s.f(a text) RETURNS int\n    LANGUAGE c STRICT\n    AS 'x', 'y';\n"
-        "CREATE SUBSCRIPTION abo CONNECTION 'password=secret' PUBLICATION p;\n"
-        "CREATE EVENT TRIGGER citadelle_audit ON ddl_command_end EXECUTE FUNCTION f();\n"
-    )
-
-    assert Survey.of(_read(text)).obstacles == ["fonction s.f, en langage c", "souscription abo"]
 
 
 def test_the_database_is_declared_as_the_dump_says():
@@ -175,8 +170,8 @@ def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
     """PowerShell takes UTF-8 for the console's code page."""
     (path := tmp_path / "x.sql").write_bytes(data)
 
-    assert reader.kind(path) is reader.Kind.DUMP
-    assert b"".join(reader.lines(None, "", path, lambda _: None)).decode() == DUMP
+    assert reader.kind(path) is reader.Kind.SQL
+    assert b"".join(reader.DumpFile(None, "", path).chunks(lambda _: None)).decode() == DUMP
 
 
 @pytest.mark.parametrize(
@@ -198,4 +193,4 @@ def test_a_damaged_file_is_no_script(tmp_path, data, said):
     (path := tmp_path / "x.sql").write_bytes(data)
 
     with pytest.raises(CitadelleError, match=said):
-        reader.kind(path, script=True)
+        Survey.of(reader.DumpFile(None, "", path, script=True).items(lambda _: None), script=True)

@@ -1,0 +1,196 @@
+"""Load one database for `db.load`, and check and declare the target of a load or a clone."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+from urllib.parse import quote
+
+from citadelle.apply.plan import planner
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.clients.patroni import Patroni
+from citadelle.commands.db.manage import declare, give_password, valid_name
+from citadelle.commands.shared import warn
+from citadelle.databases import accounts, declared
+from citadelle.databases.dump import dumpall, load_state, loader, loading
+from citadelle.databases.dump.dump_survey import Survey
+from citadelle.databases.dump.dump_text import Items
+from citadelle.databases.dump.load_job import FileOptions, LoadJob, Outcome, Report
+from citadelle.databases.dump.loading import Space
+from citadelle.databases.dump.reader import DumpFile, Kind
+from citadelle.model import catalog_edit
+from citadelle.model.catalog import Database
+from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.variables import WORKLOAD_DATABASES
+from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
+
+CHECKED = (
+    "Essai réussi ; rien n'est chargé. Seule la copie dira si les lignes respectent leurs "
+    "contraintes."
+)
+KEPT = "Les lignes de « {} » sont déjà copiées : seuls les ordres en échec sont rejoués."
+# An archive is measured before its load unless this many times its size would fit.
+COMPRESSION = 20
+
+
+@dataclass(frozen=True)
+class Request:
+    """What `db.load` is asked to do with a file: only ``check`` it, or ``skip`` what fails."""
+
+    cluster: Cluster
+    dump: DumpFile
+    check: bool
+    skip: bool
+
+    def job(
+        self, target: Database, survey: Survey, items: Callable[[Report], Items], command: str
+    ) -> LoadJob:
+        """Return the load of one database of the file."""
+        dump = self.dump
+        left_out = self.cluster.home.build / "non-repris" / f"{quote(target.name, safe='')}.sql"
+        options = FileOptions(dump.stamp, left_out, dump.kind is not Kind.ARCHIVE, self.skip)
+        return LoadJob(dump.topology, dump.leader, target, survey, items, options, command=command)
+
+
+def try_schema(job: LoadJob) -> list[str]:
+    """Run a job's trial as a step, and return its notes."""
+    what = "script" if job.survey.script else "schéma"
+    with Steps().step(f"Essai du {what} de « {plain(job.target.name)} »") as report:
+        return loading.trial(job, report)
+
+
+def load_one(request: Request, base: str, owner: str, source: str) -> None:
+    """Load the file, or the database ``source`` of a pg_dumpall."""
+    cluster, dump = request.cluster, request.dump
+    topology, leader, path = cluster.topology, dump.leader, dump.path.resolve()
+    # A different file under the same name must not resume the earlier load.
+    identity = ["load", str(path), path.stat().st_mtime_ns, owner]
+    command = json.dumps(identity + ([source] if source else []))
+    keys: dict[str, object] = {"owner": valid_name(owner) if owner else ""}
+    # Check the target before reading an SQL file, which can take a long time.
+    early = base and dump.kind is not Kind.ARCHIVE
+    if early and not load_state.find(topology, leader, valid_name(base), command):
+        checked_target(cluster, leader, valid_name(base), keys)
+    with closing(dumpall.Cursor(dump.items)) as cursor:
+        survey, items = _survey(dump, source, cursor)
+        name = valid_name(base or survey.name or path.name.partition(".")[0])
+        if new := name not in cluster.settings.databases:
+            keys |= loading.declaration(name, survey)
+        if request.check or not (outcome := resumed(cluster, leader, name, command)):
+            job = request.job(checked_target(cluster, leader, name, keys), survey, items, command)
+            _prepare(request, job)
+            if request.check:
+                console.print(CHECKED, soft_wrap=True)
+                return
+            with Steps().step(f"Chargement de « {plain(name)} »") as report:
+                outcome = loading.load(job, report)
+    declare_loaded(cluster, name, keys if new else {}, outcome)
+
+
+def _survey(
+    dump: DumpFile, source: str, cursor: dumpall.Cursor
+) -> tuple[Survey, Callable[[Report], Items]]:
+    """Return the survey of the database to load, and the function that reads it again."""
+    with Steps().step("Lecture du dump") as report, closing(dump.definitions(report)) as items:
+        if not source:
+            return Survey.of(items, script=dump.script), dump.items
+        survey, rank = dumpall.one_database(items, source)
+    return survey, partial(cursor.database, rank)
+
+
+def _prepare(request: Request, job: LoadJob) -> None:
+    """Raise CitadelleError for all that can be known to fail before any row is copied."""
+    dump, survey = request.dump, job.survey
+    if not request.check and job.resumable():
+        console.print(plain(KEPT.format(job.target.name)), soft_wrap=True)
+        return
+    if not survey.script:
+        warn(loading.locale_warnings(job.topology, job.leader, job.target, survey))
+    space = Space.of(job.topology, job.leader, dump.size if dump.path.is_dir() else 0)
+    space.require(dump.size if dump.kind is Kind.ARCHIVE else survey.size)
+    # The trial of a script would be its whole load, which already lists every obstacle.
+    if request.check or not survey.script:
+        notes = try_schema(job)
+        warn(notes if request.check else ())
+    if dump.kind is Kind.ARCHIVE:
+        job.items = lambda report: space.guard(dump.items(report))
+        if request.check or space.lacking(COMPRESSION * dump.size):
+            with Steps().step("Lecture des lignes") as report:
+                space.require(sum(map(len, dump.chunks(report))))
+
+
+def resumed(cluster: Cluster, leader: str, name: str, command: str) -> Outcome | None:
+    """Return the outcome of an earlier run that loaded this database and was then interrupted."""
+    if not (found := load_state.find(cluster.topology, leader, name, command)):
+        return None
+    message = f"« {name} » a été remplie par cette commande, interrompue : rien n'est recopié."
+    console.print(plain(message), soft_wrap=True)
+    loader.clear(cluster.topology, leader)
+    return Outcome(**found)
+
+
+def made_role(cluster: Cluster, leader: str, name: str, role: str = "") -> bool:
+    """Tell whether a role, by default a database's namesake, came from its unfinished load."""
+    kept = load_state.kept(cluster.topology, leader, name)
+    return bool(kept) and (role or name) in kept["roles"]["new"]
+
+
+def checked_target(
+    cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
+) -> Database:
+    """Return the database to load; CitadelleError if loading or declaring it would fail."""
+    topology, s = cluster.topology, cluster.settings
+    given = {key: value for key, value in keys.items() if value}
+    loader.clear(topology, leader)
+    found = declared.observe(topology, leader)
+    if name in s.databases:
+        target = s.catalog.database(name)
+        if given.get("owner", target.owner) != target.owner:
+            raise CitadelleError(f"« {name} » est à « {target.owner} » : ôtez --owner.")
+        if name in found.databases:
+            loading.require_empty(topology, leader, name)
+    else:
+        if name in (*SYSTEM_DATABASES, *WORKLOAD_DATABASES):
+            raise CitadelleError(f"« {name} » est réservé au cluster : prenez un autre nom.")
+        try:
+            future = catalog_edit.added(cluster, name, given)[1]
+        except CitadelleError as error:
+            raise CitadelleError(catalog_edit.without_lines(error)) from None
+        if name in found.databases:
+            raise CitadelleError(
+                f"PostgreSQL a déjà une base « {name} », non déclarée : « invoke db.add » la "
+                "déclare, « invoke db.drop » la supprime."
+            )
+        if "owner" not in given and name in found.roles and not made_role(cluster, leader, name):
+            raise CitadelleError(
+                f"PostgreSQL a déjà un rôle « {name} » : prenez un autre nom de base, ou dites à "
+                "qui elle sera (db.load --owner)."
+            )
+        declared.check(future.topology, leader)
+        target = future.settings.catalog.database(name)
+    planner.refuse_pending(cluster)
+    return target
+
+
+def declare_loaded(
+    cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome
+) -> None:
+    """Declare a fully loaded database, and print how to connect to it."""
+    warn(outcome.notes)
+    try:
+        cluster = declare(cluster, name, keys)
+    except CitadelleError as error:
+        raise CitadelleError(
+            f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
+        ) from None
+    one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
+    console.print(plain(outcome.shown(one.name)), soft_wrap=True)
+    if accounts.can_log_in(cluster.topology, leader, one.owner):
+        console.print(plain(f"« {one.owner} » garde son mot de passe."))
+    else:
+        give_password(cluster, one.name, one.owner)
+    load_state.forget(cluster.topology, leader, name)

@@ -117,7 +117,8 @@ def read(chunks: Iterable[bytes], *, script: bool = False) -> Items:
 
 def _whole_lines(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Regroup chunks into large blocks that end with a line."""
-    taken, size = [], 0
+    taken: list[bytes] = []
+    size = 0
     for chunk in chunks:
         if (size := size + len(chunk)) >= BLOCK and (end := chunk.rfind(b"\n") + 1):
             yield b"".join((*taken, chunk[:end]))

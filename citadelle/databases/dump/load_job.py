@@ -141,7 +141,9 @@ class _Progress:
 
     @classmethod
     def parse(cls, state: Mapping[str, Any]) -> _Progress:
-        roles = {k: frozenset(v) if isinstance(v, list) else v for k, v in state["roles"].items()}
+        roles: dict[str, Any] = {
+            k: frozenset(v) if isinstance(v, list) else v for k, v in state["roles"].items()
+        }
         present = [(kind, name) for kind, name in state["present"]]
         return cls(Roles(**roles), present, state["notes"], state["rows"], state["failed"])
 

@@ -121,7 +121,8 @@ class _Session:
         return error
 
     def _execute(self, sql: bytes) -> Error:
-        self.warning = error = {}
+        error: Error = {}
+        self.warning = {}
         expected = -1
         self.link.send_query(sql)
         while result := self.link.get_result():

@@ -122,6 +122,8 @@ class Rewriter:
     # The objects that pass from one of the cluster's internal roles to the owner.
     given: list[str] = field(default_factory=list)
     begun: bool = False
+    # True once an object is created; a \connect would then lead to another database.
+    filled: bool = False
 
     def steps(self, items: Iterable[Item]) -> Iterator[Step | Rows]:
         """Yield what must be sent to PostgreSQL."""
@@ -138,6 +140,7 @@ class Rewriter:
                 elif refusal := self._refusal(item):
                     yield Step(number, item, refusal)
                 elif text := self._statement(item):
+                    self.filled |= text[:6].upper() == "CREATE"
                     yield Step(number, replace(item, text=text))
 
     def _refusal(self, one: Statement) -> str:
@@ -226,9 +229,8 @@ class Rewriter:
         ) or re.match(f"{dump_survey.AUDIT_TRIGGER}|{re.escape(CREATED_ROLE)}", one.text):
             return True
         self.begun |= one.text[:6].upper() == "CREATE"
-        if not self.begun and (
-            one.match(dump_survey.CONNECT) or (one.match(CLEANING) and not self.script)
-        ):
+        cleaning = not (self.begun or self.script) and one.match(CLEANING)
+        if cleaning or (not self.filled and one.match(dump_survey.CONNECT)):
             return True
         if (found := one.match(EXISTING)) and (found[1], one.name(found, 2)) in self.present:
             if one.text.startswith("CREATE "):

@@ -235,11 +235,16 @@ class Catalog:
                 yield role, refusal(line, f"{role.name} : {message}")
 
     def accounts(self, role: Role) -> tuple[str, ...]:
-        """Return a role's login names; `db.password` gives a database owner two more."""
+        """Return a role's login names; `db.password` gives a database owner two more.
+
+        A declared role keeps its name, even if it is that of the read-only account.
+        """
         own = () if role.group else (role.name,)
         if all(one.owner != role.name for one in self.databases):
             return own
-        return (*own, suffixed(role.name, SECOND_SUFFIX), suffixed(role.name, READER_SUFFIX))
+        second, reader = (suffixed(role.name, end) for end in (SECOND_SUFFIX, READER_SUFFIX))
+        taken = any(one.name == reader for one in self.roles)
+        return (*own, second) if taken else (*own, second, reader)
 
     def accesses(self, *, ldap: bool = False) -> list[Access]:
         """Return who may connect to each database, in order, by SCRAM or else by LDAP."""

@@ -29,6 +29,8 @@ from citadelle.model.topology import Topology
 
 # The admin console is this virtual database.
 CONSOLE = "pgbouncer"
+# No application enters this entry, by which the pooler reads passwords and settings.
+LOOKUP = "postgres"
 # In this pool mode, a client keeps its server connection until it disconnects.
 SESSION = "session"
 # PgBouncer answers this to a RESUME without a PAUSE (src/admin.c).
@@ -152,7 +154,7 @@ def served_databases(connection: Connection) -> dict[str, tuple[int, int, bool]]
     """Return each application database's port, connection limit, and whether it is session-mode."""
     found = {}
     for row in _rows(connection, "SHOW DATABASES"):
-        if row["name"] not in (CONSOLE, "postgres"):
+        if row["name"] not in (CONSOLE, LOOKUP):
             session = row["pool_mode"] == SESSION
             # The other of these two settings varies with the demand.
             bound = row["pool_size" if session else "max_connections"]
@@ -192,13 +194,17 @@ def pools(connection: Connection) -> list[dict[str, Any]]:
 
 
 def logging_in(connection: Connection) -> int:
-    """Return how many connections to PostgreSQL are being opened."""
-    return sum(int(row["sv_login"]) for row in pools(connection))
+    """Return how many connections to PostgreSQL the transaction pools are opening.
+
+    A session pool opens one for each client, and may never stop.
+    """
+    return sum(int(row["sv_login"]) for row in pools(connection) if row["pool_mode"] != SESSION)
 
 
 def client_rows(connection: Connection) -> list[dict[str, Any]]:
-    """Return the rows of ``SHOW CLIENTS``, except the console's."""
-    return [row for row in _rows(connection, "SHOW CLIENTS") if row["database"] != CONSOLE]
+    """Return the rows of ``SHOW CLIENTS``, except the console's and the pooler's own."""
+    rows = _rows(connection, "SHOW CLIENTS")
+    return [row for row in rows if row["database"] not in (CONSOLE, LOOKUP)]
 
 
 def server_rows(connection: Connection) -> list[dict[str, Any]]:
@@ -216,6 +222,12 @@ def transactions(connection: Connection) -> dict[str, int]:
     return {
         row["database"]: int(row["total_xact_count"]) for row in _rows(connection, "SHOW STATS")
     }
+
+
+def login_rates(connection: Connection) -> dict[str, int]:
+    """Return the logins per second of the last minute, by database."""
+    rows = _rows(connection, "SHOW STATS")
+    return {row["database"]: int(row.get("avg_client_login_count", 0)) for row in rows}
 
 
 def close_idle(connection: Connection, seconds: float) -> None:

@@ -34,7 +34,7 @@ WARNING = (
         "user": "Un autre rôle que le propriétaire de la base.",
     }
 )
-def psql(_c: Context, path: str = "pooled", base: str = "", user: str = "") -> None:
+def psql(_c: Context, path: str = "pooled_session", base: str = "", user: str = "") -> None:
     """Ouvrir psql : pooler, 5000, 5001 ou superutilisateur.
 
     psql demande le mot de passe de tout autre rôle que APP_USER. La trace d'audit nomme

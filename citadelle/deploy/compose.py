@@ -173,6 +173,8 @@ def recorded_values(topology: Topology, authorities: Mapping[str, str]) -> dict[
         **({NAMES: ",".join(sorted(named))} if named else {}),
         **{authority_variable(plane): digest for plane, digest in authorities.items()},
         **{name: str(getattr(settings, name.lower())) for name in (*FROZEN, MAJOR)},
+        # The poolers' mode and PostgreSQL's hook must change together.
+        "TRANSACTION_POOLING": settings.transaction_pooling,
         **{name: credentials.digest(settings, name) for name in credentials.IRREPLACEABLE},
         INTERNAL_SECRETS: credentials.internal_digest(settings.secrets()),
     }

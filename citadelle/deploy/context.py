@@ -183,6 +183,7 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "accesses": topology.settings.catalog.accesses(),
         "bridge_within": topology.bridge_within,
         "entries": pools.entries(topology),
+        "reset_query": pools.RESET_QUERY,
         "protocols": listeners.pooler_tls_protocols(topology.settings),
         "ciphers": listeners.TLS12_CIPHERS,
     }

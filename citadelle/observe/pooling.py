@@ -25,6 +25,8 @@ FROM json_to_recordset(current_setting('citadelle.session_needs', true)::json)
 JOIN pg_database d ON d.oid = datid JOIN pg_roles r ON r.oid = usesysid;
 """
 ANSWER_SECONDS = 10
+# A pool opens one backend at a time, in about 15 ms: from this rate on, clients queue noticeably.
+LOGINS_PER_SECOND = 10
 # docker/watch/page/sessions.js has the same table.
 KINDS = {
     "advisory lock": "verrou consultatif",
@@ -34,6 +36,7 @@ KINDS = {
     "many statements": "trop de requêtes préparées",
     "migration": "migration de schéma",
     "prepare": "PREPARE ou DEALLOCATE",
+    "reset": "RESET d'un réglage donné à la connexion",
     "role": "SET ROLE",
     "setting": "SET",
     "temporary table": "table temporaire",
@@ -65,9 +68,23 @@ def pool_rows(cluster: Cluster) -> Iterator[Row]:
     shared = {one.name for one in pools.entries(cluster.topology) if one.shares_sessions}
     for pooler in cluster.pgbouncer:
         with suppress(CitadelleError), pgbouncer.closing_console(cluster, pooler) as console:
+            rates = pgbouncer.login_rates(console)
             for pool in pgbouncer.pools(console):
-                name = f"{pooler}/{pool['database']}"
-                yield {**pool, "name": name, "shares_sessions": pool["database"] in shared}
+                name, logins = f"{pooler}/{pool['database']}", rates.get(pool["database"], 0)
+                shares = pool["database"] in shared
+                yield {**pool, "name": name, "shares_sessions": shares, "logins": logins}
+
+
+def frequent_logins(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:
+    """Yield each database whose session clients connect often enough to gain from reuse."""
+    fresh = {one.name: one.database for one in pools.entries(topology) if not one.lifetime}
+    rates: Counter[str] = Counter()
+    # The rate is that of an entry on one pooler, and is repeated for each role.
+    for row in {row["name"]: row for row in rows if row["database"] in fresh}.values():
+        rates[fresh[row["database"]]] += row["logins"]
+    for database, rate in sorted(rates.items()):
+        if rate >= LOGINS_PER_SECOND:
+            yield {"base": database, "rate": rate}
 
 
 def session_shortage(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:

@@ -6,16 +6,10 @@
  * queue, for COMMIT, PREPARE TRANSACTION and COMMIT PREPARED alike: the wait goes on in the hook.
  * The hook is only called for what the server logs: patroni.yml fixes log_min_messages.
  */
-#include "postgres.h"
+#include "announce.h"
 
-#include "miscadmin.h"
 #include "replication/syncrep.h"
-#include "storage/latch.h"
-#include "storage/proc.h"
-#include "tcop/tcopprot.h"
 #include "utils/wait_event.h"
-
-static emit_log_hook_type next_hook;
 
 /*
  * False when the session must end first.
@@ -37,11 +31,10 @@ standby_confirms(void)
 	}
 }
 
-static void
+void
 keep_waiting(ErrorData *message)
 {
-	if (message->elevel == WARNING && MyProc && MyProc->syncRepState != SYNC_REP_NOT_WAITING &&
-		!ProcDiePending)
+	if (message->elevel == WARNING && MyProc && MyProc->syncRepState != SYNC_REP_NOT_WAITING)
 	{
 		if (standby_confirms())
 			message->output_to_server = message->output_to_client = false;
@@ -50,13 +43,4 @@ keep_waiting(ErrorData *message)
 		/* A further cancel would report a committed transaction as failed. */
 		QueryCancelPending = false;
 	}
-	if (next_hook)
-		next_hook(message);
-}
-
-void
-protect_commits(void)
-{
-	next_hook = emit_log_hook;
-	emit_log_hook = keep_waiting;
 }

@@ -6,8 +6,6 @@
  * back by SET the parts that differ from the previous client's. They are not real settings: neither
  * ROLLBACK nor RESET ALL makes a driver forget a description.
  */
-#include "postgres.h"
-
 #include "announce.h"
 
 #define PREFIX "citadelle.d"
@@ -122,8 +120,11 @@ keep_description(uint64 statement, Description description)
 void
 forget_descriptions(void)
 {
+	Description given = {0};
+
+	find_description(GIVEN_SETTINGS, &given);
 	memset(entries, 0, sizeof(entries));
-	modified = true;
+	keep_description(GIVEN_SETTINGS, given);
 }
 
 /* Runs PgBouncer's SET of one part; false for any other statement. */
@@ -135,8 +136,7 @@ load_descriptions(const Node *statement)
 	char	   *end, *to;
 	unsigned long part;
 
-	if (!IsA(statement, VariableSetStmt) || !set->name ||
-		strncmp(set->name, PREFIX, strlen(PREFIX)) != 0)
+	if (!IsA(statement, VariableSetStmt) || !set->name || !starts_with(set->name, PREFIX))
 		return false;
 	part = strtoul(set->name + strlen(PREFIX), &end, 10);
 	if (*end || part >= PARTS)

@@ -2,16 +2,12 @@
  * Keeps the password of the LDAP bind account (ldapbinddn) out of pg_hba.conf, whose line
  * PostgreSQL logs whole at each failed login. The line names this file instead.
  */
-#include "postgres.h"
-
-#include "libpq/auth.h"
-
 #include "announce.h"
 
 #define SECRET "ldap.secret"
 
-static char *
-read_password(char *written)
+char *
+read_directory_password(char *written)
 {
 	char	   *password = NULL;
 	size_t		size = 0;
@@ -25,10 +21,4 @@ read_password(char *written)
 		ereport(FATAL, errmsg("could not read the password of ldapbinddn"));
 	fclose(file);
 	return password;
-}
-
-void
-hide_directory_password(void)
-{
-	ldap_password_hook = read_password;
 }

@@ -1,24 +1,14 @@
 /* Lists the session state that would outlast a commit, and the effect of losing it (state.c). */
-#include "postgres.h"
+#include "announce.h"
 
 #include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
-#include "access/xact.h"
-#include "catalog/namespace.h"
-#include "catalog/objectaddress.h"
 #include "catalog/pg_class_d.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_namespace_d.h"
 #include "commands/tablecmds.h"
-#include "miscadmin.h"
-#include "storage/lock.h"
-#include "utils/float.h"
 #include "utils/fmgroids.h"
-#include "utils/guc_tables.h"
 #include "utils/lsyscache.h"
-
-#include "announce.h"
 
 /* Settings that change no result, by the start of their category in pg_settings or of their name. */
 static const char *const harmless[] = {
@@ -48,22 +38,9 @@ is_harmless(const char *name, const char *category)
 			(synchronous_commit < SYNCHRONOUS_COMMIT_ON &&
 			 strcmp(GetConfigOptionResetString(name), "on") == 0);
 	for (size_t i = 0; i < lengthof(harmless) && !strchr(name, '.'); i++)
-		if (strncmp(name, harmless[i], strlen(harmless[i])) == 0 ||
-			strncmp(category, harmless[i], strlen(harmless[i])) == 0)
+		if (starts_with(name, harmless[i]) || starts_with(category, harmless[i]))
 			return true;
 	return false;
-}
-
-static bool
-has_default_value(const char *name)
-{
-	const char *value = GetConfigOption(name, false, false);
-	const char *initial = GetConfigOptionResetString(name);
-
-	/* Drivers set 2 or 3; since PostgreSQL 12, every positive value means the same. */
-	if (strcmp(name, "extra_float_digits") == 0 && extra_float_digits > 0)
-		return atoi(initial) > 0;
-	return strcmp(value, initial) == 0;
 }
 
 /*
@@ -84,7 +61,7 @@ session_settings(void)
 
 		if (one->source != PGC_S_SESSION || how == GUC_LOCAL || how == GUC_SAVE ||
 			one->flags & GUC_NO_RESET || one->context == PGC_INTERNAL || is_tracked(one->name) ||
-			strncmp(one->name, "citadelle.", strlen("citadelle.")) == 0 ||
+			starts_with(one->name, "citadelle.") ||
 			(how == GUC_SET && ConfigOptionIsVisible(one) && has_default_value(one->name)))
 			continue;
 		if (is_harmless(one->name, config_group_names[one->group]))

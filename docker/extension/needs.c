@@ -3,40 +3,20 @@
  * live page: JSON in the setting citadelle.session_needs, so that no database holds an object of
  * this library. It is in shared memory, and a restart empties it.
  */
-#include "postgres.h"
+#include "announce.h"
 
 #include <time.h>
 
-#include "miscadmin.h"
-#include "storage/ipc.h"
-#include "storage/lwlock.h"
-#include "storage/shmem.h"
 #include "utils/json.h"
 
-#include "announce.h"
-
-#define NAME "citadelle.session_needs"
-#define CAPACITY 4096
+#define CAPACITY lengthof(shared->needs)
 /* Clients choose their names: beyond so many rows, those of a role are counted under "*". */
 #define ROWS_PER_ROLE 64
 #define KEPT_SECONDS (24 * 3600)
 #define LOG_SECONDS 3600
 
-typedef struct Need
-{
-	Oid			database, role;
-	char		application[NAMEDATALEN];
-	char		kind[24];
-	uint64		count;
-	time_t		first, last, logged;
-} Need;
-
-static Need *needs;
-static LWLock *lock;
 static char *unused_value;
 static int	unused_seconds;
-static shmem_request_hook_type next_request;
-static shmem_startup_hook_type next_startup;
 
 /* Returns the row of this need, a new one if there is room, or NULL. */
 static Need *
@@ -45,7 +25,7 @@ find_row(const Need *wanted, int most)
 	Need	   *vacant = NULL;
 	int			own = 0;
 
-	for (Need *row = needs; row < needs + CAPACITY; row++)
+	for (Need *row = shared->needs; row < shared->needs + CAPACITY; row++)
 	{
 		if (wanted->last - row->last > KEPT_SECONDS)
 			vacant = vacant ? vacant : row;
@@ -79,7 +59,7 @@ record_need(const char *kind)
 	strlcpy(wanted.application, application_name, Min(length + 1, NAMEDATALEN));
 	strlcpy(wanted.kind, kind, sizeof(wanted.kind));
 
-	LWLockAcquire(lock, LW_EXCLUSIVE);
+	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
 	if (!(row = find_row(&wanted, ROWS_PER_ROLE)))
 	{
 		strncpy(wanted.application, "*", NAMEDATALEN);
@@ -92,7 +72,7 @@ record_need(const char *kind)
 		if ((due = row->last - row->logged >= LOG_SECONDS))
 			row->logged = row->last;
 	}
-	LWLockRelease(lock);
+	LWLockRelease(shared->lock);
 	return due;
 }
 
@@ -102,10 +82,10 @@ show_needs(void)
 	StringInfo	rows = makeStringInfo();
 	time_t		now = time(NULL);
 
-	if (!needs)
+	if (!shared)
 		return "[]";
-	LWLockAcquire(lock, LW_SHARED);
-	for (const Need *row = needs; row < needs + CAPACITY; row++)
+	LWLockAcquire(shared->lock, LW_SHARED);
+	for (const Need *row = shared->needs; row < shared->needs + CAPACITY; row++)
 	{
 		/* Tuning is only here to be logged once. */
 		if (now - row->last > KEPT_SECONDS || strcmp(row->kind, "tuning") == 0)
@@ -116,7 +96,7 @@ show_needs(void)
 		escape_json(rows, row->application);
 		appendStringInfoChar(rows, '}');
 	}
-	LWLockRelease(lock);
+	LWLockRelease(shared->lock);
 	return psprintf("[%s]", rows->data);
 }
 
@@ -126,45 +106,20 @@ forget_recent(int seconds, void *extra)
 {
 	if (seconds == 0 || MyBackendType != B_BACKEND)
 		return;
-	LWLockAcquire(lock, LW_EXCLUSIVE);
-	for (Need *row = needs; row < needs + CAPACITY; row++)
+	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
+	for (Need *row = shared->needs; row < shared->needs + CAPACITY; row++)
 		if (row->last != 0 && time(NULL) - row->first <= seconds)
 			row->last = 1;		/* expired; 0 ends the table */
-	LWLockRelease(lock);
-}
-
-static void
-request_memory(void)
-{
-	if (next_request)
-		next_request();
-	RequestAddinShmemSpace(CAPACITY * sizeof(Need));
-	RequestNamedLWLockTranche(NAME, 1);
-}
-
-static void
-attach_memory(void)
-{
-	bool		found;
-
-	if (next_startup)
-		next_startup();
-	needs = ShmemInitStruct(NAME, CAPACITY * sizeof(Need), &found);
-	memset(needs, 0, CAPACITY * sizeof(Need));
-	lock = &GetNamedLWLockTranche(NAME)->lock;
+	LWLockRelease(shared->lock);
 }
 
 void
-publish_needs(void)
+define_needs(void)
 {
-	DefineCustomStringVariable(NAME, "Who met a limit of transaction pooling, in JSON.", NULL,
-							   &unused_value, "", PGC_INTERNAL, INTERNAL_SETTING | GUC_SUPERUSER_ONLY,
+	DefineCustomStringVariable("citadelle.session_needs", "Who met a limit of transaction pooling.",
+							   NULL, &unused_value, "", PGC_INTERNAL, INTERNAL_SETTING | GUC_SUPERUSER_ONLY,
 							   NULL, NULL, show_needs);
 	DefineCustomIntVariable("citadelle.forget_needs", "Forgets those first seen within this time.",
 							NULL, &unused_seconds, 0, 0, INT_MAX, PGC_SUSET,
 							INTERNAL_SETTING | GUC_UNIT_S, NULL, forget_recent, NULL);
-	next_request = shmem_request_hook;
-	shmem_request_hook = request_memory;
-	next_startup = shmem_startup_hook;
-	shmem_startup_hook = attach_memory;
 }

@@ -1,22 +1,16 @@
 /*
- * Passes a pooled connection's messages through a filter, both ways (PostgreSQL manual, 53.7).
+ * Passes a pooled connection's messages through filters (PostgreSQL manual, 53.7).
+ * Only transaction pools filter their input, which takes read_hook.so.
  *
  * PostgreSQL is handed one message at a time and reads only when its buffer is empty, so the input
  * filter runs once all earlier messages are processed. It runs in the middle of a read: it may
  * inject messages or end the session, but neither raise an ERROR nor read the catalog.
  */
-#include "postgres.h"
+#include "announce.h"
 
 #include <dlfcn.h>
 
-#include "access/parallel.h"
-#include "libpq/libpq.h"
 #include "libpq/pqformat.h"
-#include "libpq/protocol.h"
-#include "miscadmin.h"
-#include "utils/memutils.h"
-
-#include "announce.h"
 
 #define HEADER_BYTES 5
 /* What is kept of a message: enough for the formats of a Bind with 65,535 parameters. */
@@ -30,7 +24,7 @@ static const PQcommMethods *next_methods;
 static InputFilter input_filter;
 static OutputFilter output_filter;
 
-static StringInfoData received, current, injected;
+static StringInfoData current, injected;
 static bool accepted;			/* the filter is done with the current message */
 static size_t unkept;			/* its bytes beyond those of current */
 static bool injecting;			/* the replies are to injected messages */
@@ -43,22 +37,6 @@ take(StringInfo from, void *to, size_t most)
 	memcpy(to, from->data + from->cursor, count);
 	from->cursor += count;
 	return count;
-}
-
-/* Returns what SSL_read does, which the caller passes on unless it is positive. */
-static int
-receive(void *ssl, void *to, size_t most)
-{
-	if (received.cursor == received.len)
-	{
-		int			count = next_read(ssl, received.data, received.maxlen);
-
-		if (count <= 0)
-			return count;
-		received.len = count;
-		received.cursor = 0;
-	}
-	return take(&received, to, most);
 }
 
 /* How much of the current message the filter needs, going by what has come. */
@@ -74,7 +52,7 @@ wanted_bytes(void)
 	length = Max(pg_ntoh32(length), 4) - 4;
 	if (current.data[0] == PqMsg_Parse && current.data[HEADER_BYTES] != '\0')
 		kept = length;
-	else if (current.data[0] != PqMsg_CopyData && current.data[0] != PqMsg_Query)
+	else if (current.data[0] != PqMsg_CopyData)
 		kept = Min(length, KEPT_BYTES);
 	unkept = length - kept;
 	return HEADER_BYTES + kept;
@@ -102,7 +80,7 @@ read_filtered(void *ssl, void *to, int most)
 		return take(&current, to, most);
 	if (accepted && unkept > 0)
 	{
-		count = receive(ssl, to, Min(unkept, (size_t) most));
+		count = next_read(ssl, to, Min(unkept, (size_t) most));
 		unkept -= Max(count, 0);
 		return count;
 	}
@@ -113,9 +91,9 @@ read_filtered(void *ssl, void *to, int most)
 
 	for (size_t missing; (missing = wanted_bytes() - current.len) > 0;)
 	{
-		missing = Min(missing, (size_t) received.maxlen);
+		missing = Min(missing, SSL3_RT_MAX_PLAIN_LENGTH);
 		enlargeStringInfo(&current, missing);
-		if ((count = receive(ssl, current.data + current.len, missing)) <= 0)
+		if ((count = next_read(ssl, current.data + current.len, missing)) <= 0)
 			return count;
 		current.len += count;
 		current.data[current.len] = '\0';
@@ -157,25 +135,12 @@ put_filtered(char type, const char *body, size_t length)
 void
 report_parameter(const char *name, const char *value)
 {
-	StringInfoData body;
-
-	initStringInfo(&body);
-	appendBinaryStringInfo(&body, name, strlen(name) + 1);
-	appendBinaryStringInfo(&body, value, strlen(value) + 1);
-	next_methods->putmessage(PqMsg_ParameterStatus, body.data, body.len);
-	pfree(body.data);
-}
-
-/* By SET alone: as a role's or a database's default, it would reach direct clients. */
-bool
-check_pool_request(bool *value, void **extra, GucSource source)
-{
-	return !*value || (source == PGC_S_SESSION && MyBackendType == B_BACKEND) ||
-		InitializingParallelWorker;
+	next_methods->putmessage(PqMsg_ParameterStatus, psprintf("%s%c%s", name, '\0', value),
+							 strlen(name) + strlen(value) + 2);
 }
 
 void
-filter_messages(InputFilter input, OutputFilter output)
+filter_input(InputFilter filter)
 {
 	Read	   *original = dlsym(RTLD_DEFAULT, "citadelle_ssl_read");
 	Read	   *hook = dlsym(RTLD_DEFAULT, "citadelle_ssl_read_hook");
@@ -183,22 +148,25 @@ filter_messages(InputFilter input, OutputFilter output)
 
 	/* FATAL: PgBouncer ignores an error of its connect_query. */
 	if (!original || !*original || !MyProcPort->ssl_in_use)
-		ereport(FATAL, errmsg("a pooled connection needs TLS, read through read_hook.so"));
-	if (*hook || pq_buffer_remaining_data() > 0)
-		ereport(FATAL, errmsg("a connection joins one pool, before it sends anything else"));
+		ereport(FATAL, errmsg("transaction pooling needs TLS, read through read_hook.so"));
+	if (pq_buffer_remaining_data() > 0)
+		ereport(FATAL, errmsg("a connection joins its pool before it sends anything else"));
 
 	former = MemoryContextSwitchTo(TopMemoryContext);
 	initStringInfo(&current);
 	initStringInfo(&injected);
-	initStringInfo(&received);
-	enlargeStringInfo(&received, SSL3_RT_MAX_PLAIN_LENGTH - 1);
 	MemoryContextSwitchTo(former);
-	input_filter = input;
-	output_filter = output;
+	input_filter = filter;
 
 	/* Private: be_tls_read calls SSL_read. No hook runs before a Bind or a Describe. */
 	next_read = *original;
 	*hook = read_filtered;
+}
+
+void
+filter_output(OutputFilter filter)
+{
+	output_filter = filter;
 	/* Private: meant for parallel workers. No hook runs before ReadyForQuery. */
 	next_methods = PqCommMethods;
 	methods = *PqCommMethods;

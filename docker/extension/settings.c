@@ -4,58 +4,69 @@
  * It does so if PostgreSQL says when they change (the protocol's ParameterStatus), as it does of
  * TimeZone. Version 17 says so of too few; 18 adds search_path.
  */
-#include "postgres.h"
-
-#include "common/hashfn.h"
-#include "mb/pg_wchar.h"
-#include "utils/builtins.h"
-#include "utils/guc_tables.h"
-#include "utils/varlena.h"
-
 #include "announce.h"
 
-/* What drivers and frameworks set for a connection: track_extra_parameters (config/pgbouncer). */
-static const char *const announced[] = {
-	"bytea_output",
-	"client_min_messages",
-	"default_transaction_isolation",
-	"idle_in_transaction_session_timeout",
-	"jit",
-	"lock_timeout",
-	"search_path",
-	"statement_timeout",
-};
+#include "common/hashfn.h"
+#include "utils/builtins.h"
+#include "utils/float.h"
+#include "utils/varlena.h"
 
-/* What PgBouncer tracks unasked. One that it did not track would pass to the next client. */
-static const char *const built_in[] = {
-	"application_name", "client_encoding", "DateStyle", "default_transaction_read_only",
-	"IntervalStyle", "scram_iterations", "standard_conforming_strings", "TimeZone",
+/* Those that PgBouncer tracks, unasked or by track_extra_parameters (config/pgbouncer). */
+static const char *const tracked[] = {
+	"application_name", "bytea_output", "client_encoding", "client_min_messages", "DateStyle",
+	"default_transaction_isolation", "default_transaction_read_only", "extra_float_digits",
+	"idle_in_transaction_session_timeout", "IntervalStyle", "jit", "lock_timeout",
+	"scram_iterations", "search_path", "standard_conforming_strings", "statement_timeout", "TimeZone",
 };
 
 /* Private: only its flags make PostgreSQL report a setting, or spare it at RESET ALL. */
-static struct config_generic *tracked[lengthof(announced) + lengthof(built_in)];
+static struct config_generic *records[lengthof(tracked)];
+static char *defaults[lengthof(tracked)];
 static GucStringCheckHook next_name_check;
-
-void
-announce_settings(void)
-{
-	size_t		count = 0;
-
-	for (size_t i = 0; i < lengthof(announced); i++)
-		tracked[count++] = find_option(announced[i], false, false, FATAL);
-	for (size_t i = 0; i < lengthof(built_in); i++)
-		tracked[count++] = find_option(built_in[i], false, false, FATAL);
-	for (size_t i = 0; i < count; i++)
-		tracked[i]->flags |= GUC_REPORT;
-}
 
 bool
 is_tracked(const char *name)
 {
 	for (size_t i = 0; i < lengthof(tracked); i++)
-		if (pg_strcasecmp(tracked[i]->name, name) == 0)
+		if (pg_strcasecmp(tracked[i], name) == 0)
 			return true;
 	return false;
+}
+
+bool
+has_default_value(const char *name)
+{
+	return strcmp(GetConfigOption(name, false, false), GetConfigOptionResetString(name)) == 0;
+}
+
+/* Returns a bit for each that a reset would change, among all or of this name only. */
+uint32
+changed_settings(const char *only)
+{
+	uint32		found = 0;
+
+	/* Not application_name, the first; nor extra_float_digits, whose positive values are alike. */
+	for (size_t i = 1; i < lengthof(tracked); i++)
+		if ((!only || pg_strcasecmp(only, tracked[i]) == 0) && !has_default_value(tracked[i]) &&
+			(extra_float_digits <= 0 || strcmp(tracked[i], "extra_float_digits") != 0))
+			found |= 1 << i;
+	return found;
+}
+
+/* The first call gives the value that a reset returns to, and the second resets. */
+void
+set_default(const char *name, const char *value)
+{
+	SetConfigOption(name, value, PGC_USERSET, PGC_S_CLIENT);
+	SetConfigOption(name, NULL, PGC_USERSET, PGC_S_SESSION);
+}
+
+void
+restore_defaults(void)
+{
+	for (size_t i = 0; i < lengthof(tracked); i++)
+		if (records[i]->reset_source == PGC_S_CLIENT)
+			set_default(tracked[i], defaults[i]);
 }
 
 /* RESET ALL, but for the tracked ones: PgBouncer would take their defaults for the client's wish. */
@@ -63,10 +74,10 @@ void
 reset_untracked_settings(void)
 {
 	for (size_t i = 0; i < lengthof(tracked); i++)
-		tracked[i]->flags |= GUC_NO_RESET_ALL;
+		records[i]->flags |= GUC_NO_RESET_ALL;
 	ResetAllOptions();
 	for (size_t i = 0; i < lengthof(tracked); i++)
-		tracked[i]->flags &= ~GUC_NO_RESET_ALL;
+		records[i]->flags &= ~GUC_NO_RESET_ALL;
 }
 
 /*
@@ -94,20 +105,28 @@ drop_client_port(char **value, void **extra, GucSource source)
 	return true;
 }
 
+/* PgBouncer's copy of a value is kept in UTF-8, since it may be set after any client's encoding. */
+void
+use_pooler_encoding(bool wanted)
+{
+	if (GetDatabaseEncoding() != PG_SQL_ASCII)
+		SetClientEncoding(wanted ? PG_UTF8 :
+						  pg_char_to_encoding(GetConfigOption("client_encoding", false, false)));
+}
+
 /*
- * Sends the ParameterStatus of search_path in a form that PgBouncer can give back; false for any
- * other. PgBouncer pastes the value into a SET, whereas set_config() also takes '' or $user. It
+ * Sends the ParameterStatus of search_path in a form that PgBouncer can give back.
+ * PgBouncer pastes the value into a SET, whereas set_config() also takes '' or $user. It
  * compares values without regard to case, so a client of the schema "Ab" would stay in the previous
  * one's "AB": a path with capitals gets its hash appended, in spaces and tabs, which SET ignores.
  */
 bool
-report_search_path(const Message *status)
+report_search_path(void)
 {
 	StringInfo	path;
 	List	   *schemas;
 
-	if (strcmp(status->body, "search_path") != 0 ||
-		!SplitIdentifierString(pstrdup(GetConfigOption("search_path", false, false)), ',', &schemas))
+	if (!SplitIdentifierString(pstrdup(GetConfigOption("search_path", false, false)), ',', &schemas))
 		return false;
 	path = makeStringInfo();
 	foreach_ptr(char, schema, schemas)
@@ -120,18 +139,24 @@ report_search_path(const Message *status)
 		for (int bit = 0; bit < 32; bit++)
 			appendStringInfoChar(path, hash >> bit & 1 ? '\t' : ' ');
 	}
+	use_pooler_encoding(true);
 	report_parameter("search_path", path->len ? pg_server_to_client(path->data, path->len) : "\"\"");
+	use_pooler_encoding(false);
 	return true;
 }
 
-/* For a pooled session (reset.c). */
+/* As the connection joins a pool: direct clients are told no more than PostgreSQL tells. */
 void
-watch_settings(void)
+announce_settings(bool transactions)
 {
+	for (size_t i = 0; i < lengthof(tracked); i++)
+	{
+		records[i] = find_option(tracked[i], false, false, FATAL);
+		defaults[i] = MemoryContextStrdup(TopMemoryContext, GetConfigOptionResetString(tracked[i]));
+		records[i]->flags |= GUC_REPORT;
+		report_parameter(tracked[i], GetConfigOptionByName(tracked[i], NULL, false));
+	}
 	/* Private: only its check hook can change the value that a setting is given. */
-	struct config_string *name =
-		(struct config_string *) find_option("application_name", false, false, FATAL);
-
-	next_name_check = name->check_hook;
-	name->check_hook = drop_client_port;
+	if (transactions)
+		CHAIN(((struct config_string *) records[0])->check_hook, drop_client_port, next_name_check);
 }

@@ -4,29 +4,21 @@
  * It is judged just before the commit, by what is really there (inventory.c): a function, SET LOCAL,
  * ON COMMIT DROP or a lock released in time need no rule of their own, and a refusal rolls back.
  */
-#include "postgres.h"
+#include "announce.h"
 
-#include "access/xact.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_language_d.h"
 #include "catalog/pg_proc.h"
 #include "commands/prepare.h"
 #include "common/pg_prng.h"
 #include "executor/executor.h"
-#include "libpq/libpq.h"
 #include "storage/ipc.h"
 #include "tcop/pquery.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
-#include "utils/guc_tables.h"
-#include "utils/memutils.h"
 #include "utils/syscache.h"
 
-#include "announce.h"
-
-static bool watching;
+char	   *session_hint;
 static bool refusing;
-static char *session_entry;
 
 /* Where to look, from what ran since the last reset. */
 static struct
@@ -40,23 +32,8 @@ static struct
 	bool		refused;
 }			seen;
 
-static object_access_hook_type next_access;
 static ExecutorStart_hook_type next_start;
-static emit_log_hook_type next_log;
 static GucRealAssignHook next_seed;
-
-static char *
-hint(void)
-{
-	return psprintf("Connect to database \"%s\", on the same port: it keeps session state.",
-					session_entry);
-}
-
-int
-hint_session_entry(void)
-{
-	return errhint("%s", hint());
-}
 
 static bool
 is_sql_statement(const char *name)
@@ -87,12 +64,14 @@ inventory(void)
 }
 
 static void
-refuse(const char *kind, const char *what)
+report_loss(bool refused, const char *kind, const char *what)
 {
-	record_need(kind);
-	ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			errmsg("%s cannot outlast a transaction in transaction pooling", what),
-			hint_session_entry());
+	int			level = record_need(kind) ? WARNING : WARNING_CLIENT_ONLY;
+
+	ereport(refused ? ERROR : level, errcode(refused ? ERRCODE_FEATURE_NOT_SUPPORTED : ERRCODE_WARNING),
+			errmsg("%s %s in transaction pooling", what, strcmp(kind, "reset") == 0 ? "cannot be restored" :
+				   refused ? "cannot outlast a transaction" : "ends with this transaction"),
+			errhint("%s", session_hint));
 }
 
 /* An explicit transaction may have made it for its own use; a lone statement has not. */
@@ -119,11 +98,19 @@ before_commit(XactEvent event, void *unused)
 		if (!is_tolerated(state->loss))
 		{
 			seen.refused = !seen.committed;
-			refuse(state->kind, state->what);
+			report_loss(true, state->kind, state->what);
 		}
 		kept |= state->loss != HARMLESS;
 	}
 	seen.committed |= kept;
+}
+
+/* After each statement: the newest callback runs first, and that of postgres_fdw commits for good. */
+static void
+come_first(ResourceReleasePhase phase, bool committed, bool top_level, void *unused)
+{
+	UnregisterXactCallback(before_commit, NULL);
+	RegisterXactCallback(before_commit, NULL);
 }
 
 bool
@@ -137,12 +124,7 @@ void
 drop_state(void)
 {
 	foreach_ptr(State, state, seen.refused ? NIL : inventory())
-	{
-		int			level = record_need(state->kind) ? WARNING : WARNING_CLIENT_ONLY;
-
-		ereport(level, errmsg("%s ends with this transaction in transaction pooling", state->what),
-				hint_session_entry());
-	}
+		report_loss(false, state->kind, state->what);
 	foreach_ptr(char, name, seen.statements)
 		if (is_sql_statement(name))
 			DropPreparedStatement(name, false);
@@ -167,9 +149,21 @@ note_name(List **names, const char *name)
 	MemoryContextSwitchTo(former);
 }
 
+/* Here, RESET returns to the server's value, and not to one that the client gave at connection. */
+static void
+check_reset(const char *name)
+{
+	Description given;
+
+	if (find_description(GIVEN_SETTINGS, &given) && given.shape & changed_settings(name))
+		report_loss(refusing, "reset", "after a reset, a setting given at connection");
+}
+
 static void
 note_set(const VariableSetStmt *set)
 {
+	if (set->kind == VAR_RESET || set->kind == VAR_RESET_ALL || set->kind == VAR_SET_DEFAULT)
+		check_reset(set->name);
 	/* PgBouncer sends it between any two clients. */
 	if (set->name && strcmp(set->name, "application_name") == 0)
 		return;
@@ -191,7 +185,9 @@ note_utility(const Node *statement)
 	seen.sets_used |= seen.sets > 0;
 	seen.anything |= !IsA(statement, VariableShowStmt);
 
-	if (IsA(statement, PrepareStmt))
+	if (IsA(statement, DiscardStmt) && ((const DiscardStmt *) statement)->target == DISCARD_ALL)
+		check_reset(NULL);
+	else if (IsA(statement, PrepareStmt))
 		note_name(&seen.statements, ((const PrepareStmt *) statement)->name);
 	else if (IsA(statement, DeclareCursorStmt))
 	{
@@ -204,7 +200,7 @@ note_utility(const Node *statement)
 	{
 		/* It only takes effect at the commit. */
 		if (refusing)
-			refuse("listen", "LISTEN");
+			report_loss(true, "listen", "LISTEN");
 		seen.listen = true;
 	}
 }
@@ -227,42 +223,23 @@ is_setter(Oid function)
 	return found;
 }
 
-static void
-note_function(Oid function)
+void
+note_access(ObjectAccessType access, Oid object)
 {
-	switch (function)
+	seen.anything |= access == OAT_POST_CREATE;
+	if (access != OAT_FUNCTION_EXECUTE)
+		return;
+	if (object == F_SETSEED || object == F_SET_CONFIG)
 	{
-		case F_SETSEED:
-		case F_SET_CONFIG:
-			seen.seed |= function == F_SETSEED;
-			seen.anything = seen.settings = true;
-			seen.sets++;
-			break;
-		case F_PG_ADVISORY_LOCK_INT8:
-		case F_PG_ADVISORY_LOCK_INT4_INT4:
-		case F_PG_ADVISORY_LOCK_SHARED_INT8:
-		case F_PG_ADVISORY_LOCK_SHARED_INT4_INT4:
-		case F_PG_TRY_ADVISORY_LOCK_INT8:
-		case F_PG_TRY_ADVISORY_LOCK_INT4_INT4:
-		case F_PG_TRY_ADVISORY_LOCK_SHARED_INT8:
-		case F_PG_TRY_ADVISORY_LOCK_SHARED_INT4_INT4:
-			seen.anything = seen.locks = true;
-			break;
-		default:
-			if (function >= FirstNormalObjectId && is_setter(function))
-				seen.anything = seen.settings = true;
+		seen.seed |= object == F_SETSEED;
+		seen.anything = seen.settings = true;
+		seen.sets++;
 	}
-}
-
-static void
-note_access(ObjectAccessType access, Oid class, Oid object, int part, void *argument)
-{
-	if (access == OAT_POST_CREATE)
-		seen.anything = true;
-	else if (access == OAT_FUNCTION_EXECUTE)
-		note_function(object);
-	if (next_access)
-		next_access(access, class, object, part, argument);
+	/* The twelve functions of session-level advisory locks follow each other in pg_proc. */
+	else if (object >= F_PG_ADVISORY_LOCK_INT8 && object <= F_PG_ADVISORY_UNLOCK_SHARED_INT4_INT4)
+		seen.anything = seen.locks = true;
+	else if (object >= FirstNormalObjectId && is_setter(object))
+		seen.anything = seen.settings = true;
 }
 
 static void
@@ -282,7 +259,7 @@ note_seed(double value, void *extra)
 }
 
 /* PostgreSQL's own errors, when a client asks for what an earlier transaction left. */
-static void
+void
 explain_error(ErrorData *error)
 {
 	const char *kind = NULL;
@@ -291,13 +268,11 @@ explain_error(ErrorData *error)
 		kind = "prepare";
 	else if (error->message_id && strstr(error->message_id, "not yet defined in this session"))
 		kind = "currval";
-	if (kind && error->elevel == ERROR && !error->hint)
+	if (kind && session_hint && error->elevel == ERROR && !error->hint)
 	{
 		record_need(kind);
-		error->hint = hint();
+		error->hint = pstrdup(session_hint);
 	}
-	if (next_log)
-		next_log(error);
 }
 
 void
@@ -305,42 +280,16 @@ watch_state(void)
 {
 	/* Private: set_config('seed', ...) leaves no value to find. */
 	struct config_real *seed = (struct config_real *) find_option("seed", false, false, FATAL);
+	const char *entry = GetConfigOption("citadelle.session_entry", true, false);
+	const char *policy = GetConfigOption("citadelle.refuse_session_state", true, false);
 
-	next_seed = seed->assign_hook;
-	seed->assign_hook = note_seed;
-	next_access = object_access_hook;
-	object_access_hook = note_access;
-	next_start = ExecutorStart_hook;
-	ExecutorStart_hook = note_query;
-	next_log = emit_log_hook;
-	emit_log_hook = explain_error;
-	RegisterXactCallback(before_commit, NULL);
+	/* They are read once, from the connect_query: a change would affect later clients. */
+	refusing = policy && strcmp(policy, "on") == 0;
+	session_hint = MemoryContextStrdup(TopMemoryContext, psprintf(
+		"Connect to database \"%s\", on the same port: it keeps session state.", entry ? entry : "*_session"));
+	CHAIN(seed->assign_hook, note_seed, next_seed);
+	CHAIN(ExecutorStart_hook, note_query, next_start);
+	RegisterResourceReleaseCallback(come_first, NULL);
 	/* A login trigger may have left something. */
-	watching = seen.anything = seen.settings = seen.committed = true;
-}
-
-/* The policy is fixed once the session is pooled: a change would affect later clients. */
-static bool
-check_policy(bool *value, void **extra, GucSource source)
-{
-	return !watching;
-}
-
-static bool
-check_entry(char **value, void **extra, GucSource source)
-{
-	return !watching;
-}
-
-void
-define_state_policy(void)
-{
-	const int	flags = INTERNAL_SETTING | GUC_NO_RESET | GUC_NO_RESET_ALL;
-
-	DefineCustomBoolVariable("citadelle.refuse_session_state",
-							 "Refuses session state whose loss would change results.", NULL,
-							 &refusing, false, PGC_USERSET, flags, check_policy, NULL, NULL);
-	DefineCustomStringVariable("citadelle.session_entry",
-							   "The pooler's database that keeps session state.", NULL,
-							   &session_entry, "*_session", PGC_USERSET, flags, check_entry, NULL, NULL);
+	seen.anything = seen.settings = seen.committed = true;
 }

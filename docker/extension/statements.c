@@ -9,19 +9,11 @@
  * anything runs. An error would not do: a client that prepares the text again may keep both
  * statements, which arrive under one name.
  */
-#include "postgres.h"
+#include "announce.h"
 
-#include "access/xact.h"
-#include "catalog/pg_type_d.h"
 #include "commands/prepare.h"
 #include "common/hashfn.h"
-#include "libpq/protocol.h"
 #include "parser/analyze.h"
-#include "port/pg_bswap.h"
-#include "utils/hsearch.h"
-#include "utils/memutils.h"
-
-#include "announce.h"
 
 typedef struct Statement
 {
@@ -52,7 +44,6 @@ static bool must_leave;
 static bool forgotten;			/* the client's description may have left the list */
 
 static post_parse_analyze_hook_type next_analysis;
-static emit_log_hook_type next_log;
 
 static uint16
 read16(const char *bytes)
@@ -65,12 +56,6 @@ static const char *
 after(const char *string)
 {
 	return Min(string + strlen(string) + 1, last.body + last.length);
-}
-
-static Statement *
-find_statement(const char *name)
-{
-	return hash_search(statements, name, HASH_FIND, NULL);
 }
 
 static void
@@ -148,7 +133,7 @@ note_parsed(Statement *statement)
 		hash = hash_bytes_uint32_extended(column->atttypid, hash);
 		hash = hash_bytes_uint32_extended(column->atttypmod, hash);
 	}
-	statement->shape = hash & SHAPE_MASK;
+	statement->shape = hash & 0x3FFFFFFF;
 	statement->parameters = source->num_params;
 	statement->returns_rows = source->resultDesc != NULL;
 	statement->suspect = false;
@@ -175,14 +160,14 @@ disconnect_client(void)
 		record_need("many statements");
 		ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE),
 				errmsg("too many prepared statements to check this one in transaction pooling"),
-				errdetail("The statement was not run."), hint_session_entry());
+				errdetail("The statement was not run."), errhint("%s", session_hint));
 	}
 	if (migrates)
 		record_need("migration");
 	ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE),
 			errmsg("the columns or parameter types of a prepared statement have changed"),
 			errdetail("The statement was not run."),
-			migrates ? hint_session_entry() : errhint("Connect again."));
+			errhint("%s", migrates ? session_hint : "Connect again."));
 }
 
 /* Whether a Bind has a binary value for a parameter whose type PostgreSQL chose. */
@@ -203,14 +188,13 @@ static void
 check_statement(Statement *statement, const char *formats)
 {
 	bool		describes = last.type == PqMsg_Describe;
-	bool		has_shape = statement->returns_rows || statement->infers_types;
 	CachedPlanSource *source = find_source(statement);
 	Description told = {statement->shape};
 	bool		known = find_description(statement->key, &told);
 
 	/* A first use or a Describe follows a Parse that PgBouncer may have answered itself. */
 	if (statement != fresh &&
-		(describes || (has_shape && !known) || told.shape != statement->shape ||
+		(describes || !known || told.shape != statement->shape ||
 		 statement->suspect || !source || !CachedPlanIsValid(source) || !last.whole))
 	{
 		inject_close('S', statement->name);
@@ -219,9 +203,6 @@ check_statement(Statement *statement, const char *formats)
 		return;
 	}
 	binding = describes ? NULL : statement;
-	if (!has_shape && !known)
-		return;
-
 	forgotten = !known && !describes && descriptions_overflowed();
 	told.typed |= describes || binds_binary(statement, formats);
 	told.changed |= told.shape != statement->shape;
@@ -238,7 +219,7 @@ check_statement(Statement *statement, const char *formats)
 static void
 before_use(const char *name)
 {
-	Statement  *statement = find_statement(name);
+	Statement  *statement = hash_search(statements, name, HASH_FIND, NULL);
 
 	if (statement)
 		check_statement(statement, after(name));
@@ -325,7 +306,7 @@ before_reply(const Message *reply)
 				ereport(ERROR, errcode(ERRCODE_UNDEFINED_PSTATEMENT),
 						errmsg("unnamed prepared statement does not exist"),
 						errdetail("In transaction pooling, it ends with the transaction that parsed it."),
-						hint_session_entry());
+						errhint("%s", session_hint));
 			}
 			break;
 		case PqMsg_CommandComplete:
@@ -363,8 +344,8 @@ note_analysis(ParseState *state, Query *query, JumbleState *jumble)
 }
 
 /* PostgreSQL's own check came first: a client that must leave does so now, and fails once. */
-static void
-note_error(ErrorData *error)
+void
+note_statement_error(const ErrorData *error)
 {
 	if (binding && error->elevel == ERROR && error->message_id &&
 		strcmp(error->message_id, "cached plan must not change result type") == 0)
@@ -372,8 +353,6 @@ note_error(ErrorData *error)
 		must_leave = is_typed(binding);
 		must_describe = true;
 	}
-	if (next_log)
-		next_log(error);
 }
 
 void
@@ -381,8 +360,5 @@ watch_statements(void)
 {
 	context = AllocSetContextCreate(TopMemoryContext, "pooled statements", ALLOCSET_DEFAULT_SIZES);
 	forget_statements();
-	next_analysis = post_parse_analyze_hook;
-	post_parse_analyze_hook = note_analysis;
-	next_log = emit_log_hook;
-	emit_log_hook = note_error;
+	CHAIN(post_parse_analyze_hook, note_analysis, next_analysis);
 }

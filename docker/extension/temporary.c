@@ -1,21 +1,15 @@
 /*
- * In a pool, prepared statements see a new temporary table that hides a permanent one.
+ * On a reused connection, prepared statements see a new temporary table that hides a permanent one.
  *
  * PostgreSQL only analyses them again at a connection's first temporary table, which changes its
  * search path. Behind PgBouncer that may have been an earlier client's, and a prepared DELETE would
  * go on to empty the permanent table.
  */
-#include "postgres.h"
+#include "announce.h"
 
-#include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "utils/lsyscache.h"
 #include "utils/plancache.h"
 #include "utils/rel.h"
-
-#include "announce.h"
-
-static object_access_hook_type next_access;
 
 bool
 hides_relation(const char *name)
@@ -26,26 +20,17 @@ hides_relation(const char *name)
 	return false;
 }
 
-static void
-note_creation(ObjectAccessType access, Oid class, Oid object, int part, void *argument)
-{
-	Relation	created;
-
-	if (access == OAT_POST_CREATE && class == RelationRelationId && part == 0 &&
-		(created = RelationIdGetRelation(object)))
-	{
-		if (isTempNamespace(RelationGetNamespace(created)) &&
-			hides_relation(pstrdup(RelationGetRelationName(created))))
-			ResetPlanCache();
-		RelationClose(created);
-	}
-	if (next_access)
-		next_access(access, class, object, part, argument);
-}
-
 void
-watch_temporary_tables(void)
+note_relation(ObjectAccessType access, Oid relation)
 {
-	next_access = object_access_hook;
-	object_access_hook = note_creation;
+	Relation	found;
+
+	if ((access != OAT_POST_CREATE && access != OAT_POST_ALTER) ||
+		!(found = RelationIdGetRelation(relation)))
+		return;
+	/* The new name of a renamed table cannot be read yet. */
+	if (isTempNamespace(RelationGetNamespace(found)) &&
+		(access == OAT_POST_ALTER || hides_relation(pstrdup(RelationGetRelationName(found)))))
+		ResetPlanCache();
+	RelationClose(found);
 }

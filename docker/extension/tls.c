@@ -5,14 +5,9 @@
  * loopback from their own address; replicas and tools call the pod's address, and the superuser
  * calls loopback from loopback.
  */
-#include "postgres.h"
+#include "announce.h"
 
 #include <netinet/in.h>
-
-#include "libpq/libpq-be.h"
-#include "miscadmin.h"
-
-#include "announce.h"
 
 static openssl_tls_init_hook_typ next_init;
 
@@ -48,6 +43,5 @@ on_tls_init(SSL_CTX *context, bool starting)
 void
 keep_internal_tls(void)
 {
-	next_init = openssl_tls_init_hook;
-	openssl_tls_init_hook = on_tls_init;
+	CHAIN(openssl_tls_init_hook, on_tls_init, next_init);
 }

@@ -9,19 +9,15 @@ from __future__ import annotations
 
 import configparser
 import json
-import socket
-import struct
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 
-CONFIGURATION = Path("/etc/citadelle/pools.ini")
+from pgbouncer.console import CONFIGURATION, GAP_SECONDS, SESSION_SECONDS, connect, quoted
+
 PERIOD_SECONDS = 0.2
-# The console session is reopened regularly, since a graceful shutdown also waits for it to end.
-SESSION_SECONDS, GAP_SECONDS = 60, 0.5
 # server_idle_timeout: as in pgbouncer.ini, and while clients wait for what idle pools hold.
 IDLE_SECONDS, SHORT_SECONDS = 600, 1
 RECONNECT_SECONDS = 5
@@ -79,49 +75,8 @@ def orders(
     return [
         f"SET default_pool_size = {size}",
         f"SET server_idle_timeout = {SHORT_SECONDS if short else IDLE_SECONDS}",
-        *('RECONNECT "{}"'.format(name.replace('"', '""')) for name in sorted(over)),
+        *(f"RECONNECT {quoted(name)}" for name in sorted(over)),
     ]
-
-
-class Console:
-    """The console on the container's socket, which takes no password from this account."""
-
-    def __init__(self, connection: socket.socket) -> None:
-        self._stream = connection.makefile("rwb")
-        self._send(b"", struct.pack("!I", 3 << 16) + b"user\0pgbouncer\0database\0pgbouncer\0\0")
-        list(self._answer())
-
-    def ask(self, order: str) -> list[dict[str, str]]:
-        """Return a command's rows (PostgreSQL manual, 53.7); none if it is refused."""
-        self._send(b"Q", order.encode() + b"\0")
-        names, rows = [], []
-        for kind, body in self._answer():
-            rest = body[2:]
-            if kind == b"T":
-                while rest:
-                    name, _, rest = rest.partition(b"\0")
-                    names.append(name.decode())
-                    rest = rest[18:]
-            elif kind == b"D":
-                values = []
-                while rest:
-                    end = 4 + max(int.from_bytes(rest[:4], signed=True), 0)
-                    values.append(rest[4:end].decode(errors="replace"))
-                    rest = rest[end:]
-                rows.append(dict(zip(names, values, strict=True)))
-        return rows
-
-    def _send(self, kind: bytes, body: bytes) -> None:
-        self._stream.write(kind + struct.pack("!I", len(body) + 4) + body)
-        self._stream.flush()
-
-    def _answer(self) -> Iterator[tuple[bytes, bytes]]:
-        while (head := self._stream.read(5))[4:]:
-            body = self._stream.read(int.from_bytes(head[1:]) - 4)
-            if head[:1] == b"Z":
-                return
-            yield head[:1], body
-        raise ConnectionResetError
 
 
 def _share(file: configparser.RawConfigParser, written: float) -> None:
@@ -132,9 +87,8 @@ def _share(file: configparser.RawConfigParser, written: float) -> None:
     sizes = [int(section[key]) for key in ("floor", "ceiling", "shared")]
     sides = [set(json.loads(section[key])) for key in SIDES]
     reconnected: dict[str, float] = {}
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.connect(f"/run/pgbouncer/.s.PGSQL.{section['port']}")
-        console, end = Console(connection), time.monotonic() + SESSION_SECONDS
+    with connect(section["port"]) as console:
+        end = time.monotonic() + SESSION_SECONDS
         while (now := time.monotonic()) < end and CONFIGURATION.stat().st_ctime == written:
             pools = [
                 Pool(row["database"], sum(int(row[key]) for key in HELD), int(row["cl_waiting"]))

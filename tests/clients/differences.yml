@@ -32,3 +32,10 @@
   reason: lib/pq parses the unnamed statement in one transaction, and binds it in the next
   told: lib/pq (Go) échoue à toute requête à paramètres hors d'une transaction
   got: {lib-pq: "26000"}
+
+- entrance: "6432"
+  work: pooled
+  reason: RESET ALL would lose what the client gave at connection
+  told: un `RESET` qui en perdrait un est refusé ou signalé
+  refused: true
+  got: {asyncpg: "False"}

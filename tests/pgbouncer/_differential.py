@@ -52,6 +52,12 @@ STATEMENTS = (
     *("FETCH c", "CLOSE c", "PREPARE p AS SELECT 1", "EXECUTE p", "DEALLOCATE p"),
     *("LISTEN channel", "UNLISTEN *"),
 )
+# A session entry must also agree on these, after these parameters at connection.
+STARTUP = "-c search_path=$user,@ -c TimeZone=Europe/Paris -c extra_float_digits=0"
+RESETS = (
+    *("RESET ALL", "DISCARD ALL", "RESET search_path", "SET extra_float_digits TO DEFAULT"),
+    *("SET client_encoding = LATIN1", "SET extra_float_digits = 1", "SELECT chr(233), 1 / 3::real"),
+)
 STATE = """
 SELECT coalesce(current_setting('app.unit', true), ''), current_setting('role'),
     current_setting('work_mem'), current_setting('TimeZone'), '\\x01'::bytea, quote_ident('a'),
@@ -86,8 +92,10 @@ class Side:
         """Return a statement for this side."""
         return text.replace("@", self.schema).replace("#", str(self.key))
 
-    def connect(self):
+    def connect(self, *, exact):
         """Return a new client."""
+        if exact:
+            return Client(self.parameters | {"options": self.sql(STARTUP)})
         client = Client(self.parameters)
         assert not client.query(self.sql("SET search_path = @")).error
         return client
@@ -101,7 +109,7 @@ class Twins:
         self._open()
 
     def _open(self):
-        self.pooled, self.direct = (side.connect() for side in self.sides)
+        self.pooled, self.direct = (side.connect(exact=self.exact) for side in self.sides)
         self.status, self.prepared = "I", {}
 
     def close(self):
@@ -206,9 +214,9 @@ class Play:
         elif kind == "cancel":
             twins.both(lambda client, _: client.cancelled())
         else:
-            text = draw.choice(STATEMENTS)
+            text = draw.choice(STATEMENTS + RESETS * twins.exact)
             got = (twins.extended if kind == "extended" else twins.query)(text)
-            if text.startswith("CREATE TEMP TABLE t ") and not got.error:
+            if text.startswith("CREATE TEMP TABLE t ") and not got.error and not twins.exact:
                 # PostgreSQL does so for its first temporary table only (extension/temporary.c).
                 twins.direct.query("DISCARD PLANS")
         if twins.status == "I":

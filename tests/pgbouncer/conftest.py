@@ -71,3 +71,10 @@ def configuration(
     port = str(topology.settings.pgbouncer_port)
     rows = container(pooler).check_output(psql, port).splitlines()
     return dict(row.split("|")[:2] for row in rows)
+
+
+@pytest.fixture
+def transaction_pooling(cluster: Cluster) -> None:
+    """Skip a test of transaction pools where the cluster has none."""
+    if cluster.settings.transaction_pooling == "non":
+        pytest.skip("TRANSACTION_POOLING=non : aucune entrée en mode transaction")

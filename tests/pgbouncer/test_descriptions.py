@@ -17,7 +17,7 @@ from tests.probes.wire_client import DESCRIBE_PORTAL, EXECUTE, SYNC, Client, bin
 FIVE, REAL_FIVE = struct.pack("!i", 5), struct.pack("!f", 5)
 DOSE, TO_REAL = "SELECT dose FROM t", "ALTER TABLE t ALTER dose TYPE real"
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten")
+pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
 
 
 @pytest.fixture
@@ -147,13 +147,19 @@ def test_other_changes_disconnect_nobody(client, migrate):
     assert old.execute("s", FIVE).rows == [(FIVE,)]
 
 
+@pytest.mark.parametrize(
+    "order",
+    ["TEMP TABLE t () ON COMMIT DROP", "TEMP TABLE u () ON COMMIT DROP; ALTER TABLE u RENAME TO t"],
+)
 @pytest.mark.parametrize("service", ["pooled", "pooled_session"])
-def test_prepared_delete_goes_to_the_new_temporary_table(client, admin, service):
-    """On a connection that already had one, as an earlier client leaves it."""
+def test_prepared_delete_goes_to_the_new_temporary_table(client, admin, service, order):
+    """After an earlier client that had one."""
+    earlier = client(service)
+    earlier.query("CREATE TEMP TABLE earlier () ON COMMIT DROP")
+    earlier.close()
     one = client(service)
-    one.query("CREATE TEMP TABLE earlier () ON COMMIT DROP")
     one.prepare("s", "DELETE FROM t")
-    one.query("BEGIN; CREATE TEMP TABLE t () ON COMMIT DROP")
+    one.query(f"BEGIN; CREATE {order}")
 
     assert one.execute("s").tags[-1] == "DELETE 0"
     assert not one.query("COMMIT").error
@@ -181,3 +187,12 @@ def test_messages_of_any_size_pass(client):
         text, value = f"SELECT $1::text -- {'x' * size}", "y" * size
         assert _run(one, f"s{size}", text, value).rows == [(value.encode(),)]
         assert one.execute(f"s{size}", value).rows == [(value.encode(),)]
+
+
+def test_typed_insert_is_analysed_for_a_new_client(client, admin):
+    """It has neither columns nor inferred types; 'now' is computed by the analysis."""
+    admin.query("CREATE TABLE moments (at timestamptz)")
+    for _ in range(2):
+        assert not _run(client(), "s", "INSERT INTO moments VALUES ('now')").error
+
+    assert admin.query("SELECT count(DISTINCT at) FROM moments").rows == [(b"2",)]

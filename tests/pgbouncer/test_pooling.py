@@ -68,6 +68,7 @@ def test_postgresql_sees_the_poolers_own_address(
     assert row == (topology.address(pooler, "pool"),)
 
 
+@pytest.mark.usefixtures("transaction_pooling")
 def test_application_name_carries_the_clients_address(enter: Connect, topology: Topology) -> None:
     """PostgreSQL's logs name the end user's machine, which only the pooler saw.
 
@@ -83,6 +84,7 @@ def test_pool_mode_is_transaction(configuration: dict[str, str]) -> None:
     assert configuration["pool_mode"] == "transaction"
 
 
+@pytest.mark.usefixtures("transaction_pooling")
 def test_idle_clients_share_servers(enter: Connect) -> None:
     """Many connected clients, few servers: in session mode each would hold its own."""
     with contextlib.ExitStack() as stack:
@@ -91,6 +93,7 @@ def test_idle_clients_share_servers(enter: Connect) -> None:
     assert len(pids) < CLIENTS
 
 
+@pytest.mark.usefixtures("transaction_pooling")
 def test_prepared_statement_follows_its_client(enter: Connect) -> None:
     """Another client holds the first server: the statement must be there on the second one."""
     query = "SELECT pg_backend_pid(), %s::int"

@@ -24,7 +24,7 @@ LOCK = "SELECT pg_try_advisory_lock(16)"
 # A standby refuses them.
 WRITES = ("CREATE TEMPORARY TABLE mine ()", "LISTEN mine")
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten")
+pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
 
 
 @contextlib.contextmanager
@@ -258,10 +258,9 @@ def test_search_path_differs_by_its_case(pair: Pair) -> None:
 def test_name_is_not_replaced_by_the_previous_one(enter: Connect, name: str) -> None:
     """The trail would name another client."""
     with sharing(enter, application_name=name) as (first, other):
-        other.execute("SELECT 1")
-        first.execute("SET application_name = 'first'")
-
-        assert one(other, "SHOW application_name") != "first"
+        for _ in range(2):
+            first.execute("SET application_name = 'first'")
+            assert one(other, "SHOW application_name") != "first"
 
 
 def test_direct_client_is_left_alone(enter: Connect) -> None:
@@ -270,3 +269,27 @@ def test_direct_client_is_left_alone(enter: Connect) -> None:
         assert one(client, "SHOW citadelle.transaction_pool") == "off"
         with pytest.raises(psycopg.errors.InvalidParameterValue):
             client.execute("ALTER ROLE CURRENT_USER SET citadelle.transaction_pool = on")
+
+
+def test_search_path_survives_another_encoding(enter: Connect) -> None:
+    """PgBouncer sets it while the connection still has the previous client's encoding."""
+    path = '"données"'
+    with enter(client_encoding="LATIN1") as latin, enter(options=f"-c search_path={path}") as other:
+        latin.execute("""SET search_path = "été" """)
+        for _ in range(2):
+            assert [one(client, "SHOW search_path") for client in (other, latin)] == [path, '"été"']
+
+
+@pytest.mark.parametrize("order", ["RESET ALL", "DISCARD ALL", "RESET search_path"])
+def test_reset_of_a_startup_value_is_loud(enter: Connect, order: str) -> None:
+    """A client that only undoes its own SET is left alone."""
+    with enter(options="-c search_path=clinic") as given, enter() as plain:
+        said: list[str] = []
+        for client in (given, plain):
+            client.add_notice_handler(lambda notice: said.append(notice.message_hint or ""))
+        plain.execute("SET search_path = clinic")
+        plain.execute(order.encode())
+        assert not said
+        said.append(given.pgconn.exec_(order.encode()).error_message.decode())
+
+    assert "_session" in "".join(said)

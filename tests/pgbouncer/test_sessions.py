@@ -82,18 +82,30 @@ def candidate(
         pytest.fail("nobody else got this connection")
 
 
-@pytest.mark.parametrize("service", ["pooled", "pooled_session"])
+@pytest.mark.usefixtures("transaction_pooling")
 @every_trace
-def test_next_client_inherits_nothing(
-    enter: Connect, topology: Topology, service: str, act: str
-) -> None:
+def test_next_client_inherits_nothing(enter: Connect, topology: Topology, act: str) -> None:
     """Whoever gets the same connection to PostgreSQL."""
-    with enter(service) as client, refusable(client):
+    with enter() as client, refusable(client):
         client.execute("BEGIN")
         pid = one(client, PID)
         client.execute(f"{act}; COMMIT".encode())
-    with candidate(enter, service, topology, pid) as other:
+    with candidate(enter, "pooled", topology, pid) as other:
         assert one(other, TRACES[act]) is False
+
+
+def test_each_session_has_a_new_backend(enter: Connect) -> None:
+    """Even what DISCARD ALL leaves is gone, such as a setting's name."""
+    pids = set()
+    for act, question in TRACES.items():
+        with enter("pooled_session") as client:
+            client.execute(act.encode())
+        with enter("pooled_session") as other:
+            assert one(other, question) is False
+            assert one(other, "SELECT current_setting('app.tenant', true)") is None
+            pids.add(one(other, PID))
+
+    assert len(pids) == len(TRACES)
 
 
 @every_trace
@@ -104,6 +116,7 @@ def test_session_keeps_what_its_client_does(enter: Connect, act: str) -> None:
         assert one(client, TRACES[act]) is True
 
 
+@pytest.mark.usefixtures("transaction_pooling")
 def test_failed_copy_gives_its_connection_back(enter: Connect, topology: Topology) -> None:
     """With the next request: as many failed imports as places would else empty the pool."""
     table = f"throwaway_{uuid.uuid4().hex}"
@@ -134,6 +147,7 @@ def test_prepared_statements_may_be_many(enter: Connect, service: str) -> None:
             client.execute(f"SELECT {number}".encode(), prepare=True)
 
 
+@pytest.mark.usefixtures("transaction_pooling")
 def test_deallocate_needs_a_session(enter: Connect) -> None:
     """PHP, and libpq before 17, close by SQL what they prepared by the protocol.
 
@@ -151,6 +165,7 @@ def _deallocate(client: psycopg.Connection[Any]) -> bytes | None:
     return client.pgconn.exec_(b"DEALLOCATE pdo_stmt_1").command_status
 
 
+@pytest.mark.usefixtures("transaction_pooling")
 def test_sessions_have_their_own_places(enter: Connect, topology: Topology) -> None:
     """One more waits for a place, and gets it; who shares connections does not wait."""
     with contextlib.ExitStack() as stack:

@@ -19,7 +19,7 @@ ROLE = "SELECT set_config('role', session_user, false)"
 REFUSED = (
     *("CREATE TEMP TABLE t ()", "SELECT 1 INTO TEMP u", "CREATE VIEW pg_temp.v AS SELECT 1"),
     *(LOCK, "SELECT pg_advisory_lock_shared(4, 6)", "LISTEN a", ROLE, "SET app.unit = 'a'"),
-    *("SET row_security = off", "SET extra_float_digits = 0", "SELECT setseed(0)"),
+    *("SET row_security = off", "SELECT setseed(0)"),
     *("SET synchronous_commit = remote_apply", "PREPARE p AS SELECT 1"),
     "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
     "DO $$ BEGIN PERFORM set_config('app.unit', 'a', false); END $$",
@@ -37,7 +37,7 @@ WARNED = (
     "BEGIN; SET app.unit = 'a'; INSERT INTO t VALUES (1); COMMIT; SELECT 1",
 )
 SILENT = (
-    *("SET extra_float_digits = 3", "SET TimeZone = 'Asia/Tokyo'", "SET row_security = on"),
+    *("SET extra_float_digits = 0", "SET TimeZone = 'Asia/Tokyo'", "SET row_security = on"),
     *("RESET ROLE", "SET app.unit = ''", "SELECT set_config('app.unit', 'a', true)"),
     *("SELECT pg_advisory_xact_lock(46)", f"BEGIN; {LOCK}; {UNLOCK}; COMMIT"),
     "BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL app.unit = 'a'; COMMIT",
@@ -48,7 +48,7 @@ SILENT = (
     *("VACUUM t", "CREATE INDEX CONCURRENTLY ON t (a)", "DISCARD ALL"),
 )
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten")
+pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
 
 
 @pytest.fixture
@@ -74,8 +74,9 @@ def test_each_kind_of_state(cluster, schema, refuses):
     found = {}
     with contextlib.closing(Client(connect.parameters(cluster, "rw"))) as client:
         assert not client.query(f"CREATE TABLE {schema}.t (a int); {entry.connect_query}").error
-        for order in ("SET citadelle.refuse_session_state = 0", "RESET citadelle.session_entry"):
-            assert client.query(order).error
+        # Neither changes the policy any more.
+        client.query(f"SET citadelle.refuse_session_state = {'off' if refuses else 'on'}")
+        client.query("RESET citadelle.session_entry")
         for act in expected:
             client.query(f"SET search_path = {schema}; SET application_name = 'citadelle-tests'")
             found[act] = _outcome(client.query(act), f"{entry.name}_session")

@@ -25,9 +25,10 @@ PGPASSFILE="$file" psql --no-password --no-psqlrc --tuples-only --no-align --com
 """
 
 
-def startup(user: str, database: str) -> bytes:
+def startup(user: str, database: str, options: str = "") -> bytes:
     """Return a StartupMessage of protocol 3.0: the first packet of a client without TLS."""
-    names = f"user\0{user}\0database\0{database}\0\0".encode()
+    more = f"options\0{options}\0" if options else ""
+    names = f"user\0{user}\0database\0{database}\0{more}\0".encode()
     return struct.pack("!II", 8 + len(names), PROTOCOL) + names
 
 

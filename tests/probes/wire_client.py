@@ -77,7 +77,8 @@ class Client:
         self.trust = ssl.create_default_context(cafile=parameters["sslrootcert"])
         self.socket = self._connect()
         self.stream = self.socket.makefile("rb")
-        self.socket.sendall(startup(parameters["user"], parameters["dbname"]))
+        options = parameters.get("options", "")
+        self.socket.sendall(startup(parameters["user"], parameters["dbname"], options))
         self._log_in(parameters["password"].encode())
 
     def _connect(self):

@@ -64,6 +64,7 @@ VALUES = {
     "PGBOUNCER_MAX_CLIENTS": "1000",
     "PGBOUNCER_CLIENT_ADDRESS": "oui",
     "PGBOUNCER_SESSION_STATE": "refus",
+    "TRANSACTION_POOLING": "oui",
     "POOLING": "souple",
     "CANCEL_REQUESTS": "souple",
     "CLIENT_TLS_MIN": "1.3",

@@ -9,12 +9,12 @@ import psycopg
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import versions
-from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each
+from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each, sql
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import listeners
+from citadelle.model.network import listeners, pools
 
 Check = Callable[[Cluster], Finding]
 KEYS = "/etc/citadelle/tls"
@@ -40,13 +40,14 @@ LOOKUP = {
     "auth_query": "SELECT usename, passwd FROM citadelle.pgbouncer_lookup($1)",
 }
 # With any other reset query, a `SET`, a lock or a temporary table would reach the next client.
-RESET_QUERY = {"server_reset_query": "DISCARD ALL"}
+RESET_QUERY = {"server_reset_query": pools.RESET_QUERY}
 # That query only serves session pools. Transaction pools ask PostgreSQL to reset the session, and
 # PgBouncer ignores it if PostgreSQL refuses.
 DATABASES = "/etc/citadelle/databases.ini"
 ASKS_RESET = "SET citadelle.transaction_pool = on"
 # This returns no row if the library is too old: pg_settings hides settings that nothing defines.
 RESETS = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'citadelle.transaction_pool'"
+HOOKED = "SELECT pg_read_file('/proc/self/maps') LIKE '%/read_hook.so%';"
 # The login is retried, because the audit itself may overload a small machine.
 LOGINS = 6
 LOGGING = {"log_connections": "1", "log_disconnections": "1", "log_pooler_errors": "1"}
@@ -194,7 +195,28 @@ def resets(cluster: Cluster, node: str) -> str:
     raise CitadelleError(f"{node} : l'application n'entre pas ({reason})")
 
 
+def _only_sessions(cluster: Cluster) -> Finding:
+    """Check that no application's pool is in transaction mode, and that the hook is not loaded."""
+
+    def faults(node: str) -> Iterator[str]:
+        if node in cluster.pg:
+            if sql(cluster, node, HOOKED) != ("f",):
+                yield "read_hook.so est chargé, malgré TRANSACTION_POOLING=non"
+            return
+        yield from _differences(cluster, node, RESET_QUERY)
+        for line in databases(cluster, node):
+            if not {"pool_mode=session", "dbname=postgres"} & {*line.split()}:
+                yield f"base {line.partition(' = ')[0]} : en mode transaction"
+
+    good = "TRANSACTION_POOLING=non : mode session partout, et PostgreSQL sans LD_PRELOAD"
+    command = inside_command(cluster, cluster.pgbouncer[0], "cat", DATABASES)
+    return conclude(on_each((*cluster.pgbouncer, *cluster.pg), faults), good, command)
+
+
 def _resets_sessions(cluster: Cluster) -> Finding:
+    if cluster.settings.transaction_pooling == "non":
+        return _only_sessions(cluster)
+
     def faults(node: str) -> Iterator[str]:
         yield from _differences(cluster, node, RESET_QUERY)
         for line in databases(cluster, node):
@@ -205,6 +227,7 @@ def _resets_sessions(cluster: Cluster) -> Finding:
             yield f"citadelle.transaction_pool = « {reply} » (attendu : « on »)"
 
     good = f"{_formatted(RESET_QUERY)} ; en mode transaction, citadelle.transaction_pool = « on »"
+    good += " ; TRANSACTION_POOLING=oui : PostgreSQL charge read_hook.so par LD_PRELOAD"
     login = login_command(cluster, f"user={cluster.settings.app_user} sslmode=require")
     return conclude(on_each(cluster.pgbouncer, faults), good, f'{login} -c "{RESETS}"')
 

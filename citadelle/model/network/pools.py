@@ -15,6 +15,11 @@ from citadelle.model.topology import Topology
 ENTRY_SHARE, CROWDED = 0.75, 0.8
 # The default size of HikariCP's and node-postgres's pools.
 USUAL_POOL = 10
+# At this comment, PostgreSQL expects a new client's startup parameters (docker/extension/pool.c).
+NEXT_CLIENT = "/* next client */"
+RESET_QUERY = f"DISCARD ALL {NEXT_CLIENT}"
+# How long a connection is reused; less when its place is shared with other session entries.
+REUSE_SECONDS, SHARED_REUSE_SECONDS = 3600, 60
 
 
 @dataclass(frozen=True)
@@ -28,6 +33,7 @@ class PoolEntry:
     size: int
     most: int
     refuses_state: bool = False
+    reuses_sessions: bool = False
 
     @property
     def shares_sessions(self) -> bool:
@@ -35,10 +41,17 @@ class PoolEntry:
         return self.session and not self.size
 
     @property
+    def lifetime(self) -> int:
+        """For how many seconds a connection serves further clients; 0 if it serves only one."""
+        if self.session and not self.reuses_sessions:
+            return 0
+        return SHARED_REUSE_SECONDS if self.shares_sessions else REUSE_SECONDS
+
+    @property
     def connect_query(self) -> str:
         """The SQL that tells PostgreSQL (docker/extension) which pool a connection belongs to."""
         if self.session:
-            return "SET citadelle.session_pool = on"
+            return f"SET citadelle.session_pool = on {NEXT_CLIENT}"
         return (
             f"SET citadelle.session_entry = {literal(entry(self.database, '_session'))}; "
             f"SET citadelle.refuse_session_state = {'on' if self.refuses_state else 'off'}; "
@@ -78,16 +91,19 @@ def entries(topology: Topology) -> list[PoolEntry]:
     s, sessions = topology.settings, session_capacity(topology).ceiling
     found, rw, ro = [], s.haproxy_rw_port, s.haproxy_ro_port
     shared = s.pooler_connections - s.lookup_connections - s.pgbouncer_sessions
+    only_sessions = s.transaction_pooling == "non"
     for one in s.catalog.databases:
-        name, session, size = one.name, one.pool_mode == "session", one.pool_size
+        name, size, reuses = one.name, one.pool_size, one.reuse_sessions
+        session = only_sessions or one.pool_mode == "session"
         most = size or (sessions if session else shared)
         refuses = (one.session_state or s.pgbouncer_session_state) == "refus"
         found += [
-            PoolEntry(entry(name), name, rw, session, size, most, refuses),
-            PoolEntry(entry(name, "_ro"), name, ro, session, size, most, refuses),
-            PoolEntry(entry(name, "_session"), name, rw, True, 0, sessions),
+            PoolEntry(entry(name), name, rw, session, size, most, refuses, reuses),
+            PoolEntry(entry(name, "_ro"), name, ro, session, size, most, refuses, reuses),
+            PoolEntry(entry(name, "_session"), name, rw, True, 0, sessions, False, reuses),
         ]
     if any(role.list_databases for role in s.catalog.roles):
         # It grows on demand: Tryton opens a second connection while its first is in a transaction.
-        found.append(PoolEntry(LISTING_DATABASE, LISTING_DATABASE, rw, False, 0, shared))
+        most = sessions if only_sessions else shared
+        found.append(PoolEntry(LISTING_DATABASE, LISTING_DATABASE, rw, only_sessions, 0, most))
     return found

@@ -116,6 +116,7 @@ class Settings:
     pgbouncer_max_clients: int = variables.integer(10, 50000)
     pgbouncer_client_address: str = variables.choice("oui", "non")
     pgbouncer_session_state: str = variables.choice(*SESSION_STATES)
+    transaction_pooling: str = variables.choice("oui", "non")
 
     haproxy_ro_preference: str = variables.choice("locale", "toutes")
     haproxy_ro_primary: str = variables.choice("jamais", "secours")

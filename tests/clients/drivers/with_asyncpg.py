@@ -110,4 +110,17 @@ def migrated() -> object:
     return asyncio.run(run())
 
 
-do(connected, prepared, transaction, copied, cancelled, bounded, notified, migrated)
+def pooled() -> object:
+    """Read a setting given at connection through a pool, which sends RESET ALL at each release."""
+
+    async def run() -> object:
+        given = {"search_path": SCHEMA, "timezone": "Asia/Tokyo"}
+        options = {"password": PASSWORD, "min_size": 1, "max_size": 1, "server_settings": given}
+        query = "SELECT current_schema() = $1 AND current_setting('TimeZone') = 'Asia/Tokyo'"
+        async with asyncpg.create_pool(TEXT, **options) as pool:
+            return all([await pool.fetchval(query, SCHEMA) for _ in range(3)])
+
+    return asyncio.run(run())
+
+
+do(connected, prepared, transaction, copied, cancelled, bounded, notified, migrated, pooled)

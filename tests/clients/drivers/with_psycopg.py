@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 
 import psycopg
+from psycopg_pool import ConnectionPool
 from work import PASSWORD, SCHEMA, TEXT, do
 
 CROWD, ORDINARY = 200, 100
@@ -107,6 +108,17 @@ def notified() -> object:
         return heard[0] if heard else "nothing"
 
 
+def pooled() -> object:
+    """Read a setting given at connection through a pool that checks its connections."""
+    given = {"password": PASSWORD, "options": "-c TimeZone=Asia/Tokyo"}
+    check, seen = ConnectionPool.check_connection, set()
+    with ConnectionPool(TEXT, kwargs=given, min_size=2, check=check, open=False) as pool:
+        for _ in range(6):
+            with pool.connection() as connection:
+                seen.add(connection.execute("SHOW TimeZone").fetchone())
+    return seen
+
+
 def crowd() -> object:
     """Hold the connections of a large application server, all at once."""
     with ExitStack() as stack, ThreadPoolExecutor(20) as pool:
@@ -124,6 +136,7 @@ def crowd() -> object:
 do(
     *(connected, prepared, transaction, copied, cancelled, cancelled_by_tls, bounded, alone, kept),
     notified,
+    pooled,
     # A session entry makes it wait: tests/pgbouncer/test_sessions.py.
     *([] if "_session?" in TEXT else [crowd]),
 )

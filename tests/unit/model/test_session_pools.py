@@ -48,3 +48,13 @@ def test_page_and_doctor_have_the_same_words():
     [kinds] = re.findall(r"KINDS = ({.*?),\n}", script, re.DOTALL)
 
     assert json.loads(kinds + "}") == pooling.KINDS
+
+
+@pytest.mark.parametrize(("choice", "lifetimes"), [("oui", [3600, 3600]), ("non", [0, 0])])
+def test_only_transaction_pools_and_chosen_databases_reuse_connections(choice, lifetimes):
+    """Zero is a new backend for each client."""
+    text = "databases:\n  a: {}\n  b: {reuse_sessions: oui}\n"
+    entries = pools.entries(factory.topology(databases=text, TRANSACTION_POOLING=choice))
+    found = {one.name: one.lifetime for one in entries}
+
+    assert [found[name] for name in ("a", "a_ro", "a_session", "b_session")] == [*lifetimes, 0, 60]

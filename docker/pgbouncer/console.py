@@ -1,0 +1,103 @@
+"""A minimal PostgreSQL client for PgBouncer's Unix socket (PostgreSQL manual, 53.7)."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import secrets
+import socket
+import struct
+from base64 import b64decode, b64encode
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+CONFIGURATION = Path("/etc/citadelle/pools.ini")
+# Sessions are reopened regularly, since a graceful shutdown also waits for them to end.
+SESSION_SECONDS, GAP_SECONDS = 60, 0.5
+CONSOLE = "pgbouncer"
+
+
+class Console:
+    """A session; by default on the console, which takes no password from this account."""
+
+    def __init__(
+        self,
+        connection: socket.socket,
+        database: str = CONSOLE,
+        user: str = CONSOLE,
+        password: str = "",
+    ) -> None:
+        self._stream = connection.makefile("rwb")
+        startup = f"user\0{user}\0database\0{database}\0\0".encode()
+        self._send(b"", struct.pack("!I", 3 << 16) + startup)
+        replies = self._answer()
+        if password:
+            self._prove(replies, password)
+        list(replies)
+
+    def _prove(self, replies: Iterator[tuple[bytes, bytes]], password: str) -> None:
+        """Log in by SCRAM-SHA-256 (RFC 5802)."""
+
+        def request() -> bytes:
+            kind, body = next(replies)
+            if kind != b"R":
+                raise ConnectionRefusedError
+            return body[4:]
+
+        request()
+        first = f"n=,r={secrets.token_hex()}".encode()
+        self._send(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first) + 3) + b"n,," + first)
+        challenge = request()
+        nonce, salt, rounds = (part[2:] for part in challenge.split(b","))
+        salted = hashlib.pbkdf2_hmac("sha256", password.encode(), b64decode(salt), int(rounds))
+        key, last = hmac.digest(salted, b"Client Key", "sha256"), b"c=biws,r=" + nonce
+        signed = b",".join((first, challenge, last))
+        signature = hmac.digest(hashlib.sha256(key).digest(), signed, "sha256")
+        proof = bytes(a ^ b for a, b in zip(key, signature, strict=True))
+        self._send(b"p", last + b",p=" + b64encode(proof))
+
+    def ask(self, order: str) -> list[dict[str, str]]:
+        """Return a command's rows; none if it is refused."""
+        self._send(b"Q", order.encode() + b"\0")
+        names, rows = [], []
+        for kind, body in self._answer():
+            rest = body[2:]
+            if kind == b"T":
+                while rest:
+                    name, _, rest = rest.partition(b"\0")
+                    names.append(name.decode())
+                    rest = rest[18:]
+            elif kind == b"D":
+                values = []
+                while rest:
+                    end = 4 + max(int.from_bytes(rest[:4], signed=True), 0)
+                    values.append(rest[4:end].decode(errors="replace"))
+                    rest = rest[end:]
+                rows.append(dict(zip(names, values, strict=True)))
+        return rows
+
+    def _send(self, kind: bytes, body: bytes) -> None:
+        self._stream.write(kind + struct.pack("!I", len(body) + 4) + body)
+        self._stream.flush()
+
+    def _answer(self) -> Iterator[tuple[bytes, bytes]]:
+        while (head := self._stream.read(5))[4:]:
+            body = self._stream.read(int.from_bytes(head[1:]) - 4)
+            if head[:1] == b"Z":
+                return
+            yield head[:1], body
+        raise ConnectionResetError
+
+
+@contextmanager
+def connect(port: str, *login: str) -> Iterator[Console]:
+    """Open the console, or else a database with this name, user and password."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(f"/run/pgbouncer/.s.PGSQL.{port}")
+        yield Console(connection, *login)
+
+
+def quoted(name: str) -> str:
+    """Return a database's name as the console reads it."""
+    return '"' + name.replace('"', '""') + '"'

@@ -98,7 +98,7 @@ class Console:
 
     def _pools(self) -> list[dict[str, Any]]:
         opening = self.scene.logins.pop(0) if self.scene.logins else 0
-        return [{"database": "app", "sv_login": str(opening)}]
+        return [{"database": "app", "pool_mode": "transaction", "sv_login": str(opening)}]
 
     def _clients(self) -> list[dict[str, Any]]:
         left = self.scene.clients.pop(0) if self.scene.clients else 0

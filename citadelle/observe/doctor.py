@@ -214,6 +214,16 @@ def _session_shortage(facts: Facts) -> Iterator[Advice]:
         )
 
 
+def _frequent_logins(facts: Facts) -> Iterator[Advice]:
+    for row in facts["logins"]:
+        yield Advice(
+            Urgency.LATER,
+            f"Base {row['base']} : {row['rate']} connexions par seconde en mode session",
+            "Chacune démarre un processus de PostgreSQL, et PgBouncer les ouvre une à une.",
+            "donnez un pool à l'application, ou « reuse_sessions: oui » à la base (databases.yml)",
+        )
+
+
 def _session_needs(facts: Facts) -> Iterator[Advice]:
     for row in facts["needs"]:
         yield Advice(
@@ -315,6 +325,7 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _connections,
     _pools,
     _session_shortage,
+    _frequent_logins,
     _session_needs,
     _tables,
     _indexes,

@@ -106,6 +106,7 @@ def read(cluster: Cluster, primary: str) -> Facts:
     names = [row["name"] for row in found["databases"] if not row["closed"]]
     found["pools"] = list(pooling.pool_rows(cluster))
     found["shortage"] = list(pooling.session_shortage(topology, found["pools"]))
+    found["logins"] = list(pooling.frequent_logins(topology, found["pools"]))
     found["needs"] = [row for row in pooling.session_needs(cluster) if row["base"] in s.databases]
     return found | _per_database(topology, primary, names)
 

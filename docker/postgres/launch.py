@@ -71,7 +71,9 @@ def main(arguments: list[str]) -> None:
             subprocess.run(("/usr/bin/python3", "-IS", DISKS), check=False)
         if "--single" not in arguments and "-C" not in arguments:
             _govern(postgresql)
-            os.environ["LD_PRELOAD"] = str(libraries / "read_hook.so")  # docker/extension/preload
+            # Only transaction pools need it (docker/extension/preload, TRANSACTION_POOLING).
+            if os.environ.get("READ_HOOK") != "off":
+                os.environ["LD_PRELOAD"] = str(libraries / "read_hook.so")
     os.execv(PROGRAM, [sys.argv[0], *arguments])  # noqa: S606  # the same process: Patroni knows its number
 
 

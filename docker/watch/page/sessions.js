@@ -12,6 +12,7 @@ const KINDS = {
   "many statements": "trop de requêtes préparées",
   "migration": "migration de schéma",
   "prepare": "PREPARE ou DEALLOCATE",
+  "reset": "RESET d'un réglage donné à la connexion",
   "role": "SET ROLE",
   "setting": "SET",
   "temporary table": "table temporaire",

@@ -15,6 +15,7 @@ from tests.unit.observe.test_status import seen
 QUIET: Facts = {
     "databases": [{"name": "app", "closed": False}],
     "lost": [],
+    "logins": [],
     "needs": [],
     "shortage": [],
     "unseen": [],

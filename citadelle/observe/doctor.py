@@ -383,10 +383,10 @@ def _sequences(facts: Facts) -> Iterator[Advice]:
     for row in facts["sequences"]:
         if row["used"] <= USED_SEQUENCE:
             continue
-        what, remedy = f"séquence {row['name']}", "passez-la en bigint, ou relevez son MAXVALUE"
+        source = f"séquence {row['name']}" if row["name"] else "clé étrangère"
+        numbers, remedy = "des numéros", "passez-la en bigint, ou relevez son MAXVALUE"
         if row["column"]:
-            source = f"séquence {row['name']}" if row["name"] else "clé qu'elle référence"
-            what = f"colonne {row['column']} ({source})"
+            numbers += f" de la colonne {row['column']}"
             remedy = (
                 "passez la colonne en bigint, avant que la table soit trop grande pour attendre"
             )
@@ -394,7 +394,7 @@ def _sequences(facts: Facts) -> Iterator[Advice]:
             continue
         yield Advice(
             Urgency.NOW if row["used"] > NEARLY_EXHAUSTED else Urgency.SOON,
-            f"Base {row['base']}, {what} : {int(100 * row['used'])} % des numéros sont pris",
+            f"Base {row['base']}, {source} : {int(100 * row['used'])} % {numbers} sont pris",
             "Au dernier, toute insertion échoue.",
             remedy,
         )

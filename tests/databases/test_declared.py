@@ -58,7 +58,9 @@ def applied(site):
 
 def test_next_plan_is_empty(site):
     """All was applied."""
-    assert json.loads(site.task("plan", "--json")) == {"actions": [], "outage": False, "lost": []}
+    nothing = {"actions": [], "outage": False, "lost": [], "drift": []}
+
+    assert json.loads(site.task("plan", "--json")) == nothing
 
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled", "pooled_ro", "pooled_session"])

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import psycopg
 import pytest
 
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
+from citadelle.model.drift import Repair
+from citadelle.observe import drift
 from tests.operator import invoke
 
 NEGLECT = """
@@ -16,6 +19,14 @@ CREATE SCHEMA doctor_test;
 CREATE TABLE doctor_test.visit (id serial, n int);
 SELECT setval('doctor_test.visit_id_seq', 2000000000);
 INSERT INTO doctor_test.visit (n) VALUES (1), (1)"""
+NARROW = """
+CREATE SCHEMA doctor_test;
+CREATE TABLE doctor_test.patient (id bigserial PRIMARY KEY);
+CREATE TABLE doctor_test.visit (patient int REFERENCES doctor_test.patient);
+CREATE SEQUENCE doctor_test.counter;
+CREATE TABLE doctor_test.bill (id int DEFAULT nextval('doctor_test.counter'));
+SELECT setval('doctor_test.patient_id_seq', 2147000000), setval('doctor_test.counter', 2147000000)
+"""
 
 
 @pytest.fixture
@@ -43,3 +54,39 @@ def test_names_what_was_left(cluster: Cluster) -> None:
     assert f"{base}, séquence doctor_test.visit_id_seq : 93 %" in done.stdout
     assert "pas examinée (" not in done.stdout
     assert "REINDEX INDEX CONCURRENTLY doctor_test.twice" in done.stdout
+
+
+def test_names_narrow_columns(cluster: Cluster) -> None:
+    """An int that refers to a bigint key, and an int fed by a sequence that it does not own."""
+    with connect.connection(cluster, "rw") as connection:
+        connection.execute(NARROW)
+        try:
+            said = " ".join(invoke(cluster.home, "doctor").stdout.split())
+        finally:
+            connection.execute("DROP SCHEMA doctor_test CASCADE")
+
+    assert "doctor_test.visit.patient" in said
+    assert "doctor_test.bill.id" in said
+
+
+def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
+    """They are a few seconds old."""
+    [pooler, *_] = (one for one in cluster.topology.endpoints if one.service == "pooled")
+    way = connect.parameters(cluster, "pooled") | {"host": pooler.host, "port": pooler.port}
+    with ExitStack() as stack:
+        for _ in range(cluster.settings.pgbouncer_pool_size + 1):
+            client = psycopg.connect(**way, application_name="oubli")
+            stack.callback(client.close)
+            client.pgconn.send_query(b"BEGIN; SELECT 1")
+        said = " ".join(invoke(cluster.home, "doctor").stdout.split())
+
+    assert "(idle in transaction)" in said
+    assert "application oubli" in said
+    assert "PGBOUNCER_POOL_SIZE" not in said
+
+
+def test_cluster_has_no_drift_of_its_own(cluster: Cluster, leader: str) -> None:
+    """What is expected of the cluster's roles, proxies and poolers is what `up` gave them."""
+    assert [str(one) for one in drift.read(cluster, leader) if one.repair is Repair.UP] == []
+    seen = drift.runtime(cluster.topology)
+    assert (seen.drift, seen.silent) == ([], {})

@@ -1,0 +1,289 @@
+"""Test that what a DBA changes by SQL is reported, stays until asked, and can be undone."""
+
+import json
+import random
+
+import psycopg
+import pytest
+
+from citadelle.audit.controls import roles
+from citadelle.base.progress import wait_until
+from citadelle.clients import pgbouncer
+from citadelle.clients.prometheus import Prometheus
+from citadelle.databases import drift
+from citadelle.model.drift import Effect, Repair
+from tests.operator import invoke
+
+FILE = """
+databases:
+  dpi: {settings: {work_mem: 32MB}, trace_reads: [public.patients]}
+  l'été "24": {owner: paie, connection_limit: 40}
+  archives: {access: read-only}
+  ancienne: {access: closed}
+roles:
+  +medecins: {databases: {dpi: read-write}}
+  marie.dupont: {groups: [medecins], connection_limit: 4, expires: 2099-01-01}
+  stat: {databases: {dpi: read-only}, list_databases: oui}
+  migration: {databases: {dpi: owner}}
+  parti: {groups: [medecins], login: non}
+  chef: {dba: oui}
+"""
+ODD = '"l\'été ""24"""'
+DATABASES = ("dpi", ODD, "archives", "postgres")
+ACCOUNTS = ("dpi", "paie", '"marie.dupont"', "stat", "migration", "parti", "chef")
+GROUPS = ("medecins", "dpi", "paie", "citadelle_dba", "pg_read_all_data", "pg_monitor")
+OBJECTS = (
+    ("EXECUTE", "FUNCTION citadelle.pgbouncer_lookup(text)"),
+    ("EXECUTE", "FUNCTION pg_read_file(text)"),
+    ("EXECUTE", "FUNCTION pg_switch_wal()"),
+    ("USAGE", "SCHEMA citadelle"),
+    ("SELECT", "pg_authid"),
+    ("UPDATE", "citadelle.declared"),
+    ("SET", "PARAMETER session_replication_role"),
+)
+POWERS = ("LOGIN", "SUPERUSER", "CREATEDB", "CREATEROLE", "REPLICATION", "BYPASSRLS")
+SEED, ROUNDS = 20_261_230, 60
+# This asks PostgreSQL what each role may do, by other functions than those that find drift.
+ACCESS = """
+SELECT r.rolname, rolcanlogin, rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls,
+  rolconnlimit, nullif(rolvaliduntil, 'infinity'),
+  ARRAY(SELECT g.rolname || ' ' || how FROM pg_roles g,
+    unnest('{USAGE,SET,MEMBER WITH ADMIN OPTION}'::text[]) AS how
+    WHERE pg_has_role(r.oid, g.oid, how) ORDER BY 1),
+  ARRAY(SELECT datname || ' ' || what FROM pg_database d,
+    unnest('{CONNECT,CREATE,TEMPORARY,CONNECT WITH GRANT OPTION}'::text[]) AS what
+    WHERE has_database_privilege(r.oid, d.oid, what) ORDER BY 1),
+  ARRAY(SELECT has_function_privilege(r.oid, f, 'EXECUTE') FROM unnest(ARRAY['pg_switch_wal()',
+    'pg_read_file(text)', 'citadelle.pgbouncer_lookup(text)']) AS f),
+  has_schema_privilege(r.oid, 'citadelle', 'USAGE'),
+  has_table_privilege(r.oid, 'pg_authid', 'SELECT'),
+  has_table_privilege(r.oid, 'citadelle.declared', 'UPDATE'),
+  has_parameter_privilege(r.oid, 'session_replication_role', 'SET')
+FROM pg_roles r ORDER BY 1;
+SELECT datname, datallowconn, datconnlimit, datdba::regrole FROM pg_database ORDER BY 1;
+SELECT setrole, setdatabase, one FROM pg_db_role_setting, unnest(setconfig) AS one ORDER BY 1, 2, 3;
+"""
+ALERT_SECONDS = 240
+
+
+@pytest.fixture(scope="module", autouse=True)
+def applied(site):
+    """Every account has its password, except the one that is declared locked."""
+    site.apply(FILE)
+    for role in ("paie", "marie.dupont", "stat", "migration", "chef", "archives"):
+        site.parameters("dpi", role)
+    site.run("dpi", "dpi", "CREATE TABLE patients (n int)")
+
+
+@pytest.fixture(autouse=True)
+def _undone(site):
+    yield
+    drift.undo(site.cluster.topology, site.leader, [Repair.UP, Repair.ON_REQUEST])
+
+
+def found(site):
+    return json.loads(invoke(site.home, "plan", "--json").stdout)["drift"]
+
+
+def statement(draw, internal):
+    """Return a random ALTER, GRANT or REVOKE; it may well change nothing."""
+    role, base = draw.choice(ACCOUNTS), draw.choice(DATABASES)
+    grantee = draw.choice([*ACCOUNTS, *internal, "medecins", "PUBLIC"])
+    anyone, group = draw.choice([*ACCOUNTS, *internal]), draw.choice(GROUPS)
+    right = draw.choice(["CONNECT", "CREATE", "TEMPORARY", "ALL"])
+    privilege, name = draw.choice(OBJECTS)
+    application = draw.choice(DATABASES[:-1])
+    option = draw.choice(["", " WITH ADMIN OPTION", " WITH INHERIT FALSE", " WITH SET FALSE"])
+    switch, date = draw.choice(["on", "off"]), draw.choice(["2001-01-01", "2200-01-01", "infinity"])
+    return draw.choice(
+        [
+            f"ALTER ROLE {anyone} {draw.choice(['', 'NO'])}{draw.choice(POWERS)}",
+            f"ALTER ROLE {anyone} CONNECTION LIMIT {draw.choice([-1, 0, 3, 90])}",
+            f"ALTER ROLE {anyone} VALID UNTIL '{date}'",
+            f"ALTER ROLE {role} SET session_replication_role = replica",
+            f"ALTER ROLE {anyone} RESET ALL",
+            f"ALTER ROLE ALL SET default_transaction_read_only = {switch}",
+            f"GRANT {group} TO {anyone}{option}",
+            f"REVOKE {group} FROM {anyone}",
+            f"GRANT {right} ON DATABASE {base} TO {grantee}",
+            f"GRANT {right} ON DATABASE {base} TO {role} WITH GRANT OPTION",
+            f"REVOKE {right} ON DATABASE {base} FROM {grantee}",
+            f"GRANT {privilege} ON {name} TO {grantee}",
+            f"REVOKE {privilege} ON {name} FROM {grantee}",
+            f"ALTER DATABASE {base} CONNECTION LIMIT {draw.choice([-1, 0, 30])}",
+            f"ALTER DATABASE {application} ALLOW_CONNECTIONS false",
+            f"ALTER DATABASE {application} OWNER TO {role}",
+            f"ALTER DATABASE {base} SET default_transaction_read_only = {switch}",
+            f"ALTER DATABASE {base} RESET ALL",
+        ]
+    )
+
+
+def test_what_is_declared_is_no_drift(site):
+    """A closed database, a read-only one and a locked role are all healthy when declared."""
+    assert found(site) == []
+    site.task("status")
+    with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+        site.run("archives", "archives", "CREATE TABLE t ()")
+    with pytest.raises(psycopg.OperationalError, match="too many connections"):
+        site.run("ancienne", "ancienne", "SELECT")
+    assert "verrouillé" in site.task("db.password", "parti", code=2)
+
+
+def test_random_statements_are_reported_and_undone(site):
+    """Whenever PostgreSQL says that access has changed, there is drift; undoing it restores all."""
+    draw, s, topology = random.Random(SEED), site.cluster.settings, site.cluster.topology
+    internal, leader = [s.pgbouncer_auth_user, s.monitoring_user], site.leader
+    before, changed = site.sql(ACCESS), 0
+    for _ in range(ROUNDS):
+        orders = [statement(draw, internal) for _ in range(draw.choice([1, 1, 2, 5]))]
+        # PostgreSQL refuses some of them, such as a role that would be a member of itself.
+        script = "\\set ON_ERROR_STOP off\n" + "".join(f"{order};\n" for order in orders)
+        if site.sql(script + ACCESS) != before:
+            changed += 1
+            assert drift.read(topology, leader), orders
+        drift.undo(topology, leader, [Repair.UP, Repair.ON_REQUEST])
+        assert site.sql(ACCESS).splitlines() == before.splitlines(), orders
+    assert changed > ROUNDS / 2
+
+
+def test_wider_access_fails_the_audit_and_survives_up(site):
+    """`up` cuts no grant that may be in use; the line that it offers declares it."""
+    site.sql("GRANT dpi TO paie; ALTER ROLE stat CREATEDB; CREATE ROLE prestataire LOGIN;")
+
+    plan, applied = site.task("plan"), site.task("up")
+
+    assert "Rien à faire" not in plan
+    for said in (plan, applied):
+        assert "rôle paie, membre de dpi : oui (déclaré : non) ; élargit un accès" in said
+        assert "invoke up --revert-drift" in said
+    assert {(d["name"], d["attribute"], d["effect"], d["declare"]) for d in found(site)} == {
+        ("paie", "membre de dpi", "widens", "roles: {paie: {databases: {dpi: owner}}}"),
+        ("stat", "CREATEDB", "widens", None),
+        ("prestataire", "LOGIN", "widens", "roles: {prestataire: {}}"),
+    }
+    assert not roles.DRIFT_CONTROLS[0].check(site.cluster).ok
+    site.task("up", "--revert-drift")
+    assert site.sql("SELECT pg_has_role('paie', 'dpi', 'MEMBER');") == "f"
+    assert roles.DRIFT_CONTROLS[0].check(site.cluster).ok
+
+
+def test_declaring_the_value_found_ends_the_drift(site):
+    """The other way on: PostgreSQL keeps its value, and the plan is empty."""
+    site.sql('ALTER ROLE "marie.dupont" CONNECTION LIMIT 9; ALTER ROLE stat NOLOGIN;')
+    assert {d["declare"] for d in found(site)} == {
+        "roles: {marie.dupont: {connection_limit: 9}}",
+        "roles: {stat: {login: non}}",
+    }
+    changed = FILE.replace("limit: 4,", "limit: 9,").replace("list_databases: oui", "login: non")
+    try:
+        site.apply(changed)
+        assert "Rien à faire" in site.task("plan")
+    finally:
+        site.apply(FILE)
+    assert site.run("dpi", "stat", "SELECT 1") == [(1,)]
+
+
+def test_another_change_reopens_nothing(site):
+    """A role that was locked after a breach stays locked when its declaration changes."""
+    site.sql("ALTER ROLE stat NOLOGIN; REVOKE CONNECT ON DATABASE dpi FROM dpi;")
+    site.sql('REVOKE medecins FROM "marie.dupont";')
+    changed = FILE.replace("32MB", "16MB").replace("limit: 4,", "limit: 5,")
+    try:
+        site.apply(changed.replace("list_databases: oui", "connection_limit: 7"))
+        assert {d["name"] for d in found(site)} == {"stat", "dpi", "marie.dupont"}
+    finally:
+        site.apply(FILE)
+
+
+def test_role_setting_given_by_hand_is_information(site):
+    """The manual advises it."""
+    site.sql("ALTER ROLE stat SET statement_timeout = '5min';")
+    try:
+        site.task("up", "--revert-drift")
+        said = site.task("plan")
+        assert "statement_timeout : 5min" in said
+        assert "Rien à faire" in said
+        assert "à la main" not in site.task("status")
+    finally:
+        site.sql("ALTER ROLE stat RESET statement_timeout;")
+
+
+@pytest.mark.parametrize(
+    ("order", "reason"),
+    [
+        ("ALTER DATABASE {base} CONNECTION LIMIT 0", "CONNECTION LIMIT 0"),
+        ("ALTER DATABASE {base} ALLOW_CONNECTIONS false", "ALLOW_CONNECTIONS false"),
+        ("ALTER DATABASE {base} SET default_transaction_read_only = on", "refuse les écritures"),
+        ("ALTER ROLE {role} NOLOGIN", "NOLOGIN"),
+    ],
+)
+def test_closed_application_is_unhealthy_until_reverted(site, order, reason):
+    """The application is that of .env, by which `up` tries the endpoints."""
+    s = site.cluster.settings
+    site.sql(order.format(base=s.app_database, role=s.app_user) + ";")
+
+    advice, applied = site.task("doctor"), site.task("up")
+
+    assert reason in site.task("status", code=1)
+    assert reason in advice
+    assert "db.drop" not in advice
+    assert "des accès sont fermés" in applied
+    assert "par chaque entrée" not in applied
+    assert "Prêt en" in site.task("up", "--revert-drift")
+
+
+def test_up_repairs_the_objects_of_the_cluster(site):
+    """A revoked grant stops every pooled login; a replaced function may let anyone in."""
+    user, lookup = site.cluster.settings.pgbouncer_auth_user, "citadelle.pgbouncer_lookup(text)"
+    site.sql(f'REVOKE EXECUTE ON FUNCTION {lookup} FROM "{user}";')
+    assert "« invoke up » le répare" in site.task("status", code=1)
+    site.task("up")
+    assert site.run("dpi", "dpi", "SELECT 1", "pooled") == [(1,)]
+
+    site.sql(f"ALTER FUNCTION {lookup} SECURITY INVOKER; DROP VIEW citadelle.database_access;")
+    site.sql("ALTER EVENT TRIGGER citadelle_audit DISABLE;", "dpi")
+    assert [d["repair"] for d in found(site)] == ["up"] * 3
+    site.task("up")
+    assert found(site) == []
+    assert site.run("dpi", "dpi", "SELECT 1", "pooled") == [(1,)]
+
+
+def test_grant_on_the_system_in_another_database_fails_the_audit(site):
+    """Each database has its own privileges on pg_catalog."""
+    right = "EXECUTE ON FUNCTION pg_read_file(text)"
+    assert roles.DRIFT_CONTROLS[1].check(site.cluster).ok
+    site.sql(f"GRANT {right} TO stat;", "dpi")
+    try:
+        assert not roles.DRIFT_CONTROLS[1].check(site.cluster).ok
+    finally:
+        site.sql(f"REVOKE {right} FROM stat;", "dpi")
+
+
+def test_console_changes_are_reported_and_undone(site):
+    """A database that was disabled in one PgBouncer, and a setting changed there."""
+    topology, pooler = site.cluster.topology, site.cluster.pgbouncer[0]
+    for command in ("DISABLE dpi", "PAUSE archives", "SET log_connections = 0"):
+        pgbouncer.send_locally(topology, pooler, command)
+    try:
+        assert {(d["name"], d["attribute"], d["effect"]) for d in found(site)} == {
+            (pooler, "base dpi", Effect.CLOSES),
+            (pooler, "base archives", Effect.CLOSES),
+            (pooler, "réglage log_connections", Effect.WIDENS),
+        }
+        assert "désactivée (DISABLE)" in site.task("status", code=1)
+    finally:
+        site.task("up", "--revert-drift")
+    assert found(site) == []
+
+
+def test_alert_fires_for_a_database_that_takes_no_write(site):
+    """Nothing runs on the workstation meanwhile; the databases closed on purpose raise none."""
+    query = 'ALERTS{alertname="BaseInaccessible", alertstate="firing"}'
+    site.sql("ALTER DATABASE dpi SET default_transaction_read_only = on;")
+
+    def unseen():
+        firing = {(row["datname"], row["reason"]) for row in Prometheus(site.cluster).query(query)}
+        return None if firing == {("dpi", "read_only")} else str(firing)
+
+    wait_until(unseen, "Alerte", ALERT_SECONDS, poll=2)

@@ -1,0 +1,139 @@
+"""Test mistakes and accidents that have a small remedy: it is named, or not needed at all."""
+
+import re
+import shlex
+import time
+
+import pytest
+
+from citadelle.apply import readiness
+from citadelle.clients import engine, haproxy, pgbackrest
+from citadelle.lab.faults import containers
+from citadelle.observe.diagnosis import PGDATA
+from tests.resilience._scene import until
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+
+def follow(advice):
+    """Run the docker command that a message gives."""
+    engine.cli.docker(*shlex.split(re.search(r"« docker (exec .*?) »", advice)[1]))
+
+
+def at_socket(scene, name, command):
+    argv = ("socat", "-", haproxy.ADMIN_SOCKET)
+    engine.execute(scene.container(name), *argv, stdin=f"{command}\n".encode())
+
+
+def in_volumes(scene, name, script):
+    """Run a shell script on the volumes of a stopped container."""
+    container = scene.container(name)
+    image = engine.cli.docker("inspect", "--format={{.Image}}", container).strip()
+    options = ("--rm", "--network=none", f"--volumes-from={container}", "--entrypoint=sh")
+    engine.cli.docker("run", *options, image, "-euc", script)
+
+
+def test_standby_in_maintenance_is_not_promoted(scene):
+    """Nothing is touched by a switchover or a roll until the route is open again."""
+    for name in scene.cluster.haproxy:
+        at_socket(scene, name, f"set server {haproxy.READ_WRITE}/{scene.standby} state maint")
+    try:
+        assert f"{haproxy.READ_WRITE}/{scene.standby} : maint" in scene.task("doctor")
+        refusal = scene.task("switchover", code=2)
+        assert f"aucune écriture n'arriverait à {scene.standby}" in refusal
+        assert "écriture par PgBouncer : passe" in refusal
+        assert "rien n'a été touché" in scene.task("roll", code=2)
+        assert scene.status()["leader"] == scene.primary
+    finally:
+        scene.task("up", "--revert-drift")
+    scene.task("switchover", "--plan")
+
+
+def test_closed_route_to_the_primary_is_named(scene):
+    """`up` does not wait for it, and says what to do."""
+    for name in scene.cluster.haproxy:
+        at_socket(scene, name, f"set server {haproxy.READ_WRITE}/{scene.primary} state drain")
+    try:
+        assert "ferme un accès" in scene.task("status", code=1)
+        assert "invoke up --revert-drift" in scene.task("up", code=2)
+    finally:
+        scene.task("up", "--revert-drift")
+
+
+def test_closed_application_blocks_no_operation(scene):
+    """The application that is locked out is the one by which the endpoints are usually tried."""
+    user = scene.cluster.settings.app_user
+    scene.sql(scene.primary, f'ALTER ROLE "{user}" NOLOGIN;')
+    try:
+        scene.task("switchover")
+        assert scene.status()["leader"] == scene.standby
+        scene.task("roll")
+        assert "NOLOGIN" in scene.task("status", code=1)
+    finally:
+        scene.task("up", "--revert-drift")
+
+
+def test_truncated_etcd_database(scene):
+    """The member crashes in a loop, far above the end of its log."""
+    member = scene.etcd_followers[0]
+    containers.kill(scene, member)
+    in_volumes(scene, member, "truncate -s 20000 $(find /var/lib -path '*/snap/db')")
+    engine.cli.docker("start", scene.container(member))
+
+    scene.wait_problem(f"invoke node.rebuild {member}")
+
+    assert "snap/db" in scene.task("status", code=1)
+    scene.task("node.rebuild", member, "--yes")
+
+
+def test_forgotten_pgbackrest_stop(scene):
+    """The advice is a command that works."""
+    engine.execute(scene.container(scene.primary), *pgbackrest.COMMAND, "stop")
+    try:
+        assert "pgbackrest stop" in scene.task("doctor")
+        follow(scene.task("backup.check", code=2))
+        scene.task("backup.check")
+    finally:
+        engine.execute(scene.container(scene.primary), *pgbackrest.COMMAND, "start")
+
+
+def test_data_directory_with_wrong_permissions(scene):
+    """A chmod is enough, and nothing advises to copy the node again."""
+    containers.kill(scene, scene.remote)
+    in_volumes(scene, scene.remote, f"chmod 770 {PGDATA}")
+    engine.cli.docker("start", scene.container(scene.remote))
+
+    scene.wait_problem("invalid permissions")
+
+    said = scene.task("status", code=1)
+    assert "node.rebuild" not in said + scene.task("doctor")
+    follow(said)
+
+
+def test_empty_lock_files_after_a_power_cut(scene):
+    """The cluster comes back by itself."""
+    containers.kill(scene, *scene.cluster.pg)
+    for node in scene.cluster.pg:
+        in_volumes(scene, node, f": > {PGDATA}/postmaster.pid")
+
+    engine.cli.docker("start", *map(scene.container, scene.cluster.pg))
+
+    assert scene.rows() == [1]
+
+
+def test_switchover_with_a_frozen_repository(scene):
+    """The former primary is the synchronous standby again, while the repository is still frozen."""
+    repository = scene.container(scene.cluster.topology.backup[0])
+    engine.cli.docker("pause", repository)
+    try:
+        scene.write("INSERT INTO kept VALUES (2); SELECT pg_logical_emit_message(true, '', '')")
+        scene.sql(scene.primary, "SELECT pg_switch_wal();")
+        start = time.monotonic()
+        scene.task("switchover")
+        readiness.wait_replicas(scene.cluster)
+        print(f"Standby synchrone après {time.monotonic() - start:.0f} s")
+    finally:
+        engine.cli.docker("unpause", repository)
+    # The segments that the former primary could not send are not lost.
+    scene.task("backup.check")
+    until(lambda: not scene.status()["problems"], "Cluster sain")

@@ -184,7 +184,7 @@ def _converge(
     for _ in range(ROUNDS):
         if not plan.actions:
             break
-        if _stops_postgres(plan):
+        if _needs_other_routes(plan):
             routes.require_open(cluster.topology)
         approve(plan)
         changed |= dict.fromkeys(one.name for action in plan.actions for one in action.changes)
@@ -212,12 +212,13 @@ def _converge(
     return seen
 
 
-def _stops_postgres(plan: Plan) -> bool:
-    """Tell whether the plan's next steps take a PostgreSQL node out of service, or promote one."""
+def _needs_other_routes(plan: Plan) -> bool:
+    """Tell whether the plan's next steps stop a PostgreSQL node or a HAProxy, or promote a node."""
     topology = plan.desired.topology
     if any(not action.containers for action in plan.of(Kind.START, Kind.ADD, Kind.REPLACE_ALL)):
         return False
-    return any(action.target in topology.pg for action in plan.of(*dispatch.RESTARTS))
+    routed = (*topology.pg, *topology.haproxy)
+    return any(action.target in routed for action in plan.of(*dispatch.RESTARTS))
 
 
 def _finish(operation: OperationContext, plan: Plan) -> Status | None:

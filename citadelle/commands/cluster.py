@@ -152,7 +152,8 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
             pending = pool.submit(planner.pending, cluster, health)
             operations = pool.submit(status.operations_in_progress, cluster, health)
             seen = status.observe(cluster, health)
-            seen = replace(seen, pending=pending.result(), operations=operations.result())
+        notes, drift = pending.result()
+        seen = replace(seen, pending=notes, catalog_drift=drift, operations=operations.result())
         _print_status(seen, as_json=json)
         if not seen.healthy:
             raise Exit("", code=1)

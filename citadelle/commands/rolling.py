@@ -132,7 +132,7 @@ def up(
     from citadelle.model.drift import Repair
     from citadelle.model.env import env_file
     from citadelle.model.validation import inventory_rules
-    from citadelle.observe import drift, status
+    from citadelle.observe import drift, operations, status
 
     def approve(found: Plan) -> None:
         if found.observed.containers:
@@ -151,7 +151,10 @@ def up(
             warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             if revert_drift:
-                executor.prepare(cluster)  # refuse bad input before anything is undone
+                # Whatever would refuse `up` must do so before anything is undone.
+                executor.prepare(cluster)
+                applied.refuse_older(cluster)
+                operations.check(cluster, operations.Step.APPLY)
                 # A stopped cluster is started first.
                 if not revert.run(cluster, work.steps):
                     executor.run(work, approve=approve)

@@ -108,7 +108,14 @@ def ensure_roles(
     return bool(statements)
 
 
-def can_log_in(topology: Topology, leader: str, role: str, seconds: float = 60) -> bool:
+def has_declared_password(topology: Topology, leader: str, seconds: float) -> bool:
+    """Tell whether APP_USER has the password that .env gives it."""
+    user, password = _credentials(topology.settings, "app")
+    stored = _verifiers(partial(run_sql, topology, leader, seconds=seconds)).get(user, "")
+    return password_matches(stored, password)
+
+
+def was_opened(topology: Topology, leader: str, role: str, seconds: float = 60) -> bool:
     """Tell whether a role has received its first password, even if it was locked since."""
     sql = f"SELECT EXISTS ({OPENED.format(literal(role))});"
     return run_sql(topology, leader, sql, seconds=seconds).strip() == "t"

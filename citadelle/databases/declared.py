@@ -38,6 +38,10 @@ CLOSE = r"""
 SELECT format('ALTER DATABASE %I ALLOW_CONNECTIONS true CONNECTION LIMIT 0', datname)
 FROM pg_database WHERE datname = {} AND NOT datallowconn \gexec
 """
+LOCK = r"""
+SELECT format('ALTER ROLE %I {}', rolname) FROM pg_authid
+WHERE rolname = {} AND rolpassword IS NOT NULL \gexec
+"""
 
 
 def observe(topology: Topology, leader: str) -> State:
@@ -259,17 +263,20 @@ def _changed(before: Spec, settings: Pairs) -> list[str]:
 
 
 def _role_settings_sql(s: Settings, one: Difference, there: Collection[str]) -> str:
-    """Return SQL that applies a role's settings, to its second and read-only accounts too."""
+    """Return SQL that applies a role's settings; its extra accounts get them, and its lock."""
     role, former = one.key[1], one.before.get("settings", ())
     accounts = {role, *(name for name in s.catalog.accounts(Role(role)) if name in there)}
     orders = (
         _settings_sql(f"ROLE {identifier(n)}", one.now.get("settings", ()), former)
         for n in accounts
     )
-    hiding = role_settings.reset_overrides_sql(
+    sql = "".join(orders) + role_settings.reset_overrides_sql(
         accounts, _changed(one.before, one.now.get("settings", ()))
     )
-    return f"BEGIN;\n{''.join(orders)}{hiding}COMMIT;\n" if one.key[0] == ROLE and one.now else ""
+    if (locked := one.now.get("locked")) != one.before.get("locked"):
+        word = "NOLOGIN" if locked else "LOGIN"
+        sql += "".join(LOCK.format(word, literal(name)) for name in sorted(accounts - {role}))
+    return f"BEGIN;\n{sql}COMMIT;\n" if one.key[0] == ROLE and one.now else ""
 
 
 def _roles_sql(differences: Iterable[Difference], *, record: bool) -> Iterator[str]:

@@ -23,7 +23,8 @@ Facts = dict[str, list[Row]]
 
 SERVER = {
     "databases": """
-        SELECT datname AS name, datconnlimit IN (0, -2) OR NOT datallowconn AS closed
+        SELECT datname AS name, datconnlimit IN (0, -2) OR NOT datallowconn AS closed,
+            datallowconn AND datconnlimit <> -2 AS reachable
         FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY 1""",
     "identifiers": "SELECT datname AS name, age(datfrozenxid) AS age FROM pg_database",
     "feedback": """
@@ -157,7 +158,8 @@ def read(cluster: Cluster, primary: str) -> Facts:
         row.update(declared=row["name"] in s.databases, kept_from=kept.get(row["name"], ""))
     found["drift"] = [{"drift": one} for one in drift.read(topology, primary)]
     found["stopped"] = [{"text": text} for text in pgbackrest.stopped(topology, cluster.pg)]
-    names = [row["name"] for row in found["databases"] if not row["closed"]]
+    reachable = (row for row in found["databases"] if row["reachable"])
+    names = [row["name"] for row in reachable if row["declared"] or not row["closed"]]
     found["pools"] = list(pooling.pool_rows(cluster))
     served = {one.name: one.database for one in pools.entries(topology)}
     found["pools"] = [row | {"base": served.get(row["database"])} for row in found["pools"]]

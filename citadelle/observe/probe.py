@@ -9,7 +9,7 @@ from contextlib import suppress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients import connect, postgres
-from citadelle.databases import access
+from citadelle.databases import access, accounts
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import ENTRIES, entry
 from citadelle.observe import drift
@@ -29,6 +29,8 @@ def application_trouble(cluster: Cluster, leader: str) -> str:
         output = postgres.run_sql(topology, leader, access.query(s), seconds=QUERY_SECONDS)
         if reason := access.application_refusal(s, access.parse(s, output)):
             return reason
+        if not accounts.has_declared_password(topology, leader, QUERY_SECONDS):
+            return f"PostgreSQL a pour {s.app_user} un autre mot de passe que celui de .env"
     entries = {f"base {entry(s.app_database, suffix)}" for suffix in ENTRIES}
     for one in drift.runtime(topology, topology.pgbouncer).drift:
         if one.attribute in entries:

@@ -50,7 +50,7 @@ def closed_to(topology: Topology, primary: str) -> list[str]:
 
 
 def require_open(topology: Topology) -> None:
-    """Refuse to stop PostgreSQL nodes in turn while a route is closed, since each must serve."""
+    """Refuse to stop nodes in turn while a route is closed, since each route must serve."""
     if blocked := _blocked(drift.runtime(topology, proxies.names(topology))):
         lines = ["Une route de HAProxy est fermée à la main ; rien n'a été touché :"]
         raise CitadelleError("\n  ".join([*lines, *map(_message, blocked)]))

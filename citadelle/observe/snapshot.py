@@ -51,6 +51,8 @@ class Status:
     closed_databases: Mapping[str, access.Refusal] = field(default_factory=dict)
     # What was changed through the proxies' sockets and the poolers' consoles.
     runtime_drift: list[Drift] = field(default_factory=list)
+    # What was changed by SQL; only `invoke status` reads it, with the pending changes.
+    catalog_drift: list[Drift] = field(default_factory=list)
     # Warnings on the load balancers that recently refused connections.
     crowded: list[str] = field(default_factory=list)
     # Warnings on the poolers that have paused databases.
@@ -191,11 +193,12 @@ class Status:
 
     def warnings(self) -> list[str]:
         """Return, in French, what will need attention: placement, refusals, backups, expiries."""
+        lesser = [one for one in self.runtime_drift if one.effect is not Effect.CLOSES]
         return [
             *(" ".join(operation.message.splitlines()) for operation in self.operations),
             *inventory_rules.warnings(self.topology),
             *self.held,
-            *drift.warnings([d for d in self.runtime_drift if d.effect is not Effect.CLOSES]),
+            *drift.warnings([*self.catalog_drift, *lesser]),
             *self.crowded,
             *backups.warnings(self.topology, self.saved),
             *self.unfinished,

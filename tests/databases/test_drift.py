@@ -82,6 +82,7 @@ def _undone(site):
 
 
 def found(site):
+    """Return the drift as programs read it."""
     return json.loads(invoke(site.home, "plan", "--json").stdout)["drift"]
 
 
@@ -132,7 +133,8 @@ def test_what_is_declared_is_no_drift(site):
 
 def test_random_statements_are_reported_and_undone(site):
     """Whenever PostgreSQL says that access has changed, there is drift; undoing it restores all."""
-    draw, s, topology = random.Random(SEED), site.cluster.settings, site.cluster.topology
+    draw = random.Random(SEED)  # noqa: S311  # seeded on purpose
+    s, topology = site.cluster.settings, site.cluster.topology
     internal, leader = [s.pgbouncer_auth_user, s.monitoring_user], site.leader
     before, changed = site.sql(ACCESS), 0
     for _ in range(ROUNDS):
@@ -182,6 +184,30 @@ def test_declaring_the_value_found_ends_the_drift(site):
     finally:
         site.apply(FILE)
     assert site.run("dpi", "stat", "SELECT 1") == [(1,)]
+
+
+def test_locked_owner_has_no_other_account(site):
+    """The second account has the owner's rights."""
+    site.task("db.password", "dpi", "--second")
+    logins = "SELECT count(*) FROM pg_roles WHERE rolcanlogin AND rolname IN ('dpi', 'dpi_bis');"
+    try:
+        site.apply(f"{FILE}  dpi: {{login: non}}\n")
+        assert (site.sql(logins), found(site)) == ("0", [])
+    finally:
+        site.apply(FILE)
+    assert (site.sql(logins), found(site)) == ("2", [])
+
+
+def test_role_that_an_extra_rule_admits_is_no_drift(site):
+    """The line declares the members of a group, in one database only."""
+    site.sql("CREATE ROLE outils; CREATE ROLE etl LOGIN IN ROLE outils;")
+    site.sql("GRANT CONNECT ON DATABASE dpi, archives TO etl;")
+    rule = "hostssl dpi +outils 192.0.2.0/24 scram-sha-256"
+    topology = site.cluster.with_settings(pg_hba_extra=(rule,)).topology
+
+    assert [one.title for one in drift.read(topology, site.leader)] == [
+        "base archives, droit CONNECT de etl"
+    ]
 
 
 def test_another_change_reopens_nothing(site):

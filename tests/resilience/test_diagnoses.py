@@ -21,6 +21,7 @@ def follow(advice):
 
 
 def at_socket(scene, name, command):
+    """Type a command at the socket of a HAProxy."""
     argv = ("socat", "-", haproxy.ADMIN_SOCKET)
     engine.execute(scene.container(name), *argv, stdin=f"{command}\n".encode())
 
@@ -43,6 +44,7 @@ def test_standby_in_maintenance_is_not_promoted(scene):
         assert f"aucune écriture n'arriverait à {scene.standby}" in refusal
         assert "écriture par PgBouncer : passe" in refusal
         assert "rien n'a été touché" in scene.task("roll", code=2)
+        assert "rien n'a été touché" in scene.task("roll", "--node", "haproxy1", code=2)
         assert scene.status()["leader"] == scene.primary
     finally:
         scene.task("up", "--revert-drift")
@@ -58,6 +60,16 @@ def test_closed_route_to_the_primary_is_named(scene):
         assert "invoke up --revert-drift" in scene.task("up", code=2)
     finally:
         scene.task("up", "--revert-drift")
+
+
+def test_changed_password_blocks_no_switchover(scene):
+    """`up` gives the application the password of .env again."""
+    scene.sql(scene.primary, f"ALTER ROLE \"{scene.cluster.settings.app_user}\" PASSWORD 'autre';")
+    try:
+        assert "un autre mot de passe" in scene.task("status", code=1)
+        scene.task("switchover")
+    finally:
+        scene.task("up")
 
 
 def test_closed_application_blocks_no_operation(scene):

@@ -171,7 +171,7 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
         raise CitadelleError(
             f"Cluster pas sain, rien n'est touché : {'; '.join(problems)} (« invoke status »)."
         )
-    if any(action.target in cluster.pg for action in actions):
+    if any(action.target in (*cluster.pg, *cluster.haproxy) for action in actions):
         routes.require_open(cluster.topology)
     remote = maintenance_plan.substitute_standbys(cluster.topology, name)
     if not state and any(rollout.new_image(found.desired, found.observed, n) for n in remote):

@@ -22,8 +22,8 @@ from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, plain
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
+from citadelle.model.drift import Drift
 from citadelle.model.settings import FIELDS
-from citadelle.observe import drift
 from citadelle.observe.snapshot import Status
 
 TITLES = {
@@ -126,17 +126,17 @@ def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:
         )
 
 
-def pending(cluster: Cluster, health: Status) -> list[str]:
-    """Return French messages about pending changes, drift and lost objects, if there are any."""
+def pending(cluster: Cluster, health: Status) -> tuple[list[str], list[Drift]]:
+    """Return French messages about pending changes and lost objects, and the catalog's drift."""
     if not health.leader:
-        return []
+        return [], []
     try:
         found = make(cluster, health=health)
     except (CitadelleError, OSError):  # as for a new node, which has no certificates yet
-        return ["Des changements attendent peut-être : « invoke plan » le dit."]
-    notes = [*found.observed.lost, *drift.warnings(found.observed.drift)]
+        return ["Des changements attendent peut-être : « invoke plan » le dit."], []
+    notes, drift = [*found.observed.lost], [*found.observed.drift]
     if not (actions := found.changes):
-        return notes
+        return notes, drift
     record = found.observed.record
     if applied.conflict(cluster, record):
         what = "Le cluster a été changé depuis un autre poste"
@@ -144,7 +144,7 @@ def pending(cluster: Cluster, health: Status) -> list[str]:
         what = "Le cluster s'écarte de ce qui a été appliqué"
     else:
         what = "Des changements attendent"
-    return [*notes, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."]
+    return [*notes, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."], drift
 
 
 def refuse_pending(cluster: Cluster) -> None:

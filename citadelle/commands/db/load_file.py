@@ -189,7 +189,7 @@ def declare_loaded(
         ) from None
     one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
     console.print(plain(outcome.shown(one.name)), soft_wrap=True)
-    if accounts.can_log_in(cluster.topology, leader, one.owner):
+    if accounts.was_opened(cluster.topology, leader, one.owner):
         console.print(plain(f"« {one.owner} » garde son mot de passe."))
     else:
         give_password(cluster, one.name, one.owner)

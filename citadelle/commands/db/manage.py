@@ -56,7 +56,7 @@ def db_add(
         keys |= {"pool_mode": pool_mode, "pool_size": pool_size, "lc_collate": lc_collate}
         cluster = declare(current_cluster(), name := valid_name(name), keys)
         role = cluster.settings.databases[name]
-        if accounts.can_log_in(cluster.topology, Patroni(cluster).require_leader(), role):
+        if accounts.was_opened(cluster.topology, Patroni(cluster).require_leader(), role):
             new = "« invoke db.password » en donne un autre"
             console.print(plain(f"« {role} » existe déjà, et garde son mot de passe ; {new}."))
         else:

@@ -206,7 +206,8 @@ def _expiry(one: _Changed) -> Drift:
     )
     undo = f"ALTER ROLE {one.role} VALID UNTIL {literal(wanted or 'infinity')};"
     drift = one.drift("VALID UNTIL", _limit_effect(one, lambda n: n < time.time()), undo)
-    declare = "" if one.fact.role == s.app_user else one.declaration("expires", found[:10] or None)
+    refused = one.fact.role in (s.app_user, *s.catalog.ldap_accounts)
+    declare = "" if refused else one.declaration("expires", found[:10] or None)
     return replace(drift, found=found or "sans fin", declared=wanted or "sans fin", declare=declare)
 
 

@@ -61,6 +61,7 @@ class Expected:
                 self._role(name, spec)
                 self._extra_accounts(name, spec)
         self._dba()
+        self._admitted_by_extra_rules()
 
     def differences(self) -> Iterator[Fact]:
         """Yield the facts whose live value is not the expected one."""
@@ -181,7 +182,8 @@ class Expected:
             if (ROLE, name) in self.specs:
                 continue
             self.roles.add(name)
-            self._login(name, opened=False)
+            if not spec.get("locked"):
+                self._login(name, opened=False)
             self.tolerated |= self._settings(name, "", spec).items()
             if name == second:
                 self.facts[Fact(Topic.MEMBERSHIP, second, detail=owner)] = YES
@@ -194,3 +196,23 @@ class Expected:
         if any(spec.get("dba") for (kind, _), spec in self.specs.items() if kind == ROLE):
             self.facts |= dict.fromkeys(rights, YES)
         self.tolerated |= {(fact, YES) for fact in rights}
+
+    def _admitted_by_extra_rules(self) -> None:
+        """Accept that a role which PG_HBA_EXTRA admits can log in, and enter those databases."""
+        for line in self.s.pg_hba_extra:
+            _, databases, users, _, method, *_ = line.split(" ")
+            names = self.databases if databases == "all" else databases.split(",")
+            for user in users.split(",") if method != "reject" else ():
+                for role in self._members(user[1:]) if user.startswith("+") else [user]:
+                    if role not in self.roles:
+                        self.tolerated.add((Fact(Topic.LOGIN, role), YES))
+                        for name in names:
+                            self._grant(role, name, Profile.CONNECT, required=False)
+
+    def _members(self, group: str) -> list[str]:
+        """Return a role with its direct and indirect members."""
+        memberships = [fact for fact in self.live.facts if fact.topic is Topic.MEMBERSHIP]
+        family = [group]
+        for one in family:
+            family += [m.role for m in memberships if m.detail == one and m.role not in family]
+        return family

@@ -110,6 +110,8 @@ def _role(s: Settings, role: Role) -> Iterator[str]:
         yield f"« {name} » : PostgreSQL garde les rôles en pg_ ; donnez plutôt un profil"
     if role.group and (role.expires or role.connection_limit >= 0):
         yield f"{name} : expires et connection_limit se donnent à un compte, pas à un groupe"
+    if role.group and not role.login:
+        yield f"{name} : « login: non » ne verrouille pas un groupe ; donnez-le à ses membres"
     if name == s.app_user and (role.group or role.expires or s.catalog.networks(role)):
         yield f"{name} (APP_USER) sert aux contrôles du cluster : ni groupe, ni réseaux, ni fin"
 

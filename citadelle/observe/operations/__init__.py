@@ -245,7 +245,7 @@ def _loads(cluster: Cluster, leader: str) -> Iterator[Operation]:
         owner = cluster.settings.databases.get(name)
         if not (
             owner
-            and accounts.can_log_in(cluster.topology, leader, owner, load_state.STATUS_SECONDS)
+            and accounts.was_opened(cluster.topology, leader, owner, load_state.STATUS_SECONDS)
         ):
             command = shlex.join(["invoke", *arguments])
             message = f"La base « {name} » est chargée, mais pas ouverte : « {command} » l'ouvre."

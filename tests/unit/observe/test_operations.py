@@ -37,7 +37,7 @@ def site(monkeypatch, tmp_path):
     monkeypatch.setattr(engine, "execute", lambda *_, **__: found.restore)
     monkeypatch.setattr(restore_state, "read", restore_state.peek)
     monkeypatch.setattr(load_state, "run_sql", lambda *_, **__: json.dumps(found.loads))
-    monkeypatch.setattr(accounts, "can_log_in", lambda *_: True)
+    monkeypatch.setattr(accounts, "was_opened", lambda *_: True)
     monkeypatch.setattr(maintenance_state, "read", lambda _: found.maintenance)
     monkeypatch.setattr(containers, "unreachable", lambda *_: [])
     return found

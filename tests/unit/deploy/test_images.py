@@ -67,8 +67,12 @@ def test_pooler_tracks_what_postgresql_announces() -> None:
     library = (images.SOURCES / "extension" / "settings.c").read_text()
     pooler = (ROOT / "config" / "pgbouncer" / "pgbouncer.ini.j2").read_text()
     [(tracked, parts)] = re.findall(r"track_extra_parameters = (.+){% for .+\((\d+)\)", pooler)
+    [announced] = re.findall(r"tracked\[\] = {([^}]+)}", library)
+    # PgBouncer tracks these without being asked.
+    built_in = ["application_name", "client_encoding", "DateStyle", "default_transaction_read_only"]
+    built_in += ["IntervalStyle", "scram_iterations", "standard_conforming_strings", "TimeZone"]
 
-    assert re.findall(r'^\t"(\w+)",$', library, re.MULTILINE) == tracked.split(", ")
+    assert sorted(re.findall(r'"(\w+)"', announced)) == sorted([*built_in, *tracked.split(", ")])
     assert f"#define PARTS {parts}\n" in (images.SOURCES / "extension/descriptions.c").read_text()
 
 

@@ -131,10 +131,21 @@ def test_some_databases_only(scene: Scene) -> None:
     assert held == {"app_ro"}
 
 
-def test_database_paused_on_purpose_stops_everything(scene: Scene) -> None:
-    """Another operator's PAUSE is not for this command to end."""
+def test_database_paused_on_purpose_is_left_alone(scene: Scene) -> None:
+    """Another operator's PAUSE neither blocks this command nor is for it to end."""
     scene.paused.add((PGBOUNCER[1], "app"))
-    expected = f"Déjà en pause : {PGBOUNCER[1]}/app"
+    with paused(CLUSTER, Steps()):
+        assert len(scene.paused) == EVERYTHING
+
+    assert scene.paused == {(PGBOUNCER[1], "app")}
+    assert f"PAUSE app {PGBOUNCER[1]}" not in scene.events
+
+
+def test_paused_lookups_stop_everything(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No application could log in through that pooler."""
+    monkeypatch.setitem(DATABASES, "postgres", CLUSTER.settings.haproxy_rw_port)
+    scene.paused.add((PGBOUNCER[1], "postgres"))
+    expected = f"Déjà en pause : {PGBOUNCER[1]}/postgres"
     with pytest.raises(CitadelleError, match=expected), paused(CLUSTER, Steps()):
         pass
 

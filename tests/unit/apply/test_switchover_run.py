@@ -16,9 +16,10 @@ from citadelle.clients import postgres
 from citadelle.clients.haproxy import Routes
 from citadelle.clients.patroni import Patroni
 from tests.laboratory import HAPROXY
-from tests.unit import fake_poolers
+from tests.unit import fake_poolers, fake_proxies
 from tests.unit.factory import CLUSTER
 from tests.unit.fake_poolers import Scene
+from tests.unit.fake_proxies import MAINT, Sockets
 
 HOME = Home(Path("nowhere"))
 OLD, NEW, OTHER = "pg1", "pg2", "pg3"
@@ -29,8 +30,9 @@ PATIENCE_SECONDS = 0.05
 class Cluster(Patroni):
     """Patroni and both load balancers; the switchover happens when it is ordered."""
 
-    def __init__(self, scene: Scene) -> None:  # its own has a real cluster to ask
+    def __init__(self, scene: Scene, sockets: Sockets) -> None:  # its own asks a real cluster
         self.scene = scene
+        self.sockets = sockets
         self.primary = OLD
         self.timeline = 4
         self.auth = ("user", "fictif")
@@ -76,7 +78,7 @@ class Cluster(Patroni):
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """Put a fake cluster in the place of the real one."""
     scene = fake_poolers.install(monkeypatch)
-    cluster = Cluster(scene)
+    cluster = Cluster(scene, fake_proxies.install(monkeypatch))
 
     def sql(_topology: object, node: str, order: str, **_: object) -> str:
         scene.events.append(f"{order} {node}")
@@ -165,9 +167,9 @@ def test_slow_poolers_leave_no_time(cluster: Cluster, monkeypatch: pytest.Monkey
 
 
 def test_refusal_of_patroni_is_told_at_once(cluster: Cluster) -> None:
-    """In its own words, and who stays the primary."""
+    """In its own words; the command then adds what clients get, from a probe."""
     cluster.stuck = "patroni"
-    with pytest.raises(CitadelleError, match=r"412 no good candidates.*pg1 reste le primaire"):
+    with pytest.raises(CitadelleError, match=r"refuse la bascule de pg1 .*412 no good candidates"):
         run(cluster)
 
 
@@ -194,6 +196,15 @@ def test_unsafe_changes_nothing(cluster: Cluster) -> None:
     cluster.stuck = "writes"
     cluster.primary = NEW
     with pytest.raises(CitadelleError, match="Bascule refusée, rien n'a été changé"):
+        run(cluster)
+
+    assert cluster.scene.events == []
+
+
+def test_closed_route_changes_nothing(cluster: Cluster) -> None:
+    """The standby was left in maintenance: no write would reach it once promoted."""
+    cluster.sockets.set_everywhere(f"rw/{NEW}", MAINT)
+    with pytest.raises(CitadelleError, match=f"aucune écriture n'arriverait à {NEW}"):
         run(cluster)
 
     assert cluster.scene.events == []

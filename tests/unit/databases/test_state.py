@@ -46,3 +46,25 @@ def test_owner_of_a_database_without_a_record_is_known_by_its_rights():
     found = replace(THERE, databases={"labo": {"oid": 2, "creators": ["ancien"]}})
 
     assert "existe avec owner: ancien" in "".join(state.conflicts(WITH.settings, found))
+
+
+def test_database_that_admits_nobody_waits_until_it_is_declared_closed():
+    """`up` could not enter it, and must not fail for the other databases."""
+    shut = replace(APPLIED, databases=THERE.databases | {"labo": {"oid": 2, "open": False}})
+
+    def declared(keys):
+        text = f"databases: {{labo: {{{keys}, slots: {{s: {{role: cdc}}}}}}}}"
+        return [*pending(factory.topology(databases=text), shut)]
+
+    assert declared("connection_limit: 30") == []
+    assert declared("access: closed") == [(DATABASE, "labo")]
+
+
+def test_role_made_superuser_after_its_declaration_is_no_conflict():
+    """It is drift, which `up --revert-drift` must be able to undo."""
+    roles = THERE.roles | {"cdc": True}
+
+    assert [*state.conflicts(WITH.settings, replace(APPLIED, roles=roles))] == []
+    assert "superutilisateur" in "".join(
+        state.conflicts(WITH.settings, replace(THERE, roles=roles))
+    )

@@ -1,4 +1,4 @@
-"""Test where docker/postgres/launch.py puts the fixed settings on PostgreSQL's command line."""
+"""Test the command line that docker/postgres/launch.py gives PostgreSQL, and its lock file."""
 
 from __future__ import annotations
 
@@ -34,3 +34,24 @@ def test_only_optional_libraries_may_be_absent(tmp_path):
         "shared_preload_libraries": "pgaudit,pg_cron"
     }
     assert {*PRELOADED.values()} == launch.OPTIONAL
+
+
+@pytest.mark.parametrize(
+    ("content", "kept"),
+    [
+        (b"", False),
+        (b"\0" * 96, False),
+        (b"\n", False),
+        (b"41\n/var/lib/citadelle/pgdata\n", True),
+        # A server in single-user mode writes its number so.
+        (b"-41\n/var/lib/citadelle/pgdata\n", True),
+    ],
+)
+def test_lock_is_removed_only_if_it_names_no_process(tmp_path, content, kept):
+    """PostgreSQL itself judges whether that process still runs; no file at all is no error."""
+    lock = tmp_path / "postmaster.pid"
+    launch.remove_garbled_lock(lock)
+    lock.write_bytes(content)
+    launch.remove_garbled_lock(lock)
+
+    assert lock.exists() is kept

@@ -47,6 +47,36 @@ def test_spellings_are_one_database(text):
     assert catalog_file.parse(text) == catalog_file.parse(plain)
 
 
+@pytest.mark.parametrize(
+    ("keys", "limit", "writes"),
+    [
+        *((f"access: {word}", -1, True) for word in ("read-write", "RW", "ouverte", "")),
+        *((f"access: {word}", -1, False) for word in ("read-only", "Read Only", "lecture seule")),
+        *((f"access: {word}", 0, True) for word in ("closed", "Fermée", "« fermé »")),
+        ("connection-limit: '30'", 30, True),
+        ("connection_limit: 0", 0, True),
+        ("access: closed, connection_limit: 30", 0, True),
+        ("access: ro, connection_limit: 30, settings: {work_mem: 8MB}", 30, False),
+        ("settings: {default_transaction_read_only: yes}", -1, False),
+    ],
+)
+def test_database_is_closed_or_read_only_on_purpose(keys, limit, writes):
+    """Its other settings stay."""
+    found = catalog(f"databases: {{a: {{{keys}}}}}")
+
+    assert (found.database("a").connection_limit, found.writers["a"]) == (limit, {"a": writes})
+    assert ("work_mem" in dict(found.database("a").settings)) is ("work_mem" in keys)
+
+
+@pytest.mark.parametrize(
+    ("word", "login"),
+    [("non", False), ("no", False), ("False", False), ("off", False), ("Oui", True), ("", True)],
+)
+def test_role_is_locked_on_purpose(word, login):
+    """YAML's Booleans and the French words."""
+    assert [r.login for r in catalog_file.parse(f"roles:\n r:\n  login: {word}").roles] == [login]
+
+
 @pytest.mark.parametrize("text", ["", "# rien\n", "databases:\n", "---\nroles: {}\n"])
 def test_nothing_declared_is_the_cluster_of_env(text):
     """An empty file is as none."""
@@ -72,6 +102,11 @@ def test_nothing_declared_is_the_cluster_of_env(text):
         ("databases:|  app: {owner: autre}", "ligne 2 : « app » est à APP_USER"),
         ("databases:|  a: {owner: replicator}", "ligne 2 : le rôle « replicator » est réservé"),
         (f"databases:|  {'é' * 32}:", "63 octets"),
+        ("databases:|  a:|    access: owner", "ligne 3 : accès « owner » refusé"),
+        ("databases:|  a:|    access: false", "ligne 3 : accès « false » refusé"),
+        ("databases:|  a:|    connection_limit: -1", "ligne 3 : "),
+        ("databases:|  a:|    connection_limit: 2,5", "ligne 3 : "),
+        ("roles:|  r:|    login: jamais", "ligne 3 : "),
         ("roles:|  r:|    password: hunter2", "ligne 3 : aucun secret"),
         ("roles:|  r:|    groups: [pg_read_server_files]", "ligne 2 : « pg_read_server_files »"),
         ("roles:|  r:|    groups: [postgres]", "ligne 2 : le rôle « postgres » est réservé"),

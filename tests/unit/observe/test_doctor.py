@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from citadelle.model.drift import Drift, Effect
 from citadelle.observe import doctor
 from citadelle.observe.doctor import Urgency
 from citadelle.observe.doctor_facts import Facts
@@ -13,7 +15,11 @@ from tests.unit.observe.test_status import seen
 
 # A server at rest.
 QUIET: Facts = {
-    "databases": [{"name": "app", "closed": False}],
+    "databases": [{"name": "app", "closed": False, "declared": True, "kept_from": ""}],
+    "drift": [],
+    "stopped": [],
+    "holders": [],
+    "blockers": [],
     "lost": [],
     "logins": [],
     "needs": [],
@@ -26,13 +32,18 @@ QUIET: Facts = {
     "arrivals": [{"name": "dossiers", "follows": True}],
     "transactions": [{"pid": 7, "name": "app_owner", "state": "active", "seconds": 20}],
     "connections": [{"used": 40, "most": 300}],
-    "pools": [{"name": "pgbouncer1/app", "maxwait": "0", "cl_waiting": "0"}],
+    "pools": [{"name": "pgbouncer1/app", "base": "app", "maxwait": "0", "cl_waiting": "0"}],
     "tables": [{"base": "app", "name": "t", "live": 10**6, "dead": 150_000, "analyzed": True}],
     "indexes": [],
-    "sequences": [{"base": "app", "name": "public.t_id_seq", "used": 0.1}],
+    "sequences": [{"base": "app", "name": "public.t_id_seq", "column": "", "used": 0.1}],
     "spills": [{"name": "app", "bytes": 10**9, "seconds": 86400}],
     "reads": [{"cached": 99, "read": 1}],
 }
+WAITING = {"maxwait": "3", "cl_waiting": "12"}
+SESSIONS = {"base": "app", "name": "app_owner", "sessions": 20, "seconds": 4}
+IDLE = SESSIONS | {"locked": False, "pids": [41, 42], "application": "facturation"}
+BLOCKER = SESSIONS | {"pid": 41, "state": "idle in transaction"}
+LOCKED_OUT = Drift("database", "app", "CONNECTION LIMIT", "0", "aucune", Effect.CLOSES)
 
 
 def advised(**rows: dict[str, Any]) -> list[doctor.Advice]:
@@ -58,13 +69,16 @@ def test_quiet_server_needs_nothing() -> None:
         ({"arrivals": {"follows": False}}, "dossiers", Urgency.NOW),
         ({"transactions": {"seconds": 7200}}, "2 h 00 min", Urgency.SOON),
         ({"connections": {"used": 280}}, "280", Urgency.SOON),
-        ({"pools": {"maxwait": "3", "cl_waiting": "12"}}, "12 clients", Urgency.SOON),
+        ({"pools": WAITING}, "12 clients", Urgency.SOON),
         ({"tables": {"dead": 900_000}}, "lignes mortes", Urgency.SOON),
         ({"tables": {"analyzed": False}}, "jamais analysées", Urgency.LATER),
         ({"indexes": {"base": "DPI", "name": "i"}}, "DPI, index invalide : i", Urgency.SOON),
         ({"unseen": {"base": "DPI", "reason": "lock timeout"}}, "DPI : pas examinée", Urgency.SOON),
-        ({"databases": {"closed": True}}, "app : fermée", Urgency.LATER),
+        ({"databases": {"closed": True, "declared": False}}, "app : fermée", Urgency.LATER),
         ({"sequences": {"used": 0.93}}, "93 %", Urgency.SOON),
+        ({"sequences": {"column": "t.parent", "used": 0.9998}}, "colonne t.parent", Urgency.NOW),
+        ({"drift": {"drift": LOCKED_OUT}}, "app, CONNECTION LIMIT : 0", Urgency.NOW),
+        ({"blockers": BLOCKER | {"seconds": 30}}, "41 (app_owner", Urgency.SOON),
         ({"spills": {"bytes": 10**11}}, "93 Gio", Urgency.LATER),
         ({"reads": {"cached": 10**7, "read": 10**8}}, "9 %", Urgency.LATER),
     ],
@@ -77,6 +91,47 @@ def test_advice(rows: dict[str, dict[str, Any]], words: str, urgency: Urgency) -
     assert found.urgency == urgency
     assert found.reason
     assert found.remedy
+
+
+@pytest.mark.parametrize("closed", [True, False])
+@pytest.mark.parametrize(
+    ("declared", "kept_from", "drop"),
+    [(True, "", False), (True, "app", False), (False, "", False), (False, "app", True)],
+)
+def test_drop_is_advised_only_on_a_restore_s_record(declared, kept_from, drop, closed):
+    """Neither a name nor a connection limit says that a database is no longer needed."""
+    row = {"name": "app_avant_20261230_120000", "closed": closed}
+    found = advised(databases=row | {"declared": declared, "kept_from": kept_from})
+
+    assert any("db.drop" in advice.remedy for advice in found) is drop
+
+
+@pytest.mark.parametrize("shortage", [{"pools": WAITING}, {"connections": {"used": 280}}])
+def test_idle_transactions_are_named_once_clients_wait(shortage):
+    """However young they are; and a larger pool is then no remedy."""
+    (named,) = [one for one in advised(holders=IDLE, **shortage) if one.urgency == Urgency.NOW]
+
+    assert "app_owner : 20 transactions ouvertes" in named.seen
+    assert "facturation" in named.seen
+    assert "pg_terminate_backend(41), pg_terminate_backend(42)" in named.remedy
+    assert advised(pools=WAITING)[0] not in advised(holders=IDLE, **shortage)
+
+
+def test_idle_transactions_that_hinder_nobody_are_not_named():
+    """Not even while the clients of another database wait."""
+    elsewhere = WAITING | {"base": "labo"}
+
+    assert advised(holders=IDLE, blockers=BLOCKER) == []
+    assert advised(holders=IDLE, pools=elsewhere) == advised(pools=elsewhere)
+
+
+@pytest.mark.parametrize("effect", [Effect.CLOSES, Effect.WIDENS, Effect.NARROWS])
+def test_runtime_drift_is_told_once(effect):
+    """`status` has it too, as a problem or as a warning."""
+    drift = Drift("haproxy", "haproxy1", "serveur ro/pg3", "drain", "ready", effect)
+    found = doctor.advise(replace(seen(), runtime_drift=[drift]), QUIET)
+
+    assert sum("ro/pg3" in advice.seen for advice in found) == 1
 
 
 def test_most_urgent_first() -> None:

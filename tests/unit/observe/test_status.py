@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, date, datetime
 from typing import Any
 
@@ -12,6 +13,8 @@ from citadelle.backup.repository import Backup, Repository
 from citadelle.clients import postgres
 from citadelle.clients.etcd import Member as Etcd
 from citadelle.clients.patroni import Member
+from citadelle.databases.access import Refusal
+from citadelle.model.drift import Drift, Effect
 from citadelle.model.topology import Topology
 from citadelle.observe import show
 from citadelle.observe.snapshot import Status
@@ -200,6 +203,32 @@ def test_misplaced_etcd_leader_is_told(chief: str, expected: str | None) -> None
 
     assert found.as_json()["better_etcd_leader"] == expected
     assert ("Leader etcd mal placé" in printed(found)) is (expected is not None)
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ({"closed_databases": {"app": Refusal("app", "read_only")}}, "refuse les écritures"),
+        ({"closed_databases": {"app": Refusal("app", "pooler_lookup")}}, "« invoke up » le répare"),
+        (
+            {
+                "runtime_drift": [
+                    Drift("haproxy", "haproxy1", "rw", "maint", "ready", Effect.CLOSES)
+                ]
+            },
+            "--revert-drift",
+        ),
+    ],
+)
+def test_closed_access_is_unhealthy_and_blocks_no_operation(change, words):
+    """One application's trouble must not keep the cluster from being maintained."""
+    members = [replica("leader", "running", "pg1"), replica(), replica("replica", name="pg3")]
+    etcd = [Etcd(name, healthy=True, leader=name == ETCD[0]) for name in ETCD]
+    well = replace(seen(*members), etcd=etcd)
+    found = replace(well, **change).require().as_json()
+
+    assert (well.healthy, found["healthy"]) == (True, False)
+    assert [words in problem for problem in found["problems"]] == [True]
 
 
 def printed(found: Status) -> str:

@@ -212,6 +212,29 @@ def silent_superuser(copy: Cluster) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def _granted(copy: Cluster, privilege: str) -> Iterator[None]:
+    """Give a privilege to every role for a moment, in the application's database."""
+    leader, database = Patroni(copy).leader(), copy.settings.app_database
+    assert leader is not None
+    postgres.run_sql(copy.topology, leader, f"GRANT {privilege} TO PUBLIC;", database=database)
+    try:
+        yield
+    finally:
+        order = f"REVOKE {privilege} FROM PUBLIC;"
+        postgres.run_sql(copy.topology, leader, order, database=database)
+
+
+def open_database(copy: Cluster) -> contextlib.AbstractContextManager[None]:
+    """Let every role connect to the application's database."""
+    return _granted(copy, f'CONNECT ON DATABASE "{copy.settings.app_database}"')
+
+
+def system_function(copy: Cluster) -> contextlib.AbstractContextManager[None]:
+    """Let every role read the server's files through a function of pg_catalog."""
+    return _granted(copy, "EXECUTE ON FUNCTION pg_catalog.pg_read_file(text)")
+
+
+@contextlib.contextmanager
 def way_out(copy: Cluster) -> Iterator[None]:
     """Take away the packet filter of the only container that has a way out."""
     container = copy.topology.container(f"{POD}-log")
@@ -283,9 +306,11 @@ BREAKS = (
     Break("filtre de paquets ôté", ("TL-08",), no_packet_filter),
     Break("secret dans l'environnement", ("SE-02", "CT-01"), secret_in_an_environment),
     Break("capacité de trop, racine inscriptible", ("CT-03", "CT-06"), capability),
-    Break("application superutilisateur", ("PG-30",), application_superuser),
+    Break("application superutilisateur", ("PG-30", "PG-44"), application_superuser),
     Break("déclencheur à l'application", ("PG-36", "PG-37"), application_s_trigger),
     Break("superutilisateur sans trace", ("PG-38",), silent_superuser),
+    Break("base ouverte à tous", ("PG-34", "PG-44"), open_database),
+    Break("fonction du système ouverte à tous", ("PG-45",), system_function),
     Break("sortie ouverte", ("CT-15",), way_out),
     Break("rôle d'etcd élargi", ("ET-03",), wide_etcd_role),
     Break("baux sans nombre", ("ET-07",), leases),

@@ -47,6 +47,7 @@ DATA = {
 }
 OURS = {
     "read the schema's version": "SELECT * FROM citadelle.schema_version",
+    "read the declarations": "SELECT * FROM citadelle.declared",
     "create a table in citadelle": "CREATE TABLE citadelle.probe (x int)",
     "shadow the lookup": (
         "CREATE FUNCTION citadelle.pgbouncer_lookup(name) RETURNS int LANGUAGE sql AS 'SELECT 1'"
@@ -60,6 +61,8 @@ FILES = {
     "list a directory": "SELECT pg_ls_dir('.')",
 }
 LOOKUP = {"look up": "SELECT * FROM citadelle.pgbouncer_lookup('{app}')"}
+# The view reads pg_authid with the superuser's rights.
+VERDICTS = {"read the verdicts": "SELECT * FROM citadelle.database_access"}
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +76,7 @@ def primary(cluster: Cluster) -> str:
 @functools.cache
 def _states(topology: Topology, primary: str, role: str) -> dict[str, str]:
     """Return the answers in ``postgres``, the only database that most of these roles enter."""
-    statements = STATEMENTS | OURS | FILES | LOOKUP
+    statements = STATEMENTS | OURS | FILES | LOOKUP | VERDICTS
     return _as_role.states(topology, primary, role, statements, database="postgres")
 
 
@@ -114,6 +117,28 @@ def test_role_reads_no_file(topology: Topology, primary: str, role: str, stateme
 def test_lookup_is_one_role_s(topology: Topology, primary: str, role: str, state: str) -> None:
     """The counter-proof of the refusals above: what a role is for passes by the same way."""
     assert _states(topology, primary, role)["look up"] == state
+
+
+@pytest.mark.parametrize(
+    ("role", "state"), [("monitoring", ENTERED), *((role, DENIED) for role in INTERNAL)]
+)
+def test_verdicts_are_one_role_s(topology: Topology, primary: str, role: str, state: str) -> None:
+    """The alert BaseInaccessible needs them, and the lookup's role shares their schema."""
+    assert _states(topology, primary, role)["read the verdicts"] == state
+
+
+def test_monitoring_reads_only_verdicts(topology: Topology, primary: str) -> None:
+    """In the internal schema, it has one view without any verifier, and no function."""
+    user, _ = _logins.login(topology.settings, "monitoring")
+    sql = (
+        "SELECT relname || '.' || attname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid"  # noqa: S608  # ours
+        " WHERE relnamespace = 'citadelle'::regnamespace AND attnum > 0"
+        f" AND has_column_privilege('{user}', c.oid, attnum, 'SELECT, INSERT, UPDATE')"
+        " UNION ALL SELECT proname FROM pg_proc WHERE pronamespace = 'citadelle'::regnamespace"
+        f" AND has_function_privilege('{user}', oid, 'EXECUTE') ORDER BY 1;"
+    )
+    columns = [f"database_access.{name}" for name in ("datname", "reason", "rolname")]
+    assert postgres.rows(topology, primary, sql) == columns
 
 
 @pytest.mark.parametrize("role", [*INTERNAL, "app"])

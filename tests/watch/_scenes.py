@@ -54,6 +54,7 @@ WELL: Mapping[str, str] = {
     series("haproxy_backend_backup_servers", instance="haproxy1", proxy="ro"): "1",
     series("pgbouncer_pools_client_maxwait_seconds", instance="pgbouncer1"): "0",
     series("pgbouncer_databases_paused", instance="pgbouncer1", name="app"): "0",
+    series("pgbouncer_databases_disabled", instance="pgbouncer1", name="app"): "0",
     series("citadelle_backup_overdue_seconds", instance="backup1"): "0",
     series("node_textfile_mtime_seconds", file="measures.prom"): "0+5x150",
     series("node_filesystem_avail_bytes", instance="pg1"): "50",
@@ -92,6 +93,12 @@ def logical(
         series("pg_replication_slot_wal_status", **typed, wal_status=state): "1",
         **({safe: str(limit - retained)} if limit and not lost else {}),
     }
+
+
+def refused(node: str) -> str:
+    """Return the series by which a node says that a database is read-only."""
+    labels = {"datname": "app", "rolname": "app_owner", "reason": "read_only"}
+    return series("citadelle_database_access_refused", instance=node, **labels)
 
 
 GONE = "_x150"
@@ -270,6 +277,14 @@ SCENES = (
         "pooler oublié",
         {series("pgbouncer_databases_paused", instance="pgbouncer1", name="app"): "1"},
         ("PoolerEnPause",),
+    ),
+    Scene("base mise en lecture seule", {refused(node): "1" for node in PG}, ("BaseInaccessible",)),
+    Scene("base rouverte avant la collecte suivante", {refused("pg1"): "_x50 1 _x11 stale _x80"}),
+    Scene("réplica qui n'a pas rejoué la réouverture", {refused("pg3"): "1"}),
+    Scene(
+        "base désactivée dans un pooler",
+        {series("pgbouncer_databases_disabled", instance="pgbouncer1", name="app"): "1"},
+        ("BaseInaccessible",),
     ),
     Scene(
         "dépôt qui refuse le WAL",

@@ -58,6 +58,7 @@ REMEDIES = (
     ),
     (r"lock file .* (is empty|already exists)|bogus data in lock", "« invoke restart {node} »"),
     ("has group or world access|must be owned by", "« invoke up » relivre ses fichiers"),
+    ("Too many open files", "relevez la limite de fichiers ouverts de sa machine"),
     ("No space left|quota exceeded", "faites de la place sur son disque"),
     ("Read-only file system|Input/output error", "vérifiez son disque"),
     ("Permission denied", "corrigez les droits de ce fichier, puis « invoke restart {node} »"),
@@ -78,6 +79,8 @@ DAMAGED = re.compile(
 PGDATA = "/var/lib/citadelle/pgdata"
 
 QUERY_SECONDS, MAX_SHOWN = 6, 5
+# The verdict on health depends on this answer, so a busy primary gets longer.
+ACCESS_SECONDS = 30
 # This finds transactions with over 64 writing subtransactions: a standby that starts gets no
 # snapshot until they end.
 OVERFLOWED = """
@@ -309,13 +312,22 @@ def blocking_transactions(
         )
 
 
-def accounts(topology: Topology, leader: str | None) -> tuple[dict[str, access.Refusal], list[str]]:
-    """Return the databases that refuse their accounts, and warnings on passwords that expire."""
-    s, output = topology.settings, "[]"
-    with suppress(CitadelleError):  # a primary that does not answer is reported elsewhere
-        if leader:
-            sql = EXPIRING + access.query(s)
-            output = postgres.run_sql(topology, leader, sql, seconds=QUERY_SECONDS)
+def accounts(
+    topology: Topology, leader: str | None
+) -> tuple[dict[str, access.Refusal] | None, list[str]]:
+    """Return the databases that refuse their accounts, and warnings on passwords that expire.
+
+    The first is None if the primary does not answer.
+    """
+    if not leader:
+        return {}, []
+    s = topology.settings
+    try:
+        output = postgres.run_sql(
+            topology, leader, EXPIRING + access.query(s), seconds=ACCESS_SECONDS
+        )
+    except CitadelleError:
+        return None, []
     expiring, _, refusals = output.partition("\n")
     return access.parse(s, refusals), _expiry_warnings(topology, json.loads(expiring))
 

@@ -47,8 +47,8 @@ class Status:
     refusals: dict[str, str] = field(default_factory=dict)
     # Why the poolers refuse APP_USER, if the cause is that application's own.
     application_trouble: str = ""
-    # The declared databases that refuse logins or writes.
-    closed_databases: Mapping[str, access.Refusal] = field(default_factory=dict)
+    # The declared databases that refuse logins or writes; None if the primary did not say.
+    closed_databases: Mapping[str, access.Refusal] | None = field(default_factory=dict)
     # What was changed through the proxies' sockets and the poolers' consoles.
     runtime_drift: list[Drift] = field(default_factory=list)
     # What was changed by SQL; only `invoke status` reads it, with the pending changes.
@@ -160,7 +160,12 @@ class Status:
 
     def access_problems(self) -> list[str]:
         """Return, in French, what was closed to clients by hand; the cluster itself may be well."""
-        found = [*access.messages(self.closed_databases)]
+        found = [*access.messages(self.closed_databases or {})]
+        if self.closed_databases is None and not self.problems():
+            found.append(
+                f"{self.leader} n'a pas dit si les bases acceptent connexions et écritures : "
+                f"relancez, puis voyez « invoke logs --node {self.leader} »"
+            )
         # The catalog does not show every cause; nor is a database closed on purpose a problem.
         if self.application_trouble.startswith("PostgreSQL") and not found:
             found.append(f"{self.application_trouble} (« invoke plan »)")

@@ -74,5 +74,6 @@ class Site:
             self.sql(f"DROP DATABASE {quoting.identifier(name)} WITH (FORCE);")
         roles = ", ".join(map(quoting.identifier, now.roles.keys() - self.before.roles.keys()))
         if roles:
+            self.sql(f"DROP OWNED BY {roles};", self.cluster.settings.app_database)
             self.sql(f"DROP OWNED BY {roles}; DROP ROLE {roles};")
         self.task("up")

@@ -11,6 +11,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import pgbouncer
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import drift
+from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Effect, Repair
 from tests.operator import invoke
 
@@ -269,7 +270,9 @@ def test_up_repairs_the_objects_of_the_cluster(site):
 
     site.sql(f"ALTER FUNCTION {lookup} SECURITY INVOKER; DROP VIEW citadelle.database_access;")
     site.sql("ALTER EVENT TRIGGER citadelle_audit DISABLE;", "dpi")
-    assert [d["repair"] for d in found(site)] == ["up"] * 3
+    assert {(d["name"], d["repair"]) for d in found(site)} == {
+        (name, "up") for name in (f"FUNCTION {lookup}", "TABLE citadelle.database_access", "dpi")
+    }
     site.task("up")
     assert found(site) == []
     assert site.run("dpi", "dpi", "SELECT 1", "pooled") == [(1,)]
@@ -278,10 +281,10 @@ def test_up_repairs_the_objects_of_the_cluster(site):
 def test_grant_on_the_system_in_another_database_fails_the_audit(site):
     """Each database has its own privileges on pg_catalog."""
     right = "EXECUTE ON FUNCTION pg_read_file(text)"
-    assert roles.DRIFT_CONTROLS[1].check(site.cluster).ok
+    assert roles.DRIFT_CONTROLS[1].check(Cluster.load(site.home)).ok
     site.sql(f"GRANT {right} TO stat;", "dpi")
     try:
-        assert not roles.DRIFT_CONTROLS[1].check(site.cluster).ok
+        assert not roles.DRIFT_CONTROLS[1].check(Cluster.load(site.home)).ok
     finally:
         site.sql(f"REVOKE {right} FROM stat;", "dpi")
 

@@ -64,12 +64,12 @@ TABLE = {
     "docker/log/*": "security attacks",
     "config/log/*": "security attacks",
     # Changes made by hand.
-    "citadelle/model/drift.py": "e2e security databases chaos:routing chaos:switchover",
+    "citadelle/model/drift.py": "e2e security databases chaos:diagnoses",
     "citadelle/databases/drift/*": "e2e security databases attacks:broken compat",
     "citadelle/databases/access.py": "e2e watch databases",
-    "citadelle/observe/drift/*": "e2e security databases chaos:routing chaos:switchover chaos:roll",
-    "citadelle/observe/routes.py": "chaos:routing chaos:switchover chaos:roll machines",
-    "citadelle/observe/probe.py": "e2e databases chaos:switchover",
+    "citadelle/observe/drift/*": "e2e security databases:drift chaos:diagnoses chaos:switchover",
+    "citadelle/observe/routes.py": "chaos:diagnoses chaos:switchover chaos:roll machines",
+    "citadelle/observe/probe.py": "e2e databases:drift chaos:diagnoses",
     "citadelle/apply/revert.py": "e2e databases chaos:routing chaos:switchover",
     # Backups and databases.
     "citadelle/databases/kept_databases.py": "e2e:doctor backup:one_database",

@@ -40,6 +40,7 @@ NESTED = {"airgap": (*HARMLESS, "chaos"), "engine": ("etcd", "patroni", "haproxy
 # The pages of the manual that tests execute, with the stages that do.
 PAGES = {
     "docs/connexion.md": ("clients",),
+    "docs/pooler.md": ("pgbouncer",),
     "docs/tutoriel.md": ("lifecycle",),
     "docs/exemples/ancien_serveur.sql": ("current", "databases", "machines"),
     "docs/exemples/application.py": ("e2e",),

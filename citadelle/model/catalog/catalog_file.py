@@ -31,6 +31,7 @@ from citadelle.model.catalog import (
     Role,
     Server,
     Slot,
+    is_on,
     refusal,
 )
 from citadelle.model.parsing import locales, pg_settings, quoting, spelling, variables
@@ -334,7 +335,11 @@ class _Reader:
         if access == CLOSED:
             found["connection_limit"] = 0
         elif access == Profile.READ:
-            found["settings"] = (*(dict(found.get("settings", ())) | {READ_ONLY: "on"}).items(),)
+            settings = dict(found.get("settings", ()))
+            if not is_on(settings.setdefault(READ_ONLY, "on")):
+                text = f"« access: {access} » contredit le réglage {READ_ONLY} : ôtez l'un des deux"
+                raise _InvalidValueError(refusal(_line(key), text))
+            found["settings"] = (*settings.items(),)
         libc = partial(_libc, found.get("encoding", "UTF8"))
         found |= {word: _scalar(libc, found[word]) for word in LIBC if word in found}
         audited = tuple(

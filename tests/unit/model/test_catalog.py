@@ -107,6 +107,10 @@ def test_nothing_declared_is_the_cluster_of_env(text):
         ("databases:|  a:|    connection_limit: -1", "ligne 3 : "),
         ("databases:|  a:|    connection_limit: 2,5", "ligne 3 : "),
         ("roles:|  r:|    login: jamais", "ligne 3 : "),
+        (
+            "databases:|  d: {access: ro, settings: {default_transaction_read_only: off}}",
+            "contredit",
+        ),
         ("roles:|  r:|    password: hunter2", "ligne 3 : aucun secret"),
         ("roles:|  r:|    groups: [pg_read_server_files]", "ligne 2 : « pg_read_server_files »"),
         ("roles:|  r:|    groups: [postgres]", "ligne 2 : le rôle « postgres » est réservé"),

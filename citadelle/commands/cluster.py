@@ -141,19 +141,20 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
 def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
     """Montrer nœuds, rôles, retards, adresses ; code 1 si malsain."""
     from citadelle.apply.plan import planner
-    from citadelle.observe import status
+    from citadelle.observe import drift, status
 
     with handle_errors():
         cluster = current_cluster()
         if watch:
             _watch(cluster)
-        health = status.health(cluster)
-        with ThreadPoolExecutor(2) as pool:
+        with ThreadPoolExecutor(3) as pool:
+            changed = pool.submit(drift.of_running, cluster)
+            health = status.health(cluster)
             pending = pool.submit(planner.pending, cluster, health)
             operations = pool.submit(status.operations_in_progress, cluster, health)
-            seen = status.observe(cluster, health)
-        notes, drift = pending.result()
-        seen = replace(seen, pending=notes, catalog_drift=drift, operations=operations.result())
+            seen = status.observe(cluster, health, changed)
+        notes, by_sql = pending.result()
+        seen = replace(seen, pending=notes, catalog_drift=by_sql, operations=operations.result())
         _print_status(seen, as_json=json)
         if not seen.healthy:
             raise Exit("", code=1)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -63,10 +64,11 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         if history:
             _history(cluster, as_json=json)
             return
-        found = executor.prepare(cluster)
-        actions, lost, states = found.actions, found.observed.lost, found.observed.health.containers
-        running = [name for name, word in states.items() if word == "healthy"]
-        changed = [*found.observed.drift, *drift.runtime(cluster.topology, running).drift]
+        with ThreadPoolExecutor(1) as pool:
+            runtime = pool.submit(drift.of_running, cluster)
+            found = executor.prepare(cluster)
+        actions, lost = found.actions, found.observed.lost
+        changed = [*found.observed.drift, *runtime.result().drift]
         if json:
             outage = any(action.outage for action in actions)
             content = {"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost}

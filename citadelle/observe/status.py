@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 
@@ -77,8 +77,10 @@ def operations_in_progress(cluster: Cluster, seen: Status) -> list[operations.Op
     return operations.in_progress(cluster, seen.containers, seen.leader, seen.maintenance)
 
 
-def observe(cluster: Cluster, seen: Status | None = None) -> Status:
-    """Collect the full status; ``seen`` is the result of `health`, if the caller has it."""
+def observe(
+    cluster: Cluster, seen: Status | None = None, changed: Future[drift.Runtime] | None = None
+) -> Status:
+    """Collect the full status; the caller may have run `health`, and started `drift.of_running`."""
     seen = seen or health(cluster)
     balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
     running = [name for name, word in seen.containers.items() if word == "healthy"]
@@ -86,7 +88,7 @@ def observe(cluster: Cluster, seen: Status | None = None) -> Status:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
         seconds = pool.submit(postgres.replica_lag, cluster.topology, seen.leader)
         packages = pool.submit(freshness.as_of, cluster.home, seen.running)
-        changed = pool.submit(drift.runtime, cluster.topology, running)
+        changed = changed or pool.submit(drift.runtime, cluster.topology, running)
         asked = [seen.leader] if seen.leader else []
         files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in asked]
         accounts = pool.submit(diagnosis.accounts, cluster.topology, seen.leader)

@@ -10,6 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, plain
 from citadelle.databases import drift as catalog_drift
+from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift, Effect, Repair
 from citadelle.model.topology import Topology
@@ -53,6 +54,12 @@ def runtime(topology: Topology, among: Collection[str] | None = None) -> Runtime
         [one for one in found.values() if isinstance(one, Pooler)],
         {name: error for name, error in found.items() if isinstance(error, str)},
     )
+
+
+def of_running(cluster: Cluster) -> Runtime:
+    """Read the proxies and the poolers that are healthy; a frozen one would delay the rest."""
+    states = containers.health(cluster)
+    return runtime(cluster.topology, [name for name, word in states.items() if word == "healthy"])
 
 
 def read(cluster: Cluster, leader: str) -> list[Drift]:

@@ -11,24 +11,28 @@ from citadelle.base.errors import CitadelleError
 
 BLOCK = 1 << 18
 START, COMPLETE = "-- PostgreSQL database dump", "-- PostgreSQL database dump complete"
-TRUNCATED = "Ce fichier est tronqué : {}. Recopiez-le, ou refaites le dump."
+TRUNCATED = (
+    "Ce fichier est tronqué : {}. Recopiez-le, ou refaites le dump. Si vous savez qu'il est "
+    "entier, ajoutez-y ce qui manque."
+)
 END_OF_ROWS = b"\\.\n"
 # PostgreSQL manual, 4.1.
 OPENING = re.compile(
     rb"""--|/\*|[;'"]|(?<![\w$\x80-\xff])(?:[eE]'|\$(?:[A-Za-z_\x80-\xff][\w\x80-\xff]*)?\$)"""
 )
 NESTING = re.compile(rb"/\*|\*/")
-ESCAPED = re.compile(rb"(?:[^'\\]|\\.|'')*+'", re.DOTALL)
+ESCAPED = re.compile(rb"(?:[^'\\]++|\\.|'')*+'", re.DOTALL)
+BLANKS, REST_OF_LINE = re.compile(rb"\s*"), re.compile(rb"[^\r\n]*")
 QUOTED = re.compile(
     r"""(?:"[^"]*")+|(?<![\w$])[eE]'(?:[^'\\]|\\.|'')*+'|(?:'[^']*')+"""
-    r"|(?<![\w$])(\$(?:[^\W\d]\w*)?\$).*?\1|--[^\n]*|/\*.*?\*/",
+    r"|(?<![\w$])(\$(?:[^\W\d]\w*)?\$).*?\1|--[^\r\n]*|/\*.*?\*/",
     re.DOTALL,
 )
-# Matches a whole INSERT on one line, which is most of a dump made with --inserts.
-PLAIN_INSERT = re.compile(rb"""(INSERT (?:[^'"$;/-]++|'[^'\\]*+'|"[^"]*+"|-(?!-))*+;)(\s*)""")
+# Matches at once most statements of a dump made with --inserts.
+PLAIN_INSERT = re.compile(rb"""INSERT (?:[^'"$;/-]++|'[^'\\]*+'|"[^"]*+"|-(?!-))*+;""")
 # These statements may contain semicolons, between parentheses or after BEGIN ATOMIC.
-COMPOUND = r"(?i)CREATE\s+(?:OR\s+REPLACE\s+)?(?:RULE|FUNCTION|PROCEDURE)\b"
-BACKSLASHES = r"(?i)SET\s+standard_conforming_strings\s*(?:=|TO)\s*'?(\w+)"
+COMPOUND = re.compile(rb"(?i)CREATE\s+(?:OR\s+REPLACE\s+)?(?:RULE|FUNCTION|PROCEDURE)\b")
+BACKSLASHES = re.compile(r"(?i)SET\s+standard_conforming_strings\s*(?:=|TO)\s*'?(\w+)")
 ENCODING = re.compile(rb"(?i)SET client_encoding (?:=|TO) '([\w-]+)';")
 SINGLE_BYTE = re.compile(r"LATIN(?:[1-9]|10)|WIN(?:866|874|125[0-8])|ISO_8859_[5-8]")
 COPY = r"(?i)COPY\b.*\bFROM\s+stdin\b"
@@ -42,6 +46,11 @@ class Rows:
 
     data: bytes
     last: bool
+
+    @cached_property
+    def lines(self) -> int:
+        """The number of lines, which in the text format is that of the rows."""
+        return self.data.count(b"\n")
 
 
 @dataclass(frozen=True)
@@ -67,7 +76,7 @@ class Statement:
     @cached_property
     def shape(self) -> str:
         """The text with quoted parts and comments masked, so that none is taken for a keyword."""
-        return QUOTED.sub(lambda m: m[0][0] + "_" * (len(m[0]) - 2) + m[0][-1], self.text)
+        return QUOTED.sub(_masked, self.text)
 
     def match(self, pattern: str) -> re.Match[str] | None:
         """Match a pattern at the start of ``shape``."""
@@ -101,6 +110,11 @@ Item = Statement | Rows | Comment
 Items = Generator[Item, None, None]
 
 
+def _masked(found: re.Match[str]) -> str:
+    text = found[0]
+    return "-" * len(text) if text[0] in "-/" else text[0] + "_" * (len(text) - 2) + text[-1]
+
+
 def _unquoted(word: str) -> str:
     return word[1:-1].replace(word[0] * 2, word[0]) if word[0] in "'\"" else word
 
@@ -130,108 +144,135 @@ def _whole_lines(chunks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 class _Reader:
+    """The item being read is ``taken``, then ``block[start:at]``; it begins on ``line``."""
+
     def __init__(self, chunks: Iterable[bytes], script: bool) -> None:
         self.blocks, self.script = _whole_lines(chunks), script
-        self.block, self.at, self.line = b"", 0, 0
+        self.taken: list[bytes] = []
+        self.block, self.start, self.at, self.line = b"", 0, 0, 1
         self.codec, self.backslashes = "utf-8", False
 
     def items(self) -> Items:
-        while line := self._line():
-            while line := line.lstrip():
-                if line.startswith(b"/*"):
-                    line = self._comment_end(line, 0, [])
-                elif line.startswith((b"--", b"\\")):
-                    text = line.rstrip().decode(self.codec, "surrogateescape")
-                    yield (
-                        Comment(text) if text[0] == "-" else Statement(text, self.codec, self.line)
-                    )
-                    break
-                else:
-                    one, line = self._statement(line)
-                    yield one
-                    if one.text[:4].upper() == "COPY" and one.match(COPY):
-                        yield from self._rows(one)
+        while self._more():
+            if self._skip(BLANKS):
+                self._cut()
+            elif self.block.startswith(b"/*", self.at):
+                self.at += len(b"/*")
+                self._skip_quoted(b"/*")
+                self._cut()
+            elif self.block.startswith(b"--", self.at):
+                self._skip(REST_OF_LINE)
+                yield Comment(self._cut().rstrip().decode(self.codec, "surrogateescape"))
+            else:
+                meta = self.block.startswith(b"\\", self.at)
+                yield (one := self._meta_command() if meta else self._statement())
+                if one.text[:4].upper() == "COPY" and one.match(COPY):
+                    yield from self._rows(one)
 
     def _more(self) -> bool:
+        """Tell whether some text remains, reading the next block if needed."""
         if self.at == len(self.block):
-            self.block, self.at = next(self.blocks, b""), 0
+            if self.start < self.at:
+                self.taken.append(self.block[self.start :])
+            self.block, self.start, self.at = next(self.blocks, b""), 0, 0
         return bool(self.block)
 
-    def _line(self) -> bytes:
-        if not self._more():
-            return b""
-        start, self.at = self.at, self.block.index(b"\n", self.at) + 1
-        self.line += 1
-        return self.block[start : self.at]
+    def _skip(self, pattern: re.Pattern[bytes]) -> bool:
+        """Move past what a pattern matches here, and tell whether it matched some text."""
+        before = self.at
+        self.at = found.end() if (found := pattern.match(self.block, before)) else before
+        return self.at > before
 
-    def _statement(self, line: bytes) -> tuple[Statement, bytes]:
-        """Return the statement that a line begins, and what follows it on its last line."""
-        first, sql = self.line, b""
-        if found := PLAIN_INSERT.fullmatch(line):
-            return Statement(found[1].decode(self.codec, "surrogateescape"), self.codec, first), b""
-        while True:
-            more, line = self._to_semicolon(line, first)
-            text = (sql := sql + more).decode(self.codec, "surrogateescape")
-            one = Statement(text, self.codec, first)
-            if not (line and re.match(COMPOUND, text) and _unfinished(one.shape)):
-                break
+    def _cut(self) -> bytes:
+        """Return the item that ends here."""
+        data, self.start = b"".join((*self.taken, self.block[self.start : self.at])), self.at
+        self.taken.clear()
+        self.line += data.count(b"\n")
+        return data
+
+    def _meta_command(self) -> Statement:
+        r"""Return a command of psql; a \copy whose rows follow it is the same as a COPY."""
+        self._skip(REST_OF_LINE)
+        text = self._cut().rstrip().decode(self.codec, "surrogateescape")
+        copy = Statement(f"{text[1:].rstrip(';')};", self.codec, self.line)
+        return copy if copy.match(COPY) else replace(copy, text=text)
+
+    def _statement(self) -> Statement:
+        first = self.line
+        if not self._skip(PLAIN_INSERT):
+            self._skip_statement()
+        sql = self._cut()
+        one = Statement(sql.decode(self.codec, "surrogateescape"), self.codec, first)
         if found := ENCODING.fullmatch(sql):
             self.codec = _codec(found[1].decode().upper())
-        elif mode := re.match(BACKSLASHES, text):
+        elif mode := BACKSLASHES.match(one.text):
             self.backslashes = mode[1].lower() in ("off", "false")
-        return one, line
+        return one
 
-    def _to_semicolon(self, line: bytes, first: int) -> tuple[bytes, bytes]:
-        taken: list[bytes] = []
-        at, quote = 0, b""
-        while line:
-            if quote == b"/*":
-                line, at, quote = self._comment_end(line, at - len(quote), taken), 0, b""
-            elif quote and (end := self._quote_end(line, at, quote)):
-                at, quote = end, b""
-            elif not quote and (found := OPENING.search(line, at)) and found[0] != b"--":
-                at, quote = found.end(), found[0]
-                if quote == b";":
-                    return b"".join((*taken, line[:at])), line[at:]
-            else:
-                taken.append(line)
-                line, at = self._line(), 0
-        if quote or not self.script:
-            raise CitadelleError(TRUNCATED.format(f"l'ordre de la ligne {first} n'a pas de fin"))
-        return b"".join(taken), b""
-
-    def _quote_end(self, line: bytes, at: int, quote: bytes) -> int:
-        """Return the position where a quoted text ends, or 0 if it goes on after this line."""
-        if quote in (b"e'", b"E'") or (quote == b"'" and self.backslashes):
-            return found.end() if (found := ESCAPED.match(line, at)) else 0
-        return end + len(quote) if (end := line.find(quote, at)) >= 0 else 0
-
-    def _comment_end(self, line: bytes, at: int, taken: list[bytes]) -> bytes:
-        """Move the text up to the end of a block comment to ``taken``; return the line's rest."""
-        first, depth = self.line, 0
-        while line:
-            for found in NESTING.finditer(line, at):
-                if not (depth := depth + (1 if found[0] == b"/*" else -1)):
-                    taken.append(line[: found.end()])
-                    return line[found.end() :]
-            taken.append(line)
-            line, at = self._line(), 0
-        raise CitadelleError(TRUNCATED.format(f"le commentaire de la ligne {first} n'a pas de fin"))
-
-    def _rows(self, copy: Statement) -> Iterator[Rows]:
+    def _skip_statement(self) -> None:
+        creation = self.block[self.at : self.at + len(b"CREATE")].upper() == b"CREATE"
+        bare = bytearray()  # the text of a creation, without its quoted parts and comments
         while self._more():
-            end = _marker(self.block, self.at)
-            data, self.at = self.block[self.at : end], end
-            self.line += data.count(b"\n")
-            yield Rows(data, last := end < len(self.block))
-            if last:
-                self._line()
+            found = OPENING.search(self.block, self.at)
+            start, end = found.span() if found else (len(self.block), len(self.block))
+            bare += self.block[self.at : start] + b" " if creation else b""
+            self.at = end
+            if not found:
+                continue
+            if found[0] == b"--":
+                self._skip(REST_OF_LINE)
+            elif found[0] != b";":
+                self._skip_quoted(found[0])
+                bare += b"_ " * (creation and found[0] != b"/*")
+            elif not (COMPOUND.match(bare) and _unfinished(bare)):
                 return
         if not self.script:
-            raise CitadelleError(
-                TRUNCATED.format(f"le COPY de la ligne {copy.line} n'a pas de fin")
-            )
-        yield Rows(b"", last=True)
+            raise self._truncated(f"il manque un « ; » à l'ordre de la ligne {self.line}")
+
+    def _skip_quoted(self, opening: bytes) -> None:
+        """Move past the end of the block comment, string or quoted name that has just begun."""
+        depth = 1
+        while self._more():
+            if opening == b"/*":
+                for found in NESTING.finditer(self.block, self.at):
+                    if not (depth := depth + (1 if found[0] == b"/*" else -1)):
+                        self.at = found.end()
+                        return
+            elif opening in (b"e'", b"E'") or (opening == b"'" and self.backslashes):
+                if self._skip(ESCAPED):
+                    return
+            elif (end := self.block.find(opening, self.at)) >= 0:
+                self.at = end + len(opening)
+                return
+            self.at = len(self.block)
+        mark = opening.decode(errors="replace")
+        raise self._truncated(f"à partir de la ligne {self.line}, un « {mark} » n'est pas refermé")
+
+    def _rows(self, copy: Statement) -> Iterator[Rows]:
+        rest = self._cut_line()
+        while self._more():
+            end = _marker(self.block, self.at)
+            rows = Rows(self.block[self.at : end], end < len(self.block))
+            self.start, self.at, self.line = end, end, self.line + rows.lines
+            yield rows
+            if rows.last:
+                self._cut_line()
+                break
+        else:
+            if not self.script:
+                raise self._truncated(f"il manque « \\. » au COPY de la ligne {copy.line}")
+            yield Rows(b"", last=True)
+        if rest.strip():  # as in psql, what follows a COPY on its line comes after its rows
+            self.block, self.start, self.at = rest + self.block[self.at :], 0, 0
+            self.line -= 1
+
+    def _cut_line(self) -> bytes:
+        self.at = self.block.find(b"\n", self.at) + 1
+        return self._cut()
+
+    @staticmethod
+    def _truncated(why: str) -> CitadelleError:
+        return CitadelleError(TRUNCATED.format(why))
 
 
 def _marker(block: bytes, start: int) -> int:
@@ -242,12 +283,14 @@ def _marker(block: bytes, start: int) -> int:
     return start
 
 
-def _unfinished(shape: str) -> bool:
-    """Tell whether the last semicolon is inside parentheses or inside BEGIN ATOMIC."""
-    body = re.split(r"(?i)\bBEGIN\s+ATOMIC\b", shape, maxsplit=1)[1:]
-    words = re.findall(r"(?<!\.)(?<!AS )\b(?:CASE|END)\b", "".join(body).upper())
-    opened = len(body) + words.count("CASE") - words.count("END")
-    return opened > 0 or shape.count("(") > shape.count(")")
+def _unfinished(bare: bytearray) -> bool:
+    """Tell whether a text without quotes ends inside parentheses or inside BEGIN ATOMIC."""
+    body = re.split(rb"\bBEGIN ATOMIC\b", b" ".join(bare.upper().split()), maxsplit=1)[1:]
+    words = re.findall(
+        rb"(?<![\w.$\x80-\xff])(?<!\bAS )(?:CASE|END)(?![\w$\x80-\xff])", b"".join(body)
+    )
+    opened = len(body) + words.count(b"CASE") - words.count(b"END")
+    return opened > 0 or bare.count(b"(") > bare.count(b")")
 
 
 def _codec(encoding: str) -> str:

@@ -82,7 +82,7 @@ class Dump:
                 complete |= item.text == dump_text.COMPLETE
                 continue
             if isinstance(item, Rows):
-                self.rows += item.data.count(b"\n")
+                self.rows += item.lines
                 yield item.data + END_OF_ROWS * item.last
                 continue
             if text := self._statement(item, created):

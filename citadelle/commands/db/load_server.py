@@ -19,7 +19,7 @@ from citadelle.base.progress import Steps, console, plain, printable
 from citadelle.clients.postgres import run_sql
 from citadelle.commands.db.load_file import CHECKED, KEPT, Request, made_role, try_schema
 from citadelle.commands.shared import confirm, warn
-from citadelle.databases import accounts, comparison, declared
+from citadelle.databases import accounts, comparison, declared, drift
 from citadelle.databases.dump import dumpall, load_state, loader, loading
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dumpall import Plan
@@ -27,6 +27,7 @@ from citadelle.databases.dump.load_job import LoadJob, ObstaclesError, Outcome
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
+from citadelle.model.drift import Repair
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
@@ -241,6 +242,12 @@ class DumpallLoad:
                 )
         found = [*plan.differences(json.loads(self._sql(dumpall.ROLES)))]
         console.print(plain(comparison.roles_verdict(found)), soft_wrap=True)
+        # databases.yml cannot declare every membership, such as one in an account.
+        warn(
+            f"Venu du dump, et signalé par « invoke plan » : {one}. {one.remedy}."
+            for one in drift.read(self.topology, self.leader)
+            if one.name in plan.roles and one.repair is not Repair.NEVER
+        )
         unmarked = f"SELECT format('COMMENT ON ROLE %I IS NULL', rolname) {self.marked} \\gexec\n"
         notes = "".join(load_state.FORGOTTEN.format(literal(one.name)) for one in plan.taken)
         self._sql(f"BEGIN;\n{unmarked}{notes}COMMIT;")

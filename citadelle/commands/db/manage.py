@@ -135,12 +135,29 @@ def db_password(_c: Context, name: str, second: bool = False, reader: bool = Fal
         leader = Patroni(cluster).require_leader()
         if role not in declared.observe(cluster.topology, leader).roles:
             raise CitadelleError(f"« {role} » n'existe pas encore : « invoke up » le crée.")
+        if second or reader:
+            _require_free_name(cluster, role, second=second)
         if second:
             role = accounts.create_second_account(cluster.topology, leader, role)
         elif reader:
             role = accounts.create_reader_account(cluster.topology, leader, base)
         # A read-only account is given the replicas' URLs.
         give_password(cluster, base, role, "_ro" if reader else "")
+
+
+def _require_free_name(cluster: Cluster, owner: str, *, second: bool) -> None:
+    """Raise CitadelleError if a declared role has the name of this extra account of an owner."""
+    from citadelle.model.catalog import FILE
+    from citadelle.model.parsing.quoting import suffixed
+    from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
+
+    name = suffixed(owner, SECOND_SUFFIX if second else READER_SUFFIX)
+    if any(role.name == name for role in cluster.settings.catalog.roles):
+        raise CitadelleError(
+            f"« {name} » est un rôle à part, déclaré dans {FILE} : « invoke db.password » lui "
+            "donne un mot de passe. Pour libérer ce nom, renommez ce rôle (ALTER ROLE … RENAME TO "
+            f"…, puis dans {FILE})."
+        )
 
 
 def _account(cluster: Cluster, name: str, *, of_base: bool) -> tuple[str, str]:

@@ -116,11 +116,9 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         if name in s.databases:
             raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
         target = checked_target(cluster, leader, name, keys := _clone_keys(one))
-        theirs = [
-            one.owner,
-            *map(one.group_role, GROUP_PROFILES),
-            *(suffixed(one.owner, e) for e in (SECOND_SUFFIX, READER_SUFFIX)),
-        ]
+        extra = {suffixed(one.owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX)}
+        extra -= {role.name for role in s.catalog.roles}
+        theirs = [one.owner, *map(one.group_role, GROUP_PROFILES), *extra]
         with Steps().step(f"Copie de « {plain(source)} »") as report:
             origin = Source.node(cluster.topology, leader, source)
             outcome = loading.copy(

@@ -205,6 +205,8 @@ class _Reading:
             if survey.name:
                 raise CitadelleError("Ce fichier a plusieurs bases : un fichier par base.")
             survey.name, survey.inventory.options = one.name(found), options(one)
+            owner = one.match(rf".* OWNER = ({NAME})")  # before version 11
+            survey.owner = one.name(owner) if owner else ""
         elif found := one.match(rf"ALTER DATABASE {NAME} SET ({QUALIFIED}) ?(?:TO|=) ?(.*);"):
             settings.setdefault(EVERYBODY, {}).update(setting(one, found))
         elif found := one.match(ROLE_SETTING):

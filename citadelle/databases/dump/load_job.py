@@ -404,9 +404,10 @@ class LoadJob:
         ]:
             self.notes.append(f"Pas dans le search_path de {roles.owner} : {', '.join(homes)}.")
         sql = role_settings.carry_over_sql(source, self._former_role, roles.owner, LOADER, known)
-        # A role of the dump may be named like one of the owner's other accounts.
+        # Another role may be named like one of the owner's other accounts.
+        theirs = {one.name for one in self.topology.settings.catalog.roles}
         accounts = {suffixed(roles.owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX)}
-        for role in accounts & {*roles.new, *self.family}:
+        for role in accounts & {*roles.new, *self.family, *theirs}:
             sql += f"ALTER ROLE {identifier(role)} IN DATABASE {LOADER} RESET ALL;\n"
         return sql + "".join(
             role_settings.apply_sql(role, LOADER, source.settings[role]) for role in others

@@ -263,14 +263,13 @@ class Catalog:
     def accounts(self, role: Role) -> tuple[str, ...]:
         """Return a role's login names; `db.password` gives a database owner two more.
 
-        A declared role keeps its name, even if it is that of the read-only account.
+        A declared role keeps its name, even if it is that of one of these two.
         """
         own = () if role.group else (role.name,)
         if all(one.owner != role.name for one in self.databases):
             return own
-        second, reader = (suffixed(role.name, end) for end in (SECOND_SUFFIX, READER_SUFFIX))
-        taken = any(one.name == reader for one in self.roles)
-        return (*own, second) if taken else (*own, second, reader)
+        extra = (suffixed(role.name, end) for end in (SECOND_SUFFIX, READER_SUFFIX))
+        return (*own, *(name for name in extra if all(one.name != name for one in self.roles)))
 
     def accesses(self, *, ldap: bool = False) -> list[Access]:
         """Return who may connect to each database, in order, by SCRAM or else by LDAP."""

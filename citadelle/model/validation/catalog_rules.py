@@ -133,10 +133,9 @@ def _memberships(s: Settings, role: Role) -> Iterator[str]:
 
 
 def _derived_name_clashes(s: Settings) -> Iterator[str]:
-    """Yield an error for each role named like a database's group role or extra account."""
+    """Yield an error for each role named like a database's group role."""
     catalog = s.catalog
     taken = {one.group_role(p) for one in catalog.databases for p in GROUP_PROFILES}
-    taken |= {name for role in catalog.roles for name in {*catalog.accounts(role)} - {role.name}}
     for role in catalog.roles:
         if role.name in taken:
             yield refusal(role.line, f"« {role.name} » est le nom d'un autre compte d'une base")

@@ -7,11 +7,15 @@ from dataclasses import replace
 import pytest
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
 from citadelle.databases import dropping
-from citadelle.databases.dump import dump_text, loading, reader
+from citadelle.databases.dump import dump_text, dumpall, loading, reader
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.rewrite import SYSTEM_PRIVILEGE, Rewriter, Roles, Step
+from citadelle.model import catalog_edit
+from citadelle.model.catalog import Role
 from citadelle.model.parsing.quoting import parse_list
+from tests.unit import factory
 
 END = "\n-- PostgreSQL database dump complete\n"
 ROLES = Roles("dpi", frozenset({"chef"}), frozenset({"postgres"}), frozenset({"monitoring"}))
@@ -147,6 +151,23 @@ def test_the_database_is_declared_as_the_dump_says():
         "settings": {"search_path": '$user, "Soins, ""24"""'},
     }
     assert parse_list(survey.inventory.settings[""]["search_path"]) == ["$user", 'Soins, "24"']
+
+
+@pytest.mark.parametrize("name", ["rh_bis", "rh_lecture"])
+def test_a_server_older_than_11_is_declared_with_its_roles(tmp_path, name):
+    """One of them is named like an extra account of the owner, and does not become that account."""
+    text = (
+        f"CREATE ROLE rh;\nALTER ROLE rh WITH LOGIN;\nALTER ROLE {name} WITH LOGIN;\n"
+        "CREATE DATABASE paie WITH TEMPLATE = template0 OWNER = rh;\n\\connect paie\n"
+        f"{dump_text.START}\nGRANT ALL ON SCHEMA public TO {name};{END}{dumpall.LAST}"
+    )
+    cluster = factory.cluster(Home(tmp_path))
+    server = dumpall.Server.of(dump_text.read([text.encode()]))
+    plan = dumpall.Plan(cluster.settings, server, server.databases, frozenset())
+    s = catalog_edit.extended(cluster, plan.databases(), plan.declared_roles())[1].settings
+
+    assert s.databases["paie"] == "rh"
+    assert {"rh", "rh_bis", "rh_lecture"} - {*s.catalog.accounts(Role("rh"))} == {name}
 
 
 DUMP = f"-- PostgreSQL database dump\nSET client_encoding = 'UTF8';\nSELECT 'été\n€ œ';{END}"

@@ -87,7 +87,7 @@ def test_nothing_declared_is_the_cluster_of_env(text):
             "databases: {a: , b: {owner: a}}|roles:|  r: {databases: {a: owner, b: ro}}",
             "ligne 3 : r a déjà les droits de a",
         ),
-        ("roles:|  app_bis:", "ligne 2 : « app_bis » est le nom d'un autre compte"),
+        ("roles:|  'app:read-only':", "ligne 2 : « app:read-only » est le nom d'un autre"),
     ],
 )
 def test_refusal_names_its_line(lines, said):

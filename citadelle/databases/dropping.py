@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import declared, slots
+from citadelle.databases.drift.expected import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import loader
 from citadelle.databases.state import DATABASE, ROLE, SLOT
 from citadelle.model.catalog import GROUP_PROFILES, Database, Profile
@@ -108,7 +109,7 @@ def roles_of(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str],
     roles = [role for role in roles if role not in serving]
     sql = UNUSED.format(
         name=literal(one.name),
-        brought=literal(loader.DUMP_ROLE_COMMENT),
+        brought=literal(DUMP_ROLE_COMMENT),
         serving=", ".join(map(literal, sorted(serving))),
         roles=", ".join(map(literal, roles)),
     )

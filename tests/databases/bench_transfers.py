@@ -1,4 +1,4 @@
-"""Benchmark db.load, db.dump and db.list against the plain tools.
+"""Benchmark db.load, its --check, db.dump and db.list against the plain tools.
 
 It prints ratios and asserts no timing: pytest -s tests/databases/bench_transfers.py
 """
@@ -43,24 +43,43 @@ def test_bench(site, tmp_path):
         line = client.command(*argv, f"--dbname={make_conninfo(**place)}")
         return measured(line, variables)[0]
 
-    def compare(reference, *task):
-        seconds, memory = measured(operator.argv(*task), variables)
+    def own(*task):
+        return measured(operator.argv(*task), variables)
+
+    def compare(what, reference, *task):
+        seconds, memory = own(*task)
         print(
-            f"{task[0]} : {seconds:.1f} s, {memory} Mio ; {reference / seconds:.2f} de la référence"
+            f"{what} : {seconds:.1f} s, {memory} Mio ; référence : {reference:.1f} s ; "
+            f"rapport : {reference / seconds:.2f}"
         )
 
-    compare(measured(operator.argv("status"), variables)[0], "db.list")
+    compare("db.list / status", own("status")[0], "db.list")
     for megabytes, target in ((100, "Base-01"), (1000, "Base-02")):
         site.run("Base-00", "tous", ROWS.format(megabytes))
         plain("pg_dump", "-Fc", "-Z1", f"--file={tmp_path}/x")
-        reference = plain("pg_dump", f"--file={tmp_path}/plain.sql")
-        compare(reference, "db.dump", "Base-00", f"--to={tmp_path}/{target}.sql")
+        sql, size = f"{tmp_path}/plain.sql", f"{megabytes} Mo"
+        reference = plain("pg_dump", "--clean", f"--file={sql}")
         compare(
-            plain("pg_restore", "--clean", f"{tmp_path}/x"),
-            "db.load",
-            f"{tmp_path}/x",
-            "--base",
-            target,
+            f"db.dump / pg_dump, {size}",
+            reference,
+            "db.dump",
+            "Base-00",
+            f"--to={tmp_path}/{target}.sql",
         )
 
+        # The reference of --check is one reading of the file, plus the trial of its schema alone.
+        plain("pg_dump", "--clean", "--schema-only", f"--file={tmp_path}/schema.sql")
+        check = ("--check", "--base", target)
+        reference = measured(["wc", "--lines", sql], variables)[0]
+        reference += own("db.load", f"{tmp_path}/schema.sql", *check)[0]
+        compare(f"db.load --check / lecture et schéma, {size}", reference, "db.load", sql, *check)
+
+        reference = plain("pg_restore", "--clean", f"{tmp_path}/x")
+        compare(
+            f"db.load / pg_restore, {size}", reference, "db.load", f"{tmp_path}/x", "--base", target
+        )
         assert site.run(target, "tous", "SELECT count(*) FROM t") == [(5000 * megabytes,)]
+
+        if megabytes == 100:  # a third copy of 1 GB on each node may not fit
+            reference = plain("psql", "-Xq", "--set=ON_ERROR_STOP=1", f"--file={sql}")
+            compare(f"db.load / psql, {size}", reference, "db.load", sql, "--base", "Base-03")

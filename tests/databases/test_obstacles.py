@@ -15,7 +15,14 @@ def load(site, name, *options, code=0):
 
 
 @pytest.mark.parametrize(
-    "name", ["extension-grant", "plpgsql-comment", "rows-after-footer", "version-9.4"]
+    "name",
+    [
+        "extension-grant",
+        "plpgsql-comment",
+        "rows-after-footer",
+        "transaction-after-footer",
+        "version-9.4",
+    ],
 )
 def test_a_dump_loads_with_a_true_report(site, name):
     """Its table is counted, and nothing is said to be missing."""
@@ -46,6 +53,25 @@ def test_a_violated_key_does_not_cost_the_copy(site):
     assert site.sql("SELECT oid FROM pg_database WHERE datname = 'orphan-row';") == oid
     valid = "SELECT convalidated FROM pg_constraint WHERE conname = 'cadres_fk';"
     assert site.sql(valid, "orphan-row") == "f"
+
+
+def test_a_superuser_finishes_with_what_was_left_out(site):
+    """The file brings the objects, their rows and their owner."""
+    load(site, "superuser-objects", "--skip-unsupported")
+    sql = (site.home.build / "non-repris" / "superuser-objects.sql").read_text()
+    # The file also validates the key that this row violates.
+    site.sql("DELETE FROM public.cadres WHERE ruche = 7;", "superuser-objects")
+    site.sql(sql, "superuser-objects")
+
+    assert site.run("superuser-objects", "superuser-objects", "TABLE dep") == [("été",)]
+
+
+def test_a_script_is_split_as_psql_does(site):
+    """Its rule and its function have semicolons, and its rows follow a command of psql."""
+    load(site, "handwritten", "--script")
+
+    for table in ("t", "journal", "copie"):
+        assert len(site.run("handwritten", "handwritten", f"TABLE {table}")) == 2
 
 
 def test_a_role_keeps_its_end(site):

@@ -21,6 +21,7 @@ from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import accounts
+from citadelle.databases.drift.expected import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import dump_survey, dump_text, obstacles, player
 from citadelle.databases.dump.dump_text import Rows, Statement
 from citadelle.databases.dump.obstacles import Failure
@@ -34,8 +35,6 @@ LOADER = "citadelle_load"
 CREATORS = "citadelle_load_owners"
 # The empty database that a loaded one has replaced.
 REPLACED = "citadelle_load_replaced"
-# The role comment that identifies a role as created for a dump.
-DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
 NOBODY = 65534
 UNLIMITED = {
     "statement_timeout": 0,
@@ -46,7 +45,10 @@ UNLIMITED = {
     "log_min_duration_statement": -1,
     "default_transaction_read_only": 0,
     "lc_messages": "'C'",  # obstacles.py reads them
+    "synchronous_commit": "off",  # or each statement would wait for the disks and for a standby
 }
+# This last write waits for them, and so makes all the earlier ones durable.
+DURABLE = b"SET synchronous_commit = on; ALTER ROLE SESSION_USER RESET synchronous_commit;"
 # Every statement of a transaction depends on these, so their failure is never skipped.
 TRANSACTION = re.compile(
     r"(?i)(?:BEGIN|START|COMMIT|END|ROLLBACK|ABORT|SAVEPOINT|RELEASE|(?:SET|PREPARE)\s+TRANSACTION)\b"
@@ -143,7 +145,7 @@ class Run:
     def _hear(self, said: dict[str, Any]) -> bool:
         """Record a line of the player's output, and tell whether it is the last one."""
         if "rows" in said:
-            if said["open"]:
+            if said["open"] and not self.trial:  # a trial may end before the file does
                 raise CitadelleError("Ce fichier finit sans COMMIT : rien n'est chargé.")
             self.rows = said["rows"]
             return True
@@ -167,7 +169,7 @@ class Run:
                 yield from self._statement(step)
                 continue
             yield player.frame(player.ROWS, step.data)
-            rows += step.data.count(b"\n")
+            rows += step.lines
             if step.last:
                 expected = -1 if 0 < self.handwritten <= line else rows
                 yield player.frame(player.END_OF_ROWS, number=expected)
@@ -175,6 +177,7 @@ class Run:
         if not self.trial:
             yield player.frame(player.STOP, b"RESET ROLE;")
             yield player.frame(player.GO_ON, b"ANALYZE;")
+            yield player.frame(player.STOP, DURABLE)
         yield player.frame(player.END)
 
     def _statement(self, step: Step) -> Iterator[bytes]:

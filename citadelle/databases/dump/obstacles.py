@@ -17,7 +17,7 @@ SKIP = "--skip-unsupported"
 # PostgreSQL can add these constraints without checking the rows that are already there.
 CONSTRAINT = (
     rf"(?i)(ALTER\s+TABLE\s+(?:ONLY\s+)?{dump_survey.QUALIFIED})\s+ADD\s+CONSTRAINT\s+({NAME})\s+"
-    r"(?:FOREIGN\s+KEY|CHECK)\b.*;$"
+    r"(?:FOREIGN\s+KEY|CHECK)\b(?!.*,\s*ADD\b).*;$"
 )
 # These SQLSTATEs say that a relation, a type, a function, a column or a schema does not exist.
 UNDEFINED = ("42P01", "42704", "42883", "42703", "3F000")

@@ -48,8 +48,13 @@ SUPERUSER_OWNED = (
     r"ALTER (?:EVENT TRIGGER|FOREIGN DATA WRAPPER|SUBSCRIPTION|(?:PROCEDURAL )?LANGUAGE) "
     rf"{NAME} OWNER TO "
 )
+# PostgreSQL lets a role change its own password and settings, which outlive the temporary database.
+OWN_ROLE = (
+    rf"(?i)ALTER\s+(?:ROLE|USER)\s+(?!MAPPING\b){NAME}\s+(?:((?:IN|SET|RESET)\b)|.*\bPASSWORD\b)"
+)
 # These are the reasons for which a statement is not sent to PostgreSQL.
 PSQL_COMMAND, BARRED_EXTENSION, SYSTEM_PRIVILEGE = "psql", "extension", "privilege"
+SHARED_ROLE = "role"
 
 
 @dataclass(frozen=True)
@@ -146,6 +151,8 @@ class Rewriter:
     def _refusal(self, one: Statement) -> str:
         if one.text.startswith("\\"):
             return PSQL_COMMAND
+        if found := one.match(OWN_ROLE):
+            return "" if found[1] and self.roles.owner in self.roles.new else SHARED_ROLE
         if not self.script and (found := one.match(dump_survey.EXTENSION)):
             return BARRED_EXTENSION if dump_survey.folded(one, found) in extensions.BARRED else ""
         found = one.match(RIGHT)

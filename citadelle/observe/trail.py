@@ -116,7 +116,9 @@ def search(
     ``nodes`` restricts the search to some nodes.
     """
     # Include the role's second account, whose actions count as the role's own.
-    names = (user, suffixed(user, SECOND_SUFFIX)) if user else ()
+    second = suffixed(user, SECOND_SUFFIX)
+    declared = any(role.name == second for role in cluster.settings.catalog.roles)
+    names = [user, *([] if declared else [second])] if user else []
     words = [f'"user":{json.dumps(name, ensure_ascii=False)}' for name in names]
     words = words or [*WORDS, f"application_name={OPERATOR}"]
     previous = None

@@ -8,6 +8,9 @@ import psycopg
 import pytest
 
 from citadelle.base.workspace import ROOT, version
+from citadelle.clients import postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 
 RELEASE, VERSION = "c0089a3", "1.1.0"
@@ -22,6 +25,12 @@ roles:
   portail:
     databases: {DPI-Prod: connect}
     settings: {work_mem: 7MB}
+  ancien:
+    databases: {DPI-Prod: read-only}
+"""
+BY_HAND = """
+ALTER ROLE ancien NOLOGIN; ALTER ROLE dpi CREATEDB; GRANT pg_monitor TO portail;
+ALTER ROLE dpi SET lock_timeout = '9s';
 """
 ACTS = "CREATE TABLE actes AS SELECT unnest('{Zoé,élan,abri}'::text[]) AS nom"
 SORTED = "SELECT string_agg(nom, ' ' ORDER BY nom) FROM actes"
@@ -43,6 +52,9 @@ def before(old, new, tmp_path_factory):
     home, dump = old.home, tmp_path_factory.mktemp("dump") / "dpi.sql.gz"
     owner, guest = account(old, "dpi"), account(old, "portail")
     sql(home, ACTS, **owner)
+    account(old, "ancien")
+    cluster = Cluster.load(home)
+    postgres.run_sql(cluster.topology, Patroni(cluster).require_leader(), BY_HAND)
     old.invoke("db.dump", "DPI-Prod", "--create", f"--to={dump}")
     old.invoke("backup", "switchover")
     sql(home, WRITE)
@@ -69,7 +81,20 @@ def test_no_outage_and_nothing_left(new, before):
     assert (new.home.databases.read_text(), secrets(new.home)) == (FILE, before.secrets)
 
 
-@pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
+def test_drift_is_shown_and_left(new, before):
+    """The upgrade neither reopens a locked role nor cuts a grant."""
+    found = json.loads(new.invoke("plan", "--json"))["drift"]
+
+    assert {(one["name"], one["attribute"], one["found"]) for one in found} == {
+        ("ancien", "LOGIN", "non"),
+        ("dpi", "CREATEDB", "oui"),
+        ("portail", "membre de pg_monitor", "oui"),
+        ("dpi", "réglage lock_timeout", "9s"),
+    }
+    assert sql(new.home, "SHOW lock_timeout", **before.owner) == ("9s",)
+
+
+@pytest.mark.parametrize("service", ["rw", "ro", "pooled", "pooled_session"])
 def test_declared_keys_hold(new, before, service):
     """The libc collation, a role's setting, and a profile that gives no table."""
     assert sql(new.home, LOCALE, service, **before.owner) == ("c", "fr_FR.UTF-8")

@@ -26,12 +26,13 @@ static void
 before_input(const Message *message)
 {
 	Description given;
+	bool		sets = speaker != CLIENT && message->type == PqMsg_Query && parse_pooler_query(message->body);
 
-	if (speaker == IDLE && message->type == PqMsg_Query && parse_pooler_query(message->body))
-	{
-		speaker = POOLER;
+	/* Also after such a query: that one may have been a client's own, of the same form. */
+	if (sets)
 		use_pooler_encoding(pg_verify_mbstr(PG_UTF8, message->body, strlen(message->body), true));
-	}
+	if (sets && speaker == IDLE)
+		speaker = POOLER;
 	else if (speaker != CLIENT)
 	{
 		speaker = CLIENT;
@@ -52,12 +53,11 @@ before_output(const Message *message)
 	}
 	if (message->type == PqMsg_ParameterStatus && strcmp(message->body, "search_path") == 0)
 		return !report_search_path();
+	if (message->type == PqMsg_ReadyForQuery)
+		use_pooler_encoding(false);
 	if (message->type == PqMsg_ReadyForQuery && message->body[0] == 'I')
 	{
-		if (speaker == POOLER)
-			use_pooler_encoding(false);
-		else
-			speaker = IDLE;
+		speaker = speaker == POOLER ? POOLER : IDLE;
 		reset_session();
 	}
 	return before_reply(message);

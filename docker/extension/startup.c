@@ -39,6 +39,9 @@ parse_pooler_query(const char *text)
 {
 	List	   *found = NIL;
 
+	/* PgBouncer's is far shorter, and nothing interrupts this loop, whose time is quadratic. */
+	if (!text || strlen(text) > PG_UINT16_MAX)
+		return NIL;
 	while (text && *text)
 	{
 		StringInfo	value = makeStringInfo();

@@ -8,6 +8,7 @@ import pytest
 
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect
+from citadelle.model.network import pools
 from tests.pgbouncer._differential import Play, Side
 from tests.probes.wire_client import Client
 
@@ -18,6 +19,11 @@ SEEDS += [
     for seed in (*range(3, 8), *range(9, 13))
 ]
 STEPS = 1000
+TENANTS = """
+CREATE TABLE t AS SELECT 1 AS dose;
+CREATE FUNCTION dose() RETURNS text LANGUAGE plpgsql
+    AS 'DECLARE dose t.dose%TYPE := 2.25; BEGIN RETURN dose; END'
+"""
 
 pytestmark = pytest.mark.usefixtures("needs_forgotten")
 
@@ -50,7 +56,11 @@ def _observed(parameters):
         who = "SELECT pg_backend_pid(), current_database(), inet_client_addr()"
         pid, database, address = client.execute(who).fetchone()
         found |= {"PID": pid == client.info.backend_pid, "Adresse": address}
-        found["Nom de la base"] = database == client.info.dbname
+        # The second is what database_exists of sqlalchemy-utils asks.
+        listed = client.execute(
+            "SELECT 1 FROM pg_database WHERE datname = %s", [client.info.dbname]
+        )
+        found["Nom de la base"] = database == client.info.dbname or bool(listed.fetchone())
     with contextlib.suppress(psycopg.OperationalError):
         psycopg.connect(**parameters | {"options": "-c work_mem=7MB"}).close()
         return found | {"Paramètres refusés": False}
@@ -68,3 +78,55 @@ def test_manual_lists_what_differs_on_the_session_entry(cluster):
     assert {name for name in direct if direct[name] != pooled[name]} == {
         row.split("|")[1].strip() for row in table
     }
+
+
+@pytest.fixture
+def session(cluster, schema):
+    """Open clients of a service, in the test's schema, which has a table and a function."""
+    if cluster.settings.pooling == "strict":
+        pytest.skip("POOLING=strict : l'application n'entre pas en direct")
+
+    def opened(service):
+        given = {"options": f"-c search_path={schema}"}
+        return contextlib.closing(Client(connect.parameters(cluster, service) | given))
+
+    with opened("rw") as owner:
+        assert not owner.query(TENANTS).error
+    return opened
+
+
+@pytest.mark.parametrize("service", ["rw", "pooled_session"])
+def test_function_is_compiled_for_each_client(session, service):
+    """A backend resolves %TYPE once, with the table that its first caller sees."""
+    with session(service) as first:
+        assert first.query("SELECT dose()").rows == [(b"2",)]
+    with session(service) as second:
+        assert not second.query("CREATE TEMP TABLE t (dose numeric)").error
+        assert second.query("SELECT dose()").rows == [(b"2.25",)]
+
+
+def _delete_from_a_renamed_table(client):
+    client.prepare("s", "DELETE FROM t")
+    assert not client.query("CREATE TEMP TABLE u (); ALTER TABLE u RENAME TO t").error
+    assert client.execute("s").tags[-1] == "DELETE 0"
+    assert client.query("DROP TABLE pg_temp.t; TABLE t").rows == [(b"1",)]
+
+
+@pytest.mark.parametrize("service", ["rw", "pooled_session"])
+def test_renamed_temporary_table_spares_the_real_one(session, service):
+    """After an earlier client that had a temporary table."""
+    with session(service) as first:
+        assert not first.query("CREATE TEMP TABLE earlier ()").error
+    with session(service) as second:
+        _delete_from_a_renamed_table(second)
+
+
+def test_renamed_temporary_table_on_a_reused_backend(cluster, session, schema):
+    """This client sends what PgBouncer does for a database with reuse_sessions."""
+    entry = next(one for one in pools.entries(cluster.topology) if one.session)
+    with session("rw") as pooler:
+        assert not pooler.query(entry.connect_query).error
+        for order in ("CREATE TEMP TABLE earlier ()", pools.RESET_QUERY):
+            assert not pooler.query(order).error
+        assert not pooler.query(f"SET search_path={schema};").error
+        _delete_from_a_renamed_table(pooler)

@@ -278,6 +278,8 @@ def test_search_path_survives_another_encoding(enter: Connect) -> None:
         latin.execute("""SET search_path = "été" """)
         for _ in range(2):
             assert [one(client, "SHOW search_path") for client in (other, latin)] == [path, '"été"']
+        latin.execute("SET TimeZone='Asia/Tokyo';")  # in the form of PgBouncer's own query
+        assert one(other, "SHOW search_path") == path
 
 
 @pytest.mark.parametrize("order", ["RESET ALL", "DISCARD ALL", "RESET search_path"])

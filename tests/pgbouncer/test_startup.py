@@ -117,3 +117,11 @@ def test_reused_session_forgets_its_startup_values(cluster: Cluster) -> None:
             pooler.execute(pools.RESET_QUERY.encode())
         pooler.execute("RESET ALL")
         assert pooler.execute("SHOW search_path").fetchone() == default
+
+
+def test_long_query_is_not_taken_for_the_poolers(enter: Connect) -> None:
+    """Reading it as startup parameters would take long, and no cancel would end that."""
+    with enter("pooled_session") as client:
+        client.execute(pools.RESET_QUERY.encode())
+        with pytest.raises(psycopg.errors.SyntaxError):
+            client.execute(b"SET search_path=$user;" + b"SET jit='on';" * 10_000)

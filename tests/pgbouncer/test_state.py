@@ -4,10 +4,11 @@ import contextlib
 import dataclasses
 import uuid
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 
-from citadelle.clients import connect
+from citadelle.clients import connect, postgres
 from citadelle.model.network import pools
 from citadelle.observe import pooling
 from tests.laboratory import PGBOUNCER
@@ -47,6 +48,19 @@ SILENT = (
     "SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL",
     *("VACUUM t", "CREATE INDEX CONCURRENTLY ON t (a)", "DISCARD ALL"),
 )
+# The other server is this one, which the superuser reaches by its socket.
+FOREIGN = """
+CREATE EXTENSION IF NOT EXISTS postgres_fdw SCHEMA {schema};
+CREATE TABLE {schema}.near (a int);
+SELECT format('CREATE SERVER {schema} FOREIGN DATA WRAPPER postgres_fdw
+    OPTIONS (host %L, port %L, dbname %L)',
+    split_part(current_setting('unix_socket_directories'), ',', 1), current_setting('port'),
+    current_database()) \\gexec
+SELECT format('CREATE USER MAPPING FOR PUBLIC SERVER {schema}
+    OPTIONS (user %L, password_required ''false'')', current_user) \\gexec
+CREATE FOREIGN TABLE {schema}.far (a int) SERVER {schema} OPTIONS (table_name 'near');
+GRANT ALL ON {schema}.far TO "{role}";
+"""
 
 pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
 
@@ -115,3 +129,22 @@ def test_application_is_named_and_the_log_spared(cluster, enter, leader):
     )
     assert (row["base"], row["role"]) == (s.app_database, s.app_user)
     assert pooling.KINDS["unnamed statement"] in row["kinds"]
+
+
+def test_refusal_comes_before_a_foreign_commit(cluster, schema, leader):
+    """postgres_fdw commits on the other server in a callback that is newer than the pool's."""
+    s = cluster.settings
+    if s.pooling == "strict":
+        pytest.skip("POOLING=strict : l'application n'entre pas en direct")
+    superuser = partial(postgres.run_sql, cluster.topology, leader, database=s.app_database)
+    entry = dataclasses.replace(pools.entries(cluster.topology)[0], refuses_state=True)
+    superuser(FOREIGN.format(schema=schema, role=s.app_user))
+    with contextlib.closing(Client(connect.parameters(cluster, "rw"))) as client:
+        assert not client.query(entry.connect_query).error
+        insert = f"INSERT INTO {schema}.far VALUES"
+        try:
+            assert client.query(f"{insert} (1); {LOCK}").error == "0A000"
+            assert not client.query(f"{insert} (2)").error
+            assert client.query(f"TABLE {schema}.far").rows == [(b"2",)]
+        finally:
+            superuser(f"DROP SERVER {schema} CASCADE; DROP TABLE {schema}.near;")

@@ -77,6 +77,11 @@ class Console:
                 rows.append(dict(zip(names, values, strict=True)))
         return rows
 
+    def call(self, function: int, argument: int) -> bytes:
+        """Return what a function of PostgreSQL gives for an OID, without running any statement."""
+        self._send(b"F", struct.pack("!IhhhiIh", function, 1, 1, 1, 4, argument, 0))
+        return b"".join(body for _, body in self._answer())
+
     def _send(self, kind: bytes, body: bytes) -> None:
         self._stream.write(kind + struct.pack("!I", len(body) + 4) + body)
         self._stream.flush()

@@ -36,6 +36,8 @@ PERIOD_SECONDS, CALM_SECONDS = 2, 0.01
 # The replicas get this long to replay a change.
 REPLAY_SECONDS = 0.5
 CONNECTED = ("sv_active", "sv_idle", "sv_used", "sv_tested")
+# The OIDs of pg_db_role_setting, and of pg_stat_get_tuples_inserted, _updated and _deleted.
+CATALOG, COUNTERS = 2964, (1931, 1932, 1933)
 SETTINGS = """
 SELECT coalesce(json_agg(ARRAY[coalesce(datname, ''), coalesce(rolname, ''), md5(setconfig::text)]),
   '[]') AS settings
@@ -65,7 +67,9 @@ class Watch:
 
     known: set[Setting] = field(default_factory=set)
     stale: set[str] = field(default_factory=set)
-    reading: bool = False
+    # While nothing is read, these are reconnected once, as soon as they have no connection.
+    unwatched: set[str] = field(default_factory=set)
+    counters: list[bytes] = field(default_factory=list)
 
     def follow(self, port: str) -> None:
         """Watch for as long as one session may last."""
@@ -75,14 +79,32 @@ class Watch:
                 entries, pools = console.ask("SHOW DATABASES"), console.ask("SHOW POOLS")
                 # While the primary is away, a query of ours would fail a login, and PgBouncer would
                 # refuse the first client after its return. Unused entries start afresh instead.
-                was_reading, self.reading = self.reading, _primary_answers(entries, pools)
-                if self.reading:
+                if _primary_answers(entries, pools):
                     lookup = lookup or stack.enter_context(connect(port, LOOKUP, *_account()))
-                    self._read(lookup, entries, pools)
-                elif was_reading:
-                    self.stale |= {row["name"] for row in entries} - _with(pools, *CONNECTED)
+                    self.unwatched = {row["name"] for row in entries} - {CONSOLE, LOOKUP}
+                    if self._may_have_changed(lookup):
+                        self._read(lookup, entries, pools)
+                else:
+                    self._forget_unused(console, entries, pools)
                 self._reconnect(console)
                 time.sleep(PERIOD_SECONDS)
+
+    def _forget_unused(
+        self, console: Console, entries: Sequence[Row], pools: Sequence[Row]
+    ) -> None:
+        """Reconnect no entry that has or awaits a connection, as after a switchover."""
+        self.counters = []
+        unused = {row["name"] for row in entries if row["paused"] != "1"}
+        for name in self.unwatched & unused - _with(pools, *CONNECTED, "sv_login", "cl_waiting"):
+            console.ask(f"RECONNECT {quoted(name)}")
+            self.unwatched.remove(name)
+
+    def _may_have_changed(self, lookup: Console) -> bool:
+        """Where the audit trail keeps every read, ask the statistics, which may lag by 10 s."""
+        if not any("read" in row["pgaudit.log"] for row in lookup.ask("SHOW pgaudit.log")):
+            return True
+        before, self.counters = self.counters, [lookup.call(one, CATALOG) for one in COUNTERS]
+        return self.counters != before
 
     def _read(self, lookup: Console, entries: Sequence[Row], pools: Sequence[Row]) -> None:
         for row in lookup.ask(SETTINGS):

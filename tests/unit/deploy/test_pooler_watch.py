@@ -1,0 +1,75 @@
+"""Test when a pooler renews its connections (docker/pgbouncer/role_settings.py)."""
+
+import contextlib
+import json
+from types import SimpleNamespace
+
+import pytest
+from pgbouncer import role_settings
+
+STATES = (*role_settings.CONNECTED, "sv_login", "cl_waiting")
+SERVING, PAUSED, UNUSED = {"sv_idle": 1}, {"paused": 1, "cl_waiting": 9}, {}
+RESUMED = {"sv_login": 1, "cl_waiting": 9}
+
+
+class Pooler:
+    """Its entries take the next state at each period; the hundredth of a second ends a login."""
+
+    def __init__(self, states, audited):
+        self.states, self.audited, self.now = states, audited, 0.0
+        self.reconnected, self.reads = [], 0
+
+    def sleep(self, seconds):
+        """Advance the clock."""
+        self.now += seconds
+
+    def ask(self, order):
+        """Answer for the console and for PostgreSQL."""
+        period, late = divmod(self.now, role_settings.PERIOD_SECONDS)
+        state = self.states[min(int(period), len(self.states) - 1)]
+        state = SERVING if late and state is RESUMED else state
+        common = {key: str(state.get(key, 0)) for key in (*STATES, "paused")}
+        if order.startswith("RECONNECT"):
+            self.reconnected.append(order.split()[1])
+        elif order == role_settings.SETTINGS:
+            self.reads += 1
+            return [{"settings": json.dumps([])}]
+        common |= {"port": "1", "user": "app", "pgaudit.log": self.audited}
+        return [common | {"name": name, "database": name} for name in ("app", "postgres")]
+
+    def call(self, _function, _argument):
+        """Return a counter that never moves."""
+        return b"0"
+
+
+@pytest.fixture
+def watched(monkeypatch):
+    """Watch a pooler for one session, and return it."""
+
+    def watch(*states, audited="ddl,role"):
+        pooler = Pooler(states, audited)
+        clock = SimpleNamespace(monotonic=lambda: pooler.now, sleep=pooler.sleep)
+        monkeypatch.setattr(role_settings, "time", clock)
+        monkeypatch.setattr(role_settings, "_account", list)
+        monkeypatch.setattr(role_settings, "connect", lambda *_: contextlib.nullcontext(pooler))
+        role_settings.Watch().follow("1")
+        return pooler
+
+    return watch
+
+
+def test_switchover_renews_nothing(watched):
+    """A RECONNECT among the logins that follow RESUME could have clients refused."""
+    assert watched(SERVING, PAUSED, RESUMED, SERVING).reconnected == []
+
+
+def test_unused_entry_forgets_its_settings_once(watched):
+    """Nothing is read while no connection to the primary is open."""
+    pooler = watched(SERVING, UNUSED)
+
+    assert (pooler.reconnected, pooler.reads) == (['"app"'], 1)
+
+
+def test_trail_of_every_read_is_spared(watched):
+    """The catalog is read again only when its counters have moved."""
+    assert watched(SERVING, audited="ddl,role,read,function").reads == 1

@@ -22,6 +22,9 @@ from tests.confined import Confined
 PROGRAMS = Path(__file__).with_name("drivers")
 # All of a driver's work, its time-outs included; three entrances at once on two cores.
 PROGRAM_SECONDS = 180
+JARS = ":".join(
+    f"/usr/share/java/{name}.jar" for name in ("postgresql", "HikariCP", "slf4j-api", "slf4j-nop")
+)
 
 
 @dataclass(frozen=True)
@@ -41,7 +44,7 @@ PACKAGED = (
     Driver("lib-pq", "postgresql://", ("/drivers/pq",)),
     Driver("sqlalchemy", "postgresql+psycopg://", ("python3", "with_sqlalchemy.py")),
     Driver("django", "python", ("python3", "with_django.py")),
-    Driver("jdbc", "jdbc:", ("java", "-cp", "/usr/share/java/postgresql.jar:/drivers", "Jdbc")),
+    Driver("jdbc", "jdbc:", ("java", "-cp", f"{JARS}:/drivers", "Jdbc")),
     Driver("node-pg", "js", ("node", "node-pg.js")),
     Driver("pdo", "pgsql:", ("php", "pdo.php")),
 )

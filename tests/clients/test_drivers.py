@@ -21,6 +21,14 @@ from tests.clients._plain import Plain
 
 ENTRANCES = {"5000": "rw", "6432": "pooled", "session": "pooled_session"}
 PLAIN = "plain"
+# What each driver's own pool reads; the same error at every entrance would otherwise pass.
+POOLED = {
+    "psycopg": "{('Asia/Tokyo',)}",
+    "asyncpg": "True",
+    "pgx": "[7s 7s 7s 7s 7s 7s]",
+    "jdbc": "[7s read committed, serializable]",
+    "node-pg": "7s,7s,7s,7s,7s,7s",
+}
 Outcomes = Callable[[Driver], dict[str, dict[str, str]]]
 
 pytestmark = pytest.mark.usefixtures("needs_forgotten")
@@ -62,5 +70,6 @@ def test_work_is_as_with_plain_postgresql(
 
     assert plain
     assert plain.get("migrated", "5").strip("[]") in ("5", "5.0")
+    assert plain.get("pooled") == POOLED.get(driver.name)
     refuses = pools.entries(cluster.topology)[0].refuses_state
     assert differences == _differences.expected(entrance, driver.name, refuses=refuses)

@@ -9,17 +9,19 @@ RUN mkdir -p /usr/share/man/man1 \
 # Java and Go are compiled here, so that their compilers stay here.
 FROM base AS compilers
 RUN apt-get update && apt-get install -y --no-install-recommends default-jdk-headless \
-      golang-go golang-github-jackc-pgx-v4-dev golang-github-lib-pq-dev libpostgresql-jdbc-java \
+      golang-go golang-github-jackc-pgx-v4-dev golang-github-lib-pq-dev \
+      libhikaricp-java libpostgresql-jdbc-java \
  && rm -rf /var/lib/apt/lists/*
 COPY Jdbc.java pgx.go pq.go /src/
-RUN javac -Xlint:all -Werror -cp /usr/share/java/postgresql.jar -d /out /src/Jdbc.java \
+RUN javac -Xlint:all,-path -Werror -cp /usr/share/java/postgresql.jar:/usr/share/java/HikariCP.jar \
+      -d /out /src/Jdbc.java \
  && export GO111MODULE=off GOPATH=/usr/share/gocode GOCACHE=/tmp/go CGO_ENABLED=0 \
  && go build -o /out/pgx /src/pgx.go && go build -o /out/pq /src/pq.go
 
 FROM base
 RUN apt-get update && apt-get install -y --no-install-recommends default-jre-headless \
-      libpostgresql-jdbc-java node-pg nodejs php-cli php-pgsql python3-asyncpg python3-django \
-      python3-psycopg python3-sqlalchemy \
+      libhikaricp-java libpostgresql-jdbc-java node-pg nodejs php-cli php-pgsql python3-asyncpg \
+      python3-django python3-psycopg python3-sqlalchemy \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=compilers /out /drivers
 COPY *.py *.js *.php /drivers/

@@ -1,3 +1,4 @@
+import com.zaxxer.hikari.HikariDataSource;
 import java.io.StringReader;
 import java.io.StringWriter;
 import java.sql.Connection;
@@ -131,6 +132,25 @@ public final class Jdbc {
         }
     }
 
+    /** HikariCP keeps what was given at connection, and undoes what a borrower changed. */
+    private static Object pooled(String url, Properties account) throws SQLException {
+        var seen = new TreeSet<String>();
+        try (var pool = new HikariDataSource()) {
+            pool.setJdbcUrl(url + "&options=-c%20lock_timeout=7s");
+            pool.setDataSourceProperties(account);
+            pool.setMaximumPoolSize(2);
+            for (int use = 0; use < 6; use++) {
+                try (Connection connection = pool.getConnection()) {
+                    seen.add(asked(connection, "SHOW lock_timeout") + " "
+                        + asked(connection, "SHOW transaction_isolation"));
+                    connection.setTransactionIsolation(Connection.TRANSACTION_SERIALIZABLE);
+                    seen.add(asked(connection, "SHOW transaction_isolation").toString());
+                }
+            }
+        }
+        return seen;
+    }
+
     public static void main(String[] arguments) throws Exception {
         String[] orders = new String(System.in.readAllBytes(), "UTF-8").split("\n", 2);
         String url = orders[1].trim();
@@ -146,6 +166,7 @@ public final class Jdbc {
         works.put("cancelled", Jdbc::cancelled);
         works.put("migrated", connection -> migrated(
             connection, schema + ".doses", () -> DriverManager.getConnection(url, account)));
+        works.put("pooled", connection -> pooled(url, account));
         works.put("timed", Jdbc::timed);
         works.put("placed", connection -> asked(
             connection, "SELECT current_schema() = '" + schema + "'"));

@@ -1,5 +1,6 @@
 // Ordinary work by node-postgres. Orders: see work.py.
 const { readFileSync } = require("fs");
+const { Pool } = require("pg");
 
 const [schema] = process.argv.slice(2);
 const input = readFileSync(0, "utf8");
@@ -45,6 +46,16 @@ const works = {
     return heard;
   },
   bounded: (client) => client.query("SELECT pg_sleep(3)").then(() => "ran on"),
+  // Each connection of the pool keeps what was given at connection, from one borrower to the next.
+  async pooled({ host, port, database, user, password, ssl }) {
+    const pool = new Pool({ host, port, database, user, password, ssl, max: 2, options: "-c lock_timeout=7s" });
+    try {
+      const answers = await Promise.all(Array.from({ length: 6 }, () => pool.query("SHOW lock_timeout")));
+      return answers.map((found) => found.rows[0].lock_timeout);
+    } finally {
+      await pool.end();
+    }
+  },
 };
 const options = { bounded: { statement_timeout: 300 } };
 

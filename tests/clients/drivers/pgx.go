@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgconn"
 	"github.com/jackc/pgx/v4"
+	"github.com/jackc/pgx/v4/pgxpool"
 )
 
 type work struct {
@@ -110,6 +111,29 @@ func migrated(ctx context.Context, conn *pgx.Conn) (any, error) {
 	return dose, err
 }
 
+// Each of pgxpool's connections keeps what was given at connection, from one borrower to the next.
+func pooled(ctx context.Context, conn *pgx.Conn) (any, error) {
+	config, err := pgxpool.ParseConfig("pool_max_conns=2")
+	if err != nil {
+		return nil, err
+	}
+	config.ConnConfig = conn.Config()
+	pool, err := pgxpool.ConnectConfig(ctx, config)
+	if err != nil {
+		return nil, err
+	}
+	defer pool.Close()
+	seen := make([]string, 6)
+	failures := make(chan error, len(seen))
+	for n := range seen {
+		go func(found *string) { failures <- pool.QueryRow(ctx, "SHOW lock_timeout").Scan(found) }(&seen[n])
+	}
+	for range seen {
+		err = errors.Join(err, <-failures)
+	}
+	return seen, err
+}
+
 func asked(query string) func(context.Context, *pgx.Conn) (any, error) {
 	return func(ctx context.Context, conn *pgx.Conn) (any, error) { return one(ctx, conn, query) }
 }
@@ -143,6 +167,7 @@ func main() {
 		{"bounded", map[string]string{"statement_timeout": "300"}, asked("SELECT pg_sleep(3)::text")},
 		{"notified", nil, notified},
 		{"migrated", nil, migrated},
+		{"pooled", map[string]string{"lock_timeout": "7s"}, pooled},
 	} {
 		got, err := do(one, strings.TrimSpace(url), password)
 		var refused *pgconn.PgError

@@ -15,7 +15,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
-from citadelle.deploy import delivery
+from citadelle.deploy import delivery, reloadable
 from citadelle.observe import probe
 
 # How long to wait for the cluster to be healthy before a node is restarted.
@@ -75,6 +75,8 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
     ) as report:
         if action.kind is Kind.RELOAD:
             reload.run(cluster, batch)
+            if any(reloadable.PARAMETERS in one.files for one in batch):
+                reload.reconnect(cluster)
         elif action.kind is Kind.SQL:
             accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), report)
             if action.changes:
@@ -82,6 +84,7 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
         elif action.kind is Kind.CONFIGURE:
             bootstrap.ensure_dynamic_configuration(cluster)
             reload.wait_dynamic_configuration(cluster)
+            reload.reconnect(cluster)
         elif action.kind is Kind.REMOVE:
             teardown.release_vip([cluster.topology.container(action.target)])
             engine.containers.remove(cluster.topology.container(action.target))

@@ -141,8 +141,12 @@ def _haproxy(cluster: Cluster, container: Container, files: Collection[str]) -> 
 def reconnect(cluster: Cluster) -> None:
     """Have the poolers replace each server connection once it is free, to get the new settings."""
     for pooler in cluster.pgbouncer:
-        with suppress(CitadelleError):  # a pooler that is down has no connection
-            pgbouncer.send_locally(cluster.topology, pooler, "RECONNECT")
+        try:
+            with pgbouncer.closing_console(cluster, pooler) as console:
+                pgbouncer.reconnect(console)
+        except CitadelleError:  # its console may still have the former password
+            with suppress(CitadelleError):  # a pooler that is down has no connection
+                pgbouncer.send_locally(cluster.topology, pooler, "RECONNECT")
 
 
 def _pooler(cluster: Cluster, container: Container, _files: Collection[str]) -> None:

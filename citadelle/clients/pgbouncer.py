@@ -35,6 +35,7 @@ SOCKET_DIRECTORY = "/run/pgbouncer"
 PAUSE_TOKEN = f"{SOCKET_DIRECTORY}/citadelle.operate.pause"
 # No application enters this entry, by which the pooler reads passwords and settings.
 LOOKUP = "postgres"
+GAP_SECONDS, GAP_POLL_SECONDS = 2.0, 0.002
 # In this pool mode, a client keeps its server connection until it disconnects.
 SESSION = "session"
 # PgBouncer answers this to a RESUME without a PAUSE (src/admin.c).
@@ -195,12 +196,27 @@ def pools(connection: Connection) -> list[dict[str, Any]]:
     return [row for row in _rows(connection, "SHOW POOLS") if row["database"] != CONSOLE]
 
 
-def logging_in(connection: Connection) -> int:
-    """Return how many connections to PostgreSQL the transaction pools are opening.
+def logging_in(connection: Connection, *, sessions: bool = False) -> int:
+    """Return how many connections to PostgreSQL the transaction pools, or all, are opening."""
+    counted = (row for row in pools(connection) if sessions or row["pool_mode"] != SESSION)
+    return sum(int(row["sv_login"]) for row in counted)
 
-    A session pool opens one for each client, and may never stop.
+
+def await_gap_in_logins(connections: Collection[Connection]) -> None:
+    """Wait a little for a moment when no connection to PostgreSQL is being opened.
+
+    PAUSE and RECONNECT close such a connection, and PgBouncer then refuses a client. A session pool
+    opens one for each client, so that moment may never come.
     """
-    return sum(int(row["sv_login"]) for row in pools(connection) if row["pool_mode"] != SESSION)
+    end = time.monotonic() + GAP_SECONDS
+    while any(logging_in(one, sessions=True) for one in connections) and time.monotonic() < end:
+        time.sleep(GAP_POLL_SECONDS)
+
+
+def reconnect(connection: Connection) -> None:
+    """Replace each server connection once it is free, and forget the parameters of each pool."""
+    await_gap_in_logins([connection])
+    _execute(connection, "RECONNECT")
 
 
 def client_rows(connection: Connection) -> list[dict[str, Any]]:

@@ -20,6 +20,8 @@ ROLLING = (
     *("IMAGE_TAG", "PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
     *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
 )
+# The values of the releases that did not have these variables.
+UNRECORDED = {"TRANSACTION_POOLING": "oui"}
 CLUSTER = "cluster"
 OUTAGE = "coupure du service, pour tous les clients"
 
@@ -94,7 +96,7 @@ def _cluster_wide(desired: Desired, observed: Observed) -> Iterator[Change]:
     """Yield the ports, networks, authorities and secrets on which all nodes must agree."""
     before = observed.environment
     for name, wanted in sorted(desired.environment.items()) if before else ():
-        old = before.get(name)
+        old = before.get(name, UNRECORDED.get(name))
         # A value is absent if an earlier release or this workstation did not record it, or if it is
         # a new role's account.
         if old == wanted or name in ROLLING or (old is None and name != "GENERATION"):

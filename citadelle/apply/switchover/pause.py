@@ -36,8 +36,6 @@ MARGIN_SECONDS = 1.0
 RENEW_SECONDS, SENT_SECONDS = 2.0, 0.1
 # query_wait_timeout (pgbouncer.ini), of which a database paused early may have used a part.
 USUAL_WAIT_SECONDS = 60
-# PgBouncer looks up passwords through this entry (config/pgbouncer/databases.ini.j2).
-LOOKUPS = "postgres"
 DEFAULT_WAIT = DrainOptions()
 
 
@@ -218,6 +216,8 @@ class _PauseController:
             yield orders
 
     def _give(self, orders: Sequence[AdminCommand], seconds: float) -> list[AdminCommand]:
+        if any(order.database.session for order in orders):
+            pgbouncer.await_gap_in_logins(self.consoles.values())
         _wait_no_login(self.consoles)
         # Record it before PAUSE is sent, so that the end of the block always resumes it.
         self.pause.held = {o.database: time.monotonic() for o in orders} | self.pause.held
@@ -251,7 +251,9 @@ def pausable_databases(
         for d in pgbouncer.databases(topology, name, c, sessions=with_sessions)
     ]
     stopped = [name for name, connection in consoles.items() if pgbouncer.paused(connection)]
-    already = stopped + [pgbouncer.names([d]) for d in databases if d.paused and d.name == LOOKUPS]
+    already = stopped + [
+        pgbouncer.names([d]) for d in databases if d.paused and d.name == pgbouncer.LOOKUP
+    ]
     if already:
         raise CitadelleError(
             f"Déjà en pause : {', '.join(already)}. Rien n'a été touché : RESUME d'abord, ou "

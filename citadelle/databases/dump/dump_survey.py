@@ -16,6 +16,7 @@ from citadelle.databases.dump.dump_text import (
     TRUNCATED,
     Comment,
     Item,
+    MissingSemicolonError,
     Rows,
     Statement,
 )
@@ -126,13 +127,17 @@ class Survey:
             CitadelleError: if a pg_dump is truncated, or for other SQL unless it is a ``script``.
         """
         reading = _Reading(cls(script=script))
-        for item in items:
-            if isinstance(item, Rows):
-                reading.found.size += len(item.data)
-            elif isinstance(item, Comment):
-                reading.comment(item.text)
-            else:
-                reading.statement(item)
+        try:
+            for item in items:
+                if isinstance(item, Rows):
+                    reading.found.size += len(item.data)
+                elif isinstance(item, Comment):
+                    reading.comment(item.text)
+                else:
+                    reading.statement(item)
+        except MissingSemicolonError:
+            if reading.started or reading.found.complete:
+                raise
         if reading.started or not (script or reading.found.complete):
             raise CitadelleError(NO_FOOTER if reading.started else SCRIPT)
         return reading.found

@@ -106,6 +106,10 @@ class Statement:
         return self.text.encode(self.codec, "surrogateescape")
 
 
+class MissingSemicolonError(CitadelleError):
+    """The text ends without the semicolon of its last statement, as a script may."""
+
+
 Item = Statement | Rows | Comment
 Items = Generator[Item, None, None]
 
@@ -227,7 +231,8 @@ class _Reader:
             elif not (COMPOUND.match(bare) and _unfinished(bare)):
                 return
         if not self.script:
-            raise self._truncated(f"il manque un « ; » à l'ordre de la ligne {self.line}")
+            cause = f"il manque un « ; » à l'ordre de la ligne {self.line}"
+            raise MissingSemicolonError(TRUNCATED.format(cause))
 
     def _skip_quoted(self, opening: bytes) -> None:
         """Move past the end of the block comment, string or quoted name that has just begun."""

@@ -8,6 +8,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump import dump_text
+from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Rows, Statement
 
 STATEMENTS = [
@@ -116,3 +117,13 @@ def test_one_long_line_costs_no_more_than_many():
         return time.process_time() - start
 
     assert seconds(b" ") < 5 * seconds(b"\n")
+
+
+@pytest.mark.parametrize(
+    ("before", "advice"),
+    [("", "--script"), (dump_text.START, "tronqué"), (dump_text.COMPLETE, "tronqué")],
+)
+def test_only_a_dump_is_said_to_be_truncated(before, advice):
+    """A script often has no last semicolon."""
+    with pytest.raises(CitadelleError, match=advice):
+        Survey.of(dump_text.read([f"{before}\nSELECT 1".encode()]))

@@ -72,6 +72,7 @@ public final class Jdbc {
     private static Object cancelled(Connection connection) throws SQLException {
         Timer timer = new Timer(true);
         try (Statement statement = connection.createStatement()) {
+            first(statement, "SELECT 1"); // the client now has its backend
             timer.schedule(new TimerTask() {
                 @Override
                 public void run() {
@@ -89,6 +90,7 @@ public final class Jdbc {
 
     private static Object timed(Connection connection) throws SQLException {
         try (Statement statement = connection.createStatement()) {
+            first(statement, "SELECT 1");
             statement.setQueryTimeout(1);
             first(statement, "SELECT pg_sleep(4)");
             return "ran on";

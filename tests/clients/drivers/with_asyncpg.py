@@ -68,6 +68,7 @@ async def copied(connection: asyncpg.Connection) -> object:
 @session()
 async def cancelled(connection: asyncpg.Connection) -> object:
     """Give up waiting: the driver cancels, and the connection is free again."""
+    await connection.fetchval("SELECT 1")  # the client now has its backend
     start = time.monotonic()
     try:
         await connection.fetchval("SELECT pg_sleep(4)", timeout=0.5)

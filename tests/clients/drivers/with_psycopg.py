@@ -66,6 +66,8 @@ def cancelled_by_tls() -> object:
 
 def _cancelled(how: object) -> str:
     with connect() as connection:
+        # A pooler drops a cancel request for a client that still waits for its backend.
+        connection.execute("SELECT 1")
         timer = threading.Timer(0.5, how, [connection])  # type: ignore[arg-type]  # a method
         timer.start()
         connection.execute("SELECT pg_sleep(4)")

@@ -60,18 +60,34 @@ def case_demotion_reads_no_archive_command():
     assert loop._rewind.get_archive_command() == "push"
 
 
+def _stopped_after(timeouts):
+    """Stop a postmaster that outlasts so many waits; return the callback and its children."""
+    server, release = MagicMock(wal_dir="/nonexistent"), MagicMock()
+    server._do_stop = Postgresql._do_stop.__get__(server)
+    server.controldata.return_value = {"Database cluster state": "shut down"}
+    server.latest_checkpoint_locations.return_value = (20, 10)
+    server.is_running().signal_stop.return_value = None
+    server.is_running().wait.side_effect = [*[psutil.TimeoutExpired(2)] * timeouts, 0, 0]
+    children = {name: MagicMock() for name in ("postgres", "pgbackrest")}
+    for name, child in children.items():
+        child.name.return_value = name
+    server.is_running().children.return_value = [*children.values()]
+
+    assert Postgresql.stop(server, "fast", on_shutdown=release)
+    return release, children
+
+
 def case_lock_is_released_early_only_behind_a_slow_archiver():
     """Patroni's callback sleeps a second: a postmaster that ends is not worth it."""
-    for ends in (True, False):
-        server, release = MagicMock(wal_dir="/nonexistent"), MagicMock()
-        server._do_stop = Postgresql._do_stop.__get__(server)
-        server.controldata.return_value = {"Database cluster state": "shut down"}
-        server.latest_checkpoint_locations.return_value = (20, 10)
-        server.is_running().signal_stop.return_value = None
-        server.is_running().wait.side_effect = [0 if ends else psutil.TimeoutExpired(2), 0]
+    for timeouts, released in ((0, []), (1, [(20, 10)])):
+        assert [call.args for call in _stopped_after(timeouts)[0].call_args_list] == released
 
-        assert Postgresql.stop(server, "fast", on_shutdown=release)
-        assert [call.args for call in release.call_args_list] == ([] if ends else [(20, 10)])
+
+def case_only_a_stalled_pgbackrest_is_killed():
+    """No process of PostgreSQL is, nor an archiver that is merely slow."""
+    for timeouts, killed in ((1, []), (2, ["pgbackrest"])):
+        children = _stopped_after(timeouts)[1]
+        assert [name for name, child in children.items() if child.kill.called] == killed
 
 
 def case_logical_consumers_wait_for_the_synchronous_standbys():

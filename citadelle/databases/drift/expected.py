@@ -203,11 +203,13 @@ class Expected:
             _, databases, users, _, method, *_ = line.split(" ")
             names = self.databases if databases == "all" else databases.split(",")
             for user in users.split(",") if method != "reject" else ():
-                for role in self._members(user[1:]) if user.startswith("+") else [user]:
-                    if role not in self.roles:
-                        self.tolerated.add((Fact(Topic.LOGIN, role), YES))
-                        for name in names:
-                            self._grant(role, name, Profile.CONNECT, required=False)
+                family = self._members(user[1:]) if user.startswith("+") else [user]
+                for role in (undeclared := {*family} - self.roles):
+                    self.tolerated.add((Fact(Topic.LOGIN, role), YES))
+                    groups = (Fact(Topic.MEMBERSHIP, role, detail=one) for one in undeclared)
+                    self.tolerated |= {(fact, YES) for fact in groups}
+                    for name in names:
+                        self._grant(role, name, Profile.CONNECT, required=False)
 
     def _members(self, group: str) -> list[str]:
         """Return a role with its direct and indirect members."""

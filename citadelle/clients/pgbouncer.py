@@ -35,6 +35,7 @@ SOCKET_DIRECTORY = "/run/pgbouncer"
 PAUSE_TOKEN = f"{SOCKET_DIRECTORY}/citadelle.operate.pause"
 # No application enters this entry, by which the pooler reads passwords and settings.
 LOOKUP = "postgres"
+# How long to look for a moment without a login, and how often: a login takes some 30 ms.
 GAP_SECONDS, GAP_POLL_SECONDS = 2.0, 0.002
 # In this pool mode, a client keeps its server connection until it disconnects.
 SESSION = "session"

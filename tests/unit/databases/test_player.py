@@ -74,6 +74,7 @@ def play(text, cut=None, **options):
         listener.settimeout(60)
         heard = pool.submit(serve, listener)
         given = f"host={folder} port=1 user=u\n".encode() + frames.partition(cut or b"\0")[0]
+        # The tests judge the player by what it prints; a cut input makes it fail on purpose.
         done = subprocess.run(
             [sys.executable, player.__file__], input=given, capture_output=True, check=False
         )

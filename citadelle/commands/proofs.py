@@ -32,6 +32,7 @@ from citadelle.lab.load import load_plan
         "many": "2 000 clients de PgBouncer contre 100 connexions.",
         "backup": "Sauvegarde et restauration contre pgBackRest seul, avec tant de Mo de plus.",
         "yes": "Sur plusieurs machines, ne pas demander de confirmation.",
+        "workloads": "Ces charges seulement : lectures, préparées, écritures, copie, connexions.",
     }
 )
 def bench(
@@ -42,16 +43,20 @@ def bench(
     many: bool = False,
     backup: int = IntOption(0),
     yes: bool = False,
+    workloads: str = "",
 ) -> None:
     """Mesurer chaque chemin par rapport au TLS direct.
 
-    Direct, un HAProxy nu, 5000 et PgBouncer, tour à tour ; débit, et temps processeur de chaque
-    composant : reports/bench.html et bench.json ; bench_many, bench_backup avec les deux autres.
+    La commande mesure tour à tour le TLS direct, un HAProxy nu, l'architecture d'autobase et de
+    Pigsty, 5000 et PgBouncer. Elle écrit le débit et le temps processeur de chaque composant dans
+    reports/bench.html et bench.json (bench_many avec --many, bench_backup avec --backup).
     """
     from citadelle.lab.bench import backup_bench, benchmark
     from citadelle.lab.report import bench_report
 
     with handle_errors(), cluster_lock("bench") if backup else contextlib.nullcontext():
+        if backup and workloads:
+            raise CitadelleError("--workloads ne s'applique pas à --backup : ôtez l'un des deux.")
         cluster = current_cluster()
         if cluster.topology.several and not (yes or backup):
             asked = f"« {cluster.name} » sera saturé plusieurs minutes. Tapez son nom : "
@@ -60,9 +65,9 @@ def bench(
             require_one_machine(cluster, "ici, « invoke drill.restore » mesure une restauration.")
             found, stem = backup_bench.run(cluster, backup, rounds), "bench_backup"
         elif many:
-            found, stem = benchmark.many(cluster, seconds, rounds), "bench_many"
+            found, stem = benchmark.many(cluster, seconds, rounds, workloads), "bench_many"
         else:
-            found, stem = benchmark.usual(cluster, clients, seconds, rounds), "bench"
+            found, stem = benchmark.usual(cluster, clients, seconds, rounds, workloads), "bench"
         bench_report.write(*found, cluster.topology, stem)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from ipaddress import IPv4Address
 
 from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools, vip
-from citadelle.model.network.flows import FLOWS
+from citadelle.model.network.flows import FLOWS, POOLED
 from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.parsing.variables import ALL_TABLES
 from citadelle.model.settings import tuning
@@ -17,8 +17,9 @@ from citadelle.model.topology.roles import Container, Role
 
 # For each listener of a pod: the connections that its packet filter allows from each node of the
 # flow table, and from all other addresses together. A node needs a few health checks or calls at a
-# time, or ten WAL senders and a base backup; the settings decide for the tunnel. The other
-# addresses are the operator's tools: `invoke bench --many` opens a hundred clients.
+# time, or ten WAL senders and a base backup; the settings decide for the load balancers'
+# sessions. The other addresses are the operator's tools:
+# `invoke bench --many` opens a hundred clients.
 CONNECTION_LIMITS = {
     "rest": (30, 30),
     "postgresql": (40, 110),
@@ -81,7 +82,8 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "address": topology.address(container.node, "pg"),
         "pods": [topology.address(node, "pg") for node in topology.pg],
         "members": possible_names("pg"),
-        "poolers": topology.pooler_addresses(),
+        "poolers": topology.tunnelled_addresses(),
+        "balancers": topology.balancer_addresses(),
         "pool": topology.subnets["pool"],
         "sync_priority": topology.sync_priority(container.node),
         "priority": topology.priority(container.node),
@@ -109,7 +111,7 @@ def _gateway(topology: Topology, container: Container) -> dict[str, object]:
         "members": possible_names("pg"),
         "watcher": WATCH,
         "forbidden": [*pods, *(topology.address(node, "dcs") for node in possible_names("etcd"))],
-        "poolers": topology.pooler_addresses(),
+        "poolers": topology.tunnelled_addresses(),
     }
 
 
@@ -135,10 +137,10 @@ def _pause_container(topology: Topology, container: Container) -> dict[str, obje
 
 def _listener_limits(topology: Topology, listener: Listener, own: str) -> dict[str, object]:
     """Return the nodes that the flow table allows at a listener, and their connection limits."""
-    sources = {
-        flow.source for flow in FLOWS if (flow.target, flow.port) == (listener.kind, listener.port)
-    }
+    flows = [flow for flow in FLOWS if (flow.target, flow.port) == (listener.kind, listener.port)]
+    sources = {flow.source for flow in flows if flow is not POOLED}
     nodes = [node for node in topology.nodes if kind_of(node) in sources and node != own]
+    balancers = topology.haproxy if POOLED in flows else ()
     each, others = CONNECTION_LIMITS[listener.name]
     if each:
         # Beyond four nodes, the allowance of four is shared among them.
@@ -148,6 +150,7 @@ def _listener_limits(topology: Topology, listener: Listener, own: str) -> dict[s
         "port": getattr(topology.settings, listener.port.lower()),
         "nodes": nodes,
         "addresses": list(dict.fromkeys(topology.seen(n, listener.network, own) for n in nodes)),
+        "balancers": [topology.seen(node, listener.network, own) for node in balancers],
         "each": each or topology.settings.tunnel_connections,
         "others": others,
         "browser": BROWSER_SHARE if listener.service else None,
@@ -167,6 +170,7 @@ def _haproxy(topology: Topology, container: Container) -> dict[str, object]:
         "poolers": [topology.address(node, "pool") for node in topology.pgbouncer],
         "address": {n: topology.seen(n, "pg", container.node) for n in topology.pg},
         "first": topology.reads_first(container.node),
+        "straight": [node for node in topology.pg if topology.skips_tunnel(container.node, node)],
     }
 
 
@@ -248,6 +252,7 @@ JOBS = {
         ("patroni", "patroni_rest_port", "rest", 2),
         ("postgresql", "pg_metrics_port", "admin", 60),
         ("machine", "machine_metrics_port", "admin", 15),
+        ("passerelle", "patroni_rest_port", "rest", 15),
     ),
     "etcd": (("etcd", "etcd_metrics_port", "dcs-client", 5),),
     "haproxy": (("haproxy", "haproxy_metrics_port", "admin", 5),),

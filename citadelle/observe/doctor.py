@@ -300,6 +300,18 @@ def _frequent_logins(facts: Facts) -> Iterator[Advice]:
         )
 
 
+def _tunnelled(facts: Facts) -> Iterator[Advice]:
+    for row in facts["tunnelled"]:
+        yield Advice(
+            Urgency.LATER,
+            "Entre les machines, les connexions de PgBouncer passent encore par le tunnel",
+            "Le chemin direct évite trois passages par HAProxy à chaque requête.",
+            "mettez POOLED_PATH_BETWEEN_MACHINES=direct dans .env ; ouvrez le port "
+            f"{row['port']} des PostgreSQL à {', '.join(row['machines'])} (« invoke flows » "
+            "écrit les règles) ; puis « invoke up »",
+        )
+
+
 def _session_needs(facts: Facts) -> Iterator[Advice]:
     for row in facts["needs"]:
         yield Advice(
@@ -417,6 +429,7 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _pools,
     _session_shortage,
     _frequent_logins,
+    _tunnelled,
     _session_needs,
     _tables,
     _indexes,

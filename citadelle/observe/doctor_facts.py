@@ -165,6 +165,7 @@ def read(cluster: Cluster, primary: str) -> Facts:
     found["pools"] = [row | {"base": served.get(row["database"])} for row in found["pools"]]
     found["shortage"] = list(pooling.session_shortage(topology, found["pools"]))
     found["logins"] = list(pooling.frequent_logins(topology, found["pools"]))
+    found["tunnelled"] = list(pooling.tunnelled(topology))
     found["needs"] = [row for row in pooling.session_needs(cluster) if row["base"] in s.databases]
     return found | _per_database(topology, primary, names)
 

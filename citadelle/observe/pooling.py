@@ -102,3 +102,16 @@ def session_shortage(topology: Topology, rows: Iterable[Row]) -> Iterator[Row]:
             f"PgBouncer en sert {room.shared}, et {room.ceiling} par base",
             "needed": needed,
         }
+
+
+def tunnelled(topology: Topology) -> Iterator[Row]:
+    """Yield one row if a load balancer sends its own machine's pooler through the tunnel."""
+    pooling = {*map(topology.machine, topology.pgbouncer)}
+    machines = [
+        machine.name
+        for balancer in topology.haproxy
+        if (machine := topology.machine(balancer)) in pooling
+        if not all(topology.skips_tunnel(balancer, node) for node in topology.pg)
+    ]
+    if machines:
+        yield {"machines": machines, "port": topology.settings.pg_port}

@@ -218,7 +218,7 @@ class _Sources:
         if refused or not any(line.address in (*poolers, "all") for line in admitted):
             pooled = []
         for line in found if admitted else ():
-            if not (pooled and line.address in poolers):
+            if line.address not in poolers or not (pooled or line.method == "reject"):
                 yield describe_rules(line)
         yield from (f"par PgBouncer, {describe_rules(line)}" for line in pooled)
 

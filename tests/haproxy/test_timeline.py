@@ -15,6 +15,7 @@ frontend {name}
 """
 FILE = """
 global
+    nbthread 4
     set-var proc.timeline int(0)
     stats socket /tmp/socket level admin
 defaults

@@ -59,13 +59,17 @@ def test_server_connection_is_proven_by_certificate(
 
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro"])
-def test_postgresql_sees_the_poolers_own_address(
+def test_postgresql_is_reached_without_the_gateway(
     enter: Connect, topology: Topology, pooler: str, service: str
 ) -> None:
-    """The PROXY protocol carries the pooler's address: its lines of pg_hba.conf apply."""
+    """The gateway would call loopback, from the pooler's address."""
+    (balancer,) = (
+        n for n in topology.haproxy if topology.datacenter(n) == topology.datacenter(pooler)
+    )
     with enter(service) as connection:
-        row = connection.execute("SELECT inet_client_addr()").fetchone()
-    assert row == (topology.address(pooler, "pool"),)
+        row = connection.execute("SELECT inet_client_addr(), inet_server_addr()").fetchone()
+    assert row[0] == topology.address(balancer, "pg")
+    assert row[1] in [topology.address(node, "pg") for node in topology.pg]
 
 
 @pytest.mark.usefixtures("transaction_pooling")

@@ -135,14 +135,13 @@ def test_postgresql_s_log_names_the_client(opened: Opened, last: int) -> None:
 
 
 def test_pgbouncer_s_log_names_the_client(opened: Opened) -> None:
-    """PgBouncer's own clients: their address is in its log, PostgreSQL sees the pooler's."""
+    """PgBouncer's own clients: their address is in its log, PostgreSQL sees a HAProxy's."""
     pooler, s = PGBOUNCER[0], opened.cluster.settings
     source = address(opened.cluster.topology, INSIDE)
     answer = _client.ask(opened.cluster, source, pooler, s.pgbouncer_port, QUERY)
 
-    assert answer.row == [str(opened.cluster.topology.address(pooler, "pool")), s.app_user], (
-        answer.refusal
-    )
+    seen = [[str(one), s.app_user] for one in opened.cluster.topology.balancer_addresses()]
+    assert answer.row in seen, answer.refusal
     wanted = f"{s.app_database}/{s.app_user}@{source}:"
     _await_log(opened.cluster.topology, (pooler,), lambda line: wanted in line)
 
@@ -206,4 +205,5 @@ def test_strict_pooling_lets_the_application_in_by_the_pooler(strict: Cluster, p
     port, source = strict.settings.pgbouncer_port, address(strict.topology, INSIDE)
     answer = _client.ask(strict, source, pooler, port, QUERY)
 
-    assert answer.row == [str(strict.topology.address(pooler, "pool")), strict.settings.app_user]
+    user = strict.settings.app_user
+    assert answer.row in [[str(one), user] for one in strict.topology.balancer_addresses()]

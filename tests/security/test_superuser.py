@@ -155,7 +155,7 @@ def test_pooler_s_place_is_refused(topology: Topology, pooler: str, balancer: st
     """A broken-in pooler does not become superuser by way of the load balancers."""
     address = str(topology.address(balancer, "pool"))
     words = _inside(topology, pooler, balancer, address, topology.settings.haproxy_rw_port)
-    assert f'rejects connection for host "{topology.address(pooler, "pool")}"' in words
+    assert f'rejects connection for host "{topology.address(balancer, "pg")}"' in words
 
 
 def test_etcd_reaches_no_postgresql(cluster: Cluster) -> None:

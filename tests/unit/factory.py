@@ -65,6 +65,8 @@ VALUES = {
     "PGBOUNCER_CLIENT_ADDRESS": "oui",
     "PGBOUNCER_SESSION_STATE": "refus",
     "TRANSACTION_POOLING": "oui",
+    "POOLED_PATH_BETWEEN_MACHINES": "direct",
+    "PROXY_THREADS": "1",
     "POOLING": "souple",
     "CANCEL_REQUESTS": "souple",
     "CLIENT_TLS_MIN": "1.3",

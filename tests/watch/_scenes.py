@@ -31,6 +31,8 @@ def up(job: str, node: str, site: str) -> str:
 
 SLOT = series("pg_replication_slots_pg_wal_lsn_diff", instance="pg1", slot_name="pg3")
 AGE = series("pg_database_wraparound_age_datfrozenxid_seconds", instance="pg1", datname="app")
+IDLE = series("haproxy_process_idle_time_percent", instance="pg1", job="passerelle")
+POOLER_CPU = series("pgbouncer_config_max_user_connections", instance="pgbouncer1")
 SITES = {"1": "dc1", "2": "dc1", "3": "remote"}
 PROXIES = {("haproxy", "haproxy1"): "dc1", ("haproxy", "haproxy2"): "remote"}
 NODES = [("patroni", node) for node in PG] + [("etcd", node) for node in ETCD]
@@ -278,6 +280,10 @@ SCENES = (
         {series("pgbouncer_databases_paused", instance="pgbouncer1", name="app"): "1"},
         ("PoolerEnPause",),
     ),
+    Scene("passerelle saturée", {IDLE: "4"}, ("ProxySature",)),
+    Scene("pooler saturé", {POOLER_CPU: "1000097"}, ("PoolerSature",)),
+    Scene("proxy et pooler chargés", {IDLE: "20", POOLER_CPU: "1000080"}),
+    Scene("passerelle muette", {up("passerelle", "pg1", "dc1"): "0"}),
     Scene("base mise en lecture seule", {refused(node): "1" for node in PG}, ("BaseInaccessible",)),
     Scene("base rouverte avant la collecte suivante", {refused("pg1"): "_x50 1 _x11 stale _x80"}),
     Scene("réplica qui n'a pas rejoué la réouverture", {refused("pg3"): "1"}),

@@ -24,7 +24,10 @@ from citadelle.audit.controls import (
 AREAS: tuple[tuple[str, tuple[Control, ...]], ...] = (
     ("TLS et ports", tls.CONTROLS),
     ("Certificats", certificates.CONTROLS),
-    ("PostgreSQL : qui entre", (*hba.CONTROLS, hba.LDAP_CONTROL, hba.ROLE_LIMITS_CONTROL)),
+    (
+        "PostgreSQL : qui entre",
+        (*hba.CONTROLS, hba.LDAP_CONTROL, hba.ROLE_LIMITS_CONTROL, hba.BALANCERS_CONTROL),
+    ),
     ("PostgreSQL : réglages et fichiers", parameters.CONTROLS + parameters.RESOURCE_CONTROLS),
     ("PostgreSQL : rôles et droits", (*roles.CONTROLS, roles.DBA_CONTROL, *roles.DRIFT_CONTROLS)),
     ("PostgreSQL : trace d'audit", trail.CONTROLS),

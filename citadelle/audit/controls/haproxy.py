@@ -100,18 +100,24 @@ def _first_argument(line: str) -> str:
 
 
 def _encrypted(cluster: Cluster) -> Finding:
+    topology, port = cluster.topology, cluster.settings.pg_port
+
     def faults(name: str) -> Iterator[str]:
         servers = [
             words for line in _config_lines(cluster, name) if (words := line.split())[0] == SERVER
         ]
+        # These get PgBouncer's own TLS, and refuse a connection without it (PG-01).
+        nodes = cluster.pg if name in cluster.haproxy else ()
+        passed = {f"{topology.seen(node, 'pg', name)}:{port}" for node in nodes}
         for words in servers:
-            outside = not [*words, "", ""][2].startswith(ON_THIS_MACHINE)
-            if outside and "ssl" not in words:
+            target = [*words, "", ""][2]
+            if not (target.startswith(ON_THIS_MACHINE) or "ssl" in words or target in passed):
                 yield f"en clair sur le réseau : {' '.join(words)}"
         if not servers:
             yield "aucune ligne « server » dans haproxy.cfg"
 
-    return _check_config(cluster, faults, "tout serveur hors de la machine est en TLS", "^ *server")
+    good = "tout serveur hors de la machine est en TLS, le sien ou celui de PgBouncer"
+    return _check_config(cluster, faults, good, "^ *server")
 
 
 def _tls_minimum(cluster: Cluster) -> Finding:

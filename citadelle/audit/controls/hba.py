@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv4Network
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import cached, conclude, inside, on_each, sql, sql_command
@@ -67,6 +68,12 @@ class HbaRule:
     def for_all(self) -> bool:
         """Whether the rule matches every user, address and ordinary database."""
         return (self.databases, self.users, self.address) == (("all",), ("all",), "all")
+
+    def may_come_from(self, address: IPv4Address) -> bool:
+        """Tell whether the rule may match an address; a keyword or a host name may match any."""
+        if ":" in self.address:
+            return False
+        return not self.mask or address in IPv4Network(f"{self.address}/{self.mask}", strict=False)
 
 
 @cached
@@ -256,6 +263,27 @@ def _role_limits(cluster: Cluster) -> Finding:
     return conclude(faults, "aucune valeur vide", "cat databases.yml")
 
 
+def _balancers(cluster: Cluster) -> Finding:
+    addresses = cluster.topology.balancer_addresses()
+
+    def faults(node: str) -> Iterator[str]:
+        for address in addresses:
+            for rule in rules(cluster, node):
+                if rule.kind not in TCP or not rule.may_come_from(address):
+                    continue
+                if rule.method == "reject":
+                    if rule.databases == rule.users == ("all",):
+                        break
+                elif not any(option.startswith("clientcert=") for option in rule.options):
+                    yield f"{rule} laisse entrer {address} sans certificat"
+
+    good = f"de {', '.join(map(str, addresses))}, rien n'entre sans certificat"
+    return _conclude(cluster, good, on_each(cluster.pg, faults))
+
+
+BALANCERS_CONTROL = Control(
+    "PG-09", "De l'adresse d'un HAProxy, il faut le certificat de PgBouncer", (MANUAL,), _balancers
+)
 LDAP_CONTROL = Control(
     "PG-07",
     "L'annuaire ne juge que les rôles déclarés, en TLS vérifié",

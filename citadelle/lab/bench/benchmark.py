@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose
-from citadelle.lab.bench import cpu, measure, workloads
+from citadelle.lab.bench import cpu, measure, peers, workloads
 from citadelle.lab.bench.result import Measure
 from citadelle.lab.bench.workloads import BenchPlan, Path, Workload
 from citadelle.model.cluster import Cluster
@@ -16,27 +17,44 @@ from citadelle.model.topology import Topology
 
 
 def usual(
-    cluster: Cluster, clients: int, seconds: int, rounds: int
+    cluster: Cluster, clients: int, seconds: int, rounds: int, words: str = ""
 ) -> tuple[BenchPlan, list[Measure]]:
-    """Measure every workload on each path to the primary.
+    """Measure the workloads that ``words`` names, or all, on each path to the primary.
 
     Raises:
-        CitadelleError: when a number makes no sense, there is no primary, or a tool fails.
+        CitadelleError: when an option makes no sense, there is no primary, or a tool fails.
     """
+    chosen = workloads.chosen(words)
     leader = _ready(cluster, clients, seconds, rounds)
     cluster = compose.with_tools_beside(cluster, leader)
-    with measure.bare_haproxy(cluster, leader) as plain:
-        asked = workloads.usual(cluster.topology, leader, plain, (clients, seconds, rounds))
+    with (
+        measure.client_container(cluster) as client,
+        peers.started(cluster, client) as reference,
+        measure.bare_haproxy(cluster, leader, reference.address) as plain,
+    ):
+        load = (clients, seconds, rounds)
+        asked = workloads.usual(cluster.topology, leader, plain, reference.target, load)
         parts = cpu.components(cluster.topology, leader) | {cpu.PLAIN: ("bench-haproxy",)}
-        return asked, _run(cluster, asked, parts)
+        parts["PgBouncer"] += (peers.POOLER,)
+        parts["primaire"] += (peers.SERVER,)
+        measure.fill(client, f"{reference.target} hostaddr={plain}")
+        asked = replace(asked, workloads=chosen)
+        return asked, _run(cluster, client, asked, parts)
 
 
-def many(cluster: Cluster, seconds: int, rounds: int) -> tuple[BenchPlan, list[Measure]]:
+def many(
+    cluster: Cluster, seconds: int, rounds: int, words: str = ""
+) -> tuple[BenchPlan, list[Measure]]:
     """Measure many clients of the poolers against a few direct connections; see ``usual``."""
+    chosen = workloads.chosen(words) if words.strip() else ()
+    if not {*chosen} <= {workloads.SHORT, workloads.WRITES}:
+        raise CitadelleError("Avec --many, --workloads n'accepte que lectures et écritures.")
     leader = _ready(cluster, workloads.FEW, seconds, rounds)
     cluster = compose.with_tools_beside(cluster, leader)
     crowd = workloads.many(cluster.topology, leader, (seconds, rounds))
-    return crowd, _run(cluster, crowd, cpu.components(cluster.topology, leader))
+    crowd = replace(crowd, workloads=chosen or crowd.workloads)
+    with measure.client_container(cluster) as client:
+        return crowd, _run(cluster, client, crowd, cpu.components(cluster.topology, leader))
 
 
 def _ready(cluster: Cluster, *numbers: int) -> str:
@@ -51,13 +69,12 @@ def _ready(cluster: Cluster, *numbers: int) -> str:
     return Patroni(cluster).require_leader()
 
 
-def _run(cluster: Cluster, asked: BenchPlan, parts: dict[str, tuple[str, ...]]) -> list[Measure]:
-    steps = Steps()
-    with measure.client_container(cluster) as client:
-        reference = asked.paths[0].target
-        with measure.tables(client, reference):
-            meter = cpu.Meter(cluster.topology, parts)
-            return list(_measures(cluster.topology, client, asked, meter, steps))
+def _run(
+    cluster: Cluster, client: measure.Client, asked: BenchPlan, parts: dict[str, tuple[str, ...]]
+) -> list[Measure]:
+    with measure.tables(client, asked.paths[0].target):
+        meter = cpu.Meter(cluster.topology, parts)
+        return list(_measures(cluster.topology, client, asked, meter, Steps()))
 
 
 def _measures(
@@ -67,6 +84,9 @@ def _measures(
         for number in range(1, asked.rounds + 1):
             with steps.step(f"{workload.name}, tour {number}/{asked.rounds}"):
                 for path in asked.paths:
+                    # The reference has no synchronous standby and no disk: its commits are free.
+                    if (workload, path.name) == (workloads.WRITES, workloads.PEERS):
+                        continue
                     bound = topology.settings.connections_per_second
                     yield _measure(client, (workload, path, number), (asked.seconds, bound), meter)
 

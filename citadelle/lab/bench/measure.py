@@ -1,6 +1,6 @@
 """Take one measure with pgbench or psql, and provide its client, tables and bare HAProxy.
 
-Both containers end by themselves after ``LIFE_SECONDS``, so a killed command leaves none behind.
+The containers end by themselves after ``LIFE_SECONDS``, so a killed command leaves none behind.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose, render
-from citadelle.lab.bench.workloads import CONNECTION_SECONDS, COPY, JOBS, SCALE, Path, Workload
+from citadelle.lab.bench import workloads
+from citadelle.lab.bench.workloads import COPY, JOBS, SCALE, Path, Workload
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID, Role
@@ -24,6 +25,9 @@ MARGIN_SECONDS = 120.0
 # These rates bound a fixed number of transactions; no path was ever measured so slow.
 SLOWEST_PER_SECOND = 50.0
 SLOWEST_CONNECTIONS_PER_SECOND = 2.0
+# This start of a timed measure is left out: a session entry opens its backends one by one, at each
+# client's first query, and their caches are cold.
+WARM_SECONDS = 2
 MEGA = 1_000_000
 # A copy in each direction, this many times: a second or so on the slowest path measured.
 COPIES = 5
@@ -49,6 +53,8 @@ START_SECONDS = 20.0
 TABLES_SECONDS = 120
 EXISTING = """SELECT to_regclass('pgbench_' || name) AS found
 FROM unnest('{accounts,branches,history,tellers}'::text[]) AS name"""
+# pgbench writes its progress to stderr, which must remain there to explain a failure.
+PGBENCH = """pgbench "$@" 2>/tmp/errors || { cat /tmp/errors >&2; exit 1; }; cat /tmp/errors"""
 CONFIGURATION = "/tmp/haproxy.cfg"  # noqa: S108  # a tmpfs of this container
 
 
@@ -69,16 +75,26 @@ def run(
     limit = work + MARGIN_SECONDS
     if workload is COPY:
         return parse_copy(client.psql(path.target, COPY_SCRIPT, limit))
+    shared = (*workload.options, f"--client={path.clients}", f"--jobs={JOBS}", "--no-vacuum")
+    each = path.transactions
     if workload.connects:
-        each = max(1, CONNECTION_SECONDS * per_second // path.clients)
-        length = f"--transactions={each}"
+        count = min(workloads.CONNECTION_SECONDS * per_second, workloads.MOST_CONNECTIONS)
+        each = max(1, count // path.clients)
         limit = each * path.clients / SLOWEST_CONNECTIONS_PER_SECOND + MARGIN_SECONDS
-    elif path.transactions:
-        length = f"--transactions={path.transactions}"
-    else:
-        length = f"--time={seconds}"
-    shared = (f"--client={path.clients}", f"--jobs={JOBS}", length, "--no-vacuum")
-    return parse_pgbench(client.pgbench(*workload.options, *shared, path.target, seconds=limit))
+    timed = (f"--time={WARM_SECONDS + seconds}", f"--progress={WARM_SECONDS}")
+    length = (f"--transactions={each}",) if each else timed
+    output = client.pgbench(*shared, *length, path.target, seconds=limit)
+    return parse_pgbench(output) if each else after_warm_up(output, path.clients)
+
+
+def after_warm_up(text: str, clients: int) -> Measurement:
+    """Return the rate that follows pgbench's first progress line; the amount is the whole run's."""
+    whole = parse_pgbench(text)
+    first = re.search(r"^progress: ([\d.]+) s, ([\d.]+) tps", text, re.MULTILINE)
+    if first is None or (seconds := whole.amount / whole.rate - float(first[1])) <= 0:
+        raise CitadelleError(f"pgbench n'a rien mesuré après sa mise en route :\n{text[-500:]}")
+    rate = (whole.amount - float(first[1]) * float(first[2])) / seconds
+    return Measurement(rate, 1000 * clients / rate if rate > 0 else None, whole.amount)
 
 
 def parse_pgbench(text: str) -> Measurement:
@@ -112,8 +128,8 @@ class Client:
         self.name = name
 
     def pgbench(self, *argv: str, seconds: float) -> str:
-        """Run pgbench and return its output."""
-        return engine.execute(self.name, "pgbench", *argv, seconds=seconds)
+        """Run pgbench and return its output, followed by its progress lines."""
+        return engine.execute(self.name, "sh", "-c", PGBENCH, "sh", *argv, seconds=seconds)
 
     def psql(self, target: str, script: str, seconds: float) -> str:
         """Run a script with psql and return its output; the first error ends it."""
@@ -137,17 +153,18 @@ def client_container(cluster: Cluster) -> Iterator[Client]:
 
 
 @contextmanager
-def bare_haproxy(cluster: Cluster, leader: str) -> Iterator[str]:
+def bare_haproxy(cluster: Cluster, leader: str, reference: str) -> Iterator[str]:
     """Start one HAProxy in plain TCP mode in front of the primary, and yield its address.
 
-    It has the same image and networks as a load balancer, and publishes no port.
+    It has the same image and networks as a load balancer, and publishes no port. On PgBouncer's
+    port, it leads to the address ``reference`` instead.
     """
     name = cluster.topology.container("bench-haproxy")
     engine.containers.remove(name)
     try:
         _confined(cluster, name).spawn("sleep", str(LIFE_SECONDS))
         engine.networks.connect(f"{cluster.name}_pg", name)
-        text = configuration(cluster.topology, leader)
+        text = configuration(cluster.topology, leader, reference)
         engine.execute(name, "sh", "-c", f"cat > {CONFIGURATION}", stdin=text.encode())
         engine.spawn(name, "haproxy", "-db", "-f", CONFIGURATION)
         address = engine.containers.get(name).addresses[f"{cluster.name}_front"]
@@ -158,14 +175,20 @@ def bare_haproxy(cluster: Cluster, leader: str) -> Iterator[str]:
         engine.containers.remove(name)
 
 
-def configuration(topology: Topology, leader: str) -> str:
+def configuration(topology: Topology, leader: str, reference: str) -> str:
     """Return the bare HAProxy's configuration: no TLS, no secret."""
     return render.template(
         "bench/haproxy.cfg.j2",
         s=topology.settings,
         node=leader,
         address=topology.address(leader, "pg"),
+        reference=reference,
     )
+
+
+def fill(client: Client, target: str) -> None:
+    """Create and fill pgbench's tables."""
+    client.pgbench("--initialize", f"--scale={SCALE}", target, seconds=TABLES_SECONDS)
 
 
 @contextmanager
@@ -177,7 +200,7 @@ def tables(client: Client, target: str) -> Iterator[None]:
             "supprimez-les si elles restent d'une mesure interrompue (« invoke psql »)."
         )
     drop = ("--initialize", "--init-steps=d", target)
-    client.pgbench("--initialize", f"--scale={SCALE}", target, seconds=TABLES_SECONDS)
+    fill(client, target)
     try:
         yield
     finally:

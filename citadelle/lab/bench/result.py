@@ -55,9 +55,15 @@ def rows(measures: Sequence[Measure], units: dict[str, str]) -> list[Row]:
     return [_row(measures, workload, units[workload], path) for workload, path in keys]
 
 
-def pooler(measures: Sequence[Measure], units: dict[str, str], entry: str = POOLED) -> list[Row]:
-    """Return PgBouncer's rows with 5000 as their reference; none in a run without these paths."""
-    both = [m for path in (BALANCED, entry) for m in measures if m.path == path]
+def pooler(
+    measures: Sequence[Measure],
+    units: dict[str, str],
+    entry: str = POOLED,
+    reference: str = BALANCED,
+) -> list[Row]:
+    """Return an entry's rows relative to another path, for the workloads that both have."""
+    shared = {m.workload for m in measures if m.path == reference}
+    both = [m for p in (reference, entry) for m in measures if m.path == p and m.workload in shared]
     return [row for row in rows(both, units) if row.path == entry]
 
 

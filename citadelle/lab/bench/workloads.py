@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from unicodedata import normalize
 
+from citadelle.base.errors import CitadelleError
 from citadelle.model.network import pools
 from citadelle.model.topology import Topology
 
@@ -12,14 +14,17 @@ SCALE = 5
 # A measure of new connections makes this many seconds' worth of CONNECTIONS_PER_SECOND: below
 # HAProxy's window (ten) and nftables' reserve (five), so that neither bound decides the result.
 CONNECTION_SECONDS = 4
+# More would only lengthen the run.
+MOST_CONNECTIONS = 400
 # The pooler's benchmark compares many clients with the few connections that an application server
 # keeps.
 MANY, FEW = 2000, 100
 # pgbench's own threads: one per core of the smallest machine that the project is measured on.
 JOBS = 2
-# PgBouncer connects through port 5000, so the ratio of these paths is its own cost.
+# These names are values of bench.json.
 POOLED, BALANCED = "PgBouncer", "5000"
 SESSION = "PgBouncer (session)"
+PEERS = "autobase, Pigsty"
 
 
 @dataclass(frozen=True)
@@ -50,6 +55,14 @@ PREPARED = Workload("lectures préparées", "transactions/s", (*SHORT.options, "
 WRITES = Workload("écritures", "transactions/s", ("--skip-some-updates",))
 CONNECTIONS = Workload("connexions", "connexions/s", ("--select-only", "--connect"), connects=True)
 COPY = Workload("copie (COPY)", "Mo/s")
+# These are the words of --workloads.
+NAMED = {
+    "lectures": SHORT,
+    "préparées": PREPARED,
+    "écritures": WRITES,
+    "copie": COPY,
+    "connexions": CONNECTIONS,
+}
 
 
 @dataclass(frozen=True)
@@ -63,8 +76,25 @@ class BenchPlan:
     rounds: int
 
 
-def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int]) -> BenchPlan:
-    """Return the default plan; ``plain`` is the bare HAProxy's address, ``load`` the options."""
+def chosen(words: str) -> tuple[Workload, ...]:
+    """Return the workloads of a comma-separated list, whatever its case and accents, or all."""
+    known = {word.replace("é", "e"): workload for word, workload in NAMED.items()}
+    asked = normalize("NFC", words).lower().replace("é", "e").replace(",", " ").split()
+    if unknown := [word for word in asked if word not in known]:
+        raise CitadelleError(
+            f"--workloads : « {unknown[0]} » est inconnu. Choisissez parmi {', '.join(NAMED)}."
+        )
+    return tuple(workload for word, workload in known.items() if word in asked or not asked)
+
+
+def usual(
+    topology: Topology, leader: str, plain: str, peers: str, load: tuple[int, int, int]
+) -> BenchPlan:
+    """Return the default plan, with every workload.
+
+    ``plain`` is the bare HAProxy's address, ``peers`` libpq's options for the reference layout, and
+    ``load`` the command's numbers.
+    """
     clients, seconds, rounds = load
     s = topology.settings
     paths: tuple[Path, ...] = (
@@ -75,6 +105,7 @@ def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int
             f"{_target(topology, (leader,), s.haproxy_rw_port)} hostaddr={plain}",
             clients,
         ),
+        Path(PEERS, f"{peers} hostaddr={plain}", clients),
         Path(BALANCED, _target(topology, topology.haproxy[:1], s.haproxy_rw_port), clients),
         Path(POOLED, _target(topology, topology.pgbouncer[:1], s.pgbouncer_port), clients),
     )
@@ -82,8 +113,7 @@ def usual(topology: Topology, leader: str, plain: str, load: tuple[int, int, int
     if clients <= pools.session_capacity(topology).ceiling:
         target = _target(topology, topology.pgbouncer[:1], s.pgbouncer_port, "_session")
         paths += (Path(SESSION, target, clients),)
-    workloads = (SHORT, PREPARED, WRITES, COPY, CONNECTIONS)
-    return BenchPlan("Débit par chemin", workloads, paths, seconds, rounds)
+    return BenchPlan("Débit par chemin", (*NAMED.values(),), paths, seconds, rounds)
 
 
 def many(topology: Topology, leader: str, load: tuple[int, int]) -> BenchPlan:

@@ -12,7 +12,7 @@ from citadelle.base.progress import console
 from citadelle.lab.bench import result
 from citadelle.lab.bench.cpu import LABELS
 from citadelle.lab.bench.result import Measure, Row
-from citadelle.lab.bench.workloads import SESSION, BenchPlan
+from citadelle.lab.bench.workloads import BALANCED, PEERS, POOLED, SESSION, BenchPlan
 from citadelle.lab.report import writer
 from citadelle.model.topology import Topology
 
@@ -28,8 +28,8 @@ POOLER: dict[str, Callable[[Row], str]] = {
 }
 
 
-def _show(plan: BenchPlan, found: list[Row], pooled: list[Row]) -> None:
-    """Print throughput, the CPU time of each workload, and PgBouncer relative to port 5000."""
+def _show(plan: BenchPlan, found: list[Row], compared: dict[str, list[Row]]) -> None:
+    """Print throughput, the CPU time of each workload, and PgBouncer relative to other paths."""
 
     def by_path(title: str, rows: list[Row], columns: dict[str, Callable[[Row], str]]) -> None:
         cells = ((r.workload, r.path, *(cell(r) for cell in columns.values())) for r in rows)
@@ -38,8 +38,8 @@ def _show(plan: BenchPlan, found: list[Row], pooled: list[Row]) -> None:
     by_path(plan.title, found, THROUGHPUT)
     for workload in dict.fromkeys(row.workload for row in found if row.cpu):
         _show_cpu([row for row in found if row.workload == workload])
-    if pooled:
-        by_path("PgBouncer rapporté à 5000", pooled, POOLER)
+    for reference, rows in compared.items():
+        by_path(f"PgBouncer rapporté à {reference}", rows, POOLER)
 
 
 def _show_cpu(rows: list[Row]) -> None:
@@ -57,20 +57,24 @@ def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: st
     units = {w.name: w.unit for w in plan.workloads}
     found, pooled = result.rows(measures, units), result.pooler(measures, units)
     sessions = result.pooler(measures, units, SESSION)
-    _show(plan, found, pooled + sessions if pooled else [])
+    peers = [row for e in (POOLED, SESSION) for row in result.pooler(measures, units, e, PEERS)]
+    both = {BALANCED: pooled + sessions, PEERS: peers}
+    compared = {reference: rows for reference, rows in both.items() if rows}
+    _show(plan, found, compared)
     content = {
         "title": plan.title,
         "seconds": plan.seconds,
         "rounds": plan.rounds,
         "pooler": [asdict(row) for row in pooled],
         "pooler_session": [asdict(row) for row in sessions],
+        "peers": [asdict(row) for row in peers],
         "medians": [asdict(row) for row in found],
         "measures": [asdict(measure) for measure in measures],
     }
     verdict = f"{quantity(len(found), 'mesure')}, chacune rapportée à sa référence."
     head = Head(plan.title, writer.now(), None, verdict, topology.settings.cluster_name)
     parts = {part: LABELS.get(part, part) for part in found[0].cpu}
-    values = {"plan": plan, "rows": found, "parts": parts, "pooled": pooled + sessions}
+    values = {"plan": plan, "rows": found, "parts": parts, "compared": compared}
     path = writer.write(REPORTS, stem, "bench", head, content, **values)
     path = pages.keep(path, stem) if topology.several else path
     console.print(f"Rapport : reports/{path.name}")

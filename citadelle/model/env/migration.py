@@ -42,6 +42,8 @@ def compatible_defaults(values: Mapping[str, str]) -> dict[str, str]:
 
     # Existing applications ran without refusals, so the operator must turn them on.
     found = {"PGBOUNCER_SESSION_STATE": "avertissement"}
+    # The site's firewalls do not know the direct flow yet.
+    found["POOLED_PATH_BETWEEN_MACHINES"] = "tunnel"
     memory = number("PG_SHARED_BUFFERS_MB") + SESSION_MB * number("PG_MAX_CONNECTIONS") + BESIDE_MB
     if memory > number("PG_MEMORY_MB"):
         found["PG_MEMORY_MB"] = str(memory)

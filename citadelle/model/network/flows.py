@@ -51,6 +51,15 @@ class Flow:
         return str(getattr(topology.settings, self.port.lower().replace("_port", "_address")))
 
 
+# Between machines, POOLED_PATH_BETWEEN_MACHINES decides whether this flow is used.
+POOLED = Flow(
+    "haproxy",
+    "pg",
+    "pg",
+    "PG_PORT",
+    "TLS server de bout en bout, verify-full",
+    "certificat pg-client de PgBouncer + SCRAM",
+)
 FLOWS = (
     Flow("etcd", "etcd", "dcs", "ETCD_PEER_PORT", "mTLS dcs-peer", "certificat, nom imposé"),
     Flow(
@@ -89,6 +98,7 @@ FLOWS = (
     Flow("tools", "pg", "pg", "PG_PORT", "TLS server, verify-full", "SCRAM (mesures)"),
     Flow("pg", "pg", "pg", "PG_PORT", "TLS server, verify-full", "certificat pg-client + SCRAM"),
     Flow("haproxy", "pg", "pg", "GATEWAY_PORT", "mTLS tunnel, PROXY v2 dedans", "certificat"),
+    POOLED,
     Flow(
         "pgbouncer",
         "haproxy",
@@ -125,7 +135,7 @@ FLOWS = (
         "pg",
         "PATRONI_REST_PORT",
         "mTLS rest",
-        "nom du certificat + chemin, /metrics seul",
+        "nom du certificat + chemin, mesures seules",
     ),
     Flow("watch", "pg", "pg", "PG_METRICS_PORT", "mTLS admin", "certificat"),
     Flow("watch", "pg", "pg", "MACHINE_METRICS_PORT", "mTLS admin", "certificat"),

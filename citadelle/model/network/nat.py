@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
-from citadelle.model.network.flows import FLOWS, external_servers
+from citadelle.model.network.flows import FLOWS, POOLED, external_servers
 from citadelle.model.topology import ATTACHED, Topology
 from citadelle.model.topology.inventory import KINDS, kind_of
 
@@ -85,12 +85,13 @@ def _inbound_ports(topology: Topology, own: str) -> Iterator[InboundPort]:
         same = [flow for flow in flows if flow.port == port]
         names = {
             topology.seen(node, flow.network, own): topology.address(node, flow.network)
-            for flow in same
+            for flow in reversed(same)
             for node in _on_other_machines(topology, flow.source, own)
         }
         # On `front` and `pool`, the service already listens where the published port leads.
         if names and (network := same[0].network) not in ("pool", "front"):
             # With several kinds of source nodes, a machine's address does not identify one.
-            known = names if len(same) == 1 else {}
+            # pg_hba.conf needs one all the same, and gets that of the first flow: PostgreSQL's.
+            known = names if len(same) == 1 or POOLED in same else {}
             number, address = same[0].number(topology), topology.address(own, network)
             yield InboundPort(number, address, tuple(names), known)

@@ -117,6 +117,8 @@ class Settings:
     pgbouncer_client_address: str = variables.choice("oui", "non")
     pgbouncer_session_state: str = variables.choice(*SESSION_STATES)
     transaction_pooling: str = variables.choice("oui", "non")
+    pooled_path_between_machines: str = variables.choice("direct", "tunnel")
+    proxy_threads: int = variables.integer(1, 32)
 
     haproxy_ro_preference: str = variables.choice("locale", "toutes")
     haproxy_ro_primary: str = variables.choice("jamais", "secours")
@@ -249,7 +251,7 @@ class Settings:
 
     @property
     def tunnel_connections(self) -> int:
-        """The most connections that one load balancer may open to a pod's tunnel.
+        """The most connections that one load balancer may open to a pod by each path.
 
         This is max_connections, plus half as many for those that are opening or closing.
         """

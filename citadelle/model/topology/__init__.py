@@ -221,9 +221,28 @@ class Topology:
         return IPv4Address(machine.address) if there else self.address(node, network)
 
     def pooler_addresses(self) -> list[IPv4Address]:
-        """Return PgBouncer's addresses as the load balancers see them and pass to PostgreSQL."""
+        """Return every address at which PostgreSQL may see a connection of PgBouncer."""
+        return [*self.tunnelled_addresses(), *self.balancer_addresses()]
+
+    def tunnelled_addresses(self) -> list[IPv4Address]:
+        """Return PgBouncer's addresses as the load balancers announce them in the tunnel."""
         both = ((pooler, balancer) for pooler in self.pgbouncer for balancer in self.haproxy)
         return list(dict.fromkeys(self.seen(pooler, "pool", by) for pooler, by in both))
+
+    def balancer_addresses(self) -> list[IPv4Address]:
+        """Return the addresses at which PostgreSQL sees a load balancer that skips the tunnel.
+
+        From another machine, a load balancer has the address of the PostgreSQL node beside it, if
+        there is one: both call the same port (model/network/nat.py).
+        """
+        machines = {self.machine(node) for node in self.haproxy} if self.several else set()
+        beside = (node for node in self.pg if self.machine(node) in machines)
+        return [self.address(node, "pg") for node in (*self.haproxy, *beside)]
+
+    def skips_tunnel(self, balancer: str, node: str) -> bool:
+        """Tell whether a load balancer sends pooled connections straight to a PostgreSQL node."""
+        chosen = self.settings.pooled_path_between_machines == "direct"
+        return chosen or self.machine(balancer) == self.machine(node)
 
     def inside(self, node: str, network: str) -> LocatedName:
         """Return a node's own address, located on its machine: only there is it reachable."""

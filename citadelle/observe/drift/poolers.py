@@ -26,8 +26,11 @@ exec psql --host={pgbouncer.SOCKET_DIRECTORY} --port="$1" --username=pgbouncer -
   -c '\\echo -n {SEPARATOR}' -c 'SHOW STATE' {pgbouncer.CONSOLE}
 """
 READ_SECONDS = 10
-# docker/pgbouncer/pools.py sets these according to demand.
-SELF_TUNED = ("default_pool_size", "max_db_connections", "server_idle_timeout")
+# docker/pgbouncer/pools.py sets these according to demand, and cpu.py the last one.
+SELF_TUNED = (
+    *("default_pool_size", "max_db_connections", "server_idle_timeout"),
+    "max_user_connections",
+)
 # These decide who may log in, what is encrypted or logged, and what a client leaves behind.
 SECURITY = re.compile(r"auth_|admin_users|stats_users|(client|server)_tls|server_reset|log_")
 

@@ -130,3 +130,21 @@ def test_each_node_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     (control,) = [c for c in hba.CONTROLS if c.identifier == "PG-06"]
     finding = control.check(factory.cluster())
     assert finding.seen == f"{PG[-1]} : la dernière ligne ne refuse pas tout"
+
+
+@pytest.mark.parametrize(
+    ("line", "ok"),
+    [
+        (f"hostssl|app|app|10.209.65.31|{HOST}|scram-sha-256|clientcert=verify-ca", True),
+        ("hostssl|app|app|192.0.2.0|255.255.255.0|scram-sha-256|", True),
+        (f"hostssl|app|app|10.209.65.32|{HOST}|scram-sha-256|", False),
+        ("hostssl|app|app|samenet||scram-sha-256|", False),
+        (EVERYBODY, False),
+    ],
+)
+def test_load_balancer_needs_a_certificate(monkeypatch, line, ok):
+    """The lines below its own refusals do not count."""
+    closed = [f"hostssl|all|all|{one}|{HOST}|reject|" for one in TOPOLOGY.balancer_addresses()]
+    faults(monkeypatch, [*GOOD[:-2], line, *closed, *GOOD[-2:]])
+
+    assert hba.BALANCERS_CONTROL.check(factory.cluster()).ok == ok

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 
 import pytest
 
+from citadelle.base.errors import CitadelleError
 from citadelle.deploy import context, render
+from citadelle.machines import fitness, pooled_path
 from citadelle.model.cluster import validated_topology
 from citadelle.model.env import env_file
+from citadelle.model.network import firewall, nat
 from citadelle.model.topology import Topology, inventory
+from citadelle.observe import pooling
 from tests.laboratory import CONTAINERS, HAPROXY, PG
 from tests.several import SEVERAL
 from tests.unit import factory
@@ -54,16 +59,16 @@ def test_reads_prefer_the_own_datacentre(
     assert len(found) == 3
 
 
-@pytest.mark.parametrize("pooling", ["souple", "strict"])
-def test_who_shares_a_machine_with_a_pooler_enters(pooling: str) -> None:
+@pytest.mark.parametrize("choice", ["souple", "strict"])
+def test_who_shares_a_machine_with_a_pooler_enters(choice: str) -> None:
     """Its applications come from the same address: they have no certificate to show."""
     topology = validated_topology(
-        env_file.parse(factory.env(POOLING=pooling)), inventory.parse(SEVERAL)
+        env_file.parse(factory.env(POOLING=choice)), inventory.parse(SEVERAL)
     )
     found = text("pg1", "pg_hba.conf", topology)
     proven = re.findall(r"^hostssl .* (\S+)/32 +scram-sha-256 clientcert=verify-ca$", found, re.M)
 
-    assert ("198.18.0.11" in proven) == (pooling == "strict")
+    assert ("198.18.0.11" in proven) == (choice == "strict")
     assert str(topology.address("pgbouncer1", "pool")) in proven
 
 
@@ -72,7 +77,7 @@ def test_primary_reads_only_on_demand(word: str, times: int) -> None:
     """On both frontends of 5001, and on no other."""
     found = text("haproxy1", "haproxy.cfg", factory.topology(HAPROXY_RO_PRIMARY=word))
 
-    assert found.count("use_backend rw if { nbsrv(ro) eq 0 }") == times
+    assert len(re.findall(r"use_backend rw(?:_pool)? if { nbsrv\(ro\) eq 0 }", found)) == times
 
 
 @pytest.mark.parametrize(
@@ -109,7 +114,7 @@ def test_pod_s_shares_leave_room_at_the_rest_guard() -> None:
     ("node", "port", "expected"),
     [
         ("pg1", "8008", {"10.209.65.31", "10.209.65.32", "10.209.65.71", *PODS}),
-        ("pg1", "5432", PODS),
+        ("pg1", "5432", {"10.209.65.31", "10.209.65.32", *PODS}),
         ("pg1", "8443", {"10.209.65.31", "10.209.65.32"}),
         ("etcd1", "2379", {"10.209.64.21", "10.209.64.22", "10.209.64.23"}),
         ("etcd1", "2380", {"10.209.64.12", "10.209.64.13"}),
@@ -118,7 +123,7 @@ def test_pod_s_shares_leave_room_at_the_rest_guard() -> None:
 def test_pod_expects_whom_the_flow_table_sends(node: str, port: str, expected: set[str]) -> None:
     """And keeps their places; everybody else shares what is left."""
     found = text(f"{node}-net", "nftables.conf", factory.topology())
-    (places,) = re.findall(rf"tcp dport {port} ip saddr {{ ([^}}]*) }} accept", found)
+    places = ", ".join(re.findall(rf"tcp dport {port} ip saddr {{ ([^}}]*) }} accept", found))
 
     assert set(places.split(", ")) == expected
 
@@ -140,3 +145,48 @@ def test_loopback_means_this_machine_only(bound: str, times: int) -> None:
     assert balancer.count(f"reject unless {{ src {front} }}") == times
     pooler = text("pgbouncer1-net", "nftables.conf", topology)
     assert (f"ip saddr != {front} counter reject" in pooler) is bool(times)
+
+
+@pytest.mark.parametrize(("line", "straight"), [("direct", set(PG)), (None, {"pg1"})])
+def test_older_file_keeps_the_tunnel_between_machines(line, straight):
+    """Its firewall rules do not change, and `doctor` advises; a new file takes the direct path."""
+    values = factory.env()
+    del values[pooled_path.VARIABLE]
+    values = env_file.with_defaults(values | ({pooled_path.VARIABLE: line} if line else {}))
+    topology = validated_topology(env_file.parse(values), inventory.parse(SEVERAL))
+    found = text("haproxy1", "haproxy.cfg", topology)
+
+    for backend in ("rw", "ro"):
+        servers = re.findall(rf"^ +server (\w+) (\S+) .*track {backend}/", found, re.M)
+        assert {name for name, target in servers if target.endswith(":5432")} == straight
+        assert len(servers) == len(PG)
+    assert bool([*pooling.tunnelled(topology)]) == (not line)
+
+
+@pytest.mark.parametrize(("choice", "opened"), [("direct", True), ("tunnel", False)])
+def test_machine_without_postgresql_needs_the_port_only_for_the_direct_path(
+    monkeypatch, choice, opened
+):
+    """PostgreSQL then knows its HAProxy by that HAProxy's address, and a closed port stops `up`."""
+    machines = SEVERAL.replace(", haproxy1: {}, pgbouncer1: {}", "") + (
+        "  srv4: {ssh: srv4, address: 198.18.0.14, datacenter: dc1, "
+        "nodes: {haproxy1: {}, pgbouncer1: {}}}\n"
+    )
+    settings = env_file.parse(factory.env(**{pooled_path.VARIABLE: choice}))
+    topology = validated_topology(settings, inventory.parse(machines))
+    srv4 = topology.machine("haproxy1")
+    (entry,) = (one for one in nat.rules(topology, "pg2").entries if one.port == 5432)
+    assert topology.address("haproxy1", "pg") in entry.names.values()
+    assert {*entry.names.values()} - {topology.address("pg1", "pg")} <= {
+        *topology.balancer_addresses()
+    }
+
+    def dropped(ports, _free):
+        return [(srv4, port) for port in ports if srv4 in port.sources]
+
+    monkeypatch.setattr(fitness, "blocked_flows", dropped)
+    needed = [p for p in firewall.open_ports(topology) if p.port == 5432 and srv4 in p.sources]
+    assert len(needed) == (len(PG) if opened else 0)
+    refusal = pytest.raises(CitadelleError, match="srv4 n'atteint pas le port 5432 de srv1")
+    with refusal if opened else contextlib.nullcontext():
+        pooled_path.require_open(topology)

@@ -62,6 +62,23 @@ def test_pgbench_that_measured_nothing_is_an_error(text: str) -> None:
         measure.parse_pgbench(text)
 
 
+def test_warm_up_is_left_out():
+    """2,000 transactions in the first two seconds, and 39,234 in the next three."""
+    text = PGBENCH + "progress: 2.0 s, 1000.0 tps, lat 9.1 ms\nprogress: 4.0 s, 9.0 tps, lat 1 ms\n"
+
+    assert measure.after_warm_up(text, 16).rate == pytest.approx(39_234 / 3, rel=1e-4)
+    with pytest.raises(CitadelleError, match="après sa mise en route"):
+        measure.after_warm_up(PGBENCH, 16)
+
+
+def test_workloads_are_chosen_by_name():
+    """In the usual order, whatever the case and the accents."""
+    assert workloads.chosen("Copie, preparees") == (workloads.PREPARED, workloads.COPY)
+    assert len(workloads.chosen("")) == 5
+    with pytest.raises(CitadelleError, match="« lecture » est inconnu"):
+        workloads.chosen("lecture")
+
+
 def test_copies_are_added_up() -> None:
     """Ten copies of 50 MB in 2 s: 250 MB/s, both directions together."""
     outcome = measure.parse_copy(timings(*[200.0] * 10))
@@ -180,10 +197,10 @@ def test_fixed_work_has_the_time_that_it_needs() -> None:
     # 234 per second were measured (docs/performances.md).
     assert min(limits) > 40_000 / 234
 
-    # 1,200 connections, on a machine so busy that it opens five a second.
-    direct = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", (4, 1, 1)).paths[0]
+    # 400 connections, on a machine so busy that it opens five a second.
+    direct = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", "host=reference", (4, 1, 1)).paths[0]
     measure.run(Client(), workloads.CONNECTIONS, direct, 1, 300)
-    assert limits[-1] > 1_200 / 5
+    assert limits[-1] > workloads.MOST_CONNECTIONS / 5
 
 
 def test_crowd_fits_the_bounds_as_shipped() -> None:
@@ -204,10 +221,10 @@ def test_crowd_fits_the_bounds_as_shipped() -> None:
 
 def test_page_says_what_was_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Medians, range and processor time, in French."""
-    asked = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", (16, 5, 3))
+    asked = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", "host=reference", (16, 5, 3))
     measures = [
         measured(path.name, 1, rate)
-        for path, rate in zip(asked.paths, (1000.0, 800.0, 600.0, 400.0, 500.0), strict=True)
+        for path, rate in zip(asked.paths, (1000.0, 800.0, 625.0, 600.0, 400.0, 500.0), strict=True)
     ]
     monkeypatch.setattr(bench_report, "REPORTS", tmp_path)
     monkeypatch.setattr(writer, "now", lambda: datetime(2026, 11, 28, tzinfo=UTC))
@@ -216,5 +233,7 @@ def test_page_says_what_was_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: 
 
     assert "28/11/2026" in html
     assert "<strong>0,67</strong>" in html.partition("PgBouncer rapporté à 5000")[2]
+    peers = html.partition("PgBouncer rapporté à autobase, Pigsty")[2]
+    assert re.findall("<strong>(0,..)</strong>", peers)[:2] == ["0,64", "0,80"]
     for text in ("HAProxy simple", "<strong>0,60</strong>", "transactions/s", "primaire"):
         assert text in html

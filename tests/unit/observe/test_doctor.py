@@ -23,6 +23,7 @@ QUIET: Facts = {
     "lost": [],
     "logins": [],
     "needs": [],
+    "tunnelled": [],
     "shortage": [],
     "unseen": [],
     "identifiers": [{"name": "app", "age": 150_000_000}],

@@ -48,12 +48,21 @@ def _propose(cluster: Cluster) -> dict[str, str]:
 
     topology = cluster.topology
     sizes = {m: _size(m) for m in dict.fromkeys(map(topology.machine, cluster.pg))}
-    share = sizing.share(topology, sizes)
+    disks = _wal_disks(cluster)
+    share = sizing.share(topology, sizes, disks)
     proposed = sizing.propose(topology, share)
     advice = [*sizing.compared(cluster.settings, proposed)]
     for machine, size in sizes.items():
         console.print(plain(f"{machine.name} : {_format_size(size)}"))
+    for node, size_mb in disks.items():
+        console.print(f"{node} : son WAL est sur un disque de {count(size_mb >> 10)} Gio")
     console.print(f"Pour chaque PostgreSQL : {_format_size(share)}", _grid(advice))
+    wal = tuning.wal_limits(proposed, archived=bool(topology.backup))
+    if wal.most_mb > share.disk_mb:
+        console.print(
+            f"Attention : le WAL de chaque PostgreSQL peut atteindre {count(wal.most_mb)} Mio, "
+            f"plus que sa part du disque. Agrandissez-le, ou baissez {wal.kept[0]}."
+        )
     if proposed.pg_memory_mb > share.memory_mb:
         console.print(
             f"Attention : il faut {count(proposed.pg_memory_mb)} Mio à chaque PostgreSQL, plus que "
@@ -89,6 +98,25 @@ def _size(machine: Machine) -> sizing.Size:
     if not (memory and processors and disk):
         raise CitadelleError(f"{machine.name} ne dit pas sa taille : « invoke machines.check ».")
     return sizing.Size(memory >> 10, processors, disk >> 10)
+
+
+def _wal_disks(cluster: Cluster) -> dict[str, int]:
+    """Return the size in MiB of the disk that holds each node's WAL, if machines.yml names one."""
+    from citadelle.machines import disk_space
+    from citadelle.model.topology import disk_layout
+
+    found = {}
+    for node in cluster.pg:
+        if path := disk_layout.wal_disk(cluster.topology, node):
+            machine = cluster.topology.machine(node)
+            space = disk_space.measure(machine, path)
+            if not space.mounted:
+                raise CitadelleError(
+                    f"Aucun disque n'est monté sur {path} ({machine.name}), où va le WAL de "
+                    f"{node} : montez-le, puis relancez « invoke tune »."
+                )
+            found[node] = space.size_mb
+    return found
 
 
 def _format_size(size: sizing.Size) -> str:

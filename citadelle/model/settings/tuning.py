@@ -1,9 +1,10 @@
-"""Derive PostgreSQL's effective settings from PG_SETTINGS, and the memory that they take."""
+"""Derive PostgreSQL's effective settings from PG_SETTINGS, and the space that they take."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 from citadelle.model.parsing import pg_settings
 from citadelle.model.parsing.pg_settings import MIB, NUMBERS, WORDS
@@ -51,6 +52,42 @@ def size(s: Settings, name: str, unit: int, default: int = 0) -> int:
     """Return a setting in bytes; ``unit`` is that of a bare number."""
     found = pg_settings.parse_size(dict(s.pg_settings).get(name, ""), unit)
     return default if found < 0 else found
+
+
+@dataclass(frozen=True)
+class WalLimits:
+    """The settings that bound a node's WAL, in MiB; the defaults are the cluster's."""
+
+    max_wal_size: int = 1024
+    max_slot_wal_keep_size: int = 2048
+    wal_keep_size: int = NUMBERS["wal_keep_size"][0]
+    archive_queue: int = 0
+
+    @property
+    def kept(self) -> tuple[str, int]:
+        """The setting that keeps the most old WAL, and its value; they keep the same segments."""
+        sizes = {
+            "max_slot_wal_keep_size": self.max_slot_wal_keep_size,
+            "wal_keep_size": self.wal_keep_size,
+            "BACKUP_QUEUE_MB": self.archive_queue,
+        }
+        return max(sizes.items(), key=lambda row: row[1])
+
+    @property
+    def most_mb(self) -> int:
+        """The size that pg_wal may reach: only a checkpoint removes what is no longer kept."""
+        return self.max_wal_size + self.kept[1]
+
+
+def wal_limits(s: Settings, *, archived: bool) -> WalLimits:
+    """Return the limits of a node's WAL; ``archived`` means that the cluster has a repository."""
+    usual = WalLimits()
+    return WalLimits(
+        size(s, "max_wal_size", MIB, usual.max_wal_size * MIB) // MIB,
+        size(s, "max_slot_wal_keep_size", MIB, usual.max_slot_wal_keep_size * MIB) // MIB,
+        count(s, "wal_keep_size"),
+        s.backup_queue_mb if archived else 0,
+    )
 
 
 def _above_default(s: Settings, name: str, default: int = 0) -> int:

@@ -48,6 +48,23 @@ def wal(topology: Topology, node: str) -> list[str]:
     return [f"{topology.settings.cluster_name}_{name}"] if name in paths(topology) else []
 
 
+def wal_disk(topology: Topology, node: str) -> str:
+    """Return the mount point that holds a node's WAL, or "" for the engine's storage."""
+    wanted = paths(topology)
+    return wanted.get(f"wal-{node}") or wanted.get(f"data-{node}", "")
+
+
+def wal_neighbours(topology: Topology, node: str) -> tuple[int, bool]:
+    """Return how many nodes fill the disk of a node's WAL, and whether they put only WAL there."""
+    wanted, disk = paths(topology), wal_disk(topology, node)
+    near = [one for one in topology.nodes if topology.machine(one) == topology.machine(node)]
+    # A repository on the same disk holds the data at least once more.
+    parts = {**dict.fromkeys(topology.pg, "data"), **dict.fromkeys(topology.backup, "backup")}
+    data = {n for n in near if n in parts and wanted.get(f"{parts[n]}-{n}", "") == disk}
+    wal = {n for n in near if n in topology.pg and wal_disk(topology, n) == disk}
+    return len(data | wal), bool(disk) and not data
+
+
 def gauges(topology: Topology, node: str) -> dict[str, str]:
     """Return the other volumes whose disk a node's exporter measures, by gauge name.
 

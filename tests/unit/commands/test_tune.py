@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 from invoke.context import Context
+from invoke.exceptions import Exit
 
 from citadelle.base.workspace import Home
 from citadelle.commands import shared, tune
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology import sizing
+from citadelle.model.topology import inventory, sizing
 
 
 def home_with(place: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> Home:
@@ -44,3 +45,17 @@ def test_file_stays_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ch
     tune.tune(Context(), write=True)
 
     assert before <= {*Cluster.load(home).settings.pg_settings}
+
+
+def test_unmounted_wal_disk_is_not_measured(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The disk below it would pass for the WAL's."""
+    home = home_with(tmp_path, monkeypatch, "")
+    changes = {"pg1": {"disks": {"wal": str(tmp_path)}}}
+    home.machines.write_text(inventory.fill_example(home.machines.read_text(), changes))
+    with pytest.raises(Exit) as ended:
+        tune.tune(Context(), write=True)
+
+    assert ended.value.code == 2
+    assert "Aucun disque n'est monté" in f"{ended.value.message}{capsys.readouterr()}"

@@ -5,13 +5,20 @@ from __future__ import annotations
 from citadelle.model.settings import tuning
 from citadelle.model.topology import Topology
 
-# A new limit recreates the container. With steps this large, a reloadable setting
-# (PGBOUNCER_MAX_CLIENTS) seldom changes the limit.
-STEP = 16384
+# A new limit recreates the container. With a floor this high, a reloadable setting
+# (PGBOUNCER_MAX_CLIENTS) seldom changes it. Above, steps are small: an engine has its own ceiling.
+LEAST, STEP = 16384, 1024
 # This margin covers listeners, health checks, logs, certificates and pipes.
 SPARE = 1024
 # This is systemd's ceiling for a service (DefaultLimitNOFILE); PostgreSQL adapts to its limit.
 MOST = 524288
+# These are the settings that raise each limit, as a French message names them.
+SETTINGS = {
+    "pg": "max_files_per_process (PG_SETTINGS)",
+    "gateway": "PG_MAX_CONNECTIONS",
+    "haproxy": "PG_MAX_CONNECTIONS",
+    "pgbouncer": "PGBOUNCER_MAX_CLIENTS ou PG_MAX_CONNECTIONS",
+}
 
 
 def limits(topology: Topology) -> dict[str, int]:
@@ -28,4 +35,5 @@ def limits(topology: Topology) -> dict[str, int]:
         # Pools come and go, so count its clients and every connection of the primary and a replica.
         "pgbouncer": s.pgbouncer_max_clients + 2 * s.pg_max_connections,
     }
-    return {kind: min(-(-(n + SPARE) // STEP) * STEP, MOST) for kind, n in needs.items()}
+    rounded = {kind: -(-(n + SPARE) // STEP) * STEP for kind, n in needs.items()}
+    return {kind: max(LEAST, min(n, MOST)) for kind, n in rounded.items()}

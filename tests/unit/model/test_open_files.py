@@ -17,13 +17,14 @@ LARGEST = {"PG_MAX_CONNECTIONS": "5000", "PG_MEMORY_MB": "65536", "PGBOUNCER_MAX
 @pytest.mark.parametrize("variables", [{}, LARGEST], ids=["usual", "largest"])
 @pytest.mark.parametrize(("kind", "role"), [("haproxy", Role.HAPROXY), ("gateway", Role.GATEWAY)])
 def test_haproxy_has_two_sockets_a_connection(variables, kind, role):
-    """With less, it refuses to start."""
+    """With less, it refuses to start; with much more, an engine may refuse it."""
     topology = factory.topology(**variables)
     container = next(one for one in topology.containers if one.role is role)
     text = render.files(topology, container, "")["haproxy.cfg"]
     most = int(re.findall(r"^ +maxconn (\d+)", text, re.MULTILINE)[0])
+    needed = 2 * most + open_files.SPARE
 
-    assert open_files.limits(topology)[kind] >= 2 * most + open_files.SPARE
+    assert needed <= open_files.limits(topology)[kind] <= max(needed + 1024, 16384)
 
 
 def test_pgbouncer_has_room_for_all_its_clients():
@@ -38,7 +39,7 @@ def test_postgresql_follows_its_own_setting():
         for files in (20000, 2_000_000)
     ]
 
-    assert found == [2 * open_files.STEP, open_files.MOST]
+    assert found == [21 * 1024, open_files.MOST]
 
 
 def test_more_clients_replace_no_container():
@@ -51,4 +52,4 @@ def test_more_clients_replace_no_container():
 @pytest.mark.parametrize("name", ["etcd1", "pg1", "pg1-gw", "haproxy1", "pgbouncer1"])
 def test_compose_is_told(name):
     """One number is both the soft and the hard limit."""
-    assert composed.SERVICES[name]["ulimits"] == {"nofile": open_files.STEP}
+    assert composed.SERVICES[name]["ulimits"] == {"nofile": 16384}

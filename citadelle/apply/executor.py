@@ -14,7 +14,7 @@ from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves, etcd_member, join
 from citadelle.apply.nodes.node_restart import OperationContext
-from citadelle.apply.plan import diff, planner, rollout
+from citadelle.apply.plan import diff, engine_limits, planner, rollout, wal_room
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING, Scope
@@ -89,18 +89,21 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
         preflight.check(cluster)
         dns.check(cluster)
         check_disks(cluster)
+        engine_limits.check(plan.desired, plan.observed)
     if plan.actions and not (plan.online and plan.observed.record):
         applied.refuse_older(cluster)
     elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):
         raise CitadelleError(problem)
     _check_declared(cluster, plan)
+    warnings = wal_room.check(cluster, plan.observed)
     if ldap_check.settings_changed(plan):
         ldap_check.check(cluster, plan)
     behind = any(rollout.new_image(plan.desired, plan.observed, node) for node in cluster.pg)
     if scope.node in cluster.pgbouncer and behind:
         # PgBouncer relies on PostgreSQL's image to reset its sessions (docker/pgbouncer/image.ini).
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
-    return planner.with_unlogged(cluster, planner.with_causes(cluster, plan, scope))
+    explained = planner.with_unlogged(cluster, planner.with_causes(cluster, plan, scope))
+    return replace(explained, warnings=warnings)
 
 
 def _check_declared(cluster: Cluster, plan: Plan) -> None:
@@ -132,6 +135,7 @@ def _begin(operation: OperationContext, scope: Scope, *, strays: bool) -> Plan:
         plan = prepare(operation.cluster, scope, strays=strays)
     if not plan.of(Kind.ADD):
         operations.check(operation.cluster, operations.Step.APPLY)
+    operation.notes += [line for line in plan.warnings if line not in operation.notes]
     return plan
 
 
@@ -290,6 +294,8 @@ def apply_online(operation: OperationContext, *, certificates: bool = False) -> 
     actions = _certificates(plan) if certificates else plan.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
     if health.silent:  # the expiry alert must still fire for the unreachable machines
         actions = [one for one in actions if not (certificates and one.target in watch)]
+    if not certificates:  # no disk moves here, but new WAL limits would be delivered
+        wal_room.check(cluster, replace(plan.observed, moves=()))
     applied.record(cluster, applied.CERTIFICATES if certificates else "")
     only = _renewed if certificates else None
     # Deliver with the running image: newer images may not be built yet.

@@ -32,6 +32,7 @@ ANSWER_SECONDS = 10
 PARAMETERS = f"""
 WITH file AS (SELECT lower(name) AS name, setting, sourcefile, applied FROM pg_file_settings)
 SELECT json_build_object(
+  'wal_mb', (SELECT coalesce(sum(size), 0)::bigint >> 20 FROM pg_ls_waldir()),
   'written', (SELECT json_object_agg(name, setting) FROM file
     WHERE sourcefile = '/etc/citadelle/{reloadable.PARAMETERS}' AND name IS NOT NULL),
   'settings', (SELECT json_object_agg(lower(s.name), json_build_array(
@@ -55,10 +56,11 @@ class Setting:
 
 @dataclass(frozen=True)
 class Server:
-    """One PostgreSQL: what its delivered file says, and what is in force."""
+    """One PostgreSQL: what its delivered file says, what is in force, and the size of its WAL."""
 
     written: Mapping[str, str]
     settings: Mapping[str, Setting]
+    wal_mb: int = 0
 
 
 @dataclass(frozen=True)
@@ -177,7 +179,7 @@ def server(cluster: Cluster, node: str) -> Server:
         postgres.run_sql(cluster.topology, node, PARAMETERS, seconds=ANSWER_SECONDS)
     )
     settings = {name: Setting(*row) for name, row in output["settings"].items()}
-    return Server(output["written"] or {}, settings)
+    return Server(output["written"] or {}, settings, output["wal_mb"])
 
 
 def _instance(found: engine.Container, pause_container: engine.Container | None) -> Instance:

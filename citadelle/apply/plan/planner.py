@@ -59,6 +59,8 @@ class Plan:
     observed: Observed
     # The warning, in French, about the UNLOGGED tables that the plan empties.
     emptied: str = ""
+    # The warnings, in French, about disks that are too small for the WAL.
+    warnings: Sequence[str] = ()
 
     @property
     def changes(self) -> list[Action]:

@@ -46,6 +46,13 @@ def info(machine: Machine = HERE, seconds: float = SECONDS) -> Info:
     return Info(product, found["ServerVersion"], limits, *flags)
 
 
+def storage(machine: Machine) -> str:
+    """Return the directory under which an engine keeps its volumes."""
+    if hosts.is_podman(machine):
+        return str(api.call(machine, f"{api.LIBPOD}/info")["store"]["volumePath"])
+    return str(api.call(machine, "/info", seconds=SECONDS)["DockerRootDir"])
+
+
 @cache
 def has_selinux(machine: Machine) -> bool:
     """Tell whether an engine applies SELinux labels to its containers."""

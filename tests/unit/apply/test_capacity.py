@@ -1,0 +1,103 @@
+"""Test which changes are refused because a disk or an engine is too small for them."""
+
+from dataclasses import replace
+
+import pytest
+
+from citadelle.apply.plan import engine_limits, wal_room
+from citadelle.apply.plan.observed import Server, Setting
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine
+from citadelle.clients.oneoff import disk_volumes, prune_guard
+from citadelle.deploy.disk_checks import Move
+from citadelle.machines import disk_space
+from tests.unit import factory
+from tests.unit.apply._model import Model, wanted
+
+GIB = 1024
+OWN = {"pg1": {"disks": {"wal": "/srv/wal"}}}
+LARGE = "max_wal_size=16GB; max_slot_wal_keep_size=100GB"
+
+
+@pytest.fixture(autouse=True)
+def _disks(monkeypatch):
+    """The engine has 1 TiB, half of it free; any other disk has 50 GiB."""
+
+    def measure(_machine, path):
+        size, free = (1024, 512) if path == "/engine" else (50, 49)
+        return disk_space.Space(path, size * GIB, free * GIB, mounted=True)
+
+    monkeypatch.setattr(engine.system, "storage", lambda _: "/engine")
+    monkeypatch.setattr(disk_space, "measure", measure)
+
+
+def running(home, most=GIB, slot=2 * GIB):
+    """Return a cluster that runs with these limits, and 1 GiB of WAL on each node."""
+    raw = {"max_wal_size": most, "max_slot_wal_keep_size": slot, "wal_keep_size": 256}
+    raw["archive_command"] = "/backup/pgbackrest-push 0 1024 %p"
+    server = Server({}, {name: Setting("", str(value)) for name, value in raw.items()}, GIB)
+    seen = Model(wanted(home)).observe()
+    return replace(seen, servers=dict.fromkeys(seen.servers, server))
+
+
+@pytest.mark.parametrize(
+    ("change", "why"),
+    [
+        ({"PG_SETTINGS": LARGE, **OWN}, "de pg1 peut .* /srv/wal .* max_slot_wal_keep_size"),
+        ({"PG_SETTINGS": "wal_keep_size=49153MB; max_wal_size=2GB", **OWN}, "plus wal_keep_size"),
+        ({"BACKUP_QUEUE_MB": "60000", **OWN}, "plus BACKUP_QUEUE_MB"),
+        ({"PG_SETTINGS": LARGE, "pg2": {"disks": {"data": "/srv/a"}}}, "de pg2 peut .* /srv/a"),
+        ({"PG_SETTINGS": "max_wal_size=200GB"}, "de pg1, pg2, pg3 peut .* /engine"),
+    ],
+)
+def test_wal_that_cannot_fit_is_refused(ready, change, why):
+    """What counts is the free space of the disk that holds it, for all the nodes on that disk."""
+    with pytest.raises(CitadelleError, match=why):
+        wal_room.check(factory.cluster(ready.home, **change), running(ready.home))
+
+
+def test_wal_already_there_counts_as_room(ready):
+    """These limits take the disk to its last MiB."""
+    cluster = factory.cluster(ready.home, PG_SETTINGS="max_wal_size=48GB", **OWN)
+
+    assert wal_room.check(cluster, running(ready.home)) == []
+
+
+@pytest.mark.parametrize("slot", [100 * GIB, 200 * GIB, -1], ids=["same", "lower", "unlimited"])
+def test_values_in_force_are_a_warning_until_the_wal_moves(ready, slot):
+    """Such a cluster can still be changed and upgraded."""
+    cluster = factory.cluster(ready.home, PG_SETTINGS=LARGE, **OWN)
+    seen = running(ready.home, 16 * GIB, slot)
+
+    (warning,) = wal_room.check(cluster, seen)
+    assert "invoke tune" in warning
+    with pytest.raises(CitadelleError, match="Rien n'a été touché"):
+        wal_room.check(cluster, replace(seen, moves=(Move("wal-pg1", "", "/srv/wal"),)))
+
+
+def test_stopped_cluster_starts_but_a_new_one_does_not(ready, monkeypatch):
+    """Only its volumes tell them apart."""
+    cluster, volumes = factory.cluster(ready.home, PG_SETTINGS=LARGE, **OWN), {"data-pg2": ""}
+    seen = replace(running(ready.home), servers={}, containers={})
+    monkeypatch.setattr(disk_volumes.Store, "locations", lambda _: volumes)
+
+    assert len(wal_room.check(cluster, seen)) == 1
+    volumes.clear()
+    with pytest.raises(CitadelleError, match="/srv/wal"):
+        wal_room.check(cluster, seen)
+
+
+def test_only_the_containers_over_the_engines_limit_are_refused(ready, monkeypatch):
+    """With 2,038 connections HAProxy fits in 20,000 open files, and the gateway does not."""
+    monkeypatch.setattr(prune_guard, "pod_image", lambda *_: "pod")
+    monkeypatch.setattr(
+        engine_limits, "granted", lambda _, limit=20000: limit if limit <= 20000 else 0
+    )
+    goal = wanted(ready.home, PG_MAX_CONNECTIONS="2038", PG_MEMORY_MB="16384")
+
+    with pytest.raises(CitadelleError, match=r"^pg1-gw, pg2-gw, pg3-gw : ") as refusal:
+        engine_limits.check(goal, Model(wanted(ready.home)).observe())
+    assert "haproxy" not in str(refusal.value)
+    assert "Baissez PG_MAX_CONNECTIONS" in str(refusal.value)
+    assert "LimitNOFILE=" in str(refusal.value)
+    engine_limits.check(goal, Model(goal).observe())  # containers that already run are left alone

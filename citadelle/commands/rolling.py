@@ -76,7 +76,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
             return
         later = [*activation.unfinished(cluster.home)]
         later += [str(state)] if (state := found.observed.health.maintenance) else []
-        for line in (*lost, *later):
+        for line in (*lost, *later, *found.warnings):
             console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
         drift.show(changed)
         if actions:

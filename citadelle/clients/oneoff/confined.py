@@ -89,6 +89,7 @@ class Confined:
     memory_mb: int = 0
     shm_mb: int = 0
     processes: int = 0
+    open_files: int = 0
     low_priority: bool = False
     init: bool = False
     logged: bool = True
@@ -159,6 +160,7 @@ class Confined:
             memory=self.memory_mb << 20,
             shm_size=self.shm_mb << 20,
             pids_limit=self.processes,
+            ulimit=self.open_files and f"nofile={self.open_files}",
             cpu_shares=LOW_SHARES * self.low_priority,
             init=self.init,
             # Never the machine's default: journald would keep the output after the container.

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from citadelle.model.parsing import pg_settings
 from citadelle.model.settings import Settings, rules, tuning
-from citadelle.model.topology import Topology
+from citadelle.model.topology import Topology, disk_layout
 from citadelle.model.topology.inventory import Machine, kind_of
 
 GIB = 1024
@@ -41,9 +41,9 @@ WHY = {
     "effective_cache_size": "trois quarts de la mémoire ; n'en réserve pas",
     "work_mem": "la mémoire des sessions, à 4 tris par connexion des pools",
     "maintenance_work_mem": "un seizième de la mémoire : index, VACUUM",
-    "max_wal_size": "un vingtième du disque : moins de points de contrôle",
+    "max_wal_size": "un vingtième du disque du WAL, un cinquième s'il lui est réservé",
     "min_wal_size": "un quart de max_wal_size",
-    "max_slot_wal_keep_size": "un dixième du disque, pour un réplica absent",
+    "max_slot_wal_keep_size": "le double de cette part, pour un réplica absent",
     "max_worker_processes": "ceux des requêtes parallèles, et 4 pour les abonnements",
     "max_parallel_workers": "un par processeur",
     "max_parallel_workers_per_gather": "la moitié des processeurs, 4 au plus",
@@ -59,6 +59,13 @@ class Size:
     memory_mb: int
     processors: int
     disk_mb: int
+    # The disk holds neither data nor backups.
+    wal_only: bool = False
+
+    @property
+    def wal_mb(self) -> int:
+        """The part of the disk that the WAL may count on."""
+        return self.disk_mb * (4 if self.wal_only else 1) // 5
 
 
 @dataclass(frozen=True)
@@ -71,18 +78,25 @@ class Advice:
     why: str
 
 
-def share(topology: Topology, sizes: Mapping[Machine, Size]) -> Size:
-    """Return what each PostgreSQL can count on, from the sizes of their machines."""
+def share(topology: Topology, sizes: Mapping[Machine, Size], disks: Mapping[str, int]) -> Size:
+    """Return what each PostgreSQL can count on, from the sizes of their machines.
+
+    ``disks`` gives, in MiB and by node, the dedicated disk that holds its WAL, if there is one.
+    """
     rows = []
     for machine, size in sizes.items():
         kinds = [kind_of(node) for node in topology.nodes if topology.machine(node) == machine]
         system = max(GIB, size.memory_mb // 10)
         memory = max(size.memory_mb - system - sum(BESIDE_MB[kind] for kind in kinds), 0)
         nodes = kinds.count("pg")
-        # A repository on the same disk holds the data at least once more.
-        disk = size.disk_mb // (nodes + kinds.count("backup"))
-        rows.append((memory // nodes, max(size.processors // nodes, 1), disk))
-    return Size(*map(min, zip(*rows, strict=True)))
+        rows.append((memory // nodes, max(size.processors // nodes, 1)))
+    memory, processors = map(min, zip(*rows, strict=True))
+    shares = []
+    for node in topology.pg:
+        neighbours, wal_only = disk_layout.wal_neighbours(topology, node)
+        disk = disks.get(node, sizes[topology.machine(node)].disk_mb)
+        shares.append(Size(memory, processors, disk // neighbours, wal_only))
+    return min(shares, key=lambda one: one.wal_mb)
 
 
 def propose(topology: Topology, size: Size) -> Settings:
@@ -92,7 +106,7 @@ def propose(topology: Topology, size: Size) -> Settings:
     )
     s = _memory(s, size.memory_mb)
     s = _with_pg_settings(s, _query_memory(s, len(topology.pgbouncer)))
-    return _with_pg_settings(s, _wal(size.disk_mb))
+    return _with_pg_settings(s, _wal(size.wal_mb))
 
 
 def _clamp(least: int, wanted: int, most: int) -> int:
@@ -155,13 +169,13 @@ def _query_memory(s: Settings, poolers: int) -> dict[str, str]:
     }
 
 
-def _wal(disk_mb: int) -> dict[str, str]:
+def _wal(room_mb: int) -> dict[str, str]:
     """Size the WAL; crash recovery replays up to max_wal_size, so it is capped at 16 GB."""
-    most = _clamp(1, disk_mb // 20 // GIB, 16) * GIB
+    most = _clamp(1, room_mb // 4 // GIB, 16) * GIB
     return {
         "max_wal_size": _format_size(most),
         "min_wal_size": _format_size(most // 4),
-        "max_slot_wal_keep_size": _format_size(_clamp(2, disk_mb // 10 // GIB, 256) * GIB),
+        "max_slot_wal_keep_size": _format_size(_clamp(2, room_mb // 2 // GIB, 256) * GIB),
     }
 
 

@@ -14,19 +14,27 @@ from citadelle.base.workspace import ROOT
 
 
 @pytest.mark.parametrize(
-    ("wanted", "size", "free", "bounded"),
+    ("wanted", "size", "max_wal_size", "reserve"),
     [
-        (0, 100_000, 5_100, False),
-        (0, 100_000, 4_900, True),
-        (0, 4_000_000, 21_000, False),
-        (0, 20_000, 2_000, True),
-        (0, 4_000, 1_100, False),
-        (50_000, 100_000, 49_000, True),
+        (0, 100_000, "", 5_000 + 1024),
+        (0, 4_000_000, "", 20_480 + 1024),
+        (0, 20_000, "", 2048 + 1024),
+        (0, 4_000, "", 1000 + 1024),
+        (0, 50_000, "16GB", 2500 + 16_384),
+        (50_000, 100_000, "16GB", 50_000),
+        *((100, 50_000, one, 1536) for one in ("1.5GB", "1536", "1536MB", "1572864kB")),
+        (100, 50_000, "1610612736B", 1536),
+        (100, 4_000_000, "1TB", 2**20),
     ],
 )
-def test_queue_is_bounded_only_on_a_disk_in_danger(tmp_path, wanted, size, free, bounded):
-    """Sizes in MiB."""
-    for name, said in (("df", f"{size - free} {free}"), ("pgbackrest", '"$@"')):
+@pytest.mark.parametrize("bounded", [False, True])
+def test_queue_is_bounded_only_on_a_disk_in_danger(
+    tmp_path, wanted, size, max_wal_size, reserve, bounded
+):
+    """The reserve, in MiB, holds the WAL that is written until the next checkpoint."""
+    free = reserve - bounded
+    line = f"\"max_wal_size = '{max_wal_size}'\"" if max_wal_size else "> /dev/null"
+    for name, said in (("df", f"{size - free} {free}"), ("grep", line), ("pgbackrest", '"$@"')):
         (tmp_path / name).write_text(f"#!/bin/sh\necho {said}\n")
         (tmp_path / name).chmod(0o755)
     argv = [ROOT / "docker/backup/pgbackrest-push", str(wanted), "1024", "pg_wal/1"]

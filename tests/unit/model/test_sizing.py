@@ -34,10 +34,29 @@ def test_dedicated_machine_is_used() -> None:
 def test_nodes_share_their_machine() -> None:
     """With the system, the other nodes and the repository."""
     topology = factory.topology()
-    found = sizing.share(topology, {topology.machines[0]: Size(64 * 1024, 12, 400_000)})
+    found = sizing.share(topology, {topology.machines[0]: Size(64 * 1024, 12, 400_000)}, {})
 
     assert (found.processors, found.disk_mb) == (4, 100_000)
     assert 16 * 1024 < found.memory_mb < 64 * 1024 * 0.9 / 3
+
+
+@pytest.mark.parametrize(
+    ("disks", "expected"),
+    [
+        ({"pg1": {"wal": "/srv/a"}}, ("10GB", "20GB")),
+        ({"pg1": {"wal": "/srv/a"}, "pg2": {"wal": "/srv/a"}}, ("5GB", "10GB")),
+        ({"pg1": {"data": "/srv/a"}}, ("2GB", "5GB")),
+        ({"pg1": {"wal": "/srv/a"}, "backup1": {"repository": "/srv/a"}}, ("1GB", "2GB")),
+    ],
+)
+def test_wal_is_sized_from_the_disk_that_holds_it(disks, expected) -> None:
+    """That disk has 50 GiB, while the engine's has 4 TiB."""
+    topology = factory.topology(**{node: {"disks": own} for node, own in disks.items()})
+    sizes = {topology.machines[0]: Size(64 * 1024, 12, 4 << 20)}
+    share = sizing.share(topology, sizes, dict.fromkeys({*disks} - {"backup1"}, 50 * 1024))
+    found = sizing.DEFAULTS | dict(sizing.propose(topology, share).pg_settings)
+
+    assert (found["max_wal_size"], found["max_slot_wal_keep_size"]) == expected
 
 
 def drawn(chance: random.Random) -> dict[str, str]:

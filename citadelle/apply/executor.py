@@ -27,7 +27,7 @@ from citadelle.databases import access, collations, declared, extensions
 from citadelle.deploy import compose, images, reloadable, validate
 from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.deploy.images import freshness, image_build
-from citadelle.machines import dns, preflight
+from citadelle.machines import dns, pooled_path, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import operations, routes, status
 from citadelle.observe.operations import dr_state
@@ -90,6 +90,7 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
         dns.check(cluster)
         check_disks(cluster)
         engine_limits.check(plan.desired, plan.observed)
+        pooled_path.check(cluster.topology, plan.observed.record and plan.observed.record.inputs)
     if plan.actions and not (plan.online and plan.observed.record):
         applied.refuse_older(cluster)
     elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):

@@ -5,6 +5,8 @@ Health checks take another port, so HAProxy would send the poolers to a node tha
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from citadelle.base.errors import CitadelleError
 from citadelle.machines import fitness
 from citadelle.model.network.firewall import open_ports
@@ -13,10 +15,14 @@ from citadelle.model.topology import Topology
 VARIABLE = "POOLED_PATH_BETWEEN_MACHINES"
 
 
-def require_open(topology: Topology) -> None:
-    """Raise CitadelleError if a machine does not reach PostgreSQL's port on another one."""
+def check(topology: Topology, applied: Mapping[str, str] | None) -> None:
+    """Raise CitadelleError if the direct path is newly chosen, and a firewall blocks it.
+
+    ``applied`` holds the variables that a running cluster was last given.
+    """
     s = topology.settings
-    if not topology.several or s.pooled_path_between_machines != "direct":
+    chosen = topology.several and s.pooled_path_between_machines == "direct"
+    if not (chosen and applied and applied.get(VARIABLE) != "direct"):
         return
     ports = [p for p in open_ports(topology) if p.target in topology.pg and p.port == s.pg_port]
     blocked = [

@@ -23,6 +23,8 @@ POOLER_EXTRA = LOOKUPS + 3
 # This many connections over the limits are still read, so that an application that has used all its
 # slots can cancel a statement. Cancel requests come one at a time.
 SPARE = 10
+# Each connection of this margin costs a gateway four open files for each load balancer.
+TUNNEL_MARGIN = 250
 # This maps the suffix of a package's name to the library that it needs preloaded.
 PRELOADED = {"cron": "pg_cron", "timescaledb": "timescaledb"}
 # This is the default SYSLOG_NAME; a DNS name in SYSLOG_ADDRESS takes precedence over it.
@@ -253,9 +255,9 @@ class Settings:
     def tunnel_connections(self) -> int:
         """The most connections that one load balancer may open to a pod by each path.
 
-        This is max_connections, plus half as many for those that are opening or closing.
+        This is max_connections, plus a margin for those that are opening or closing.
         """
-        return self.pg_max_connections * 3 // 2
+        return self.pg_max_connections + min(self.pg_max_connections // 2, TUNNEL_MARGIN)
 
     def certificate_name(self, prefix: str) -> str:
         """Return the name that a server's certificate must bear: its _NAME, else its DNS name."""

@@ -38,6 +38,7 @@ WHY = {
     "PG_SHARED_BUFFERS_MB": "un quart de la mémoire, si les sessions le laissent",
     "PGBOUNCER_POOL_SIZE": "4 connexions par processeur (10 au moins), plus PGBOUNCER_SESSIONS",
     "PG_MAX_CONNECTIONS": "les pools, sans ôter de connexion directe",
+    "PROXY_THREADS": "un pour 4 processeurs, 16 au plus",
     "effective_cache_size": "trois quarts de la mémoire ; n'en réserve pas",
     "work_mem": "la mémoire des sessions, à 4 tris par connexion des pools",
     "maintenance_work_mem": "un seizième de la mémoire : index, VACUUM",
@@ -105,6 +106,7 @@ def propose(topology: Topology, size: Size) -> Settings:
         _pools(topology, size.processors), _workers(topology.settings, size.processors)
     )
     s = _memory(s, size.memory_mb)
+    s = dataclasses.replace(s, proxy_threads=_clamp(1, size.processors // 4, 16))
     s = _with_pg_settings(s, _query_memory(s, len(topology.pgbouncer)))
     return _with_pg_settings(s, _wal(size.wal_mb))
 

@@ -189,4 +189,5 @@ def test_machine_without_postgresql_needs_the_port_only_for_the_direct_path(
     assert len(needed) == (len(PG) if opened else 0)
     refusal = pytest.raises(CitadelleError, match="srv4 n'atteint pas le port 5432 de srv1")
     with refusal if opened else contextlib.nullcontext():
-        pooled_path.require_open(topology)
+        pooled_path.check(topology, {pooled_path.VARIABLE: "tunnel"})
+    pooled_path.check(topology, {pooled_path.VARIABLE: choice})

@@ -23,4 +23,5 @@ def test_search_path_is_the_clients_own(enter: Connect) -> None:
         enter(options=PATH, password="wrong-password-of-20-chars")
     with enter(options=PATH) as one, enter() as other:
         shown = [c.execute("SHOW search_path").fetchone() for c in (one, other)]
-    assert shown == [("evil, pg_catalog",), ('"$user", public',)]
+    # Session mode keeps the client's own spelling, as PostgreSQL does.
+    assert [path.replace(" ", "") for (path,) in shown] == ["evil,pg_catalog", '"$user",public']

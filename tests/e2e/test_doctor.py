@@ -71,6 +71,8 @@ def test_names_narrow_columns(cluster: Cluster) -> None:
 
 def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
     """They are a few seconds old."""
+    if cluster.settings.transaction_pooling == "non":
+        pytest.skip("TRANSACTION_POOLING=non : PGBOUNCER_POOL_SIZE ne borne aucune entrée")
     [pooler, *_] = (one for one in cluster.topology.endpoints if one.service == "pooled")
     way = connect.parameters(cluster, "pooled") | {"host": pooler.host, "port": pooler.port}
     with ExitStack() as stack:

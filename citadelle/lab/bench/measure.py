@@ -28,6 +28,7 @@ SLOWEST_CONNECTIONS_PER_SECOND = 2.0
 # This start of a timed measure is left out: a session entry opens its backends one by one, at each
 # client's first query, and their caches are cold.
 WARM_SECONDS = 2
+SHORTEST_SECONDS = 0.5
 MEGA = 1_000_000
 # A copy in each direction, this many times: a second or so on the slowest path measured.
 COPIES = 5
@@ -81,19 +82,30 @@ def run(
         count = min(workloads.CONNECTION_SECONDS * per_second, workloads.MOST_CONNECTIONS)
         each = max(1, count // path.clients)
         limit = each * path.clients / SLOWEST_CONNECTIONS_PER_SECOND + MARGIN_SECONDS
-    timed = (f"--time={WARM_SECONDS + seconds}", f"--progress={WARM_SECONDS}")
+    timed = (f"--time={WARM_SECONDS + seconds}", "--progress=1")
     length = (f"--transactions={each}",) if each else timed
     output = client.pgbench(*shared, *length, path.target, seconds=limit)
     return parse_pgbench(output) if each else after_warm_up(output, path.clients)
 
 
 def after_warm_up(text: str, clients: int) -> Measurement:
-    """Return the rate that follows pgbench's first progress line; the amount is the whole run's."""
+    """Return the rate from a second after the logins on; the amount is the whole run's.
+
+    pgbench's progress lines count from its start, whereas its summary leaves the logins out.
+    """
     whole = parse_pgbench(text)
-    first = re.search(r"^progress: ([\d.]+) s, ([\d.]+) tps", text, re.MULTILINE)
-    if first is None or (seconds := whole.amount / whole.rate - float(first[1])) <= 0:
-        raise CitadelleError(f"pgbench n'a rien mesuré après sa mise en route :\n{text[-500:]}")
-    rate = (whole.amount - float(first[1]) * float(first[2])) / seconds
+    logins = re.search(r"^initial connection time = ([\d.]+) ms", text, re.MULTILINE)
+    connected = float(logins[1]) / 1000 if logins else 0.0
+    start = done = 0.0
+    for moment, tps in re.findall(r"^progress: ([\d.]+) s, ([\d.]+) tps", text, re.MULTILINE):
+        if start < max(WARM_SECONDS, connected + 1):
+            start, done = float(moment), done + float(tps) * (float(moment) - start)
+    seconds = connected + whole.amount / whole.rate - start
+    if start < connected + 1 or seconds < SHORTEST_SECONDS:
+        raise CitadelleError(
+            "La mise en route de pgbench a pris toute la mesure : augmentez --seconds."
+        )
+    rate = (whole.amount - done) / seconds
     return Measurement(rate, 1000 * clients / rate if rate > 0 else None, whole.amount)
 
 

@@ -63,12 +63,13 @@ def test_pgbench_that_measured_nothing_is_an_error(text: str) -> None:
 
 
 def test_warm_up_is_left_out():
-    """2,000 transactions in the first two seconds, and 39,234 in the next three."""
-    text = PGBENCH + "progress: 2.0 s, 1000.0 tps, lat 9.1 ms\nprogress: 4.0 s, 9.0 tps, lat 1 ms\n"
+    """2,000 transactions in the first two seconds, and 39,234 in the rest of the 5.105."""
+    rates = enumerate((500.0, 1500.0, 9.0), 1)
+    text = PGBENCH + "".join(f"progress: {at}.0 s, {tps} tps, lat 1 ms\n" for at, tps in rates)
 
-    assert measure.after_warm_up(text, 16).rate == pytest.approx(39_234 / 3, rel=1e-4)
-    with pytest.raises(CitadelleError, match="après sa mise en route"):
-        measure.after_warm_up(PGBENCH, 16)
+    assert measure.after_warm_up(text, 16).rate == pytest.approx(39_234 / 3.105, rel=1e-3)
+    with pytest.raises(CitadelleError, match="augmentez --seconds"):
+        measure.after_warm_up(text.replace("105.225 ms", "2893.501 ms"), 16)
 
 
 def test_workloads_are_chosen_by_name():

@@ -6,17 +6,15 @@ machine. A TLS session also keeps the password off every command line.
 
 from __future__ import annotations
 
-import selectors
 import socket
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import psycopg
 from psycopg import ClientCursor
-from psycopg.pq import ExecStatus
 from psycopg.rows import dict_row
 
 from citadelle.base.errors import CitadelleError
@@ -41,9 +39,11 @@ GAP_SECONDS, GAP_POLL_SECONDS = 2.0, 0.002
 SESSION = "session"
 # PgBouncer answers this to a RESUME without a PAUSE (src/admin.c).
 NOT_PAUSED = "is not paused"
-# PgBouncer completes a PAUSE when its event loop runs, which is every 333 ms when it is idle
-# (full_maint_period in src/janitor.c). Any query on another console wakes the loop.
-NUDGE_SECONDS = 0.01
+# How often to look whether the transactions of paused databases have ended.
+DRAIN_POLL_SECONDS = 0.01
+# A connection in these states of SHOW SERVERS runs no transaction: a cancel request is on its way.
+CANCELLING = ("active_cancel", "being_canceled")
+SHOWN_NAMES = 10
 # A pooler that listens answers in milliseconds.
 LISTEN_SECONDS = 3.0
 
@@ -61,22 +61,12 @@ class Database:
     session: bool = False
 
 
-@dataclass
-class AdminCommand:
-    """A command with its own console connection. ``error`` holds the message if it failed."""
-
-    database: Database
-    text: str
-    connection: Connection
-    error: str = ""
-
-
 def console(cluster: Cluster, pooler: str) -> Connection:
     """Open a pooler's admin console. Raise CitadelleError if it does not answer."""
     s = cluster.settings
     point = cluster.topology.endpoint("pooled", pooler)
     parameters = connect.parameters(cluster, "pooled") | {
-        **_console_address(cluster.topology, pooler),
+        **console_address(cluster.topology, pooler),
         "host": point.host,
         "dbname": CONSOLE,
         "user": s.pgbouncer_admin_user,
@@ -93,7 +83,7 @@ def console(cluster: Cluster, pooler: str) -> Connection:
         ) from None
 
 
-def _console_address(topology: Topology, pooler: str) -> dict[str, str]:
+def console_address(topology: Topology, pooler: str) -> dict[str, str]:
     """Return libpq's address for a console, which pgbouncer_hba.conf opens only to its machine.
 
     Through the published port, that machine would appear as BIND_ADDRESS, unless that is loopback.
@@ -135,10 +125,7 @@ def consoles(cluster: Cluster) -> Iterator[dict[str, Connection]]:
 
 
 def closing_console(cluster: Cluster, pooler: str) -> closing[Connection]:
-    """Return a console for a ``with`` block.
-
-    psycopg's own context manager would send ROLLBACK to a console that still waits for PAUSE.
-    """
+    """Return a console for a ``with`` block; psycopg's own context manager may send ROLLBACK."""
     return closing(console(cluster, pooler))
 
 
@@ -197,10 +184,27 @@ def pools(connection: Connection) -> list[dict[str, Any]]:
     return [row for row in _rows(connection, "SHOW POOLS") if row["database"] != CONSOLE]
 
 
-def logging_in(connection: Connection, *, sessions: bool = False) -> int:
-    """Return how many connections to PostgreSQL the transaction pools, or all, are opening."""
-    counted = (row for row in pools(connection) if sessions or row["pool_mode"] != SESSION)
-    return sum(int(row["sv_login"]) for row in counted)
+def logging_in(connection: Connection) -> set[str]:
+    """Return the databases for which a connection to PostgreSQL is being opened."""
+    return {row["database"] for row in server_rows(connection) if row["state"] == "new"}
+
+
+def connected(connection: Connection) -> set[str]:
+    """Return the databases that have a connection to PostgreSQL."""
+    return {row["database"] for row in server_rows(connection) if row["state"] not in CANCELLING}
+
+
+def await_drained(
+    connections: Mapping[str, Connection], paused: Iterable[Database], seconds: float
+) -> list[Database]:
+    """Wait for paused databases to lose their connections; return those that still have some."""
+    end, left = time.monotonic() + seconds, list(paused)
+    while True:
+        busy = {pooler: connected(connections[pooler]) for pooler in {d.pooler for d in left}}
+        left = [d for d in left if d.name in busy[d.pooler]]
+        if not left or time.monotonic() >= end:
+            return left
+        time.sleep(DRAIN_POLL_SECONDS)
 
 
 def await_gap_in_logins(connections: Collection[Connection]) -> None:
@@ -210,7 +214,7 @@ def await_gap_in_logins(connections: Collection[Connection]) -> None:
     opens one for each client, so that moment may never come.
     """
     end = time.monotonic() + GAP_SECONDS
-    while any(logging_in(one, sessions=True) for one in connections) and time.monotonic() < end:
+    while any(map(logging_in, connections)) and time.monotonic() < end:
         time.sleep(GAP_POLL_SECONDS)
 
 
@@ -256,8 +260,9 @@ def close_idle(connection: Connection, seconds: float) -> None:
 
 def close_sessions(connection: Connection) -> None:
     """Disconnect the session-mode clients, which PgBouncer never considers idle."""
+    used = {row["database"] for row in client_rows(connection)}
     for row in _rows(connection, "SHOW DATABASES"):
-        if row["pool_mode"] == SESSION:
+        if row["pool_mode"] == SESSION and row["name"] in used:
             _execute(connection, f"KILL {console_word(row['name'])}")
 
 
@@ -280,81 +285,10 @@ def _execute(connection: Connection, order: str) -> psycopg.Cursor[dict[str, Any
         ) from None
 
 
-def resume(connection: Connection, database: str) -> bool:
-    """Resume a database and return whether it was still paused."""
-    try:
-        connection.execute(f"RESUME {console_word(database)}".encode())
-    except psycopg.DatabaseError as error:
-        if NOT_PAUSED in str(error):
-            return False
-        raise
-    return True
-
-
-def send_commands(
-    orders: Sequence[AdminCommand], seconds: float, idle: Collection[Connection] = ()
-) -> list[AdminCommand]:
-    """Send all commands at once, and return those that failed or took more than ``seconds``.
-
-    One thread is enough, as a pending PAUSE blocks only its own console. A command still pending
-    leaves its connection unusable. The ``idle`` consoles are used to wake PgBouncer's event loop.
-    """
-    waiting = {order.connection.fileno(): order for order in orders}
-    with selectors.DefaultSelector() as selector:
-        for descriptor, order in list(waiting.items()):
-            if _send(order):
-                selector.register(descriptor, selectors.EVENT_READ)
-            else:
-                del waiting[descriptor]
-        deadline = time.monotonic() + seconds
-        while waiting and (left := deadline - time.monotonic()) > 0:
-            for key, _ in selector.select(min(left, NUDGE_SECONDS)):
-                if _poll(waiting[key.fd]):
-                    selector.unregister(key.fd)
-                    del waiting[key.fd]
-            _nudge(idle if waiting else ())
-    late = list(waiting.values())
-    return [order for order in orders if order.error or order in late]
-
-
-def _send(order: AdminCommand) -> bool:
-    """Send a command without waiting. If that fails, record the error and return False."""
-    try:
-        order.connection.pgconn.send_query(order.text.encode())
-        order.connection.pgconn.flush()
-    except psycopg.OperationalError as error:
-        order.error = _first_line(error)
-        return False
-    return True
-
-
-def _nudge(idle: Iterable[Connection]) -> None:
-    """Wake each pooler's event loop. A dead pooler is ignored here, as its own command fails."""
-    for connection in idle:
-        with suppress(psycopg.Error):
-            connection.execute(b"SHOW VERSION")
-
-
-def _poll(order: AdminCommand) -> bool:
-    """Read the available results, record any error, and tell whether the command has finished."""
-    connection = order.connection.pgconn
-    try:
-        connection.consume_input()
-        while not connection.is_busy():
-            result = connection.get_result()
-            if result is None:
-                return True
-            if result.status == ExecStatus.FATAL_ERROR:
-                order.error = result.get_error_message()
-    except psycopg.OperationalError as error:
-        order.error = _first_line(error)
-        return True
-    return False
-
-
-def names(found: Iterable[Database]) -> str:
-    """Return ``pgbouncer1/app, pgbouncer2/app`` for a message."""
-    return ", ".join(f"{d.pooler}/{d.name}" for d in found)
+def names(found: Collection[Database]) -> str:
+    """Return ``pgbouncer1/app, pgbouncer2/app`` for a message; a long list is cut short."""
+    shown = ", ".join(f"{d.pooler}/{d.name}" for d in [*found][:SHOWN_NAMES])
+    return shown + (f" et {len(found) - SHOWN_NAMES} de plus" if len(found) > SHOWN_NAMES else "")
 
 
 def _first_line(error: Exception) -> str:

@@ -166,7 +166,7 @@ def test_deliberate_pause_outlives_the_timers(run: Run, arena: Cluster) -> None:
             kept = held(arena)
             warned = json.loads(invoke(arena.home, "status", "--json").stdout)["warnings"]
         finally:
-            pgbouncer.resume(console, database)
+            console.execute(f"RESUME {database}".encode())
     assert kept == [f"{PGBOUNCER[0]}/{database}"]
     assert [line.partition(",")[0] for line in warned if "en pause" in line] == [
         f"{PGBOUNCER[0]} : la base {database} est en pause"

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any
 
-import psycopg
 import pytest
 
 from citadelle.apply.switchover import drain, pause, resume_timer
-from citadelle.clients import pgbouncer
-from citadelle.clients.pgbouncer import AdminCommand
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import pgbouncer, pgbouncer_batch
 from tests.laboratory import PGBOUNCER
 from tests.unit.factory import CLUSTER
 
@@ -35,7 +35,11 @@ class Scene:
 
     events: list[str] = field(default_factory=list)
     paused: set[tuple[str, str]] = field(default_factory=set)
-    logins: list[int] = field(default_factory=list)
+    # At each look: the database that is opening a connection, if any.
+    logins: list[str] = field(default_factory=list)
+    # The databases in which a transaction lasts, and those whose connection a PAUSE closes.
+    busy: set[tuple[str, str]] = field(default_factory=set)
+    idle: set[tuple[str, str]] = field(default_factory=set)
     clients: list[int] = field(default_factory=list)
     stopped: str = ""
     broken: str = ""
@@ -44,14 +48,9 @@ class Scene:
         """Open a console."""
         return Console(self, pooler)
 
-    def give(
-        self, orders: Sequence[AdminCommand], _seconds: float, _idle: object = ()
-    ) -> list[AdminCommand]:
-        """Pause what is asked."""
-        for order in orders:
-            self.events.append(f"{order.text} {order.database.pooler}")
-            self.paused.add((order.database.pooler, order.database.name))
-        return []
+    def batch_console(self, _cluster: object, pooler: str) -> closing[Console]:
+        """Open the console that pauses and resumes."""
+        return closing(Console(self, pooler))
 
 
 @dataclass
@@ -70,16 +69,24 @@ class Console:
         verb, _, name = text.partition(" ")
         if verb == "SHOW":
             return Rows(getattr(self, f"_{name.lower()}")())
-        if verb != "RESUME":
-            self.scene.events.append(f"{text} {self.pooler}")
-            return Rows()
-        if self.pooler == self.scene.broken:
-            raise psycopg.OperationalError("the connection is lost")
-        if (self.pooler, name) not in self.scene.paused:
-            raise psycopg.errors.ProtocolViolation(f"database {name} is not paused")
-        self.scene.paused.discard((self.pooler, name))
         self.scene.events.append(f"{text} {self.pooler}")
         return Rows()
+
+    def run(self, verb: str, names: Iterable[str]) -> list[str]:
+        """Pause or resume, and return the refusals."""
+        if self.pooler == self.scene.broken:
+            raise CitadelleError("connexion fermée")
+        errors = []
+        for name in names:
+            if verb == "PAUSE":
+                self.scene.paused.add((self.pooler, name))
+            elif self._is_paused(name):
+                self.scene.paused.remove((self.pooler, name))
+            else:
+                errors.append(f"database {name} is not paused")
+                continue
+            self.scene.events.append(f"{verb} {name} {self.pooler}")
+        return errors
 
     def _databases(self) -> list[dict[str, Any]]:
         rows: list[dict[str, Any]] = [
@@ -96,9 +103,12 @@ class Console:
         active = "no" if self.pooler == self.scene.stopped else "yes"
         return [{"key": "active", "value": active}, {"key": "paused", "value": "no"}]
 
-    def _pools(self) -> list[dict[str, Any]]:
-        opening = self.scene.logins.pop(0) if self.scene.logins else 0
-        return [{"database": "app", "pool_mode": "transaction", "sv_login": str(opening)}]
+    def _servers(self) -> list[dict[str, Any]]:
+        scene = self.scene
+        opening = scene.logins.pop(0) if scene.logins and self.pooler == PGBOUNCER[0] else ""
+        linked = (n for p, n in scene.busy | (scene.idle - scene.paused) if p == self.pooler)
+        rows = [{"database": name, "state": "active"} for name in linked]
+        return rows + [{"database": opening, "state": "new"}] * bool(opening)
 
     def _clients(self) -> list[dict[str, Any]]:
         left = self.scene.clients.pop(0) if self.scene.clients else 0
@@ -128,7 +138,7 @@ def install(monkeypatch: pytest.MonkeyPatch) -> Scene:
         return Switch(scene)
 
     monkeypatch.setattr(pgbouncer, "console", scene.console)
-    monkeypatch.setattr(pgbouncer, "send_commands", scene.give)
+    monkeypatch.setattr(pgbouncer_batch, "console", scene.batch_console)
     monkeypatch.setattr(resume_timer, "arm", arm)
     monkeypatch.setattr(resume_timer, "wait_ended", lambda _: None)
     monkeypatch.setattr(drain, "transaction_finder", lambda *_, **_k: list)

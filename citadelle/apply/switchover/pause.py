@@ -3,26 +3,27 @@
 PAUSE waits for the transactions in progress, closes every connection to PostgreSQL, and lets
 clients queue. RESUME is always sent: from here at the end of the block, or by the timers of
 `resume_timer` if this process dies.
+
+Every database is paused, since a client may come to any of them. Those in use are paused last and
+resumed first, so that their clients do not wait for the others.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
+from concurrent import futures
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
-
-import psycopg
 
 from citadelle.apply.switchover import drain, resume_timer
 from citadelle.apply.switchover.drain import Drain, DrainOptions
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import pgbouncer
-from citadelle.clients.pgbouncer import AdminCommand, Connection, Database
+from citadelle.base.progress import Steps
+from citadelle.clients import pgbouncer, pgbouncer_batch
+from citadelle.clients.pgbouncer import LOOKUP, NOT_PAUSED, Connection, Database
+from citadelle.clients.pgbouncer_batch import BatchConsole, batches
 from citadelle.model.cluster import Cluster
-from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
 
 # How long PAUSE may wait for the transactions in progress, in seconds; every client waits too.
@@ -43,16 +44,37 @@ DEFAULT_WAIT = DrainOptions()
 class Pause:
     """A pause in progress; ``durations`` (seconds) and ``expired`` fill as databases resume."""
 
-    consoles: dict[str, Connection]
+    consoles: dict[str, BatchConsole]
     deadline: float
     # How long the resume timers let the pause last, in seconds.
     limit: int = resume_timer.TIMER_SECONDS
     held: dict[Database, float] = field(default_factory=dict)
+    # The databases that had a connection to PostgreSQL when they were paused.
+    used: set[Database] = field(default_factory=set)
     durations: dict[Database, float] = field(default_factory=dict)
     expired: list[Database] = field(default_factory=list)
     # The poolers on which RESUME failed; their own timers will send it.
     unreached: set[str] = field(default_factory=set)
     switch: resume_timer.Timers | None = None
+    sending: list[futures.Future[None]] = field(default_factory=list)
+
+    def on_each_pooler(
+        self,
+        databases: Sequence[Database],
+        work: Callable[[str, Sequence[Database]], None],
+        meanwhile: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Run ``work`` on each pooler's databases, in threads that Ctrl-C does not interrupt."""
+        poolers = dict.fromkeys(d.pooler for d in databases)
+        with futures.ThreadPoolExecutor(len(poolers) or 1) as pool:
+            for pooler in poolers:
+                own = [d for d in databases if d.pooler == pooler]
+                self.sending.append(pool.submit(work, pooler, own))
+            while futures.wait(self.sending, SENT_SECONDS).not_done:
+                meanwhile()
+        ended, self.sending = self.sending, []
+        for task in ended:
+            task.result()
 
     def renew(self) -> None:
         """Restart the pause's countdown, unless a timer has already ended it."""
@@ -64,18 +86,31 @@ class Pause:
 
     def resume(self, wanted: Callable[[Database], bool] = lambda _: True) -> None:
         """Resume the ``wanted`` databases; by default, all those that are still paused."""
-        problems = []
-        for database in [d for d in self.held if wanted(d)]:
-            since = self.held.pop(database)
+        problems: list[str] = []
+
+        def send(pooler: str, databases: Sequence[Database]) -> None:
+            since = {d.name: (d, self.held.pop(d)) for d in databases}
             try:
-                still = pgbouncer.resume(self.consoles[database.pooler], database.name)
-            except psycopg.Error as error:
-                problems.append(f"{pgbouncer.names([database])} ({error})")
-                self.unreached.add(database.pooler)
-                continue
-            self.durations[database] = time.monotonic() - since
-            if not still:
-                self.expired.append(database)
+                for batch in batches(since):
+                    errors = set(self.consoles[pooler].run("RESUME", batch))
+                    for database, start in map(since.__getitem__, batch):
+                        self.durations[database] = time.monotonic() - start
+                        if (late := f"database {database.name} {NOT_PAUSED}") in errors:
+                            errors.remove(late)
+                            self.expired.append(database)
+                    if errors:
+                        problems.append(f"{pooler} ({min(errors)})")
+                        self.unreached.add(pooler)
+            except CitadelleError as error:
+                problems.append(f"{pooler} ({error})")
+                self.unreached.add(pooler)
+
+        # After Ctrl-C, a PAUSE may still be on its way.
+        futures.wait(self.sending)
+        self.sending.clear()
+        chosen = [d for d in self.held if wanted(d)]
+        chosen.sort(key=lambda d: (d.name != LOOKUP, d not in self.used))
+        self.on_each_pooler(chosen, send)
         if problems:
             raise CitadelleError(
                 f"RESUME refusé : {', '.join(problems)}. Le minuteur de reprise le fera dans "
@@ -116,6 +151,10 @@ def paused(
         with steps.step("Consoles et minuteur de reprise des PgBouncer"):
             resume_timer.wait_ended(cluster.topology)
             consoles = stack.enter_context(pgbouncer.consoles(cluster))
+            senders = {
+                name: stack.enter_context(pgbouncer_batch.console(cluster, name))
+                for name in consoles
+            }
             known = pausable_databases(
                 cluster.topology, consoles, with_sessions=wait.direct or wait.sessions
             )
@@ -123,8 +162,8 @@ def paused(
             switch = resume_timer.arm(cluster.topology, databases, seconds)
             if seconds > resume_timer.TIMER_SECONDS:
                 stack.enter_context(_longer_timeouts(consoles.values(), seconds))
-        pause = Pause(consoles, 0.0, seconds, switch=switch)
-        controller = _PauseController(cluster, pause, databases, switch)
+        pause = Pause(senders, 0.0, seconds, switch=switch)
+        controller = _PauseController(cluster, consoles, pause, databases, switch)
         try:
             with steps.step("Fin des transactions longues, PAUSE des PgBouncer"):
                 controller.hold(Drain(cluster, controller, wait))
@@ -140,56 +179,47 @@ class _PauseController:
     """Sends the commands of one pause, and renews its timers meanwhile."""
 
     cluster: Cluster
+    consoles: dict[str, Connection]
     pause: Pause
     databases: Sequence[Database]
     switch: resume_timer.Timers
     renewed: float = field(default_factory=time.monotonic)
     undrained: int = 0
 
-    @property
-    def consoles(self) -> dict[str, Connection]:
-        return self.pause.consoles
-
     def hold(self, drain: Drain) -> None:
         """Pause every database or none; retry if a transaction begins just before the PAUSE."""
         while True:
-            with self._orders(self.databases) as orders:
-                drain.wait()
-                if not (missed := self._pause_all(orders)):
-                    return
-            if drain.expired() or any(order.error for order in missed):
-                reasons = {order.error or f"plus de {PAUSE_SECONDS:.0f} s" for order in missed}
+            drain.wait()
+            if not (late := self._pause_all()):
+                return
+            if drain.expired():
                 raise CitadelleError(
-                    f"PAUSE impossible sur {pgbouncer.names(o.database for o in missed)} "
-                    f"({', '.join(sorted(reasons))}) : une transaction dure. Rien n'a été changé, "
+                    f"PAUSE impossible sur {pgbouncer.names(late)} (plus de "
+                    f"{PAUSE_SECONDS:.0f} s) : une transaction dure. Rien n'a été changé, "
                     "les clients continuent (ceux du mode session, parfois sur une nouvelle "
                     "connexion). Voir --wait et --terminate-after."
                 )
             self.pause.resume()
             drain.again()
 
-    def _pause_all(self, orders: Sequence[AdminCommand]) -> list[AdminCommand]:
-        """Pause session-mode pools while the others serve, then the rest; return the failures."""
+    def _pause_all(self) -> list[Database]:
+        """Pause session-mode pools while the others serve, then the rest; return the late ones."""
         self.keep_alive(0)
-        if first := [order for order in orders if order.database.session]:
-            late = self._give(first, SENT_SECONDS)
-            if refused := [order for order in late if order.error]:
-                return refused
-            if late:
-                entries = [order.database for order in late]
-                if not drain.end_sessions(
-                    self.cluster, self.consoles, entries, PAUSE_SECONDS, self.undrained
-                ):
-                    self.undrained += 1
-                    return late
-                self.keep_alive(0)
+        if late := self._give([d for d in self.databases if d.session], SENT_SECONDS):
+            if not drain.end_sessions(
+                self.cluster, self.consoles, late, PAUSE_SECONDS, self.undrained
+            ):
+                self.undrained += 1
+                return late
+            self.keep_alive(0)
+        late = self._give([d for d in self.databases if not d.session], PAUSE_SECONDS)
         self.pause.deadline = self.renewed + self.pause.limit - MARGIN_SECONDS
-        return self._give([order for order in orders if not order.database.session], PAUSE_SECONDS)
+        return late
 
     def begin(self, name: str) -> None:
         """Pause one database, without waiting for its transactions."""
-        with self._orders([d for d in self.databases if d.name == name]) as orders:
-            self._give(orders, SENT_SECONDS)
+        self.keep_alive()
+        self._give([d for d in self.databases if d.name == name], 0)
 
     def release(self, name: str) -> None:
         """Resume one database."""
@@ -201,27 +231,41 @@ class _PauseController:
             self.switch.renew()
             self.renewed = now
 
-    @contextmanager
-    def _orders(self, databases: Sequence[Database]) -> Iterator[list[AdminCommand]]:
-        with ExitStack() as stack:
-            orders = []
-            for database in databases:
-                self.keep_alive()
-                connection = stack.enter_context(
-                    pgbouncer.closing_console(self.cluster, database.pooler)
-                )
-                orders.append(
-                    AdminCommand(database, f"PAUSE {console_word(database.name)}", connection)
-                )
-            yield orders
-
-    def _give(self, orders: Sequence[AdminCommand], seconds: float) -> list[AdminCommand]:
-        if any(order.database.session for order in orders):
+    def _give(self, databases: Sequence[Database], seconds: float) -> list[Database]:
+        """Pause databases, and return those in which a transaction outlasts ``seconds``."""
+        if not databases:
+            return []
+        if any(d.session for d in databases):
             pgbouncer.await_gap_in_logins(self.consoles.values())
-        _wait_no_login(self.consoles)
-        # Record it before PAUSE is sent, so that the end of the block always resumes it.
-        self.pause.held = {o.database: time.monotonic() for o in orders} | self.pause.held
-        return pgbouncer.send_commands(orders, seconds, self.consoles.values())
+        _wait_no_login(self.consoles, [d for d in self.databases if not d.session])
+        busy = {name: pgbouncer.connected(console) for name, console in self.consoles.items()}
+        used = [d for d in databases if d.name == LOOKUP or d.name in busy[d.pooler]]
+        self.pause.used.update(used)
+        unused = [d for d in databases if d not in self.pause.used]
+        self.pause.on_each_pooler(unused, self._send, self.keep_alive)
+        self.pause.on_each_pooler([d for d in databases if d in self.pause.used], self._send)
+        return pgbouncer.await_drained(self.consoles, databases, seconds)
+
+    def _send(self, pooler: str, databases: Sequence[Database]) -> None:
+        """Send PAUSE for each database, at a moment when it is not opening a connection."""
+        left, start = {d.name: d for d in databases}, time.monotonic()
+        while left:
+            waited, opening = time.monotonic() - start, pgbouncer.logging_in(self.consoles[pooler])
+            if waited > SENT_SECONDS:  # a session pool may never stop opening connections
+                opening -= {d.name for d in left.values() if d.session}
+            if batch := next(batches(name for name in left if name not in opening), []):
+                # Record it before PAUSE is sent, so that the end of the block always resumes it.
+                for name in batch:
+                    self.pause.held.setdefault(left.pop(name), time.monotonic())
+                if errors := self.pause.consoles[pooler].run("PAUSE", batch):
+                    raise CitadelleError(
+                        f"PAUSE impossible sur {pooler} ({errors[0]}). Rien n'a été changé ; "
+                        "voir « invoke status »."
+                    )
+            elif waited > QUIET_SECONDS:
+                raise _still_opening(left.values())
+            else:
+                time.sleep(QUIET_POLL_SECONDS)
 
 
 @contextmanager
@@ -251,9 +295,7 @@ def pausable_databases(
         for d in pgbouncer.databases(topology, name, c, sessions=with_sessions)
     ]
     stopped = [name for name, connection in consoles.items() if pgbouncer.paused(connection)]
-    already = stopped + [
-        pgbouncer.names([d]) for d in databases if d.paused and d.name == pgbouncer.LOOKUP
-    ]
+    already = stopped + [pgbouncer.names([d]) for d in databases if d.paused and d.name == LOOKUP]
     if already:
         raise CitadelleError(
             f"Déjà en pause : {', '.join(already)}. Rien n'a été touché : RESUME d'abord, ou "
@@ -262,16 +304,30 @@ def pausable_databases(
     return [one for one in databases if not one.paused]
 
 
-def _wait_no_login(consoles: dict[str, Connection]) -> None:
-    """Wait for a moment when no connection to PostgreSQL is being opened.
+def _wait_no_login(consoles: dict[str, Connection], databases: Sequence[Database]) -> None:
+    """Wait for a moment when none of these databases is opening a connection to PostgreSQL.
 
     PAUSE would close it, and PgBouncer takes that for a failed login: the first queries after
     RESUME would be refused ("server login has been failing", check_fast_fail in src/objects.c).
+    Among many busy databases that moment may never come; each is then paused at its own.
+
+    Raises:
+        CitadelleError: if one of them was opening a connection all the while.
     """
+    end, stuck = time.monotonic() + QUIET_SECONDS, list(databases)
+    while time.monotonic() < end:
+        opening = {name: pgbouncer.logging_in(console) for name, console in consoles.items()}
+        if not any(d.name in opening[d.pooler] for d in databases):
+            return
+        stuck = [d for d in stuck if d.name in opening[d.pooler]]
+        time.sleep(QUIET_POLL_SECONDS)
+    if stuck:
+        raise _still_opening(stuck)
 
-    def missing() -> str | None:
-        opening = sum(pgbouncer.logging_in(connection) for connection in consoles.values())
-        return f"{quantity(opening, 'connexion')} en train de s'ouvrir" if opening else None
 
-    advice = "Rien n'a été changé. Réessayez : PostgreSQL répond-il (« invoke status ») ?"
-    wait_until(missing, "Calme des PgBouncer", QUIET_SECONDS, advice, poll=QUIET_POLL_SECONDS)
+def _still_opening(databases: Collection[Database]) -> CitadelleError:
+    return CitadelleError(
+        f"Calme des PgBouncer : après {QUIET_SECONDS:.0f} s, une connexion est toujours en train "
+        f"de s'ouvrir sur {pgbouncer.names(databases)}. Rien n'a été changé. Réessayez : "
+        "PostgreSQL répond-il (« invoke status ») ?"
+    )

@@ -25,15 +25,16 @@ from citadelle.model.topology import Topology
 # must not exceed client_login_timeout (pgbouncer.ini), or clients that connect during a pause would
 # be disconnected.
 LIMIT_SECONDS = 10
-# The timer fires a second early, because it then starts one psql per database.
+# The timer fires a second early, because it then starts psql and sends a command per database.
 TIMER_SECONDS = LIMIT_SECONDS - 1
 # The longest timer that a command sets, except for a major upgrade.
 ENDED_SECONDS = 35
 # Starting a process in a container takes up to a second on two busy cores.
 ARM_SECONDS = 5
 
-# Arguments: token file, token, seconds, socket directory, port, databases. PgBouncer refuses a
-# RESUME of what is not paused: that is success. Anything else is tried again for a minute.
+# Arguments: token file, token, seconds, socket directory, port, then psql's option for each RESUME.
+# PgBouncer refuses a RESUME of what is not paused or no longer declared: that is success. After any
+# other failure, all are tried again, for a minute.
 TIMER = f"""
 set -u
 file=$1 token=$2 left=$3 whole=$3 directory=$4 port=$5
@@ -46,15 +47,13 @@ while [ "$left" -gt 0 ]; do
   [ ! -e "$file.renew" ] || {{ rm -f "$file.renew"; left=$whole; }}
   [ -r "$file" ] && read -r held _ < "$file" && [ "$held" = "$token" ] || exit 0
 done
-for database; do
-  tries=60
-  until said=$(psql --host="$directory" --port="$port" --username=pgbouncer --no-password \\
-      --no-psqlrc --quiet --command="RESUME $database" {CONSOLE} 2>&1); do
-    case $said in *"{NOT_PAUSED}"*) break ;; esac
-    tries=$((tries - 1))
-    [ "$tries" -gt 0 ] || break
-    sleep 1
-  done
+tries=60
+while [ "$#" -gt 0 ] && [ "$tries" -gt 0 ]; do
+  said=$(psql --host="$directory" --port="$port" --username=pgbouncer --no-password \\
+    --no-psqlrc --quiet "$@" {CONSOLE} 2>&1) && [ -z "$said" ] && break
+  printf '%s\\n' "$said" | grep -aqv -e "{NOT_PAUSED}" -e "no such database" || break
+  tries=$((tries - 1))
+  sleep 1
 done
 rm -f "$file"
 """
@@ -132,7 +131,7 @@ def timer_arguments(
 ) -> list[str]:
     """Return the arguments of one pooler's timer; they hold no secret."""
     port = str(switch.topology.settings.pgbouncer_port)
-    mine = [console_word(d.name) for d in databases if d.pooler == pooler]
+    mine = [f"--command=RESUME {console_word(d.name)}" for d in databases if d.pooler == pooler]
     return [PAUSE_TOKEN, switch.token, str(seconds), SOCKET_DIRECTORY, port, *mine]
 
 

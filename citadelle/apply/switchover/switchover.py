@@ -59,7 +59,7 @@ STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
 # Rows of Patroni's GET /cluster, by node.
 Members = Mapping[str, dict[str, Any]]
 
-SHOWN_TABLES = 20
+SHOWN_TABLES, SHOWN_PAUSES = 20, 30
 # The databases that contain an init fork, which only UNLOGGED relations have.
 UNLOGGED_DATABASES = """
 SELECT coalesce(json_agg(datname ORDER BY datname), '[]') FROM pg_database
@@ -367,8 +367,14 @@ def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
 def show(outcome: Switchover) -> None:
     """Print the new primary and how long each pooler's clients waited."""
     grid = progress.table("Attente des clients", "PgBouncer", "Base", "Pause (ms)")
+    groups: dict[tuple[str, str], list[float]] = {}
     for database, seconds in sorted(outcome.pauses.items(), key=lambda item: item[0].pooler):
-        grid.add_row(database.pooler, database.name, f"{1000 * seconds:.0f}")
+        kind = "toutes, en lecture" if database.read_only else "toutes, en écriture"
+        name = kind if len(outcome.pauses) > SHOWN_PAUSES else database.name
+        groups.setdefault((database.pooler, name), []).append(seconds)
+    for (pooler, name), waits in groups.items():
+        ends = dict.fromkeys(f"{1000 * seconds:.0f}" for seconds in (min(waits), max(waits)))
+        grid.add_row(pooler, name, " à ".join(ends))
     console.print(grid)
     console.print(
         f"Primaire : {outcome.plan.leader} → {outcome.plan.target}, timeline "

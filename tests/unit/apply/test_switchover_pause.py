@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import signal
+import threading
+import time
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
 
+from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import paused
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
-from citadelle.clients import pgbouncer
-from citadelle.clients.pgbouncer import AdminCommand
 from tests.laboratory import PGBOUNCER
 from tests.unit import fake_poolers
 from tests.unit.factory import CLUSTER
-from tests.unit.fake_poolers import DATABASES, Scene
+from tests.unit.fake_poolers import DATABASES, Console, Scene
 
 HOME = Home(Path("nowhere"))
 IMPATIENT = DrainOptions(DrainTimeout(0))
@@ -53,14 +55,9 @@ def test_body_that_fails_resumes(scene: Scene, error: BaseException) -> None:
     assert (scene.paused, verbs(scene)[-1]) == (set(), "disarm")
 
 
-def test_late_pause_resumes_all(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_late_pause_resumes_all(scene: Scene) -> None:
     """One long transaction on one pooler: the others are let go too, and the message says so."""
-
-    def give(orders: Sequence[AdminCommand], seconds: float, _idle: object) -> list[AdminCommand]:
-        scene.give(orders, seconds)
-        return [orders[-1]]
-
-    monkeypatch.setattr(pgbouncer, "send_commands", give)
+    scene.busy.add((PGBOUNCER[-1], "app_ro"))
     expected = f"{PGBOUNCER[-1]}/app_ro .plus de 2 s.*Rien n'a été changé"
     with pytest.raises(CitadelleError, match=expected), paused(CLUSTER, Steps(), wait=IMPATIENT):
         scene.events.append("body")
@@ -71,13 +68,12 @@ def test_late_pause_resumes_all(scene: Scene, monkeypatch: pytest.MonkeyPatch) -
 
 def test_order_that_never_came_is_no_problem(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     """RESUME of what was not paused yet: PgBouncer says so, and that is success."""
+    run = Console.run
 
-    def nothing(
-        orders: Sequence[AdminCommand], _seconds: float, _idle: object
-    ) -> list[AdminCommand]:
-        return list(orders)
+    def refuse(console: Console, verb: str, names: Iterable[str]) -> list[str]:
+        return ["no such database: app"] if verb == "PAUSE" else run(console, verb, names)
 
-    monkeypatch.setattr(pgbouncer, "send_commands", nothing)
+    monkeypatch.setattr(Console, "run", refuse)
     with (
         pytest.raises(CitadelleError, match="PAUSE impossible"),
         paused(CLUSTER, Steps(), wait=IMPATIENT),
@@ -162,9 +158,10 @@ def test_pooler_paused_on_purpose_stops_everything(scene: Scene) -> None:
     assert scene.events == []
 
 
-def test_pause_waits_for_logins(scene: Scene) -> None:
+def test_pause_waits_for_logins(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     """A connection being opened when PAUSE comes is a failed login for PgBouncer."""
-    scene.logins = [3, 0, 0, 0]
+    monkeypatch.setattr(pause, "QUIET_SECONDS", 5)
+    scene.logins = ["app", "app", ""]
     with paused(CLUSTER, Steps()):
         asked = len(scene.logins)
 
@@ -173,11 +170,67 @@ def test_pause_waits_for_logins(scene: Scene) -> None:
 
 def test_pause_does_not_wait_for_ever_for_logins(scene: Scene) -> None:
     """PostgreSQL that does not answer: nothing is paused."""
-    scene.logins = [1] * 1000
+    scene.logins = ["app"] * 1000
     with pytest.raises(CitadelleError, match="Calme"), paused(CLUSTER, Steps()):
         pass
 
     assert "PAUSE" not in verbs(scene)
+
+
+def test_database_that_opens_a_connection_is_paused_afterwards(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The login began after the moment of calm."""
+    monkeypatch.setattr(pause, "QUIET_SECONDS", 5)
+    scene.logins = ["", "", "app", "app"]
+    with paused(CLUSTER, Steps()):
+        sent = [event.split()[1] for event in scene.events if event.endswith(PGBOUNCER[0])]
+
+    assert sent == ["app_ro", "app"]
+
+
+def test_logins_in_turn_do_not_prevent_the_pause(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Among many busy databases, one is always opening a connection."""
+    monkeypatch.setattr(pause, "QUIET_SECONDS", 0.5)
+    scene.logins = ["app", "app_ro"] * 1000
+    with paused(CLUSTER, Steps()):
+        assert len(scene.paused) == EVERYTHING
+
+
+def test_databases_in_use_wait_for_no_other(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    """All are paused; the one in use last, on whichever pooler, and it is resumed first."""
+    for number in range(500):
+        monkeypatch.setitem(DATABASES, f"base{number}", CLUSTER.settings.haproxy_rw_port)
+    scene.idle.add((PGBOUNCER[0], "base250"))
+    with paused(CLUSTER, Steps()):
+        assert len(scene.paused) == len(PGBOUNCER) * len(DATABASES)
+        assert scene.events[-1] == f"PAUSE base250 {PGBOUNCER[0]}"
+        scene.events.clear()
+
+    assert next(e for e in scene.events if PGBOUNCER[0] in e) == f"RESUME base250 {PGBOUNCER[0]}"
+    assert scene.paused == set()
+
+
+@pytest.mark.usefixtures("heard")
+def test_interrupted_pause_is_resumed(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ctrl-C, twice, while a PAUSE is on its way: RESUME must not overtake it."""
+    run = Console.run
+
+    def slow(console: Console, verb: str, names: Iterable[str]) -> list[str]:
+        for _ in range(2 if (verb, console.pooler) == ("PAUSE", PGBOUNCER[0]) else 0):
+            time.sleep(0.1)
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            time.sleep(0.1)
+        return run(console, verb, names)
+
+    monkeypatch.setattr(Console, "run", slow)
+    with pytest.raises(KeyboardInterrupt), paused(CLUSTER, Steps()):
+        pass
+
+    assert f"RESUME app {PGBOUNCER[0]}" in scene.events
+    assert scene.paused == set()
 
 
 def test_left_never_outlives_the_timers(scene: Scene) -> None:

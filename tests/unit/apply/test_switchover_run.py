@@ -188,7 +188,11 @@ def test_readers_wait_for_the_load_balancers(cluster: Cluster) -> None:
     assert "des lecteurs ont pu voir une erreur" in str(problem)
     assert cluster.scene.paused == set()
     resumed = [event for event in cluster.scene.events if event.startswith("RESUME")]
-    assert resumed[:2] == fake_poolers.each("RESUME app")
+    assert {*resumed[:4]} == {
+        *fake_poolers.each("RESUME app"),
+        *fake_poolers.each("RESUME app_session"),
+    }
+    assert sorted(resumed[4:]) == fake_poolers.each("RESUME app_ro")
 
 
 def test_unsafe_changes_nothing(cluster: Cluster) -> None:

@@ -56,7 +56,9 @@ def sh(box: Path, script: str, *arguments: str) -> int:
 
 def timer(box: Path) -> int:
     """Let a timer run to its end."""
-    return sh(box, TIMER, str(box / "token"), TOKEN, "3", "/run/pgbouncer", "6432", *DATABASES)
+    databases = [Database("pgbouncer1", name, False, False) for name in DATABASES]
+    _, *arguments = timer_arguments(Timers(CLUSTER.topology, TOKEN), databases, "pgbouncer1", 3)
+    return sh(box, TIMER, str(box / "token"), *arguments)
 
 
 def orders(box: Path) -> list[str]:
@@ -114,15 +116,25 @@ def test_refused_resume_is_tried_again(box: Path) -> None:
     tool(box, "psql", 'echo x >> "$LOG"; [ "$(wc -l < "$LOG")" -ge 3 ]')
     timer(box)
 
-    assert len(orders(box)) == 2 + len(DATABASES)
+    assert len(orders(box)) == 3
 
 
-def test_not_paused_is_not_tried_again(box: Path) -> None:
-    """PgBouncer refuses a RESUME of what runs: there is nothing to do."""
-    tool(box, "psql", 'echo x >> "$LOG"; echo "ERROR:  database app is not paused" >&2; exit 1')
+@pytest.mark.parametrize("said", ["database app is not paused", "no such database: app"])
+def test_not_paused_is_not_tried_again(box: Path, said: str) -> None:
+    """PgBouncer refuses a RESUME of what runs or is gone: one psql has done all that can be."""
+    tool(box, "psql", f'echo x >> "$LOG"; echo "ERROR:  {said}" >&2; exit 1')
     timer(box)
 
-    assert len(orders(box)) == len(DATABASES)
+    assert len(orders(box)) == 1
+
+
+def test_connection_lost_halfway_is_tried_again(box: Path) -> None:
+    """A harmless refusal does not hide it."""
+    said = "ERROR:  database app is not paused\nconnection to server was lost"
+    tool(box, "psql", f'[ -e "$LOG" ] || echo "{said}" >&2; echo x >> "$LOG"')
+    timer(box)
+
+    assert len(orders(box)) == 2
 
 
 def test_armed_sees_a_living_timer(box: Path) -> None:
@@ -160,7 +172,8 @@ def test_timer_knows_its_own_databases() -> None:
     databases = [Database(pooler, "app", False, False) for pooler in ("pgbouncer1", "pgbouncer2")]
     arguments = timer_arguments(Timers(CLUSTER.topology, TOKEN), databases, "pgbouncer1")
 
-    assert arguments[1:3] + arguments[5:] == [TOKEN, str(resume_timer.TIMER_SECONDS), "app"]
+    assert arguments[1:3] == [TOKEN, str(resume_timer.TIMER_SECONDS)]
+    assert arguments[5:] == ["--command=RESUME app"]
     secrets = [s.reveal() for s in CLUSTER.settings.secrets().values()]
     assert not any(secret in argument for secret in secrets for argument in arguments)
 

@@ -35,6 +35,8 @@ LOOKUP = "postgres"
 PERIOD_SECONDS, CALM_SECONDS = 2, 0.01
 # The replicas get this long to replay a change.
 REPLAY_SECONDS = 0.5
+# After so many RECONNECT, a login may have begun: the pools are read again.
+AT_ONCE = 20
 CONNECTED = ("sv_active", "sv_idle", "sv_used", "sv_tested")
 # The OIDs of pg_db_role_setting, and of pg_stat_get_tuples_inserted, _updated and _deleted.
 CATALOG, COUNTERS = 2964, (1931, 1932, 1933)
@@ -85,19 +87,23 @@ class Watch:
                     if self._may_have_changed(lookup):
                         self._read(lookup, entries, pools)
                 else:
-                    self._forget_unused(console, entries, pools)
+                    self._forget_unused(console, entries)
                 self._reconnect(console)
                 time.sleep(PERIOD_SECONDS)
 
-    def _forget_unused(
-        self, console: Console, entries: Sequence[Row], pools: Sequence[Row]
-    ) -> None:
+    def _forget_unused(self, console: Console, entries: Sequence[Row]) -> None:
         """Reconnect no entry that has or awaits a connection, as after a switchover."""
         self.counters = []
-        unused = {row["name"] for row in entries if row["paused"] != "1"}
-        for name in self.unwatched & unused - _with(pools, *CONNECTED, "sv_login", "cl_waiting"):
-            console.ask(f"RECONNECT {quoted(name)}")
-            self.unwatched.remove(name)
+        due = self.unwatched & {row["name"] for row in entries if row["paused"] != "1"}
+        while due:
+            pools = console.ask("SHOW POOLS")
+            pooled = {row["database"] for row in pools}
+            self.unwatched -= due - pooled  # an entry without a pool remembers nothing
+            due &= pooled - _with(pools, *CONNECTED, "sv_login", "cl_waiting")
+            for name in sorted(due)[:AT_ONCE]:
+                console.ask(f"RECONNECT {quoted(name)}")
+                due.remove(name)
+                self.unwatched.remove(name)
 
     def _may_have_changed(self, lookup: Console) -> bool:
         """Where the audit trail keeps every read, ask the statistics, which may lag by 10 s."""
@@ -121,18 +127,19 @@ class Watch:
         # RECONNECT fails a login in progress, after which PgBouncer refuses clients for a moment.
         end = time.monotonic() + PERIOD_SECONDS
         while due and time.monotonic() < end:
-            if calm := due - _with(console.ask("SHOW POOLS"), "sv_login"):
-                name = calm.pop()
+            calm = due - _with(console.ask("SHOW POOLS"), "sv_login")
+            for name in sorted(calm)[:AT_ONCE]:
                 console.ask(f"RECONNECT {quoted(name)}")
                 due.remove(name)
                 self.stale.remove(name)
-            else:
+            if not calm:
                 time.sleep(CALM_SECONDS)
 
 
 def _primary_answers(entries: Sequence[Row], pools: Sequence[Row]) -> bool:
     ports = {row["port"] for row in entries if row["name"] == LOOKUP and row["paused"] != "1"}
-    return any(row["port"] in ports and row["name"] in _with(pools, *CONNECTED) for row in entries)
+    connected = _with(pools, *CONNECTED)
+    return any(row["port"] in ports and row["name"] in connected for row in entries)
 
 
 def _account() -> list[str]:

@@ -73,3 +73,19 @@ def test_unused_entry_forgets_its_settings_once(watched):
 def test_trail_of_every_read_is_spared(watched):
     """The catalog is read again only when its counters have moved."""
     assert watched(SERVING, audited="ddl,role,read,function").reads == 1
+
+
+def test_many_entries_cost_only_those_with_a_pool():
+    """And one that begins a login while the others are reconnected is spared."""
+    names, sent = [f"base{number:03}" for number in range(500)], []
+
+    def ask(order):
+        if order != "SHOW POOLS":
+            return sent.append(order.split('"')[1])
+        rows = [dict.fromkeys(STATES, "0") | {"database": name} for name in names[:50]]
+        return [*rows[:-1], rows[-1] | {"sv_login": str(int(bool(sent)))}]
+
+    watch = role_settings.Watch(unwatched={*names})
+    watch._forget_unused(SimpleNamespace(ask=ask), [{"name": n, "paused": "0"} for n in names])
+
+    assert (sent, watch.unwatched) == (names[:49], {names[49]})

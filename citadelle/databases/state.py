@@ -15,6 +15,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.model.catalog import DBA, GROUP_PROFILES, Database, Profile, Role, refusal
 from citadelle.model.settings import Settings, tuning
 from citadelle.model.topology import Topology
+from citadelle.model.validation import catalog_rules
 
 DATABASE, ROLE, SLOT = "base", "rôle", "slot"
 Key = tuple[str, str]
@@ -236,8 +237,16 @@ def lost(s: Settings, state: State) -> Iterator[str]:
                 )
 
 
+def over_limit(s: Settings, state: State) -> Iterator[str]:
+    """Yield a refusal if too many databases are declared and one of them is still to be created."""
+    absent = (one for one in s.catalog.databases if one.name not in state.databases)
+    if new := [one for one in absent if not state.vanished((DATABASE, one.name))]:
+        yield from (refusal(new[-1].line, text) for text in catalog_rules.too_many(s))
+
+
 def conflicts(s: Settings, state: State) -> Iterator[str]:
-    """Yield the declarations that contradict an existing object and cannot be applied in place."""
+    """Yield the declarations that cannot be applied, given the objects that exist."""
+    yield from over_limit(s, state)
     for role in s.catalog.roles:
         # A role that became a superuser after its declaration is drift.
         if state.roles.get(role.name) and (ROLE, role.name) not in state.applied:

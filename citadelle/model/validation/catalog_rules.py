@@ -19,6 +19,9 @@ PACKAGES = {"pg_cron": "cron", "pg_partman": "partman", "timescaledb": "timescal
 PACKAGES |= dict.fromkeys(("postgis", "postgis_raster", "postgis_topology"), "postgis-3")
 # This many connections must remain for direct clients when every pool has its guaranteed size.
 DIRECT = 20
+# The largest number of databases that is supported (docs/bases.md). It is no error here, since a
+# cluster that already has more must go on: only the creation of another one is refused.
+MAX_DATABASES = 500
 
 
 def errors(topology: Topology) -> Iterator[str]:
@@ -36,6 +39,15 @@ def errors(topology: Topology) -> Iterator[str]:
     yield from _derived_name_clashes(s)
     yield from ldap_auth.errors(s)
     yield from _connections(topology)
+
+
+def too_many(s: Settings) -> Iterator[str]:
+    """Yield, in French, that more databases are declared than are supported."""
+    if (count := len(s.catalog.databases)) > MAX_DATABASES:
+        yield (
+            f"{count} bases sont déclarées, pour {MAX_DATABASES} prises en charge au plus : aucune "
+            "autre n'est créée. Déclarez celles qui sont en trop dans un autre cluster."
+        )
 
 
 def _is_reserved(name: str) -> bool:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from citadelle.databases import state
 from citadelle.databases.state import DATABASE, REMOVED, ROLE, SLOT, State
+from citadelle.model.validation import catalog_rules, inventory_rules
 from tests.unit import factory
 
 WITH = factory.topology(databases="databases: {labo: {slots: {s: {role: cdc}}}}")
@@ -68,3 +69,16 @@ def test_role_made_superuser_after_its_declaration_is_no_conflict():
     assert "superutilisateur" in "".join(
         state.conflicts(WITH.settings, replace(THERE, roles=roles))
     )
+
+
+def test_database_beyond_the_limit_is_refused_unless_it_exists(monkeypatch):
+    """A cluster that already has too many only gets a warning, even if one has vanished."""
+    new = replace(THERE, databases={"app": {"oid": 1}})
+    monkeypatch.setattr(catalog_rules, "MAX_DATABASES", 2)
+    assert [*state.conflicts(WITH.settings, new)] == []
+
+    monkeypatch.setattr(catalog_rules, "MAX_DATABASES", 1)
+    assert "2 bases sont déclarées, pour 1" in "".join(state.conflicts(WITH.settings, new))
+    assert [*state.conflicts(WITH.settings, APPLIED)] == []
+    assert [*state.conflicts(WITH.settings, replace(APPLIED, databases=new.databases))] == []
+    assert "2 bases sont déclarées" in "".join(inventory_rules.warnings(WITH))

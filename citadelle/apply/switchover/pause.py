@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent import futures
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 from citadelle.apply.switchover import drain, resume_timer
 from citadelle.apply.switchover.drain import Drain, DrainOptions
@@ -88,34 +89,39 @@ class Pause:
         """Resume the ``wanted`` databases; by default, all those that are still paused."""
         problems: list[str] = []
 
-        def send(pooler: str, databases: Sequence[Database]) -> None:
-            since = {d.name: (d, self.held.pop(d)) for d in databases}
-            try:
-                for batch in batches(since):
-                    errors = set(self.consoles[pooler].run("RESUME", batch))
-                    for database, start in map(since.__getitem__, batch):
-                        self.durations[database] = time.monotonic() - start
-                        if (late := f"database {database.name} {NOT_PAUSED}") in errors:
-                            errors.remove(late)
-                            self.expired.append(database)
-                    if errors:
-                        problems.append(f"{pooler} ({min(errors)})")
-                        self.unreached.add(pooler)
-            except CitadelleError as error:
-                problems.append(f"{pooler} ({error})")
-                self.unreached.add(pooler)
+        def outlast() -> None:
+            """Keep the timers from firing while a slow pooler resumes its unused databases."""
+            if self.left() < self.limit / 2:
+                self.renew()
 
         # After Ctrl-C, a PAUSE may still be on its way.
         futures.wait(self.sending)
         self.sending.clear()
         chosen = [d for d in self.held if wanted(d)]
         chosen.sort(key=lambda d: (d.name != LOOKUP, d not in self.used))
-        self.on_each_pooler(chosen, send)
+        self.on_each_pooler(chosen, partial(self._resume_on, problems), outlast)
         if problems:
             raise CitadelleError(
                 f"RESUME refusé : {', '.join(problems)}. Le minuteur de reprise le fera dans "
                 f"{self.limit} s au plus ; vérifiez avec « invoke status »."
             )
+
+    def _resume_on(self, problems: list[str], pooler: str, databases: Sequence[Database]) -> None:
+        since = {d.name: (d, self.held.pop(d)) for d in databases}
+        refusals: set[str] = set()
+        try:
+            for batch in batches(since):
+                refusals.update(self.consoles[pooler].run("RESUME", batch))
+                for database, start in (since[name] for name in batch):
+                    self.durations[database] = time.monotonic() - start
+                    if (late := f"database {database.name} {NOT_PAUSED}") in refusals:
+                        refusals.remove(late)
+                        self.expired.append(database)
+        except CitadelleError as error:
+            refusals = {str(error)}
+        if refusals:
+            problems.append(f"{pooler} ({min(refusals)})")
+            self.unreached.add(pooler)
 
     def left(self) -> float:
         """Return how many seconds remain before the clients must be resumed."""

@@ -233,6 +233,23 @@ def test_interrupted_pause_is_resumed(scene: Scene, monkeypatch: pytest.MonkeyPa
     assert scene.paused == set()
 
 
+def test_slow_resume_renews_the_timers(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They would otherwise fire first, and the operator be told of errors that nobody saw."""
+    run, renewed = Console.run, threading.Event()
+
+    def slow(console: Console, verb: str, names: Iterable[str]) -> list[str]:
+        renewed.wait(5)
+        return run(console, verb, names)
+
+    with paused(CLUSTER, Steps()) as held:
+        monkeypatch.setattr(Console, "run", slow)
+        monkeypatch.setattr(fake_poolers.Switch, "renew", lambda _: renewed.set())
+        held.deadline = time.monotonic() + 1
+
+    assert renewed.is_set()
+    assert scene.paused == set()
+
+
 def test_left_never_outlives_the_timers(scene: Scene) -> None:
     """What is left for the body ends before the containers' timers do."""
     with paused(CLUSTER, Steps()) as held:

@@ -29,6 +29,7 @@ from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.deploy.images import freshness, image_build
 from citadelle.machines import dns, pooled_path, preflight
 from citadelle.model.cluster import Cluster
+from citadelle.model.validation import catalog_rules
 from citadelle.observe import operations, routes, status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
@@ -108,6 +109,10 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
 
 
 def _check_declared(cluster: Cluster, plan: Plan) -> None:
+    for problem in catalog_rules.too_many(cluster.settings):
+        # A first start would create every database; on a running cluster, `declared.check` decides.
+        if not plan.online and not preflight.nodes_with_data(cluster):
+            raise CitadelleError(problem)
     for problem in plan.observed.unstartable:
         raise CitadelleError(problem)
     if plan.observed.declarations and (leader := plan.observed.health.leader):

@@ -28,14 +28,16 @@ from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain, wait_until
-from citadelle.clients import engine, haproxy, pgbouncer, postgres
+from citadelle.clients import engine, haproxy, pgbouncer, pgbouncer_batch, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
-from citadelle.clients.pgbouncer import AdminCommand, Connection
+from citadelle.clients.pgbouncer import Connection, Database
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift
-from citadelle.model.parsing.quoting import console_word
+
+# Pauses some pools, and returns those that are still busy after so many seconds.
+Hold = Callable[[float], list[Database]]
 
 # After `--drain`, connections that have been idle for this long are closed, stage by stage. An
 # application's pool notices a closed idle connection and opens another, without an error. A client
@@ -306,17 +308,21 @@ def _restart_pooler(operation: OperationContext, action: Action) -> None:
             # Open every console before SHUTDOWN, which closes the port to new connections. An open
             # console keeps the process alive until it is restarted.
             console = stack.enter_context(pgbouncer.closing_console(operation.cluster, node))
-            waiting = [
-                AdminCommand(
-                    d,
-                    f"PAUSE {console_word(d.name)}",
-                    stack.enter_context(pgbouncer.closing_console(operation.cluster, node)),
-                )
-                for d in pgbouncer.databases(topology, node, console, sessions=True)
-            ]
+            sender = stack.enter_context(pgbouncer_batch.console(operation.cluster, node))
+            known = pgbouncer.databases(topology, node, console, sessions=True)
+
+            def hold(sessions: bool, seconds: float) -> list[Database]:
+                """Pause the pools of one mode; return those in which a transaction goes on."""
+                entries = [d for d in known if d.session == sessions]
+                try:
+                    sender.run("PAUSE", [d.name for d in entries])
+                    return pgbouncer.await_drained({node: console}, entries, seconds)
+                except CitadelleError:
+                    return entries
+
             try:
                 pgbouncer.close_port(console)
-                left = _drain(operation, node, console, [o for o in waiting if o.database.session])
+                left = _drain(operation, node, console, partial(hold, True))
             except BaseException:
                 # Its port stays closed to new clients until a restart, and no check sees it.
                 _renew(operation, action, topology.services(node))
@@ -325,19 +331,17 @@ def _restart_pooler(operation: OperationContext, action: Action) -> None:
             f"{node} : {'fermeture' if action.kind is Kind.STOP else 'redémarrage'}"
         ):
             if left:
-                _cut(operation, node, left, [o for o in waiting if not o.database.session])
+                _cut(operation, node, left, partial(hold, False))
             _renew(operation, action, topology.services(node))
 
 
 def _drain(
-    operation: OperationContext, node: str, console: Connection, pause_sessions: list[AdminCommand]
+    operation: OperationContext, node: str, console: Connection, pause_sessions: Hold
 ) -> int:
     """Wait for clients to leave, then close the idle ones; return how many are left."""
     late = left = _wait_gone(console, operation.drain_seconds)
     if late:
-        entries = [
-            order.database for order in pgbouncer.send_commands(pause_sessions, pause.SENT_SECONDS)
-        ]
+        entries = pause_sessions(pause.SENT_SECONDS)
         if not drain.end_sessions(
             operation.cluster, {node: console}, entries, _last_wait(operation)
         ):
@@ -380,8 +384,8 @@ def _last_wait(operation: OperationContext) -> float:
     return max(PAUSE_SECONDS, min(most, HELD_SECONDS))
 
 
-def _cut(operation: OperationContext, node: str, left: int, waiting: list[AdminCommand]) -> None:
+def _cut(operation: OperationContext, node: str, left: int, pause_others: Hold) -> None:
     """Let transactions end before the connections are closed, and note what clients will see."""
-    late = pgbouncer.send_commands(waiting, _last_wait(operation))
+    late = pause_others(_last_wait(operation))
     how = "peut-être dans une transaction" if late else "entre deux transactions"
     operation.notes.append(f"{node} : {left} clients sans répit, coupés {how} : une erreur chacun.")

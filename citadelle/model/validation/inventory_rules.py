@@ -13,6 +13,7 @@ from citadelle.model.network.flows import published
 from citadelle.model.settings import tuning
 from citadelle.model.topology import PUBLISHED, Topology, address_share
 from citadelle.model.topology.inventory import KINDS, TITLES, Node, kind_of, refusal
+from citadelle.model.validation import catalog_rules
 
 # etcd needs a majority, so an even number costs a machine and tolerates no more failures. More than
 # five members or nine PostgreSQL nodes are untested; each kind has ten addresses (FIRST_HOST).
@@ -300,6 +301,7 @@ WARNED = (
     _endpoints_are_in_each_site,
     _synchronous_link_costs,
     lambda topology: tuning.memory_warnings(topology.settings),
+    lambda topology: catalog_rules.too_many(topology.settings),
 )
 
 

@@ -1,0 +1,48 @@
+"""Test both paths by which a load balancer takes a pooler to PostgreSQL on another machine."""
+
+import psycopg
+import pytest
+
+from citadelle.clients import connect
+from citadelle.machines.pooled_path import VARIABLE
+from tests.machines._cluster import invoke, primary
+from tests.operator import change_env
+
+pytestmark = pytest.mark.disruptive
+
+
+def seen(cluster):
+    """Return the two ends of a connection of pgbouncer1, as the primary sees them."""
+    point = cluster.topology.endpoint("pooled", "pgbouncer1")
+    way = connect.parameters(cluster, "pooled_session") | {"host": point.host, "port": point.port}
+    with psycopg.connect(**way) as client:
+        return client.execute(
+            "SELECT host(inet_client_addr()), host(inet_server_addr())"
+        ).fetchone()
+
+
+def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
+    """The primary is on srv2, and haproxy1 shares srv1 with pg1, whose address it takes."""
+    topology, srv1 = cluster.topology, lab.hosts["srv1"]
+    direct = tuple(str(topology.address(node, "pg")) for node in ("pg1", "pg2"))
+    tunnel = (str(topology.address("pgbouncer1", "pool")), "127.0.0.1")
+    primary(cluster, "pg2")
+    assert seen(cluster) == direct
+
+    change_env(cluster.home, **{VARIABLE: "tunnel"})
+    invoke(cluster, "up")
+    assert seen(cluster) == tunnel
+    assert f"{VARIABLE}=direct" in invoke(cluster, "doctor")
+
+    change_env(cluster.home, **{VARIABLE: "direct"})
+    rule = f"to {lab.hosts['srv3'].address} ipproto tcp dport {cluster.settings.pg_port} prohibit"
+    srv1.sh(f"ip rule add {rule}")
+    try:
+        assert "srv1 n'atteint pas le port" in " ".join(invoke(cluster, "up", code=2).split())
+    finally:
+        srv1.sh(f"ip rule del {rule}")
+    assert seen(cluster) == tunnel
+
+    invoke(cluster, "up")
+    assert seen(cluster) == direct
+    primary(cluster, "pg1")

@@ -6,7 +6,7 @@ import fcntl
 import hashlib
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
@@ -20,6 +20,37 @@ def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
     The temporary name is fixed, so a killed run leaves at most one such file. Missing parent
     directories are created.
     """
+    with _written(path, data, mode) as temporary:
+        temporary.replace(path)
+
+
+def replace_verified(path: Path, data: bytes, is_right: Callable[[bytes], bool]) -> None:
+    """Do as `replace` (mode 0600), once ``is_right`` has accepted what was read back from disk.
+
+    The file keeps its owner. The rename is flushed, so that a power cut cannot reorder two calls.
+
+    Raises:
+        CitadelleError: when it is refused; the old file is then untouched.
+    """
+    with _written(path, data, 0o600) as temporary:
+        if not is_right(temporary.read_bytes()):
+            raise CitadelleError(
+                f"{path} ne rend pas ce qu'on y a mis, et n'a pas été remplacé : disque "
+                "défaillant ?"
+            )
+        with suppress(OSError):  # only root can give a file away, as under sudo
+            like = (path if path.exists() else path.parent).stat()
+            os.chown(temporary, like.st_uid, like.st_gid)
+        temporary.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)
+
+
+@contextmanager
+def _written(path: Path, data: bytes, mode: int) -> Iterator[Path]:
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f"{path.name}.partial")
     temporary.unlink(missing_ok=True)
@@ -29,7 +60,7 @@ def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
             stream.write(data)
             stream.flush()
             os.fsync(stream.fileno())  # without it, a crash could leave the renamed file empty
-        temporary.replace(path)
+        yield temporary
     finally:
         temporary.unlink(missing_ok=True)
 

@@ -39,6 +39,11 @@ class Home:
         return self.path / ".env"
 
     @property
+    def keyring(self) -> Path:
+        """The operators and the key of the secrets; it exists only if these are encrypted."""
+        return self.path / "trousseau.txt"
+
+    @property
     def machines(self) -> Path:
         """The inventory of machines and nodes."""
         return self.path / "machines.yml"
@@ -62,6 +67,11 @@ class Home:
     def applied(self) -> Path:
         """The digest of the files that were last applied from here."""
         return self.build / "applique"
+
+    @property
+    def applied_here(self) -> Path:
+        """A copy of `applied` that git does not share: they differ after a pull."""
+        return self.build / "applique-ici"
 
     @property
     def applied_version(self) -> Path:

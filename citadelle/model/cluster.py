@@ -9,7 +9,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.catalog import catalog_file
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, keyring, repository
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Inventory
@@ -41,6 +41,8 @@ class Cluster:
     @classmethod
     def load(cls, home: Home) -> Cluster:
         """Return the cluster of a home, as its files describe it now."""
+        if keyring.exists(home):
+            repository.refuse_conflicts(home)
         settings = env_file.load(home.env_file)
         settings = dataclasses.replace(settings, declared=catalog_file.load(home.databases))
         return cls(validated_topology(settings, env.load_inventory(home)), home)

@@ -8,12 +8,14 @@ import secrets
 import stat
 import string
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.model.env import env_file, migration
+from citadelle.model.env import encrypted_values, env_file, keyring, migration
+from citadelle.model.env.keyring import Form, Keyring
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology import inventory
 
@@ -37,6 +39,8 @@ def create(home: Home, overrides: Mapping[str, str] | None = None) -> bool:
     """
     if home.env_file.exists():
         return False
+    if keyring.exists(home):
+        env_file.read(home.env_file)  # it says where to find the lost file
     _write(home.env_file, fill_example(EXAMPLE.read_text(encoding="utf-8"), overrides or {}), 0o600)
     return True
 
@@ -89,7 +93,7 @@ def migrate(home: Home) -> tuple[list[str], list[str]]:
         return [], []
     env_file.refuse_lost(home.env_file, missing)
     create_inventory(home)
-    text, before = env_file.text(home.env_file), home.env_file.stat()
+    text = env_file.text(home.env_file)
     values = env_file.read(home.env_file).values
     renewed = migration.outdated_defaults(values) if retired else []
     missing += renewed
@@ -97,8 +101,7 @@ def migrate(home: Home) -> tuple[list[str], list[str]]:
     if missing:
         example = _excerpt(EXAMPLE.read_text(encoding="utf-8"), missing)
         text += ADDED + fill_example(example, env_file.with_defaults(values))
-    _write(home.env_file, text, stat.S_IMODE(before.st_mode))
-    os.chown(home.env_file, before.st_uid, before.st_gid)
+    _rewrite(home, text)
     return missing, list(retired)
 
 
@@ -108,11 +111,59 @@ def change(home: Home, values: Mapping[str, str]) -> None:
     Raises:
         CitadelleError: when the file would not be valid any more; nothing was changed then.
     """
-    found, before = env_file.read(home.env_file).values, home.env_file.stat()
-    text = env_file.replace_values(env_file.text(home.env_file), values)
-    if absent := {name: value for name, value in values.items() if name not in found}:
-        text += "\n" + fill_example(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
+    lines = env_file.read(home.env_file)
+    found = env_file.clear_values(home, lines)
+    text = _with_values(env_file.text(home.env_file), lines.values, values)
     env_file.parse(env_file.with_defaults({**found, **values}))
+    if ring := keyring.load(home):
+        store(home, ring, values)
+    else:
+        _rewrite(home, text)
+
+
+def store(home: Home, ring: Keyring | None, values: Mapping[str, str]) -> None:
+    """Write variables without validating them, encrypted by ``ring`` if there is one.
+
+    An unchanged secret keeps its ciphertext. The file is read back before it replaces the old one.
+    """
+    before = env_file.read(home.env_file).values
+    wanted = {name: _stored(ring, name, one, before.get(name)) for name, one in values.items()}
+    changed = {name: one for name, one in wanted.items() if before.get(name) != one}
+
+    def is_right(written: bytes) -> bool:
+        found = env_file.parse_lines(written.decode(errors="replace"))
+        return (found.values, found.problems) == (before | changed, []) and all(
+            encrypted_values.decrypt(ring, name, found.values[name]) == (value, Form.CURRENT)
+            for name, value in values.items()
+            if ring
+        )
+
+    if changed or ring is None:
+        text = _with_values(env_file.text(home.env_file), before, changed, comments=True)
+        files.replace_verified(home.env_file, text.encode(), is_right)
+
+
+def _stored(ring: Keyring | None, name: str, value: str, before: str | None) -> str:
+    if ring is None:
+        return value
+    with suppress(ValueError):  # a damaged value is replaced
+        if before and encrypted_values.decrypt(ring, name, before) == (value, Form.CURRENT):
+            return before
+    return encrypted_values.encrypt(ring, name, value)
+
+
+def _with_values(
+    text: str, present: Collection[str], values: Mapping[str, str], *, comments: bool = False
+) -> str:
+    text = env_file.replace_values(text, values, comments=comments)
+    if absent := {name: value for name, value in values.items() if name not in present}:
+        text += "\n" + fill_example(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
+    return text
+
+
+def _rewrite(home: Home, text: str) -> None:
+    """Replace ``.env``, keeping its mode and owner."""
+    before = home.env_file.stat()
     _write(home.env_file, text, stat.S_IMODE(before.st_mode))
     os.chown(home.env_file, before.st_uid, before.st_gid)
 

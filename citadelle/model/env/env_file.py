@@ -19,7 +19,8 @@ from dotenv.parser import Binding, parse_stream
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import INSTALLED, ROOT, Home
-from citadelle.model.env import migration
+from citadelle.model.env import encrypted_values, keyring, migration, repository
+from citadelle.model.env.keyring import Form, Keyring
 from citadelle.model.parsing import passwords, spelling
 from citadelle.model.settings import FIELDS, KINDS, Settings
 from citadelle.model.settings.rules import RULES
@@ -47,13 +48,52 @@ def load(env_file: Path) -> Settings:
         CitadelleError: with one line per problem, or when other accounts may read the file.
     """
     found = read(env_file)
-    values = found.values
+    values = clear_values(Home(env_file.parent), found)
     refuse_lost(env_file, FIELDS.keys() - values.keys())
     if migration.retired(values):
         # These placeholders are never delivered: that needs a CA, which `invoke certs` only issues
         # once .env has real secrets.
         values = {name: secrets.token_urlsafe() for name in migration.LATER_SECRETS} | values
     return parse(with_defaults(values), found.numbers)
+
+
+def clear_values(home: Home, found: Lines) -> dict[str, str]:
+    """Return the variables with their secrets decrypted.
+
+    Raises:
+        CitadelleError: naming each line whose secret is unreadable, or is not encrypted as it must.
+    """
+    ring = keyring.load(home)
+    values = decrypt(home, ring, found)
+    _refuse(
+        [
+            f"ligne {found.numbers[name]} : {name} est {form} : lancez « invoke secrets.encrypt » "
+            "avant tout commit."
+            for name, (_, form) in values.items()
+            if ring and not ring.accepts(form)
+        ]
+    )
+    return {name: value for name, (value, _) in values.items()}
+
+
+def decrypt(home: Home, ring: Keyring | None, found: Lines) -> dict[str, tuple[str, Form]]:
+    """Return each variable's value and stored form; raise CitadelleError if one is unreadable."""
+    values, problems = {}, []
+    for name, stored in found.values.items():
+        where = f"ligne {found.numbers[name]} : {name}"
+        if ring is None and encrypted_values.is_encrypted(stored):
+            raise keyring.missing(home, f".env : {where}")
+        try:
+            values[name] = (
+                encrypted_values.decrypt(ring, name, stored) if ring else (stored, Form.CLEAR)
+            )
+        except ValueError as problem:
+            problems.append(
+                f"{where} : {problem} ; rien n'est régénéré. Reprenez la ligne de git (« git log "
+                f"-p .env ») ou du coffre, ou redonnez sa valeur à « invoke secrets.set {name} »."
+            )
+    _refuse(problems)
+    return values
 
 
 def defaults() -> dict[str, str]:
@@ -102,8 +142,10 @@ def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
 
 
 def read(env_file: Path) -> Lines:
-    """Return the file's variables, unvalidated; raise CitadelleError for malformed lines."""
+    """Return the file's variables as stored; raise CitadelleError for malformed lines."""
     content, guessed = _open(env_file)
+    if keyring.exists(Home(env_file.parent)):
+        repository.refuse_conflict(env_file.name, content.encode())
     found = parse_lines(content, guessed=guessed)
     _refuse(found.problems)
     return found
@@ -116,6 +158,9 @@ def text(env_file: Path) -> str:
 
 def _open(env_file: Path) -> tuple[str, bool]:
     """Check that the file exists and is private, then decode it by :func:`spelling.decoded`."""
+    encrypted = keyring.exists(Home(env_file.parent))
+    if encrypted and not env_file.is_file():
+        raise CitadelleError(f"{env_file.name} absent ; rien n'est régénéré. {keyring.RESTORE}")
     if INSTALLED and not env_file.is_file():
         raise CitadelleError(
             f"{env_file} absent : placez-vous dans le dossier du cluster, ou lancez « invoke env » "
@@ -124,7 +169,8 @@ def _open(env_file: Path) -> tuple[str, bool]:
     if not env_file.is_file():
         raise CitadelleError(f"{env_file.name} absent : lancez « invoke env » pour le créer.")
     mode = stat.S_IMODE(env_file.stat().st_mode)
-    if mode & OTHERS:
+    # Git keeps no modes, and encrypted secrets need none.
+    if mode & OTHERS and not encrypted:
         raise CitadelleError(
             f"{env_file.name} est ouvert à d'autres comptes (mode {mode:04o}) : "
             f"lancez « chmod 600 {env_file} »."
@@ -225,7 +271,8 @@ def _ambiguity(name: str, value: str, raw: str, *, guessed: bool) -> str:
     if guessed and not value.isascii() and name in FIELDS and FIELDS[name].metadata["verbatim"]:
         return "accent dans un fichier qui n'est pas en UTF-8 : réenregistrez-le en UTF-8"
     bare, typed = value.strip(), raw.partition("=")[2].strip()
-    usual = len(bare) >= passwords.MIN_LENGTH and passwords.PLAIN.fullmatch(bare)
+    usual = len(bare) >= passwords.MIN_LENGTH and bool(passwords.PLAIN.fullmatch(bare))
+    usual = usual or encrypted_values.is_encrypted(bare)
     if KINDS.get(name) != "secret" or usual or typed == value:
         return ""
     if not typed.startswith(("'", '"')):
@@ -252,12 +299,27 @@ def format_line(name: str, value: str) -> str:
     )
 
 
-def replace_values(text: str, values: Mapping[str, str]) -> str:
-    """Return the text with new values for the named variables that it already has."""
+def replace_values(text: str, values: Mapping[str, str], *, comments: bool = False) -> str:
+    """Return the text with new values for the named variables that it already has.
+
+    With ``comments``, the comment that ends a replaced line is kept.
+    """
     parts = []
     for name, binding in _bindings(text):
         raw = binding.original.string
         if name in values:
-            raw = f"{''.join(START.findall(raw))}{format_line(name, values[name])}\n"
+            line = format_line(name, values[name])
+            if comments and (comment := _comment(raw, binding.value)):
+                same_line = parse_lines(line + comment).values == {name: values[name]}
+                line = line + comment if same_line else f"{line}\n{comment.strip()}"
+            raw = f"{''.join(START.findall(raw))}{line}\n"
         parts.append(raw)
     return "".join(parts)
+
+
+def _comment(raw: str, value: str | None) -> str:
+    """Return the comment after a variable's value, with the blanks before it."""
+    for found in re.finditer(r"[ \t]+#", raw):
+        if any(one.key and one.value == value for _, one in _bindings(raw[: found.start()])):
+            return raw[found.start() :].rstrip()
+    return ""

@@ -54,8 +54,12 @@ def compatible_defaults(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def in_use(home: Home, variable: str) -> bool:
-    """Tell whether a cluster may already use a variable, that is, whether its CA exists."""
-    return (home.pki / LATER_SECRETS.get(variable, "server") / "ca.crt").is_file()
+    """Tell whether a cluster may already use a variable, that is, whether its CA exists.
+
+    Encrypted secrets always count as in use, since a clone may lack the CA.
+    """
+    authority = home.pki / LATER_SECRETS.get(variable, "server") / "ca.crt"
+    return home.keyring.exists() or authority.is_file()
 
 
 def inventory_changes(retired: Mapping[str, str]) -> dict[str, object]:

@@ -1,0 +1,101 @@
+"""Show or replace one secret, named by its variable or by its file, encrypted or not."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.model import env
+from citadelle.model.env import encrypted_values, env_file, keyring, migration, private_files
+from citadelle.model.env.env_file import Lines
+from citadelle.model.settings import FIELDS
+from citadelle.model.topology.credentials import IRREPLACEABLE
+
+VARIABLES = (*encrypted_values.VARIABLES, encrypted_values.MIRROR)
+
+
+def file_of(home: Home, name: str) -> Path | None:
+    """Return the secret file with this name, or None for a secret variable.
+
+    Raises:
+        CitadelleError: when it is neither. The name is not quoted, as it may be a mistyped secret.
+    """
+    if name in VARIABLES:
+        return None
+    path = Path(os.path.normpath(home.path / name))
+    if not private_files.is_secret(home, path):
+        raise CitadelleError(
+            "Ce nom n'est pas celui d'un secret. Donnez une clé de build/pki, un fichier de "
+            f"build/copie, ou l'une de ces variables : {', '.join(VARIABLES)}."
+        )
+    return path
+
+
+def show(home: Home, name: str) -> bytes:
+    """Return a file, or a value as components receive it. Other secrets may be damaged."""
+    if path := file_of(home, name):
+        return private_files.decrypt(home, keyring.load(home), path, path.read_bytes())[0]
+    try:
+        value = FIELDS[name].metadata["parse"](_value(home, name))
+    except ValueError as problem:
+        raise CitadelleError(f".env : {name} : {problem}") from None
+    return f"{value if isinstance(value, str) else value.reveal() if value else ''}\n".encode()
+
+
+def _value(home: Home, name: str) -> str:
+    found = env_file.read(home.env_file)
+    if name not in found.values:
+        env_file.refuse_lost(home.env_file, [name])
+        return env_file.defaults()[name]
+    line = Lines({name: found.values[name]}, found.numbers)
+    return env_file.decrypt(home, keyring.load(home), line)[name][0]
+
+
+def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None:
+    """Set a secret variable; this also repairs a line that is damaged, missing or in clear.
+
+    Raises:
+        CitadelleError: for an invalid value, or, without ``force``, for one that would overwrite
+            the only copy of an irreplaceable secret. Nothing was changed then.
+    """
+    try:
+        FIELDS[name].metadata["parse"](value)
+    except ValueError as problem:
+        raise CitadelleError(f"{name} : {problem}. Rien n'a été écrit.") from None
+    if encrypted_values.is_encrypted(value):
+        raise CitadelleError(f"{name} : c'est une valeur chiffrée ; donnez le secret lui-même.")
+    env_file.format_line(name, value)  # `secrets.decrypt` must be able to write it
+    ring, found = keyring.load(home), env_file.read(home.env_file)
+    readable = {}
+    for one, stored in found.values.items():
+        with suppress(ValueError):  # each damaged line is repaired by a command of its own
+            readable[one] = encrypted_values.decrypt(ring, one, stored)[0] if ring else stored
+    if ring is None:
+        env_file.clear_values(home, found)  # the keyring may be missing
+    precious = name in IRREPLACEABLE and migration.in_use(home, name)
+    if precious and readable.get(name, value) not in ("", value) and not force:
+        raise CitadelleError(
+            f"{name} ne se remplace pas ainsi : {IRREPLACEABLE[name]}. Rien n'a été écrit. Pour "
+            "remettre la valeur que le cluster connaît, ajoutez --force."
+        )
+    values = readable | {name: value}
+    if values.keys() >= {*found.values, *env_file.NO_DEFAULT}:
+        env_file.parse(env_file.with_defaults(values), found.numbers)
+    env.store(home, ring, {name: value})
+
+
+def set_file(home: Home, path: Path, content: bytes) -> None:
+    """Replace one of rclone's files; Citadelle makes all the other secret files itself."""
+    if path.parent != home.mirror:
+        raise CitadelleError(
+            "Seuls les fichiers de build/copie se remplacent ainsi ; pour une clé de certificat, "
+            "voyez « invoke rotate »."
+        )
+    if not content.strip():
+        raise CitadelleError("L'entrée standard est vide : rien n'a été écrit.")
+    if private_files.ARMOR in content:
+        raise CitadelleError("Ce fichier est déjà chiffré : donnez son contenu en clair.")
+    private_files.write(home, path, content)

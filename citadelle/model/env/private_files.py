@@ -1,0 +1,131 @@
+"""Read and write the files that are secret as a whole: private keys, old passwords, rclone's files.
+
+In a home that has a keyring, each is an armored age file under its usual name.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from citadelle.base import files
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.model.env import keyring, repository
+from citadelle.model.env.keyring import Form, Keyring
+
+# Both ends of the armor have these words, so one damaged end does not hide an encrypted file.
+ARMOR = b" AGE ENCRYPTED FILE-----"
+
+
+def every(home: Home) -> list[Path]:
+    """Return the secret files that the home has."""
+    mirror = (path for path in sorted(home.mirror.glob("*")) if is_secret(home, path))
+    found = (*sorted(home.pki.glob("*/*.key")), home.signing_key, home.rotation, *mirror)
+    return [path for path in found if path.is_file()]
+
+
+def is_secret(home: Home, path: Path) -> bool:
+    """Tell whether a file is secret. Of rclone's, all are but the public halves of SSH keys."""
+    if path.parent == home.mirror:
+        return path.suffix not in (".pub", ".partial") and path.name != "known_hosts"
+    key = path.parent.parent == home.pki and path.suffix == ".key"
+    return key or path in (home.signing_key, home.rotation)
+
+
+def is_encrypted(path: Path) -> bool:
+    """Tell whether a file is stored encrypted."""
+    return ARMOR in path.read_bytes()
+
+
+def is_clear(home: Home, path: Path, stored: bytes) -> bool:
+    """Tell whether a file that is not encrypted is what its name says, rather than a wreck."""
+    return path.parent == home.mirror or b"PRIVATE KEY-----" in stored or b"PASSWORD=" in stored
+
+
+def read(home: Home, path: Path) -> bytes:
+    """Return a file's content in clear.
+
+    Raises:
+        OSError: when it is absent, or unreadable in a home in clear.
+        CitadelleError: when it cannot be decrypted, or is in clear among encrypted secrets. Callers
+            must not take this for a missing key, and make a new one.
+    """
+    if not is_secret(home, path):
+        return path.read_bytes()
+    try:
+        ring, stored = keyring.load(home), path.read_bytes()
+    except OSError as error:
+        if isinstance(error, FileNotFoundError) or not keyring.exists(home):
+            raise
+        raise CitadelleError(
+            f"{path} illisible ({error.strerror}) : est-ce bien votre compte ?"
+        ) from None
+    content, form = decrypt(home, ring, path, stored)
+    if ring and not ring.accepts(form):
+        raise CitadelleError(
+            f"{path.relative_to(home.path)} est {form} : lancez « invoke secrets.encrypt » avant "
+            "tout commit."
+        )
+    return content
+
+
+def decrypt(home: Home, ring: Keyring | None, path: Path, stored: bytes) -> tuple[bytes, Form]:
+    """Return the content and the form of a stored file; raise CitadelleError if it is damaged."""
+    if ring is None:
+        if ARMOR in stored:
+            raise keyring.missing(home, str(path.relative_to(home.path)))
+        return stored, Form.CLEAR
+    if ARMOR in stored:
+        if found := ring.decrypt(stored.replace(b"\r\n", b"\n")):
+            return found
+    elif is_clear(home, path, stored):
+        return stored, Form.CLEAR
+    name = str(path.relative_to(home.path))
+    repository.refuse_conflict(name, stored)
+    reissued = re.fullmatch(r"build/pki/(?!site-)[^/]+/(?!ca\.|next\.).+", name)
+    other = " Sinon, supprimez-le : « invoke certs » réémet ce certificat." if reissued else ""
+    raise CitadelleError(
+        f"{name} : fichier chiffré abîmé, ou venu d'un autre dossier ; rien n'est régénéré. "
+        f"{keyring.RESTORE}{other}"
+    )
+
+
+def write(home: Home, path: Path, content: bytes) -> None:
+    """Write a secret file (mode 0600), encrypted if the home's secrets are."""
+    if ring := keyring.load(home):
+        write_encrypted(ring, path, content)
+    else:
+        files.replace(path, content, 0o600)
+
+
+def write_encrypted(ring: Keyring, path: Path, content: bytes) -> None:
+    """Encrypt a file with the current data key; an unchanged one keeps its ciphertext."""
+
+    def holds(stored: bytes) -> bool:
+        return ring.decrypt(stored) == (content, Form.CURRENT)
+
+    if not (path.is_file() and holds(path.read_bytes())):
+        files.replace_verified(path, ring.encrypt(content, armored=True), holds)
+
+
+@contextmanager
+def in_clear(home: Home, path: Path) -> Iterator[Path]:
+    """Yield a path from which OpenSSL can read a key; a decrypted one stays in memory."""
+    if not keyring.exists(home):
+        read(home, path)  # OpenSSL would not say that the keyring is missing
+        yield path
+        return
+    with os.fdopen(os.memfd_create("cle"), "wb") as memory:
+        memory.write(read(home, path))
+        memory.flush()
+        yield Path(f"/proc/self/fd/{memory.fileno()}")
+
+
+def old_passwords(home: Home) -> dict[str, str]:
+    """Return the passwords that an unfinished rotation is replacing; none if there is none."""
+    lines = read(home, home.rotation).decode().splitlines() if home.rotation.is_file() else []
+    return dict(line.split("=", 1) for line in lines if "=" in line)

@@ -1,7 +1,8 @@
 """Record in etcd which inputs were applied to the cluster, by whom and when, without secrets.
 
 Each workstation also remembers the inputs that it last applied. If the cluster has received others
-since, and they differ from the local files, applying these would undo someone's work.
+since, and they differ from the local files, applying these would undo someone's work. Where the
+secrets are encrypted, git shares that memory along with the files that it describes.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, keyring
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.observe.operations import upgrade_state
@@ -50,6 +51,7 @@ CATCH_UP = (
     "Prenez ses fichiers : « invoke vault.export » là-bas, « invoke vault.import » ici dans un "
     "clone neuf de la même version."
 )
+PULL = "Prenez ses fichiers : « git commit » et « git push » là-bas, « git pull » ici."
 
 
 @dataclass(frozen=True)
@@ -159,7 +161,7 @@ def record(cluster: Cluster, only: str = "") -> None:
     if before is None or (before.inputs, before.environment, before.version) != wanted:
         history = [*before.history] if before else []
         if before is None or before.inputs != now:
-            history.append(_entry(changes(before.inputs, now) if before else []))
+            history.append(_entry(cluster.home, changes(before.inputs, now) if before else []))
         # Remember both the old and the new inputs, in case this command dies before etcd is
         # updated.
         _remember(cluster.home, *_remembered(cluster.home), _identity(now))
@@ -186,12 +188,13 @@ def refuse_unlimited(cluster: Cluster, known: Record | None = None) -> None:
         raise CitadelleError("\n".join(new))
 
 
-def _entry(changed: Sequence[Change]) -> dict[str, Any]:
+def _entry(home: Home, changed: Sequence[Change]) -> dict[str, Any]:
+    account, operator = f"{getpass.getuser()}@{socket.gethostname()}", keyring.operator(home)
     return {
         "when": datetime.now(UTC).isoformat(timespec="seconds"),
-        "who": f"{getpass.getuser()}@{socket.gethostname()}",
+        "who": f"{operator} depuis {account}" if operator else account,
         "changes": [vars(one) for one in changed],
-    }
+    } | ({"key": operator.fingerprint} if operator else {})
 
 
 def note_reloaded(cluster: Cluster, reloaded: Mapping[str, float]) -> None:
@@ -203,6 +206,26 @@ def note_reloaded(cluster: Cluster, reloaded: Mapping[str, float]) -> None:
 def adopt(cluster: Cluster) -> None:
     """Treat the local files as the last ones applied from here, as after a vault import."""
     _remember(cluster.home, _identity(inputs(cluster)))
+
+
+def note_local(home: Home) -> None:
+    """Note that this workstation's Compose files go with the record that git shares."""
+    if keyring.exists(home) and home.applied.is_file():
+        files.replace(home.applied_here, home.applied.read_bytes())
+
+
+def follow_pull(home: Home) -> None:
+    """Write the Compose files again if git brought another operator's change: it lacks them."""
+    if not (keyring.exists(home) and home.applied.is_file() and home.compose_env.is_file()):
+        return
+    if home.applied_here.is_file() and home.applied_here.read_bytes() == home.applied.read_bytes():
+        return
+    with suppress(CitadelleError):  # the command reports or repairs this itself
+        cluster = Cluster.load(home)
+        for path in home.build.glob("compose*.yaml"):
+            path.unlink()
+        compose.ensure(cluster)
+        note_local(home)
 
 
 @contextmanager
@@ -223,7 +246,7 @@ def refuse_older(cluster: Cluster) -> None:
     found = containers.observe(cluster)[0].values()
     if all(container.status != "running" for container in found):
         return
-    advice = f"Quelqu'un l'a changé depuis un autre poste. {CATCH_UP}"
+    advice = f"Quelqu'un l'a changé depuis un autre poste. {_catch_up(cluster.home)}"
     if etcd_users.refuses_root(cluster):
         raise CitadelleError(f"etcd refuse ETCD_ROOT_PASSWORD de .env. {advice}")
     version = Patroni(cluster).major()
@@ -290,9 +313,9 @@ def conflict(cluster: Cluster, known: Record | None) -> str | None:
     if not (different := [c for c in different if c.name != CERTIFICATES or c.new < c.old]):
         return None
     last, leaves = known.history[-1], [one.name for one in different] == [CERTIFICATES]
-    advice = (
-        "« invoke certs » renouvelle ceux d'ici, s'ils sont en fin de vie." if leaves else CATCH_UP
-    )
+    advice = _catch_up(cluster.home)
+    if leaves and advice != PULL:
+        advice = "« invoke certs » renouvelle ceux d'ici, s'ils sont en fin de vie."
     return "\n".join(
         [
             f"Le cluster a été changé par {last['who']} le {date_of(last)}, et les fichiers de ce "
@@ -301,6 +324,10 @@ def conflict(cluster: Cluster, known: Record | None) -> str | None:
             f"{advice} Pour appliquer ceux d'ici malgré tout : « invoke up --force ».",
         ]
     )
+
+
+def _catch_up(home: Home) -> str:
+    return PULL if keyring.exists(home) and home.path != ROOT else CATCH_UP
 
 
 def date_of(entry: Mapping[str, Any]) -> str:
@@ -319,6 +346,7 @@ def _remembered(home: Home) -> list[str]:
 
 def _remember(home: Home, *identities: str) -> None:
     files.replace(home.applied, "\n".join(identities).encode())
+    note_local(home)
 
 
 def _identity(found: Mapping[str, str]) -> str:

@@ -6,7 +6,7 @@ same command resumes from the state on disk.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -18,15 +18,16 @@ from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
-from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, wait_until
+from citadelle.base.workspace import Home
 from citadelle.clients import etcd_users, pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import compose, delivery, images
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import keyring, private_files
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import credentials
 from citadelle.model.topology.certificate_specs import PLANES
@@ -56,6 +57,36 @@ ADVANCE = {
     Stage.ANNOUNCED: ca_rotation.hand_over,
     Stage.ISSUING: ca_rotation.retire,
 }
+
+
+def known_to_operators(cluster: Cluster) -> Iterator[tuple[str, str]]:
+    """Yield, in French, everything that an operator could read, and how to replace it."""
+    home, secrets = cluster.home, cluster.settings.secrets()
+    inner = ", ".join(plane for plane in PLANES if plane not in EXTERNAL_PLANES)
+    yield (
+        f"{', '.join(PASSWORDS)}, les clés des certificats, et les autorités {inner}",
+        "invoke rotate --all",
+    )
+    for plane in EXTERNAL_PLANES:
+        yield f"L'autorité {plane}", f"invoke rotate --authority {plane} (trois fois)"
+    for name in (one.secret for one in credentials.CREDENTIALS if one.rolling):
+        yield name, f"invoke secrets.set {name} --random up"
+    for name in (name for name in credentials.EXTERNAL_SECRETS if name in secrets):
+        yield name, f"changez-le sur son serveur, puis : invoke secrets.set {name} up"
+    if "@" in cluster.settings.debian_mirror:
+        yield "DEBIAN_MIRROR", "changez son mot de passe, puis : invoke secrets.set DEBIAN_MIRROR"
+    yield from _known_files(home)
+
+
+def _known_files(home: Home) -> Iterator[tuple[str, str]]:
+    if any(home.pki.glob("site-*/wanted.crt")):
+        yield "Les clés que le site a signées", "docs/autorite.md, puis faites-les révoquer"
+    for path in private_files.every(home):
+        name = str(path.relative_to(home.path))
+        if path.parent == home.mirror:
+            yield name, f"changez l'accès au second dépôt, puis : invoke secrets.set {name} up"
+        elif path == home.signing_key:
+            yield "La clé des bundles", f"supprimez {name}, puis : invoke airgap.export"
 
 
 def rotate_authorities(
@@ -112,6 +143,8 @@ def rotate_everything(cluster: Cluster, operation: OperationContext) -> None:
 
 def rotate_certificates(cluster: Cluster, operation: OperationContext) -> None:
     """Reissue every certificate with a new key."""
+    if keyring.exists(cluster.home):
+        applied.refuse_older(cluster)  # in a clone that is behind, new keys would block the pull
     pki.renew(cluster)
     _apply(cluster, operation)
 
@@ -169,8 +202,8 @@ def _renewed(cluster: Cluster, operation: OperationContext) -> tuple[Cluster, Cl
         # Apply any pending change first; otherwise it would be delivered with the passwords.
         _apply(cluster, operation)
         known = {name: cluster.settings.secrets()[name].reveal() for name in PASSWORDS}
-        files.replace(kept, compose.env_file(known).encode(), 0o600)
-    before, cluster = compose.read_env(kept), Cluster.load(cluster.home)
+        private_files.write(cluster.home, kept, compose.env_file(known).encode())
+    before, cluster = private_files.old_passwords(cluster.home), Cluster.load(cluster.home)
     if before["ETCD_ROOT_PASSWORD"] == cluster.settings.etcd_root_password.reveal():
         env.change(cluster.home, {name: env.generate_secret() for name in PASSWORDS})
     secrets = {name.lower(): Secret(value) for name, value in before.items()}

@@ -1,7 +1,8 @@
 """Save and restore the secrets, CAs and inventory in one passphrase-encrypted file, the vault.
 
 The vault is a tar archive encrypted with age (age-encryption.org), so `age --decrypt` and `tar` can
-open it without Citadelle.
+open it without Citadelle. Encrypted secrets are stored as they are, with their data keys, so that
+the passphrase is enough even when every operator's identity is lost.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import io
 import json
 import tarfile
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import date
 from pathlib import Path
 
@@ -20,12 +22,16 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy.images.freshness import today
+from citadelle.model.env import encryption, identity, keyring, repository
+from citadelle.model.env.keyring import Keyring
 
 COMMAND = "« invoke vault.export »"
 # Four dictionary words reach this length, and age's scrypt makes each guess cost a second.
 SHORTEST = 16
 # The files of a cluster total a few hundred kilobytes.
 LARGEST_BYTES = 64 * 1024 * 1024
+# This member holds the data keys, as an age identity file. It is never written to the home.
+DATA_KEYS = "trousseau.cle"
 
 
 def contents(home: Home) -> dict[str, Path]:
@@ -39,6 +45,7 @@ def _single_files(home: Home) -> tuple[Path, ...]:
     """Return the vault's files that are outside the PKI and mirror folders."""
     return (
         home.env_file,
+        home.keyring,
         home.machines,
         home.databases,
         home.signing_key,
@@ -69,8 +76,12 @@ def export(home: Home, passphrase: str, target: Path) -> list[str]:
     if not home.env_file.is_file() or not home.pki.is_dir():
         raise CitadelleError("Rien à garder : ni .env ni certificats (« invoke certs »).")
     kept = {name: path.read_bytes() for name, path in contents(home).items()}
-    files.replace(target, pyrage.passphrase.encrypt(_archive(kept), passphrase), 0o600)
-    if _decrypt(target, passphrase) != kept:
+    members = dict(kept)
+    if ring := keyring.load(home):
+        encryption.read(home, ring)  # a vault must not replace a good one with a damaged secret
+        members[DATA_KEYS] = ring.identity_file()
+    files.replace(target, pyrage.passphrase.encrypt(_archive(members), passphrase), 0o600)
+    if _decrypt(target, passphrase) != members:
         raise CitadelleError(f"{target} ne rend pas ce qu'on y a mis : disque défaillant ?")
     _remember(home, kept)
     return list(kept)
@@ -79,12 +90,17 @@ def export(home: Home, passphrase: str, target: Path) -> list[str]:
 def restore(home: Home, passphrase: str, source: Path) -> list[str]:
     """Restore the missing files from a vault and return their names. Existing files are kept.
 
+    Encrypted secrets stay so. The operator's identity is added to their recipients if it is new.
+
     Raises:
         CitadelleError: before writing anything, if the passphrase is wrong or an existing file has
             different contents.
     """
     kept = _decrypt(source, passphrase)
     there = {name: path.read_bytes() for name, path in contents(home).items()}
+    wider = _with_operator(source, kept.pop(DATA_KEYS)) if DATA_KEYS in kept else None
+    if wider and home.keyring.name in there and _has_keyring(home, wider):
+        del there[home.keyring.name]  # an earlier import wrote it
     if other := [name for name, data in there.items() if kept.get(name) != data]:
         shown = ", ".join(other[:3]) + (f" et {len(other) - 3} de plus" if other[3:] else "")
         raise CitadelleError(
@@ -93,9 +109,33 @@ def restore(home: Home, passphrase: str, source: Path) -> list[str]:
         )
     missing = [name for name in kept if name not in there]
     for name in missing:
-        _put(home, name, kept[name])
+        if wider and name == home.keyring.name:
+            keyring.write(home, wider)
+        else:
+            _put(home, name, kept[name])
+    if keyring.exists(home):
+        repository.share(home)
     _remember(home, kept)
     return missing
+
+
+def _with_operator(source: Path, data_keys: bytes) -> Keyring | None:
+    """Return the vault's keyring with the operator's identity added, or None if it has it."""
+    try:
+        ring = keyring.from_identity_file(data_keys)
+    except ValueError:
+        raise CitadelleError(f"{source} n'est pas un coffre de Citadelle ({DATA_KEYS}).") from None
+    if ring.holder(own := identity.current()):
+        return None
+    new = replace(next(iter(own.keys)), name=f"coffre-{today()}")
+    return replace(ring, recipients=(*ring.recipients, new))
+
+
+def _has_keyring(home: Home, ring: Keyring) -> bool:
+    try:
+        return keyring.load(home) == ring
+    except CitadelleError:
+        return False
 
 
 def advice(home: Home) -> str | None:
@@ -139,7 +179,8 @@ def _decrypt(source: Path, passphrase: str) -> dict[str, bytes]:
             kept = {name: file.read() for name, file in found.items() if file}
     except tarfile.TarError:
         kept, found = {}, {"aucune archive": None}
-    if strange := [n for n in found if n not in kept or not _is_allowed(Home(Path()), Path(n))]:
+    known = {name for name in kept if name == DATA_KEYS or _is_allowed(Home(Path()), Path(name))}
+    if strange := [name for name in found if name not in known]:
         raise CitadelleError(f"{source} n'est pas un coffre de Citadelle ({strange[0]}).")
     return kept
 

@@ -18,6 +18,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import ssh
 from citadelle.clients.ssh import tunnel
+from citadelle.model.env import private_files
 from citadelle.model.topology.inventory import LocatedName
 
 # A healthy etcd or Patroni answers in milliseconds.
@@ -35,11 +36,16 @@ def context(home: Home, plane: str, name: str | None = "operator") -> ssl.SSLCon
         tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # a page's leaf may be trusted itself
         tls.minimum_version = ssl.TLSVersion.TLSv1_3
         if name is not None:
-            stem = home.pki / plane / name
-            tls.load_cert_chain(stem.with_name(f"{name}.crt"), stem.with_name(f"{name}.key"))
+            present(tls, home, plane, name)
     except FileNotFoundError:
         raise CitadelleError(pki.ABSENT) from None
     return tls
+
+
+def present(tls: ssl.SSLContext, home: Home, plane: str, name: str) -> None:
+    """Have a context present one of the home's certificates."""
+    with private_files.in_clear(home, home.pki / plane / f"{name}.key") as key:
+        tls.load_cert_chain(home.pki / plane / f"{name}.crt", key)
 
 
 def request(  # noqa: PLR0913  # one HTTP request

@@ -78,13 +78,21 @@ def certs_renew(_c: Context) -> None:
         warn(pki.renewal_warnings(cluster))
 
 
-@task(name="timer", help={"to": "Dossier des unités ; /etc/systemd/system sinon."})
-def certs_timer(_c: Context, to: str = "/etc/systemd/system") -> None:
+@task(
+    name="timer",
+    help={
+        "to": "Dossier des unités ; /etc/systemd/system sinon.",
+        "identity": "Clé privée du timer, quand les secrets sont chiffrés.",
+    },
+)
+def certs_timer(_c: Context, to: str = "/etc/systemd/system", identity: str = "") -> None:
     """Écrire le timer systemd qui lance « invoke certs.renew » chaque jour."""
     from citadelle.deploy import operator_files
 
     with handle_errors():
-        service, timer = operator_files.write_renewal(current_cluster(), Path(to))
+        cluster, key = current_cluster(), Path(identity).absolute() if identity else None
+        warn(filter(None, [operator_files.check_timer_identity(cluster.home, key)]))
+        service, timer = operator_files.write_renewal(cluster, Path(to), key)
         console.print(
             f"Écrits : {service}, {timer}.\nPour l'activer : systemctl daemon-reload && "
             f"systemctl enable --now {timer.name}",

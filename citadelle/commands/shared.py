@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import getpass
 import json
 import sys
@@ -14,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 from invoke.exceptions import Exit
 
-from citadelle.base import files
+from citadelle.base import files, program
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
@@ -68,7 +69,7 @@ def handle_errors(resume: str = "« invoke up » reprend où il en était") -> I
 
 
 # These tasks only change this machine's files and images.
-LOCAL_TASKS = ("env", "certs", "build", "vault.export", "vault.import")
+LOCAL_TASKS = ("env", "certs", "build", "vault.export", "vault.import", "secrets")
 # An older Citadelle may run these tasks: they back up, restart what exists, or end an outage.
 ANY_VERSION_TASKS = (*LOCAL_TASKS, "start", "backup", "backup.export", "failover", "dr.promote")
 # These tasks may run in an empty folder.
@@ -83,7 +84,7 @@ def cluster_lock(task: str) -> Iterator[None]:
 
     if INSTALLED and task not in CREATING_TASKS and not home().env_file.exists():
         current_cluster()  # fail before the lock creates build/ in an unrelated folder
-    with files.locked(home().lock, f"invoke {task}"):
+    with files.locked(home().lock, f"invoke {task}"), _shared_home(task):
         known = task not in LOCAL_TASKS and home().machines.is_file()
         machines = inventory.load(home().machines).machines if known else ()
         with (
@@ -96,6 +97,31 @@ def cluster_lock(task: str) -> Iterator[None]:
             yield
 
 
+@contextlib.contextmanager
+def _shared_home(task: str) -> Iterator[None]:
+    """Where secrets are encrypted, follow what git brought, and say when it has more to take."""
+    from citadelle.model.env import encryption, keyring, repository
+
+    if keyring.exists(home()) and task not in LOCAL_TASKS:
+        from citadelle.apply import applied
+
+        repository.refuse_conflicts(home())
+        applied.follow_pull(home())
+    try:
+        yield
+    finally:
+        # Also after a failure: the new passwords of an interrupted rotation exist only here.
+        with contextlib.suppress(CitadelleError, OSError):  # a damaged folder is not to be pushed
+            if keyring.exists(home()) and repository.is_modified(home()):
+                _remark(encryption.commit_advice(home()))
+
+
+@functools.cache
+def _remark(text: str) -> None:
+    """Print a remark once, on standard error, so that JSON output stays whole."""
+    print(f"⚠ {program.rewrite_commands(text)}", file=sys.stderr)
+
+
 def current_cluster(*, namesake: bool = False) -> Cluster:
     """Load the cluster of the current home from ``.env``.
 
@@ -103,8 +129,11 @@ def current_cluster(*, namesake: bool = False) -> Cluster:
     """
     from citadelle.machines import coexistence
     from citadelle.model.cluster import Cluster
+    from citadelle.model.env import keyring
 
     cluster = Cluster.load(home())
+    if (ring := keyring.load(cluster.home)) and ring.pending:
+        _remark(f"{ring.resume} a été interrompu : relancez-le.")
     if INSTALLED:
         coexistence.refuse_copy(cluster)
         if not namesake:

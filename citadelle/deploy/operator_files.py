@@ -8,9 +8,10 @@ from pathlib import Path
 from citadelle import pki
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import HOME_VARIABLE, ROOT
+from citadelle.base.workspace import HOME_VARIABLE, ROOT, Home
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import identity, keyring
 
 
 def write_pg_service(cluster: Cluster) -> Path:
@@ -28,9 +29,13 @@ def write_pg_service(cluster: Cluster) -> Path:
     return path
 
 
-def write_renewal(cluster: Cluster, folder: Path) -> list[Path]:
-    """Write the systemd service and timer that renew certificates, and return their paths."""
+def write_renewal(cluster: Cluster, folder: Path, key: Path | None = None) -> list[Path]:
+    """Write the systemd service and timer that renew certificates, and return their paths.
+
+    ``key`` is the timer's own identity, which it needs if the secrets are encrypted.
+    """
     values = {
+        "identity": str(key or "").replace("%", "%%"),
         "cluster": cluster.name,
         # The owner of .env, not the caller: under sudo, root would run another account's files.
         "user": cluster.home.env_file.stat().st_uid,
@@ -49,6 +54,41 @@ def write_renewal(cluster: Cluster, folder: Path) -> list[Path]:
             "fichiers avec sudo."
         ) from None
     return paths
+
+
+def check_timer_identity(home: Home, key: Path | None) -> str | None:
+    """Refuse an identity that the timer could not use; return a warning if it was not checked."""
+    if key is None:
+        if keyring.exists(home):
+            raise CitadelleError(
+                "Les secrets sont chiffrés, et le timer a besoin de sa propre clé privée : "
+                "--identity FICHIER (docs/secrets.md)."
+            )
+        return None
+    ring = keyring.require(home)
+    if not str(key).isprintable() or "\\" in str(key) or key.is_relative_to(home.path):
+        raise CitadelleError(
+            "--identity : donnez un chemin sans « \\ », hors du dossier du cluster, que git garde."
+        )
+    unchecked = f"{key} n'a pas pu être essayée d'ici : lancez le service une fois pour le faire."
+    try:
+        key.stat()
+        if key.suffix == ".cred":  # only systemd opens it
+            return unchecked
+        holder = ring.holder(identity.unattended(key))
+    except PermissionError:
+        return unchecked
+    if holder is None:
+        raise CitadelleError(
+            f"{key} n'ouvre pas les secrets : donnez d'abord sa clé publique à « invoke "
+            "secrets.add --recipient CLÉ »."
+        )
+    if holder == keyring.operator(home):
+        raise CitadelleError(
+            f"{key} est votre propre clé : le timer doit avoir la sienne, pour que l'historique "
+            "vous distingue (docs/secrets.md)."
+        )
+    return None
 
 
 def _quoted(text: str) -> str:

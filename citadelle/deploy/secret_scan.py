@@ -32,6 +32,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import streams
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.model.parsing import passwords
 from citadelle.model.settings import Settings
 
@@ -95,17 +96,18 @@ def of_settings(settings: Settings) -> dict[bytes, str]:
 
 def of_keys(home: Home) -> dict[bytes, str]:
     """Return the patterns of each private key on the operator's disk, CA keys included."""
-    paths = sorted(home.pki.glob("*/*.key"))
-    return {form: f"clé {p.parent.name}/{p.stem}" for p in paths for form in key_forms(p)}
+    return {
+        form: f"clé {path.parent.name}/{path.stem}"
+        for path in sorted(home.pki.glob("*/*.key"))
+        for form in key_forms(private_files.read(home, path))
+    }
 
 
-def key_forms(path: os.PathLike[str]) -> frozenset[bytes]:
+def key_forms(pem: bytes) -> frozenset[bytes]:
     """Return a key's patterns: the PEM line that is entirely secret, and the private number.
 
     The first line of PKCS #8 is the same for all P-256 keys but for its last 12 bytes (RFC 5958).
     """
-    with open(path, "rb") as file:  # noqa: PTH123  # any path-like
-        pem = file.read()
     key = cast(EllipticCurvePrivateKey, load_pem_private_key(pem, None))
     number = key.private_numbers().private_value.to_bytes((key.key_size + 7) // 8, "big")
     return frozenset({pem.splitlines()[2], number.hex().encode(), *base64_forms(number)})

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from enum import StrEnum
+from functools import partial
 
 from cryptography import x509
 
@@ -19,6 +20,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.pki import checks, policy, store
 from citadelle.pki.checks import authority_name
@@ -92,7 +94,8 @@ def finish(cluster: Cluster, plane: str) -> None:
     if store.read(cluster.home, plane, NEXT).pair is None:
         return
     issuing, new = (cluster.home.pki / plane / f"{name}.key" for name in (AUTHORITY, NEXT))
-    if issuing.exists() and issuing.read_bytes() == new.read_bytes():
+    read = partial(private_files.read, cluster.home)
+    if issuing.exists() and read(issuing) == read(new):
         hand_over(cluster, plane)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -19,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
+from citadelle.model.env import keyring, private_files
 from citadelle.pki import chains, policy
 from citadelle.pki.policy import Pair
 
@@ -103,8 +105,8 @@ def read(home: Home, plane: str, name: str) -> Stored:
             return None
 
     certificate = attempt("crt", _certificate)
-    key = attempt("key", _key)
-    if key:
+    key = attempt("key", partial(_key, home))
+    if key and not keyring.exists(home):  # git keeps no modes, and an encrypted key needs none
         attempt("key", _check_mode)
     if certificate and key and key.public_key() != certificate.public_key():
         key = attempt("key", _mismatch)
@@ -134,7 +136,7 @@ def write(
         for private in (home.pki, folder):
             private.mkdir(parents=True, exist_ok=True)
             private.chmod(0o700)
-        files.replace(folder / f"{name}.key", key_pem(pair.key), 0o600)
+        private_files.write(home, folder / f"{name}.key", key_pem(pair.key))
         files.replace(folder / f"{name}.crt", chains.pem(certificates), 0o644)
     except OSError as error:
         where = directory(home, plane)
@@ -153,10 +155,10 @@ def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     )
 
 
-def private_key(path: Path) -> ec.EllipticCurvePrivateKey:
+def private_key(home: Home, path: Path) -> ec.EllipticCurvePrivateKey:
     """Read a stored key; raise CitadelleError if it is unusable."""
     try:
-        return _key(path)
+        return _key(home, path)
     except _UnusableError as fault:
         raise CitadelleError(f"{path} : {fault.reason} ; remettez-le du coffre.") from None
 
@@ -175,9 +177,9 @@ def trust(home: Home, plane: str, authorities: Sequence[x509.Certificate]) -> No
     files.replace(home.pki / plane / f"{AUTHORITY}.crt", chains.pem(authorities), 0o644)
 
 
-def _bytes(path: Path) -> bytes:
+def _bytes(path: Path, load: Callable[[Path], bytes] = Path.read_bytes) -> bytes:
     try:
-        return path.read_bytes()
+        return load(path)
     except FileNotFoundError:
         raise _UnusableError(Kind.MISSING, "absent") from None
     except OSError as error:
@@ -194,9 +196,11 @@ def _certificate(path: Path) -> x509.Certificate:
     return certificate
 
 
-def _key(path: Path) -> ec.EllipticCurvePrivateKey:
+def _key(home: Home, path: Path) -> ec.EllipticCurvePrivateKey:
+    # A key that does not decrypt raises CitadelleError: as a mere problem, it would be reissued.
+    pem = _bytes(path, partial(private_files.read, home))
     try:
-        key = serialization.load_pem_private_key(_bytes(path), password=None)
+        key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise _UnusableError(Kind.WRONG, "illisible (clé PEM sans phrase attendue)") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, policy.CURVE):

@@ -26,6 +26,8 @@ from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import delivery, images, secret_scan
 from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import encryption, keyring, repository
+from citadelle.model.env.keyring import Form
 
 CIS = "CIS Docker v1.3.1, 4.10"
 OBJECTS = ("container", "image", "volume", "network")
@@ -139,14 +141,37 @@ def _reports(cluster: Cluster) -> Finding:
 
 def _history(cluster: Cluster) -> Finding:
     git = shutil.which("git")
-    argv = ["git", "-C", str(SITE), *HISTORY]
-    if not (SITE / ".git").exists():
-        return Finding(True, "pas un dépôt git : aucun historique ici", shlex.join(argv))
+    folders = [SITE] if (SITE / ".git").exists() else []
+    if cluster.home.path not in folders and repository.is_tracked(cluster.home):
+        folders.append(cluster.home.path)
+    command = " ; ".join(shlex.join(["git", "-C", str(f), *HISTORY]) for f in folders or [SITE])
+    if not folders:
+        return Finding(True, "pas un dépôt git : aucun historique ici", command)
     if git is None:
         raise CitadelleError("git introuvable : l'historique du dépôt n'a pas été examiné.")
-    with streams.command([git, *argv[1:]]) as stream:
-        what = [("historique git", streams.blocks(stream))]
-        return _search(cluster, what, "historique", shlex.join(argv))
+
+    def texts() -> Iterator[Haystack]:
+        for folder in folders:
+            with streams.command([git, "-C", str(folder), *HISTORY]) as stream:
+                place = "historique git" + ("" if folder == SITE else f" de {folder}")
+                yield place, streams.blocks(stream)
+
+    return _search(cluster, texts(), "historique", command)
+
+
+def encrypted(cluster: Cluster) -> Finding:
+    """Decrypt every secret of the operator's disk, to show that each is under the current key."""
+    home, command = cluster.home, "invoke secrets.list"
+    ring = keyring.load(home)
+    forms = encryption.read(home, ring).forms(home)
+    if ring is None:
+        fault = f"{len(forms)} secrets et clés en clair (« invoke secrets.encrypt »)"
+        return Finding(False, fault, command)
+    faults = [f"{name} : {form}" for name, form in forms.items() if form is not Form.CURRENT]
+    faults += [f"{ring.resume} est inachevé"] if ring.pending else []
+    faults += encryption.leftovers(home)
+    names = ", ".join(map(str, ring.recipients))
+    return conclude(faults, f"{len(forms)} secrets et clés chiffrés, pour {names}", command)
 
 
 def _distribution(cluster: Cluster) -> Finding:

@@ -15,6 +15,7 @@ from citadelle import pki
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.pki import policy, store
 from citadelle.pki.site.folder import Folder, endpoint_specs
 from citadelle.pki.store import AUTHORITY, NEXT
@@ -73,10 +74,12 @@ def _leaves(
     for spec in endpoint_specs(cluster.topology, folder.plane):
         path = folder.key(spec.name)
         if not path.exists():
-            files.replace(path, store.key_pem(ec.generate_private_key(policy.CURVE())), 0o600)
+            pem = store.key_pem(ec.generate_private_key(policy.CURVE()))
+            private_files.write(cluster.home, path, pem)
         own = x509.NameAttribute(NameOID.COMMON_NAME, common_name(cluster, spec.name))
         subject = x509.Name([*prefix.rdns, x509.RelativeDistinguishedName([own])])
-        yield spec.name, _request(subject, store.private_key(path), policy.leaf_extensions(spec))
+        key = store.private_key(cluster.home, path)
+        yield spec.name, _request(subject, key, policy.leaf_extensions(spec))
 
 
 def _request(

@@ -86,7 +86,7 @@ class Folder:
         found = {}
         for path in self.path.glob("*.key"):
             name, _, which = path.stem.rpartition(".")
-            key = store.private_key(path) if which == REQUESTED else None
+            key = store.private_key(self.home, path) if which == REQUESTED else None
             found[chains.key_digest(key.public_key()) if key else which] = name
         for name in (NEXT, AUTHORITY):  # during a handover, both have the issuing key
             if own := store.read(self.home, self.plane, name).certificate:

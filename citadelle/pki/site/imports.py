@@ -9,9 +9,9 @@ from pathlib import Path
 from cryptography import x509
 
 from citadelle import pki
-from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import chains, policy, store
 from citadelle.pki.chains import Chain
@@ -148,9 +148,10 @@ def _candidates(
 
 
 def _write(cluster: Cluster, folder: Folder, signed: Mapping[str, Chain]) -> None:
+    home = cluster.home
     for name in signed.keys() - INTERMEDIATES:
         asked, leaf = folder.key(name), signed[name][0]
-        if asked.exists() and store.private_key(asked).public_key() == leaf.public_key():
-            files.replace(folder.key(name, leaf), asked.read_bytes(), 0o600)
+        if asked.exists() and store.private_key(home, asked).public_key() == leaf.public_key():
+            private_files.write(home, folder.key(name, leaf), private_files.read(home, asked))
             asked.unlink()  # the next request has another key
     activation.set_wanted(cluster, folder, signed)

@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.model.topology import LOAD_BALANCERS
 from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import chains, policy, store
@@ -80,10 +81,11 @@ def leaf_errors(cluster: Cluster, spec: CertificateSpec, leaf: x509.Certificate)
 
 def handshake_error(folder: Folder, shown: ServedChain, anchors: Sequence[x509.Certificate]) -> str:
     """Return why a client of the site, or else a component, would refuse it; empty if none does."""
-    if outside := chains.handshake_error(shown.chain, shown.key, shown.chain[-1:]):
-        return outside
-    trusted = [*store.trusted(folder.home, folder.plane), *anchors]
-    inside = chains.handshake_error(shown.chain, shown.key, trusted, INSIDE)
+    with private_files.in_clear(folder.home, shown.key) as key:
+        if outside := chains.handshake_error(shown.chain, key, shown.chain[-1:]):
+            return outside
+        trusted = [*store.trusted(folder.home, folder.plane), *anchors]
+        inside = chains.handshake_error(shown.chain, key, trusted, INSIDE)
     return inside and f"entre les composants, {inside}"
 
 

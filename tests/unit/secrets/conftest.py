@@ -1,0 +1,90 @@
+"""Provide three operators, and homes in clear or encrypted for two of them."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from citadelle.base.workspace import Home
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+from citadelle.model.env import encryption
+from tests import team
+
+TOKEN = "jeton 'avec' des # signes"
+
+
+@pytest.fixture(scope="session")
+def people(tmp_path_factory):
+    """Alice and Carole have an age key, and Bob an SSH key."""
+    folder = tmp_path_factory.mktemp("cles")
+    return (
+        team.with_age_key(folder, "alice"),
+        team.with_ssh_key(folder, "bob"),
+        team.with_age_key(folder, "carole"),
+    )
+
+
+@pytest.fixture
+def alice(people, monkeypatch):
+    """She runs the commands, unless a test says otherwise."""
+    people[0].acts(monkeypatch)
+    return people[0]
+
+
+@pytest.fixture
+def bob(people):
+    """He is the second recipient."""
+    return people[1]
+
+
+@pytest.fixture
+def carole(people):
+    """She is no recipient."""
+    return people[2]
+
+
+@pytest.fixture(scope="session")
+def model(ready, tmp_path_factory):
+    """A home in clear with one secret file of each kind, and few keys: read only."""
+    home = Home(tmp_path_factory.mktemp("modele"))
+    env.create(home, {"ALERT_WEBHOOK_TOKEN": TOKEN, "DEBIAN_MIRROR": "http://moi:passe@miroir/d"})
+    env.create_inventory(home)
+    for folder in (home.pki / "server", home.mirror):
+        folder.mkdir(parents=True)
+    for name in ("ca.crt", "ca.key", "pg1.crt", "pg1.key"):
+        shutil.copy2(ready.home.pki / "server" / name, home.pki / "server" / name)
+    (home.mirror / "rclone.conf").write_text("[serveur]\npass = celui-du-second-depot\n")
+    (home.mirror / "known_hosts").write_text("public\n")
+    home.rotation.write_text("ETCD_ROOT_PASSWORD=celui-d-avant-la-rotation\n")
+    return home
+
+
+@pytest.fixture
+def clear(model, tmp_path, alice):
+    """Return a copy that the test may change."""
+    return Home(shutil.copytree(model.path, tmp_path / "site"))
+
+
+@pytest.fixture
+def home(clear, alice, bob):
+    """Return it encrypted for Alice and Bob."""
+    encryption.encrypt(clear, [alice.recipient, bob.recipient])
+    return clear
+
+
+@pytest.fixture(scope="session")
+def whole_model(ready, people, tmp_path_factory):
+    """A home with every certificate, encrypted for Alice and Bob: read only."""
+    home = Home(shutil.copytree(ready.home.path, tmp_path_factory.mktemp("entier") / "site"))
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        people[0].acts(monkeypatch)
+        encryption.encrypt(home, [one.recipient for one in people[:2]])
+    return home
+
+
+@pytest.fixture
+def whole(whole_model, tmp_path, alice):
+    """Return the cluster of a copy of it."""
+    return Cluster.load(Home(shutil.copytree(whole_model.path, tmp_path / "entier")))

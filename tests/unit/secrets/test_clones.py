@@ -1,0 +1,156 @@
+"""Test two operators on two clones of a real git repository."""
+
+import shutil
+
+import pytest
+
+from citadelle.apply import applied
+from citadelle.audit.controls import secrets as controls
+from citadelle.base.errors import CitadelleError
+from citadelle.deploy import compose, secret_scan
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+from citadelle.model.env import encryption, env_file, one_secret, private_files, repository
+from citadelle.model.env.keyring import Form
+from tests import team
+from tests.unit.secrets._homes import opened, stored
+
+pytestmark = pytest.mark.skipif(shutil.which("git") is None, reason="git absent")
+NEW = "un-nouveau-secret-0123456789"
+
+
+@pytest.fixture
+def second(home, tmp_path):
+    """A clone of the home, whose repository also has the usual ignored names."""
+    team.git(home.path, "init", "-q")
+    (home.path / ".git" / "info").mkdir(exist_ok=True)
+    (home.path / ".git" / "info" / "exclude").write_text(".env\nbuild/\n*.key\n*.env\n")
+    for name in (".env~", "build/compose.yaml", "build/dossier", "build/pki/server/a.key.partial"):
+        (home.path / name).touch()
+    team.publish(home, tmp_path / "origine")
+    return team.clone(tmp_path / "origine", tmp_path / "second")
+
+
+def test_clone_has_the_secrets_and_nothing_local(second, home, model, bob, monkeypatch):
+    """Byte for byte, though git was told to write Windows line ends."""
+    bob.acts(monkeypatch)
+    cloned = {name: data for name, data in stored(second).items() if not name.startswith(".git/")}
+
+    assert opened(second) == opened(model)
+    assert {*cloned} == {*stored(model), "trousseau.txt", ".gitignore", ".gitattributes"}
+    assert cloned.items() <= stored(home).items()
+    assert not repository.is_modified(second)
+    one_secret.set_value(second, "APP_PASSWORD", NEW)
+    assert repository.is_modified(second)
+    assert "git push" in encryption.commit_advice(second)
+    (second.mirror / "id_ed25519").write_text(NEW)
+    assert "build/copie/id_ed25519 n'est pas chiffré" in encryption.commit_advice(second)
+
+
+def test_changes_to_different_secrets_merge(second, home):
+    """Each ciphertext has its own line."""
+    one_secret.set_value(home, "APP_PASSWORD", NEW)
+    team.push(home)
+    one_secret.set_value(second, "WATCH_PASSWORD", NEW[::-1])
+    team.commit(second)
+    team.git(second.path, "pull", "-q")
+    found = env_file.load(second.env_file)
+
+    assert (found.app_password.reveal(), found.watch_password.reveal()) == (NEW, NEW[::-1])
+
+
+@pytest.mark.parametrize("name", [".env", "trousseau.txt", "build/pki/server/ca.crt"])
+def test_conflict_names_its_line(second, home, tmp_path, name):
+    """Both sides of a conflict in ca.crt would otherwise be trusted."""
+    for number, clone in enumerate((home, second)):
+        if name == ".env":
+            one_secret.set_value(clone, "APP_PASSWORD", f"{NEW}{number}")
+        elif name == "trousseau.txt":
+            encryption.add(clone, [team.with_age_key(tmp_path, f"autre{number}").recipient])
+        else:
+            with (clone.path / name).open("a") as file:
+                file.write(f"{number}\n")
+        team.commit(clone)
+    team.push(home)
+    team.git(second.path, "pull", "-q", check=False)
+    line = (second.path / name).read_text().split("\n").index("<<<<<<< HEAD") + 1
+    for command in (Cluster.load, encryption.decrypt, lambda home: encryption.encrypt(home, [])):
+        with pytest.raises(CitadelleError, match=f"{name} : ligne {line} : conflit de fusion"):
+            command(second)
+
+    team.git(second.path, "merge", "--abort")
+    Cluster.load(second)
+
+
+def test_file_written_during_a_removal_is_not_lost(second, home):
+    """It merges without a conflict, under the key that the removed operator knows."""
+    encryption.remove(home, "bob")
+    team.push(home)
+    private_files.write(second, second.mirror / "id_ed25519", NEW.encode())
+    team.commit(second)
+    team.git(second.path, "pull", "-q")
+
+    with pytest.raises(CitadelleError, match="id_ed25519 est chiffré avec une ancienne clé"):
+        opened(second)
+    assert encryption.encrypt(second, []) == {"build/copie/id_ed25519": Form.RETIRED}
+    assert one_secret.show(second, "build/copie/id_ed25519") == NEW.encode()
+
+
+def test_decrypted_secrets_stay_out_of_git(second, model):
+    """`git commit -a` would publish those that it tracks."""
+    with pytest.raises(CitadelleError, match="git rm -r --cached"):
+        encryption.decrypt(second)
+    team.git(second.path, "rm", "-qr", "--cached", ".env", "build")
+    encryption.decrypt(second)
+    team.commit(second)
+
+    assert opened(second) == opened(model)
+    assert team.git(second.path, "ls-files") == b".gitattributes\n.gitignore\nmachines.yml\n"
+
+
+def test_audit_reads_the_history_of_the_site(second, home, model, tmp_path, monkeypatch):
+    """A secret that was committed in clear stays there."""
+    monkeypatch.setattr(controls, "SITE", tmp_path)
+    assert controls._history(Cluster.load(second)).ok
+    shutil.copy(model.env_file, second.env_file)
+    team.commit(second)
+    shutil.copy(home.env_file, second.env_file)
+
+    assert (
+        "BACKUP_KEY trouvé dans historique git de" in controls._history(Cluster.load(second)).seen
+    )
+
+
+@pytest.mark.lengthy
+def test_operators_take_turns(whole, ready, alice, bob, tmp_path, monkeypatch):
+    """A pull is enough, even with a change of one's own; a clone that is behind is refused."""
+    etcd, first = [], whole.home
+    monkeypatch.setattr(applied, "read", lambda _: etcd[-1] if etcd else None)
+    monkeypatch.setattr(applied, "_write", lambda _, record: etcd.append(record))
+
+    def apply(home, **variables):
+        applied.follow_pull(home)
+        env.change(home, variables)
+        applied.record(Cluster.load(home))
+
+    apply(first)
+    compose.write(whole)
+    team.publish(first, tmp_path / "origine")
+    second = team.clone(tmp_path / "origine", tmp_path / "second")
+    bob.acts(monkeypatch)
+    applied.follow_pull(second)
+    assert (second.build / "compose.yaml").read_text() == (first.build / "compose.yaml").read_text()
+    apply(second, HAPROXY_ADMIN_PASSWORD=NEW)
+    compose.write(Cluster.load(second))
+    team.push(second)
+    alice.acts(monkeypatch)
+    with pytest.raises(CitadelleError, match=r"par bob \(SHA256:(.|\n)*« git pull » ici"):
+        apply(first)
+    team.git(first.path, "pull", "-q")
+    apply(first, LOG_DAYS="30")
+
+    assert (second.build / "compose.yaml").read_text() == (first.build / "compose.yaml").read_text()
+    keys = [one.recipient.fingerprint for one in (alice, bob, alice)]
+    assert [entry["key"] for entry in etcd[-1].history] == keys
+    patterns = secret_scan.of_cluster(ready) | {NEW.encode(): "nouveau"}
+    assert team.leaks(first.path, patterns) + team.leaks(second.path, patterns) == []

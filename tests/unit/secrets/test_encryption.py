@@ -1,0 +1,323 @@
+"""Test that encrypted secrets come back whole, and that none is lost, replaced or left in clear."""
+
+import os
+import shutil
+import stat
+from pathlib import Path
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.deploy import secret_scan
+from citadelle.model import env
+from citadelle.model.env import encryption, env_file, keyring, one_secret, private_files
+from citadelle.model.env.keyring import Form
+from citadelle.pki import store
+from tests import team
+from tests.unit.secrets._homes import edit, flipped, opened, stored
+
+NEW = "un-nouveau-secret-0123456789"
+
+
+@pytest.fixture(scope="module")
+def patterns(model):
+    """Every secret of the model."""
+    others = dict.fromkeys((b"moi:passe", b"celui-du-second", b"celui-d-avant"), "autre")
+    settings = env_file.load(model.env_file)
+    return secret_scan.of_settings(settings) | secret_scan.of_keys(model) | others
+
+
+def test_there_and_back(clear, model, alice, bob, patterns, monkeypatch):
+    """Only the secret lines change; the other operator decrypts, and gets the very same bytes."""
+    edit(clear, "APP_PASSWORD", lambda value: f"{value}  # donné à la paie")
+    (clear.pki / "server" / "next.key.partial").write_text("-----BEGIN PRIVATE KEY-----")
+    before = stored(clear)
+    del before["build/pki/server/next.key.partial"]
+    assert team.leaks(clear.path, patterns)
+
+    encryption.encrypt(clear, [alice.recipient, bob.recipient])
+    lines = zip(before[".env"].splitlines(), stored(clear)[".env"].splitlines(), strict=True)
+    changed = {old.partition(b"=")[0].decode() for old, new in lines if old != new}
+
+    assert changed == {*env_file.SECRETS, "ALERT_WEBHOOK_TOKEN", "DEBIAN_MIRROR"}
+    assert team.leaks(clear.path, patterns) == []
+    assert opened(clear) == opened(model)
+    bob.acts(monkeypatch)
+    for path in clear.path.rglob("*"):
+        path.chmod(0o777)
+    encryption.decrypt(clear)
+    assert {name: data for name, data in stored(clear).items() if ".git" not in name} == before
+    assert {stat.S_IMODE(p.stat().st_mode) for p in private_files.every(clear)} == {0o600}
+    assert opened(clear) == opened(model)
+
+
+def test_unchanged_secrets_keep_their_ciphertext(home, carole):
+    """Whatever rewrites the files."""
+    before, value = stored(home), env_file.load(home.env_file).app_password.reveal()
+    encryption.encrypt(home, [])
+    env.migrate(home)
+    env.change(home, {"APP_PASSWORD": value})
+    one_secret.set_value(home, "APP_PASSWORD", value)
+    assert stored(home) == before
+
+    env.change(home, {"LOG_DAYS": "30", "WATCH_PASSWORD": NEW})
+    encryption.add(home, [carole.recipient])
+    after = stored(home)
+    new = {*after[".env"].splitlines()} - {*before[".env"].splitlines()}
+
+    assert {name for name in after if after[name] != before[name]} == {".env", "trousseau.txt"}
+    assert sorted(line[:19] for line in new) == [b"LOG_DAYS=30", b"WATCH_PASSWORD=age:"]
+    assert one_secret.show(home, "WATCH_PASSWORD") == f"{NEW}\n".encode()
+
+
+@pytest.mark.parametrize("task", ["encrypt", "decrypt", "add", "remove", "set"])
+def test_kill_at_each_step(task, clear, model, people, tmp_path):
+    """The folder is copied at each flush, as a kill would leave it: it opens, and the task ends."""
+    alice, bob, carole = (one.recipient for one in people)
+    run = {
+        "encrypt": lambda home: encryption.encrypt(home, [alice, bob]),
+        "decrypt": encryption.decrypt,
+        "add": lambda home: encryption.add(home, [carole]),
+        "remove": lambda home: encryption.remove(home, "bob"),
+        "set": lambda home: one_secret.set_value(home, "APP_PASSWORD", NEW),
+    }[task]
+    if task != "encrypt":
+        encryption.encrypt(clear, [alice, bob])
+    killed = []
+
+    def copy(_):
+        killed.append(Home(shutil.copytree(clear.path, tmp_path / str(len(killed)))))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "fsync", copy)
+        run(clear)
+    start, end, last = opened(model), opened(clear), keyring.load(clear)
+
+    assert len(killed) >= (2 if task in ("add", "set") else 13)
+    assert (end == start) is (task != "set")
+    for home in killed:
+        assert opened(home) in (start, end)
+        if task != "remove" or keyring.load(home) != last:
+            run(home)
+        ring = keyring.load(home)
+        assert opened(home) == end
+        assert (ring and (ring.recipients, ring.pending)) == (last and (last.recipients, None))
+        forms = {*encryption.read(home, ring).forms(home).values()}
+        assert forms == {Form.CURRENT if last else Form.CLEAR}
+        assert [*home.path.rglob("*.partial")] == []
+
+
+def test_nothing_replaces_a_file_unless_it_reads_back(home, carole, monkeypatch):
+    """The disk cuts each temporary file short."""
+    before = stored(home)
+    monkeypatch.setattr(os, "fsync", lambda handle: os.ftruncate(handle, 20))
+    for change in (
+        lambda: one_secret.set_value(home, "APP_PASSWORD", NEW),
+        lambda: private_files.write(home, home.pki / "server" / "ca.key", b"autre"),
+        lambda: encryption.add(home, [carole.recipient]),
+        lambda: encryption.decrypt(home),
+    ):
+        with pytest.raises(CitadelleError):
+            change()
+
+    assert stored(home) == before
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda value: flipped(value, len(value) - 10),
+        lambda value: flipped(value, 60),
+        lambda value: flipped(value, 10),
+        lambda value: value[1:],
+        lambda value: value[4:],
+        lambda value: value[:-8],
+        lambda value: value[:100],
+        lambda value: value[:12],
+        lambda value: value[:90] + "é" + value[90:],
+    ],
+)
+def test_damaged_value_names_its_line(home, damage):
+    """No command makes another, or encrypts the wreck as if it were the secret."""
+    value = env_file.load(home.env_file).backup_key.reveal()
+    line, before = edit(home, "BACKUP_KEY", damage), stored(home)
+    for command in (
+        opened,
+        encryption.decrypt,
+        lambda home: encryption.encrypt(home, []),
+        lambda home: encryption.remove(home, "bob"),
+        lambda home: env.change(home, {"LOG_DAYS": "30"}),
+        lambda home: one_secret.show(home, "BACKUP_KEY"),
+    ):
+        with pytest.raises(CitadelleError, match=f"ligne {line} : BACKUP_KEY : valeur chiffrée ab"):
+            command(home)
+
+    assert (env.create(home), env.migrate(home), stored(home)) == (False, ([], []), before)
+    one_secret.set_value(home, "BACKUP_KEY", value)
+    assert env_file.load(home.env_file).backup_key.reveal() == value
+
+
+def test_two_damaged_values_are_repaired_one_by_one(home):
+    """And the sound ones can be read meanwhile."""
+    for name in ("APP_PASSWORD", "WATCH_PASSWORD"):
+        edit(home, name, lambda value: value[:-8])
+
+    assert one_secret.show(home, "ALERT_WEBHOOK_TOKEN") == b"jeton 'avec' des # signes\n"
+    one_secret.set_value(home, "APP_PASSWORD", NEW)
+    one_secret.set_value(home, "WATCH_PASSWORD", NEW[::-1])
+    assert env_file.load(home.env_file).app_password.reveal() == NEW
+
+
+def test_value_on_another_line_is_refused(home):
+    """It would decrypt, and silently be the wrong password."""
+    line = edit(home, "APP_PASSWORD", lambda _: env_file.read(home.env_file).values["BACKUP_KEY"])
+
+    with pytest.raises(CitadelleError, match=f"ligne {line} : APP_PASSWORD : .* de BACKUP_KEY"):
+        opened(home)
+
+
+def test_secrets_added_in_clear_are_refused_then_encrypted(home):
+    """The message does not repeat them."""
+    (home.mirror / "id_ed25519").write_text(NEW)
+    with pytest.raises(CitadelleError, match=r"build/copie/id_ed25519 est en clair.*s\.encrypt"):
+        opened(home)
+    line = edit(home, "LDAP_BIND_PASSWORD", lambda _: NEW)
+    with pytest.raises(
+        CitadelleError, match=f"ligne {line} : LDAP_BIND_PASSWORD est en cl"
+    ) as error:
+        opened(home)
+
+    assert NEW not in str(error.value)
+    assert {*encryption.encrypt(home, [])} == {"LDAP_BIND_PASSWORD", "build/copie/id_ed25519"}
+    assert team.leaks(home.path, {NEW.encode(): "nouveau"}) == []
+    assert one_secret.show(home, "build/copie/id_ed25519") == NEW.encode()
+
+
+@pytest.mark.parametrize(
+    "damage", [lambda text: flipped(text, 300), lambda text: text[5:], lambda _: "", str.lower]
+)
+def test_damaged_key_is_an_error_and_not_a_missing_key(home, damage):
+    """`invoke certs` reissues whatever is only reported as a problem."""
+    key = home.pki / "server" / "pg1.key"
+    key.write_text(damage(key.read_text()))
+    for command in (
+        lambda: store.read(home, "server", "pg1"),
+        lambda: encryption.encrypt(home, []),
+        lambda: encryption.decrypt(home),
+    ):
+        with pytest.raises(CitadelleError, match=r"server/pg1\.key : fichier chiffré abîmé"):
+            command()
+
+
+def test_lost_files_and_lines_are_never_made_again(home, alice):
+    """Not even in a clone that has no certificates."""
+    text, ring = home.env_file.read_text(), home.keyring.read_bytes()
+    home.keyring.unlink()
+    for command in (
+        lambda: opened(home),
+        lambda: encryption.encrypt(home, [alice.recipient]),
+        lambda: one_secret.set_value(home, "APP_PASSWORD", NEW),
+        lambda: store.read(home, "server", "ca"),
+    ):
+        with pytest.raises(CitadelleError, match=r"est chiffré, et trousseau\.txt est absent"):
+            command()
+    home.keyring.write_bytes(ring)
+    shutil.rmtree(home.pki)
+    home.env_file.write_text(text.replace("\nBACKUP_KEY=", "\n#"))
+    with pytest.raises(CitadelleError, match="il manque BACKUP_KEY"):
+        env.migrate(home)
+    home.env_file.unlink()
+    with pytest.raises(CitadelleError, match=r"\.env absent ; rien n'est régénéré"):
+        env.create(home)
+
+
+def test_keyring_damaged_or_edited(home, bob, carole):
+    """A line that is added or deleted by hand would neither give nor take access."""
+    text = home.keyring.read_text()
+    for wrong, message in {
+        flipped(text, len(text) - 50): "ligne 5 et suivantes : la clé des secrets est abîmée",
+        text[:-200]: "ligne 5 et suivantes",
+        "": "ligne 1 et suivantes",
+        text.replace(" bob\n", f" bob\n{carole.recipient.line}\n"): "ligne 5 : la liste .* main",
+        text.replace(f"{bob.recipient.line}\n", ""): "ligne 4 : la liste .* main",
+    }.items():
+        home.keyring.write_text(wrong)
+        with pytest.raises(CitadelleError, match=f"trousseau.txt : {message}"):
+            opened(home)
+
+
+def test_windows_line_ends_and_open_modes(home, model):
+    """Neither matters to an encrypted file."""
+    for path in (home.env_file, home.keyring, *private_files.every(home)):
+        path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n"))
+        path.chmod(0o666)
+
+    assert opened(home) == opened(model)
+    assert store.read(home, "server", "ca").problems == ()
+
+
+def test_removed_operator_reads_nothing_new(home, model, bob, monkeypatch):
+    """Not even with the keyring of before."""
+    old_ring, old_file = keyring.load(home), home.keyring.read_bytes()
+
+    assert encryption.remove(home, bob.recipient.short) == bob.recipient
+    assert opened(home) == opened(model)
+    assert {old_ring.decrypt(path.read_bytes()) for path in private_files.every(home)} == {None}
+    bob.acts(monkeypatch)
+    with pytest.raises(CitadelleError, match=r"n'est la clé d'aucun exploitant.*alice .* ligne 3"):
+        opened(home)
+    home.keyring.write_bytes(old_file)
+    with pytest.raises(CitadelleError) as error:
+        opened(home)
+    assert str(error.value).count("venue d'un autre dossier") == len(env_file.SECRETS) + 2
+
+
+def test_nobody_is_locked_out(clear, alice, bob, carole):
+    """Each refusal leaves the files as they were."""
+
+    def refused(message, command, *arguments):
+        before = stored(clear)
+        with pytest.raises(CitadelleError, match=message):
+            command(clear, *arguments)
+        assert stored(clear) == before
+
+    refused("--recipient : donnez", encryption.encrypt, [])
+    refused("vous ne pourriez plus lire", encryption.encrypt, [bob.recipient])
+    refused("ne sont pas chiffrés", encryption.add, [bob.recipient])
+    (clear.mirror / "lien").symlink_to(alice.file)
+    refused("build/copie/lien est un lien", encryption.encrypt, [alice.recipient])
+    (clear.mirror / "lien").unlink()
+    encryption.encrypt(clear, [alice.recipient])
+    refused("le dernier exploitant", encryption.remove, "alice")
+    refused("déjà chiffrés", encryption.encrypt, [alice.recipient, bob.recipient])
+    encryption.add(clear, [bob.recipient])
+    refused("c'est vous", encryption.remove, "alice")
+    refused("un inconnu", encryption.remove, carole.recipient.key)
+    refused("un inconnu", encryption.remove, "")
+    refused("sauvegardes ne s'ouvrirait plus", one_secret.set_value, "BACKUP_KEY", NEW)
+    refused("trop court", one_secret.set_value, "APP_PASSWORD", "court")
+    same = env_file.load(clear.env_file).watch_password.reveal()
+    refused("WATCH_PASSWORD", one_secret.set_value, "APP_PASSWORD", same)
+    refused("pas celui d'un secret", one_secret.show, "build/copie/../../machines.yml")
+    refused("Seuls les fichiers", one_secret.set_file, clear.pki / "server" / "ca.key", b"x")
+
+
+def test_password_may_look_like_the_mark(clear, alice):
+    """Earlier releases accepted it."""
+    env.change(clear, {"APP_PASSWORD": f"age:{NEW}"})
+    encryption.encrypt(clear, [alice.recipient])
+
+    assert one_secret.show(clear, "APP_PASSWORD") == f"age:{NEW}\n".encode()
+
+
+def test_copies_left_in_clear_are_named(home):
+    """They would go to git, or stay on the disk."""
+    assert [*encryption.leftovers(home)] == []
+    line = edit(home, "LOG_DAYS", lambda days: f"{days}\n# BACKUP_KEY={NEW}")
+    Path(f"{home.env_file}~").touch()
+
+    assert [one.split(" :")[-2:][0] for one in encryption.leftovers(home)] == [
+        f" ligne {line + 1}",
+        ".env~ est peut-être une copie en clair de .env ; supprimez-la.",
+    ]

@@ -1,0 +1,176 @@
+"""Test all that uses a secret, in an encrypted home: it works, and writes none in clear."""
+
+import json
+import shutil
+from types import SimpleNamespace
+
+import pyrage
+import pytest
+
+from citadelle import pki
+from citadelle.airgap import export, minisign
+from citadelle.apply import rotation
+from citadelle.audit.controls import CONTROLS
+from citadelle.audit.inspection import volume_files
+from citadelle.backup import vault
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.clients import https
+from citadelle.commands.__main__ import CitadelleProgram
+from citadelle.deploy import delivery, operator_files, secret_scan
+from citadelle.model.cluster import Cluster
+from citadelle.model.env import encryption, env_file, identity, keyring, private_files
+from citadelle.observe import operations
+from citadelle.pki import ca_rotation, store
+from citadelle.pki.ca_rotation import Stage
+from tasks import namespace
+from tests import team
+from tests.authority import Site
+from tests.unit.secrets._homes import edit, opened, stored
+from tests.unit.site_lab import Lab
+
+PHRASE = "quatre mots pris au hasard"
+
+
+def test_containers_get_the_same_files(whole, ready):
+    """So encrypting restarts nothing, and the audit searches for the same keys."""
+    for container in ready.topology.consumers:
+        assert delivery.files(whole, container) == delivery.files(ready, container)
+
+    assert volume_files.keys_of(whole.home) == volume_files.keys_of(ready.home)
+    assert (pki.ensure(whole), pki.problems(whole, 15)) == ([], [])
+    https.context(whole.home, "rest")
+
+
+@pytest.mark.lengthy
+def test_rotations_write_nothing_in_clear(whole, monkeypatch):
+    """The handover of the CA is interrupted between the new key and its certificate."""
+    home, before = whole.home, secret_scan.of_cluster(whole)
+    monkeypatch.setattr(rotation, "_apply", lambda *_: None)
+    old, new = rotation._renewed(whole, None)
+    ca_rotation.announce(new, "rest")
+    coming = store.read(home, "rest", "next")
+    private_files.write(home, home.pki / "rest" / "ca.key", store.key_pem(coming.key))
+    ca_rotation.finish(new, "rest")
+
+    assert (old.settings, operations.needs_full_replacement(new)) == (whole.settings, True)
+    assert new.settings.etcd_root_password != old.settings.etcd_root_password
+    assert ca_rotation.stage(home, "rest") is Stage.ISSUING
+    assert team.leaks(home.path, before | secret_scan.of_cluster(new)) == []
+
+
+@pytest.mark.lengthy
+def test_site_signs_encrypted_keys(whole, tmp_path):
+    """The import tries a handshake with each."""
+    Lab(whole, Site(tmp_path / "autorite")).adopt(leaves=True)
+
+    assert [*whole.home.pki.glob("site-server/*.key")]
+    assert pki.problems(whole, 0) == []
+    assert team.leaks(whole.home.path, secret_scan.of_cluster(whole)) == []
+
+
+def test_bundles_are_signed_with_an_encrypted_key(home, tmp_path, monkeypatch):
+    """Git gives it any mode."""
+    monkeypatch.setenv("CITADELLE_HOME", str(home.path))
+    monkeypatch.setattr(minisign, "KEY", tmp_path / "absente.key")
+    first = export._signer(SimpleNamespace(key=None))
+    home.signing_key.chmod(0o644)
+
+    assert private_files.is_encrypted(home.signing_key)
+    assert export._signer(SimpleNamespace(key=None)).fingerprint == first.fingerprint
+    encryption.decrypt(home)
+    assert minisign.load(home.signing_key).fingerprint == first.fingerprint
+
+
+def test_vault_outlives_every_identity(home, model, carole, tmp_path, monkeypatch):
+    """A known operator gets the same bytes; a new one is added; nobody gets a secret in clear."""
+    monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, _: data)
+    monkeypatch.setattr(pyrage.passphrase, "decrypt", lambda data, _: data)
+    file, same, new = tmp_path / "coffre.age", Home(tmp_path / "a"), Home(tmp_path / "b")
+    for one in (home, Home(shutil.copytree(model.path, tmp_path / "modele"))):
+        one.rotation.unlink()  # no vault holds it
+    expected = opened(one)
+    vault.export(home, PHRASE, file)
+    vault.restore(same, PHRASE, file)
+    assert (stored(same), vault.advice(same)) == (stored(home), None)
+    edit(home, "BACKUP_KEY", lambda value: value[:-8])
+    with pytest.raises(CitadelleError, match="BACKUP_KEY"):
+        vault.export(home, PHRASE, file)
+
+    monkeypatch.delenv(identity.FILE_VARIABLE)
+    with pytest.raises(CitadelleError, match="Il faut votre clé privée"):
+        vault.restore(new, PHRASE, file)
+    assert not new.path.exists()
+    carole.acts(monkeypatch)
+    vault.restore(new, PHRASE, file)
+    vault.restore(new, PHRASE, file)
+    assert (opened(new), keyring.operator(new)) == (expected, carole.recipient)
+    assert team.leaks(new.path, secret_scan.of_settings(expected[0])) == []
+
+
+def test_audit_reads_the_encryption(home, model):
+    """LI-11 has a deviation, for a home in clear; CE-04 has none."""
+    checks = {one.identifier: one.check for one in CONTROLS}
+    assert "19 secrets et clés en clair" in checks["LI-11"](Cluster.load(model)).seen
+    cluster = Cluster.load(home)
+    assert [checks[name](cluster).ok for name in ("LI-11", "CE-04")] == [True, True]
+    shutil.copy(model.pki / "server" / "ca.key", home.pki / "server")
+
+    for found in (checks["LI-11"](cluster), checks["CE-04"](cluster)):
+        assert (found.ok, found.seen) == (False, "build/pki/server/ca.key : en clair")
+
+
+def test_timer_has_its_own_identity(home, alice, carole, tmp_path):
+    """It must open the secrets with nobody at the keyboard."""
+    locked = team.with_ssh_key(tmp_path, "denis", "-N", PHRASE, "-a", "1")
+    for key, message in {
+        None: "--identity FICHIER",
+        alice.file: "votre propre clé",
+        carole.file: "secrets.add",
+        locked.file: "ne peut pas taper",
+        home.path / "cle": "hors du dossier",
+    }.items():
+        with pytest.raises(CitadelleError, match=message):
+            operator_files.check_timer_identity(home, key)
+    encryption.add(home, [carole.recipient])
+    service, _ = operator_files.write_renewal(Cluster.load(home), tmp_path, carole.file)
+
+    assert operator_files.check_timer_identity(home, carole.file) is None
+    lines = f"\nLoadCredential=identite:{carole.file}\nEnvironment=CITADELLE_IDENTITY=%d/identite\n"
+    assert lines in service.read_text()
+
+
+def test_commands(clear, alice, bob, monkeypatch, capfd):
+    """From a home in clear, and back; only `show` prints a secret."""
+    monkeypatch.setenv("CITADELLE_HOME", str(clear.path))
+    monkeypatch.setattr("citadelle.base.program.set_name", lambda *_: None)
+
+    def run(*argv, code=0):
+        try:
+            CitadelleProgram(namespace=namespace).run(["citadelle", *argv])
+        except SystemExit as end:
+            assert end.code == code, capfd.readouterr()  # noqa: PT017  # success does not exit
+        else:
+            assert code == 0
+        return "".join(capfd.readouterr())
+
+    before = env_file.load(clear.env_file)
+    said = run("secrets.encrypt", "--recipient", alice.recipient.line)
+    said += run("secrets.add", "--recipient", f"{bob.file}.pub", "secrets", "env")
+    listed = json.loads(run("secrets.list", "--json"))
+    said += run("secrets.set", "APP_PASSWORD", "--random")
+    said += run("secrets.set", "BACKUP_KEY", "--random", "--force", code=2)
+    removal = run("secrets.remove", "--recipient", "bob")
+    shown = run("secrets.show", "APP_PASSWORD")
+    said += run("secrets.decrypt")
+    after = env_file.load(clear.env_file)
+
+    assert ([one["name"] for one in listed["recipients"]], listed["exposed"]) == (
+        ["alice", "bob"],
+        [],
+    )
+    assert shown == f"{after.app_password.reveal()}\n" != f"{before.app_password.reveal()}\n"
+    assert after.backup_key == before.backup_key
+    assert "BACKUP_KEY ne peut pas être remplacée" in removal
+    assert [name for name in (*after.secrets(), "rclone.conf") if name not in removal] == []
+    assert [n for n, one in after.secrets().items() if one.reveal() in said + removal] == []

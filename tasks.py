@@ -18,6 +18,7 @@ from citadelle.commands import (
     restore,
     rolling,
     rotate,
+    secrets,
     terminals,
     tune,
     upgrade,
@@ -63,6 +64,10 @@ GROUPS = {
     "drill": (
         *(dr.drill_remote, dr.drill_node, dr.drill_link, dr.drill_site),
         restore.drill_restore,
+    ),
+    "secrets": (
+        *(secrets.secrets_list, secrets.secrets_encrypt, secrets.secrets_decrypt),
+        *(secrets.secrets_show, secrets.secrets_set, secrets.secrets_add, secrets.secrets_remove),
     ),
     "vault": (backups.vault_export, backups.vault_import),
     "backup": (

@@ -26,11 +26,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
-from citadelle.base.workspace import SITE
+from citadelle.base.workspace import SITE, Home, home
 from citadelle.deploy import images, secret_scan
 from citadelle.deploy.images import image_build
 from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import keyring
 
 DIST = SITE / "dist"
 
@@ -125,10 +126,13 @@ def _origin() -> Origin:
 def _signer(request: Request) -> Signer:
     if request.key is not None:
         return minisign.load(request.key)
-    signer, created = minisign.load_or_create()
+    # The homes of a checkout share its key, but an encrypted home keeps a new one to itself.
+    own = keyring.exists(home()) and (home().signing_key.exists() or not minisign.KEY.exists())
+    path, owner = (home().signing_key, home()) if own else (minisign.KEY, Home(SITE))
+    signer, created = minisign.load_or_create(path, owner)
     if created:
         console.print(
-            f"Clé de signature créée : {minisign.KEY} (0600). Sauvegardez-la : une autre clé "
+            f"Clé de signature créée : {path} (0600). Sauvegardez-la : une autre clé "
             "obligerait l'autre côté à comparer une nouvelle empreinte."
         )
     return signer

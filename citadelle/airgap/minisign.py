@@ -16,9 +16,9 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from citadelle.airgap.disk_space import explain_write_errors
-from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import SITE, Home
+from citadelle.model.env import private_files
 
 KEY = Home(SITE).signing_key
 _PUBLIC, _PREHASHED = b"Ed", b"ED"
@@ -74,40 +74,43 @@ class Signer:
         return f"{int.from_bytes(self._identifier(), 'little'):016X}"
 
 
-def load(path: Path) -> Signer:
+def load(path: Path, home: Home | None = None) -> Signer:
     """Load an Ed25519 key from a PEM file in PKCS #8, without a passphrase.
+
+    A key of ``home`` is encrypted if its secrets are.
 
     Raises:
         CitadelleError: the file is not such a key, or users other than its owner can access it.
     """
     advice = "donnez une clé Ed25519 en PEM sans phrase secrète, mode 0600"
     try:
-        key = serialization.load_pem_private_key(path.read_bytes(), None)
+        pem = private_files.read(home, path) if home else path.read_bytes()
+        key = serialization.load_pem_private_key(pem, None)
         mode = path.stat().st_mode
     except (OSError, ValueError, TypeError) as error:
         raise CitadelleError(f"Clé {path} illisible ({error}) : {advice}.") from None
     if not isinstance(key, Ed25519PrivateKey):
         raise CitadelleError(f"Clé {path} d'une autre sorte : {advice}.")
-    if mode & 0o077:
+    if mode & 0o077 and not private_files.is_encrypted(path):
         raise CitadelleError(f"Clé {path} lisible par d'autres : « chmod 600 {path} ».")
     return Signer(key)
 
 
-def load_or_create(path: Path = KEY) -> tuple[Signer, bool]:
+def load_or_create(path: Path = KEY, home: Home | None = None) -> tuple[Signer, bool]:
     """Return the operator's key, creating it on first use, and whether it was just created.
 
     Raises:
         CitadelleError: it cannot be read or written.
     """
     if path.exists():
-        return load(path), False
+        return load(path, home), False
     pem = Ed25519PrivateKey.generate().private_bytes(
         Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
     )
     with explain_write_errors(path):
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        files.replace(path, pem, 0o600)
-        signer = load(path)
+        private_files.write(home or Home(path.parent), path, pem)
+        signer = load(path, home)
         path.with_suffix(".pub").write_text(signer.public_file(), encoding="utf-8")
     return signer, True
 

@@ -239,6 +239,7 @@ def vault_import(_c: Context, file: str) -> None:
     """
     from citadelle.apply import applied
     from citadelle.backup import vault
+    from citadelle.model.env import keyring
 
     with handle_errors(), cluster_lock("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
@@ -246,6 +247,9 @@ def vault_import(_c: Context, file: str) -> None:
         with suppress(CitadelleError):
             if written:
                 applied.adopt(current_cluster())
+        if ring := keyring.load(home()):
+            names = ", ".join(map(str, ring.recipients))
+            console.print(f"Les secrets restent chiffrés, pour {names}.", markup=False)
         console.print(
             f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up » ; si les "
             "données sont perdues aussi, d'abord docs/sauvegardes.md, « Perte totale »."

@@ -42,6 +42,7 @@ def psql(_c: Context, path: str = "pooled_session", base: str = "", user: str = 
     """
     from citadelle.clients import postgres
     from citadelle.clients.patroni import Patroni
+    from citadelle.model.env import keyring
     from citadelle.observe import show, trail
 
     with handle_errors():
@@ -57,7 +58,7 @@ def psql(_c: Context, path: str = "pooled_session", base: str = "", user: str = 
             _enter(
                 cluster.topology.container(leader),
                 *argv,
-                PGAPPNAME=trail.operator_application_name(),
+                PGAPPNAME=keyring.application_name(cluster.home, trail.operator_application_name()),
             )
         elif path.startswith("pooled") and user in cluster.settings.catalog.ldap_accounts:
             raise CitadelleError(

@@ -21,6 +21,7 @@ TOPICS = {
     "Bases et rôles": "db psql",
     "Modifier et mettre à jour": "plan render switchover roll restart update upgrade rotate disks",
     "Sauvegarder et restaurer (PITR)": "backup restore vault",
+    "Secrets chiffrés": "secrets",
     "Réparer, reprise après sinistre (PRA)": "failover node etcd dr",
     "Tester et auditer": "audit drill bench stress chaos wan prove",
     "Sans Internet": "airgap",

@@ -20,6 +20,7 @@ from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import disk_checks, reloadable, render
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.model.network import ldap_auth
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import TRUSTED, certificates
@@ -96,7 +97,7 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
     for certificate in certificates(cluster.topology):
         if certificate.container == container.name:
             crt, key_file = folder.delivered(cluster.home, certificate)
-            key, target = key_file.read_bytes(), f"tls/{certificate.file}"
+            key, target = private_files.read(cluster.home, key_file), f"tls/{certificate.file}"
             if container.role in PEM_ROLES:
                 found[f"{target}.pem"] = crt + key
             else:
@@ -106,7 +107,8 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
 
 def _mirror_files(home: Home) -> dict[str, bytes]:
     """Return the rclone files that the operator wrote for the backup mirror."""
-    found = {path.name: path.read_bytes() for path in home.mirror.glob("*") if path.is_file()}
+    paths = (path for path in home.mirror.glob("*") if path.is_file())
+    found = {path.name: private_files.read(home, path) for path in paths}
     if "rclone.conf" not in found:
         where = (home.mirror / "rclone.conf").relative_to(home.path)
         raise CitadelleError(

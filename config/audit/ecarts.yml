@@ -66,11 +66,12 @@
 
 - controle: LI-11
   justification: >-
-    « invoke certs » renouvelle sans personne au clavier. Les clés sont en mode 600 sur le disque de
-    l'exploitant, à chiffrer et à sauvegarder hors ligne (docs/securite.md).
+    Le chiffrement demande la clé de chaque exploitant : « invoke secrets.encrypt » (docs/secrets.md).
+    Sans lui, .env et les clés sont en mode 600 sur le disque de l'exploitant, à chiffrer.
   relu_par: responsable du projet
   le: 2026-11-22
   revoir_avant: 2027-11-22
+  selon_la_machine: true
 
 - controle: LI-12
   justification: >-

@@ -11,8 +11,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from citadelle.audit.control import Control, Finding
+from citadelle.audit.controls import secrets
 from citadelle.audit.reads import cached, conclude
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import keyring
 from citadelle.model.topology.certificate_specs import PLANES
 from citadelle.pki import checks, policy
 from citadelle.pki.checks import DiskState
@@ -78,6 +80,9 @@ def _short_lived(cluster: Cluster) -> Finding:
 
 def _private_keys(cluster: Cluster) -> Finding:
     pki = cluster.home.pki
+    # Git keeps no modes. Unlike LI-11, this control has no deviation to excuse a key in clear.
+    if keyring.exists(cluster.home):
+        return secrets.encrypted(cluster)
 
     def faults() -> Iterator[str]:
         site = (one.path for one in folders(cluster.home))

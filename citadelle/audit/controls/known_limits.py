@@ -9,10 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
-
 from citadelle.audit.control import Control, Finding
+from citadelle.audit.controls import secrets
 from citadelle.audit.controls.patroni import curl
 from citadelle.audit.controls.pgbouncer import (
     WRONG_PASSWORD,
@@ -33,7 +31,6 @@ from citadelle.audit.reads import (
 )
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
-from citadelle.model.topology.certificate_specs import PLANES
 
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 # This version fixes reads of keys next to a granted one, and floods of slow handshakes
@@ -163,25 +160,6 @@ def _revocation(cluster: Cluster) -> Finding:
     return conclude(on_each(cluster.pg, faults), "listes de révocation lues", command)
 
 
-def _passphrases(cluster: Cluster) -> Finding:
-    bare = [
-        plane
-        for plane in PLANES
-        if _is_unencrypted((cluster.home.pki / plane / "ca.key").read_bytes())
-    ]
-    faults = [f"clés d'autorité sans phrase de passe : {', '.join(bare)}"] if bare else []
-    folder = cluster.home.pki.relative_to(cluster.home.path)
-    return conclude(faults, "clés d'autorité chiffrées", f"head -1 {folder}/server/ca.key")
-
-
-def _is_unencrypted(key: bytes) -> bool:
-    try:
-        load_pem_private_key(key, password=None)
-    except (TypeError, ValueError, UnsupportedAlgorithm):  # encrypted, or no key at all
-        return False
-    return True
-
-
 def _user_enumeration(cluster: Cluster) -> Finding:
     """Compare each pooler's errors for an unknown user and for a wrong password.
 
@@ -221,7 +199,7 @@ CONTROLS = (
     Control("LI-08", "Jetons d'etcd signés", (), _tokens),
     Control("LI-09", "Aucun centre ne porte la majorité d'etcd", (), _majority),
     Control("LI-10", "Certificats révocables", (), _revocation),
-    Control("LI-11", "Clés d'autorité protégées par phrase de passe", (), _passphrases),
+    Control("LI-11", "Secrets et clés privées chiffrés sur le poste", (), secrets.encrypted),
     Control("LI-12", "Un nom de compte ne se devine pas", (), _user_enumeration),
     Control("LI-13", "Mot de passe lié au canal TLS par PgBouncer", (), _channel_binding),
     Control("LI-14", "Jamais d'acquittement sans réplica", (), _synchronous_strict),

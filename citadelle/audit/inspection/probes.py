@@ -78,8 +78,7 @@ def context(cluster: Cluster, listener: Listener, shown: ClientCert | None) -> s
     """Return a TLS 1.3 context that trusts a listener's CA and presents the given certificate."""
     tls = https.context(cluster.home, listener.server_plane, None)
     if shown:
-        stem = cluster.home.pki.joinpath(*shown)
-        tls.load_cert_chain(f"{stem}.crt", f"{stem}.key")
+        https.present(tls, cluster.home, *shown)
     return tls
 
 

@@ -24,6 +24,7 @@ from citadelle.clients import streams
 from citadelle.clients.oneoff.confined import UNLISTED, Confined, Mount, Tmpfs, Volume, owned
 from citadelle.deploy import delivery, images, secret_scan
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.credentials import EXTERNAL_SECRETS, held_by
 from citadelle.model.topology.inventory import LocatedName
@@ -209,8 +210,10 @@ def public_key(pem: bytes) -> bytes:
 
 def keys_of(home: Home) -> dict[bytes, str]:
     """Map the public key of each private key on the operator's disk to its ``plane/name``."""
-    paths = sorted(home.pki.glob("*/*.key"))
-    return {public_key(path.read_bytes()): f"{path.parent.name}/{path.stem}" for path in paths}
+    return {
+        public_key(private_files.read(home, path)): f"{path.parent.name}/{path.stem}"
+        for path in sorted(home.pki.glob("*/*.key"))
+    }
 
 
 def key_owners(cluster: Cluster) -> dict[str, str]:

@@ -58,6 +58,7 @@ TABLE = {
     # Security.
     "citadelle/audit/*": "security attacks",
     "config/audit/*": "security",
+    "citadelle/commands/secrets.py": "current:team",
     "citadelle/pki/site/*": "site:authority",
     "citadelle/pki/*": "security current:rotation",
     "citadelle/apply/rotation.py": "current:rotation",

@@ -215,6 +215,8 @@ def _cluster(wanted: Selection) -> Iterator[dict[str, str]]:
 
 def _running(place: Home) -> bool:
     """Tell whether this checkout's own cluster runs: same name, same authority."""
+    if place.keyring.exists():  # the tests read keys as plain files, so they need a sandbox
+        return False
     if not place.env_file.is_file() or not (place.pki / "server" / "ca.crt").is_file():
         return False
     try:

@@ -29,6 +29,7 @@ from citadelle.databases import accounts
 from citadelle.databases.dump import load_state
 from citadelle.deploy import compose, containers
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import private_files
 from citadelle.model.topology.roles import COPY
 from citadelle.observe.operations import dr_state, maintenance_state, restore_state, upgrade_state
 from citadelle.observe.operations.maintenance_state import Maintenance
@@ -162,7 +163,7 @@ def in_progress(
 def needs_full_replacement(cluster: Cluster) -> bool:
     """Tell whether some nodes may have new ports or passwords while others have the old ones."""
     password = cluster.settings.etcd_root_password.reveal()
-    old_password = compose.read_env(cluster.home.rotation).get("ETCD_ROOT_PASSWORD", password)
+    old_password = private_files.old_passwords(cluster.home).get("ETCD_ROOT_PASSWORD", password)
     return old_password != password or _replacement(cluster) is not None
 
 

@@ -31,11 +31,12 @@ from citadelle.model.topology import (
     Topology,
     container_port_variable,
     credentials,
+    kept_logs,
     open_files,
 )
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
 from citadelle.model.topology.inventory import Machine, kind_of, possible_names
-from citadelle.model.topology.roles import OPERATOR, TOOLS, UID
+from citadelle.model.topology.roles import OPERATOR, TOOLS, UID, Container
 
 TEMPLATE = "compose.yaml.j2"
 # This file is written beside build/compose.env.
@@ -86,6 +87,7 @@ def file(
         here=here,
         wal=WAL,
         gauges=partial(_gauges, topology),
+        logs={c.name: _log_mounts(topology, c) for c in topology.containers},
         kind_of=kind_of,
         reserved=possible_names,
         load_balancers=LOAD_BALANCERS,
@@ -120,6 +122,12 @@ def definitions(
 def _gauges(topology: Topology, node: str) -> list[str]:
     """Return the mounts of the other disks that a node's exporter measures."""
     return [f"{gauge}:{GAUGES}/{volume}:ro" for gauge, volume in gauges(topology, node).items()]
+
+
+def _log_mounts(topology: Topology, container: Container) -> str:
+    """Return the mounts of a container's spools and journal, as items of a YAML list."""
+    mounts = kept_logs.mounts(topology, container).items()
+    return ", ".join(f'"{v}:{place}{"" if writes else ":ro"}"' for v, (place, writes) in mounts)
 
 
 def _published(topology: Topology, node: str) -> list[str]:

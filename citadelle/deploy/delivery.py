@@ -21,7 +21,7 @@ from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Tmpfs, Volume
 from citadelle.deploy import disk_checks, reloadable, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import ldap_auth
-from citadelle.model.topology import Topology
+from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.certificate_specs import TRUSTED, certificates
 from citadelle.model.topology.disk_layout import devices, owner
 from citadelle.model.topology.inventory import LocatedName, Machine
@@ -191,6 +191,7 @@ def volumes(topology: Topology) -> tuple[str, ...]:
         *(f"conf-{container.name}" for container in topology.consumers),
         *(f"data-{node}" for node in (*topology.etcd, *topology.pg, *topology.watch)),
         *(f"log-{node}" for node in topology.pg),
+        *kept_logs.volumes(topology),
         *(name for name in devices(topology) if name.startswith(("wal", "gauge"))),
         *(
             f"{part}-{node}"

@@ -9,9 +9,10 @@ the moment when it opened it, and never comes back to an earlier one.
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import IO
@@ -25,6 +26,9 @@ LONGEST = 1 << 16
 END_BYTES, NAME_LENGTH = 1024, 64
 # Bytes in memory at once, a line more at most: an application decides how long its lines are.
 BATCH_BYTES = 1 << 20
+
+# Chooses the lines that remain of a pruned file.
+Keep = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
 class Reader:
@@ -57,7 +61,8 @@ class Reader:
 
 def names(directory: Path) -> list[str]:
     """Return the files' names, the oldest first."""
-    return sorted(path.name for path in directory.glob("[0-9]*.json"))
+    found = os.listdir(directory)  # noqa: PTH208  # twice a second: a glob costs several times more
+    return sorted(name for name in found if name.endswith(".json") and name[0].isdigit())
 
 
 def next_line(file: IO[bytes]) -> bytes | None:
@@ -85,7 +90,12 @@ def _cut(line: bytes, file: IO[bytes]) -> bytes:
     return line + b"\n"
 
 
-def bound(directory: Path, days: int, size: int) -> Iterator[str]:
+def audit_lines(lines: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield pgAudit's lines."""
+    return (line for line in lines if TRAIL in line)
+
+
+def bound(directory: Path, days: int, size: int, keep: Keep = audit_lines) -> Iterator[str]:
     """Delete files older than ``days``, then shrink to ``size`` bytes; yield a message for each.
 
     The largest day is pruned first, from its oldest file, so a flood costs no other day. That day's
@@ -104,7 +114,7 @@ def bound(directory: Path, days: int, size: int) -> Iterator[str]:
             victim.unlink()
             yield f"{victim.name} supprimé, trace comprise : journal plein"
         else:
-            _keep_trail(victim)
+            _keep_trail(victim, keep)
             yield f"{victim.name} réduit à sa trace d'audit : journal plein"
 
 
@@ -128,13 +138,11 @@ def _victim(directory: Path, size: int) -> Path | None:
     return directory / min(candidates, key=lambda n: (".trail." in n, n)) if candidates else None
 
 
-def _keep_trail(path: Path) -> None:
-    """Reduce a file to pgAudit's lines, under a name that sorts later so readers still see it."""
+def _keep_trail(path: Path, keep: Keep) -> None:
+    """Reduce a file to its audit trail, under a name that sorts later so readers still see it."""
     part = path.with_suffix(".part")
     with path.open("rb") as source, part.open("wb") as target:
-        while line := next_line(source):
-            if TRAIL in line:
-                target.write(line)
+        target.writelines(keep(iter(lambda: next_line(source) or b"", b"")))
     if part.stat().st_size:
         part.rename(path.with_suffix(".trail.json"))
     else:

@@ -1,6 +1,8 @@
-"""Print and prune the local PostgreSQL's log, and forward it to the site's syslog collector.
+"""Keep the logs of a machine's containers, and forward them to the site's syslog collector.
 
-It reads /etc/citadelle/log.ini. Its container's packet filter allows only that collector.
+It prints and prunes the log of the PostgreSQL beside it, if any, and moves the other containers'
+spools into the journal. It reads /etc/citadelle/log.ini.
+Its container's packet filter allows only that collector.
 """
 
 from __future__ import annotations
@@ -14,10 +16,13 @@ import sys
 import termios
 import threading
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NoReturn
 
+from log import journal, spool
+from log.intake import Intake
 from log.log_files import DIRECTORY, TRAIL, Reader, bound, names
 
 SETTINGS = Path("/etc/citadelle/log.ini")
@@ -29,18 +34,59 @@ SEND_SECONDS = 30.0
 SETTLED_SECONDS = 10.0
 # RFC 5424, 6.2.1: « log audit » and « system daemons », both as information.
 AUDIT, DAEMON = 13 * 8 + 6, 3 * 8 + 6
+# These mark a journal's lines about a client, and PostgreSQL's failed logins (SQLSTATE class 28).
+ACCESS, FAILED_LOGIN = b'"access":"', b'"state_code":"28'
+
+
+class Stream:
+    """One directory of log files, and how much of it the collector is known to have."""
+
+    def __init__(self, directory: Path, host: str, program: str) -> None:
+        self.directory, self.head = directory, f"{host} {program} - - - "
+        self.place = directory / "sent"
+
+    def received(self) -> tuple[str, int]:
+        """Return the file and the offset up to which the lines have arrived."""
+        if not self.place.exists():
+            return "", 0
+        name, offset = self.place.read_text().split(" ")
+        return name, int(offset)
+
+    def remember(self, name: str, offset: int) -> None:
+        """Note a position. The audit reads the time of this note, so it is always renewed."""
+        if self.place.exists() and self.received() == (name, offset):
+            self.place.touch()
+            return
+        part = self.place.with_suffix(".part")
+        with part.open("w") as file:
+            file.write(f"{name} {offset}")
+            file.flush()
+            os.fsync(file.fileno())  # else a power cut may leave an empty file
+        part.rename(self.place)
+
+    def message(self, line: bytes) -> bytes:
+        """Return a line as a syslog message, its length before it (RFC 5425, 4.3).
+
+        Every line begins with its time: {"timestamp":"2026-01-02 03:04:05.678 UTC".
+        """
+        priority = AUDIT if TRAIL in line or ACCESS in line else DAEMON
+        moment = line[14:37].replace(b" ", b"T").decode(errors="replace") + "Z"
+        text = f"<{priority}>1 {moment} {self.head}".encode() + line.rstrip(b"\n")
+        return b"%d %b" % (len(text), text)
 
 
 class Collector:
-    """Forward every line at least once by syslog over TLS (RFC 5425).
+    """Forward every line at least once by syslog over TLS (RFC 5425), all on one connection.
 
     Syslog has no acknowledgement, so after a broken connection the lines are resent from the last
-    position known to have arrived. The session and line number identify duplicates.
+    position known to have arrived. The line number, with its session or container, identifies
+    duplicates.
     """
 
-    def __init__(self, directory: Path, settings: configparser.SectionProxy, tls: Path) -> None:
-        self.directory, self.settings = directory, settings
-        self.place = directory / "sent"
+    def __init__(
+        self, streams: Sequence[Stream], settings: configparser.SectionProxy, tls: Path
+    ) -> None:
+        self.streams, self.settings = streams, settings
         self.context = ssl.create_default_context(cafile=str(tls / "ca-syslog.crt"))
         self.context.minimum_version = ssl.TLSVersion.TLSv1_3
         self.identity = tls / "syslog-client.crt", tls / "syslog-client.key"
@@ -65,41 +111,25 @@ class Collector:
         return self.context.wrap_socket(raw, server_hostname=self.settings["name"])
 
     def _send(self, link: ssl.SSLSocket) -> NoReturn:
-        reader = Reader(self.directory, *self._received())
-        sent, since = (reader.name, reader.offset), time.monotonic()
+        readers = {one: Reader(one.directory, *one.received()) for one in self.streams}
+
+        def positions() -> dict[Stream, tuple[str, int]]:
+            return {one: (reader.name, reader.offset) for one, reader in readers.items()}
+
+        sent, since = positions(), time.monotonic()
         while True:
-            if lines := reader.read():
-                link.sendall(b"".join(map(self.message, lines)))
-            else:
+            idle = True
+            # A batch of each in turn, so that a flood in one holds back no other.
+            for one, reader in readers.items():
+                if lines := reader.read():
+                    link.sendall(b"".join(map(one.message, lines)))
+                    idle = False
+            if idle:
                 _wait(link)
             if time.monotonic() - since > SETTLED_SECONDS and not _unsent(link):
-                self._remember(*sent)
-                sent, since = (reader.name, reader.offset), time.monotonic()
-
-    def _received(self) -> tuple[str, int]:
-        if not self.place.exists():
-            return "", 0
-        name, offset = self.place.read_text().split(" ")
-        return name, int(offset)
-
-    def _remember(self, name: str, offset: int) -> None:
-        part = self.place.with_suffix(".part")
-        with part.open("w") as file:
-            file.write(f"{name} {offset}")
-            file.flush()
-            os.fsync(file.fileno())  # else a power cut may leave an empty file
-        part.rename(self.place)
-
-    def message(self, line: bytes) -> bytes:
-        """Return a line as a syslog message, its length before it (RFC 5425, 4.3).
-
-        PostgreSQL's line begins with its time: {"timestamp":"2026-01-02 03:04:05.678 UTC".
-        """
-        priority = AUDIT if TRAIL in line else DAEMON
-        moment = line[14:37].replace(b" ", b"T").decode() + "Z"
-        head = f"<{priority}>1 {moment} {self.settings['host']} postgresql - - - "
-        text = head.encode() + line.rstrip(b"\n")
-        return b"%d %b" % (len(text), text)
+                for one, position in sent.items():
+                    one.remember(*position)
+                sent, since = positions(), time.monotonic()
 
 
 def _wait(link: ssl.SSLSocket) -> None:
@@ -119,13 +149,14 @@ def _unsent(link: ssl.SSLSocket) -> int:
     return int.from_bytes(fcntl.ioctl(link, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
 
 
-def show(directory: Path) -> NoReturn:
-    """Print new log lines, except the audit trail, which `invoke trace` reads."""
+def show(directory: Path, node: str, denied: Counter[str]) -> NoReturn:
+    """Print new log lines, except the audit trail, and count the failed logins among them."""
     last = max(names(directory), default="")
     reader = Reader(directory, last, (directory / last).stat().st_size)
     while True:
         if not (lines := reader.read()):
             time.sleep(IDLE_SECONDS)
+        denied[node] += sum(FAILED_LOGIN in line for line in lines)
         sys.stdout.buffer.writelines(line for line in lines if TRAIL not in line)
         sys.stdout.buffer.flush()
 
@@ -136,6 +167,13 @@ def tidy(directory: Path, settings: configparser.SectionProxy) -> NoReturn:
         for words in bound(directory, settings.getint("days"), settings.getint("mib") << 20):
             say(words)
         time.sleep(IDLE_SECONDS)
+
+
+def take_in(intake: Intake) -> NoReturn:
+    """Move the spools into the journal, for ever."""
+    while True:
+        if not intake.turn():
+            time.sleep(IDLE_SECONDS)
 
 
 def say(words: str) -> None:
@@ -150,16 +188,29 @@ def _end_all(found: threading.ExceptHookArgs) -> None:
     os._exit(1)
 
 
+def _host(cluster: str, container: str, program: str) -> str:
+    """Return the name under which a container's lines are sent; a node's own is PostgreSQL's."""
+    return f"{cluster}-{container}-patroni" if program == "patroni" else f"{cluster}-{container}"
+
+
 def main() -> None:
-    """Start the threads that print, prune and forward the log."""
+    """Start the threads that print, keep, prune and forward the logs."""
     settings = configparser.ConfigParser()
     settings.read_string(SETTINGS.read_text(encoding="utf-8"))
-    parts: list[Callable[[], NoReturn]] = [
-        lambda: show(DIRECTORY),
-        lambda: tidy(DIRECTORY, settings["files"]),
+    files, collector = settings["files"], settings["collector"]
+    sources = dict(settings["sources"])
+    intake = Intake(spool.DIRECTORY, journal.DIRECTORY, sources, files, say)
+    parts: list[Callable[[], NoReturn]] = [lambda: take_in(intake)]
+    streams = [
+        Stream(journal.DIRECTORY / name, _host(collector["cluster"], name, program), program)
+        for name, program in sources.items()
     ]
-    if settings["collector"]["address"]:
-        parts.append(Collector(DIRECTORY, settings["collector"], TLS).run)
+    if node := files["postgresql"]:
+        intake.denied[node] = 0
+        parts += [lambda: show(DIRECTORY, node, intake.denied), lambda: tidy(DIRECTORY, files)]
+        streams.append(Stream(DIRECTORY, collector["host"], "postgresql"))
+    if collector["address"]:
+        parts.append(Collector(streams, collector, TLS).run)
     threading.excepthook = _end_all
     for part in parts:
         threading.Thread(target=part).start()

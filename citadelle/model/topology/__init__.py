@@ -112,6 +112,24 @@ class Topology:
         """Every node, in the order in which a cluster starts."""
         return tuple(node.name for node in self.inventory.nodes)
 
+    def keeper(self, node: str) -> str:
+        """Return the node whose `-log` container keeps this node's logs.
+
+        It is a PostgreSQL node of the same machine, if possible of the same datacentre, with which
+        it stops. A machine without one has a keeper beside its first etcd, HAProxy or PgBouncer.
+        """
+        able = (*self.pg, *self.etcd, *self.haproxy, *self.pgbouncer)
+        near = [one for one in able if self.machine(one) == self.machine(node)]
+        servers = [one for one in near if one in self.pg]
+        same = [one for one in servers if self.datacenter(one) == self.datacenter(node)]
+        return node if node in self.pg else (same or servers or near)[0]
+
+    @cached_property
+    def keepers(self) -> tuple[str, ...]:
+        """The nodes that have a `-log` container, the PostgreSQL nodes first."""
+        logged = (*self.pg, *self.etcd, *self.haproxy, *self.pgbouncer)
+        return tuple(dict.fromkeys(map(self.keeper, logged)))
+
     @cached_property
     def containers(self) -> tuple[Container, ...]:
         """Every long-lived container; a pause container comes before those in its network."""
@@ -125,6 +143,7 @@ class Topology:
         outward = self.settings.import_address or self.settings.catalog.foreign
         outward = outward or self.settings.ldap_address
         leading = sorted(beside.values()) if outward else ()
+        apart = [name for name in self.keepers if name not in self.pg]
         return (
             *(Container(f"{name}-net", Role.HOLDER, name) for name in pods),
             *(Container(name, Role.ETCD, name) for name in self.etcd),
@@ -141,6 +160,7 @@ class Topology:
             *(Container(name, Role.HAPROXY, name) for name in self.haproxy),
             *(Container(f"{name}-net", Role.GUARD, name) for name in self.pgbouncer),
             *(Container(name, Role.PGBOUNCER, name) for name in self.pgbouncer),
+            *(Container(f"{name}-log", Role.LOG, name) for name in apart),
             *(Container(f"{name}-vip", Role.VIP, name) for name in self.vip_nodes),
             *(Container(f"{name}-metrics", Role.METRICS, name) for name in measured),
             *(Container(f"{name}-metrics", Role.DISK, name) for name in self.backup if self.watch),

@@ -77,6 +77,14 @@ class Container:
 
 # These have their own network namespace beside the pod, which leads only to the site's servers.
 EGRESS_ROLES = (Role.LOG, Role.MIRROR, Role.S3, Role.IMPORT)
+# A log keeper keeps the logs of these roles, which the named program writes (docker/log).
+LOGGED = {
+    Role.ETCD: "etcd",
+    Role.PG: "patroni",
+    Role.GATEWAY: "haproxy",
+    Role.HAPROXY: "haproxy",
+    Role.PGBOUNCER: "pgbouncer",
+}
 # This container only runs during an operator's command (`invoke etcdctl`, `patronictl`, `bench`).
 OPERATOR = Container(TOOLS, Role.TOOLS, TOOLS)
 # `invoke restore` starts this restored copy beside the cluster, on the repository's machine.

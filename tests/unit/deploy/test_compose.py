@@ -13,6 +13,11 @@ from tests.unit.composed import SERVICES, SOURCE, VALUES, VARIABLES, WITH_DATA, 
 from tests.unit.factory import CLUSTER
 
 LOGS = ("pg1-log", "pg2-log", "pg3-log")
+KEPT = {
+    "pg1-log": ("etcd1", "etcd2", "pg1", "pg1-gw", "haproxy1", "pgbouncer1"),
+    "pg2-log": ("pg2", "pg2-gw"),
+    "pg3-log": ("etcd3", "pg3", "pg3-gw", "haproxy2", "pgbouncer2"),
+}
 # What each kind may do beyond an ordinary process, and nothing more.
 CAPABILITIES = {
     **{name: ["NET_ADMIN", "SETUID", "SETGID", "SETPCAP"] for name in (*HOLDERS, *LOGS)},
@@ -134,6 +139,12 @@ def test_service_mounts_its_own_volumes_only(name: str) -> None:
     expected += [f"data-{name}:/var/lib/citadelle"] if name in WITH_DATA else []
     expected += [f"log-{name[:3]}:/var/log/citadelle"] if name in WITH_LOG else []
     expected += SAVED.get(name, [])
+    kept = KEPT.get(name, ())
+    if any(name in names for names in KEPT.values()):
+        expected.append(f"spool-{name}:/var/spool/citadelle")
+    if kept or name in [f"{node}-metrics" for node in PG]:
+        expected.append(f"journal-{name[:3]}:/var/lib/journal{'' if kept else ':ro'}")
+    expected += [f"spool-{one}:/var/spool/citadelle/{one}" for one in kept]
 
     assert SERVICES[name].get("volumes", []) == expected
 

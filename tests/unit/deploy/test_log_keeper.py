@@ -35,6 +35,7 @@ class House:
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.listener.settimeout(SECONDS)
         self.own = "syslog/collector"
+        self.streams = [keeper.Stream(directory, "pg1", "postgresql")]
 
     def start(self, name: str = "collecteur") -> None:
         """Start the keeper's sender, which expects a name."""
@@ -45,8 +46,8 @@ class House:
             shutil.copy(self.pki / "syslog" / f"pg1.{end}", tls / f"syslog-client.{end}")
         host, port = self.listener.getsockname()
         settings = configparser.ConfigParser()
-        settings["collector"] = {"address": host, "port": port, "name": name, "host": "pg1"}
-        self.sender: Any = keeper.Collector(self.directory, settings["collector"], tls)
+        settings["collector"] = {"address": host, "port": port, "name": name}
+        self.sender: Any = keeper.Collector(self.streams, settings["collector"], tls)
         self.thread = threading.Thread(target=self._run)
         self.thread.start()
 
@@ -71,7 +72,8 @@ class House:
 
     def sent(self) -> str:
         """Return up to where the keeper takes everything for received."""
-        return self.sender.place.read_text() if self.sender.place.exists() else "nulle part"
+        place = self.streams[0].place
+        return place.read_text() if place.exists() else "nulle part"
 
     def close(self) -> None:
         """End the keeper at its next connection."""
@@ -105,6 +107,18 @@ def test_lines_arrive_as_syslog(house: House) -> None:
 
     assert texts(received) == [line("one").strip(), line("two", TRAIL).strip()]
     assert [int(p) // 8 for p in re.findall(rb"<(\d+)>1 ", received)] == [3, 13]
+
+
+def test_a_flood_holds_back_no_other_container(house: House) -> None:
+    """Each is sent under its own name, on the same connection."""
+    write(house.directory, FILE, *[line("x" * 1000)] * 3000, line("end"))
+    (pooler := house.directory / "pgbouncer1").mkdir()
+    write(pooler, FILE, line("refused"))
+    house.streams.append(keeper.Stream(pooler, "c-pgbouncer1", "pgbouncer"))
+    house.start()
+    received = house.take(b'"end"')
+
+    assert 0 < received.find(b" c-pgbouncer1 pgbouncer - - - {") < len(received) / 2
 
 
 def test_a_broken_connection_loses_nothing(house: House) -> None:

@@ -23,9 +23,11 @@ from citadelle.commands.shared import (
     require_container,
     warn,
 )
-from citadelle.observe.trail_kinds import KINDS, REFUSAL
+from citadelle.observe.trail_kinds import KINDS, LOGIN, REFUSAL
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from citadelle.base import pages
     from citadelle.model.cluster import Cluster
     from citadelle.model.topology.inventory import Machine
@@ -37,6 +39,10 @@ NO_THRESHOLD = (
     f"{THRESHOLD} est désactivé : les requêtes lentes ne vont pas au journal, sauf dans une base "
     f"qui le règle elle-même. Ajoutez « {THRESHOLD}=500ms » à PG_SETTINGS (.env), puis "
     "« invoke up » ; leur texte y sera alors écrit, valeurs comprises (docs/diagnostic.md)."
+)
+NO_JOURNAL = (
+    "Les journaux de PgBouncer, de HAProxy, d'etcd et de Patroni ne sont pas encore gardés : "
+    "« invoke certs up ».\n"
 )
 
 
@@ -133,17 +139,28 @@ def _head(counts: pgbadger.Counts, start: datetime, base: str, silent: list[str]
     return pages.Head("requêtes lentes (pgBadger)", datetime.now(UTC), None, verdict)
 
 
-@task(help={"node": "Conteneur (pg1, haproxy1...) ; tous sinon.", "follow": "Suivre (Ctrl-C)."})
-def logs(_c: Context, node: str = "", follow: bool = False) -> None:
+@task(
+    help={
+        "node": "Conteneur (pg1, haproxy1...) ; tous sinon.",
+        "follow": "Suivre (Ctrl-C).",
+        "since": "Depuis quand, conteneurs remplacés compris : 24h, 7j, 2026-01-31T08:00.",
+    }
+)
+def logs(_c: Context, node: str = "", follow: bool = False, since: str = "") -> None:
     """Montrer les journaux d'un conteneur ou de tous."""
     from citadelle.clients import engine, streams
     from citadelle.deploy import compose
-    from citadelle.observe import show
+    from citadelle.observe import show, trail
 
     with handle_errors():
+        if since and follow:
+            raise CitadelleError("--since lit le passé, --follow la suite : choisissez l'un.")
         cluster = current_cluster()
         if node:
             require_container(cluster, node)
+        if since:
+            _print_past(cluster, node, trail.parse_since(since))
+            return
         compose.ensure(cluster)
         names = show.log_containers(node) or cluster.topology.container_names
         services = [*map(cluster.topology.service, names)]
@@ -162,13 +179,45 @@ def logs(_c: Context, node: str = "", follow: bool = False) -> None:
             engine.each(dict.fromkeys(service.machine for service in services), print_logs)
 
 
+def _print_past(cluster: Cluster, container: str, start: datetime) -> None:
+    """Print the kept logs; for a container that has none, what the engine still has."""
+    from citadelle.clients import engine, streams
+    from citadelle.observe import past_logs, show
+
+    topology = cluster.topology
+    if container and not past_logs.is_kept(cluster, container):
+        argv = engine.containers.log_command(topology.container(container), start.isoformat())
+        with streams.command(argv, both=True) as stream:
+            for line in stream:
+                text = f"{container}  | {line.decode(errors='replace')}"
+                sys.stdout.write(show.log_line(text) + "\n")
+        return
+    wanted = [topology.keeper(container.partition("-")[0])] if container else topology.keepers
+    nodes, silent = _readable(cluster, wanted)
+    sys.stdout.writelines(f"{line}\n" for line in past_logs.lines(cluster, start, nodes, container))
+    if silent:
+        raise Exit(f"Journal incomplet : {', '.join(silent)} ne répond pas.", code=1)
+
+
+def _readable(cluster: Cluster, keepers: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the keepers whose machine answers, then the others; warn if one has no journal."""
+    from citadelle.deploy import containers
+    from citadelle.observe import journal
+
+    silent = containers.unreachable(cluster, keepers)
+    nodes = [node for node in keepers if node not in silent]
+    if {f"{cluster.name}_journal-{node}" for node in nodes} - {*journal.volumes(cluster, nodes)}:
+        sys.stderr.write(NO_JOURNAL)
+    return nodes, silent
+
+
 @task(
     help={
         "user": "Un seul rôle de PostgreSQL.",
         "since": "Depuis quand : 24h, 7j, 2026-01-31, 2026-01-31T08:00.",
-        "about": "Table, identifiant, ou tout texte de l'ordre et de ses paramètres.",
-        "kind": f"Une seule sorte : {', '.join((*KINDS.values(), REFUSAL))}.",
-        "json": "Écrire chaque ligne de PostgreSQL en entier, en JSON.",
+        "about": "Table, identifiant, adresse, ou tout texte de l'ordre et de ses paramètres.",
+        "kind": f"Une seule sorte : {', '.join((*KINDS.values(), REFUSAL, LOGIN))}.",
+        "json": "Écrire chaque ligne du journal en entier, en JSON.",
         "base": "Une seule base, même supprimée depuis.",
         "by": "Les sessions de superutilisateur d'un seul exploitant (« invoke psql »).",
     }
@@ -183,24 +232,26 @@ def trace(
     base: str = "",
     by: str = "",
 ) -> None:
-    """Dire qui a fait quoi dans les données, sur tous les nœuds.
+    """Dire qui a fait quoi dans les données, et qui a été refusé.
 
     Exemple : invoke trace --user dr_martin --since 7j --about public.patients
     """
-    from citadelle.deploy import containers
+    from citadelle.model.network import pools
     from citadelle.observe import trail
 
     with handle_errors():
-        known = (*KINDS.values(), REFUSAL)
+        known = (*KINDS.values(), REFUSAL, LOGIN)
         if kind and kind not in known:
             raise CitadelleError(f"« {kind} » : attendu {', '.join(known)}.")
-        cluster = current_cluster()
-        silent = containers.unreachable(cluster, cluster.pg)
-        nodes = [node for node in cluster.pg if node not in silent]
-        for act in trail.search(cluster, trail.parse_since(since), user, nodes):
-            chosen = kind in ("", act.kind) and base in ("", act.entry.get("dbname"))
+        cluster, start = current_cluster(), trail.parse_since(since)
+        nodes, silent = _readable(cluster, cluster.topology.keepers)
+        # PgBouncer names its entry, such as app_ro.
+        bases = {base, *(e.name for e in pools.entries(cluster.topology) if e.database == base)}
+        for act in trail.search(cluster, start, user, nodes, kind):
+            chosen = not base or act.entry.get("dbname") in bases
             chosen &= by in ("", act.operator, act.operator.rpartition("@")[0])
-            if chosen and about in f"{act.target} {act.text}":
+            chosen &= about in f"{act.target} {act.text}" or about == act.entry.get("remote_host")
+            if chosen:
                 sys.stdout.write((act.json if json else str(act)) + "\n")
         if silent:
             raise Exit(f"Trace incomplète : {', '.join(silent)} ne répond pas.", code=1)

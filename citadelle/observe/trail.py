@@ -1,4 +1,4 @@
-"""Search the audit trail: pgAudit's entries and PostgreSQL's refusals, from all nodes, in order.
+"""Search the audit trail: pgAudit's entries and every entry's refusals, from all nodes, in order.
 
 The logs are read from the volumes, so a stopped node, such as a former primary, is included.
 """
@@ -12,7 +12,7 @@ import os
 import pwd
 import re
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
@@ -29,6 +29,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import SECOND_SUFFIX
 from citadelle.model.topology.roles import UID, Role
+from citadelle.observe import journal, trail_kinds
 from citadelle.observe.trail_kinds import KINDS, REFUSAL
 
 # These SQLSTATEs are failed logins and insufficient privileges (PostgreSQL 17 manual, appendix A).
@@ -36,6 +37,11 @@ REFUSED = ("28", "42501")
 # Entries are recognised by their source file, because anybody can log "AUDIT:" with RAISE LOG.
 SOURCE, AUDIT = "pgaudit.c", "AUDIT: "
 WORDS = (f'"file_name":"{SOURCE}"', *(f'"state_code":"{code}' for code in REFUSED))
+AUTHORIZED = "connection authorized: "
+# The kind of event for each outcome in the journal (docker/log/entries.py).
+OUTCOMES = {"denied": REFUSAL, "rejected": REFUSAL} | dict.fromkeys(
+    ("attempted", "accepted"), trail_kinds.LOGIN
+)
 SEARCH = jobs.program_command("log/log_files.py")
 AGO = re.compile(r"(\d{1,4})([hj])")
 # An operator's superuser session has an application_name with this prefix. The name is taken from
@@ -47,7 +53,7 @@ LOGIN_UID = Path("/proc/self/loginuid")
 
 @dataclass(frozen=True)
 class Event:
-    """One audited action or refusal; ``entry`` is PostgreSQL's own log entry."""
+    """One audited action or refusal; ``entry`` is PostgreSQL's log entry, or the journal's."""
 
     node: str
     entry: dict[str, Any]
@@ -61,7 +67,7 @@ class Event:
     @property
     def key(self) -> tuple[object, ...]:
         """The key for duplicates: pgAudit logs an action by class and by audited table."""
-        return self.node, self.entry["session_id"], self.number, self.target
+        return self.node, self.entry.get("session_id"), self.number, self.target
 
     @property
     def moment(self) -> datetime:
@@ -109,29 +115,41 @@ def parse_since(text: str) -> datetime:
 
 
 def search(
-    cluster: Cluster, start: datetime, user: str = "", nodes: Sequence[str] | None = None
+    cluster: Cluster,
+    start: datetime,
+    user: str = "",
+    nodes: Sequence[str] | None = None,
+    kind: str = "",
 ) -> Iterator[Event]:
     """Yield the events of one role, or of all, since ``start``, in chronological order.
 
-    ``nodes`` restricts the search to some nodes.
+    ``nodes`` restricts the search to some log keepers, and ``kind`` to one kind of event. Logins
+    are left out unless they are that kind.
     """
     # Include the role's second account, whose actions count as the role's own.
     second = suffixed(user, SECOND_SUFFIX)
     declared = any(role.name == second for role in cluster.settings.catalog.roles)
     names = [user, *([] if declared else [second])] if user else []
     words = [f'"user":{json.dumps(name, ensure_ascii=False)}' for name in names]
-    words = words or [*WORDS, f"application_name={OPERATOR}"]
+    nodes = cluster.topology.keepers if nodes is None else nodes
+    logins = kind == trail_kinds.LOGIN
+    own = words or ([AUTHORIZED] if logins else [*WORDS, f"application_name={OPERATOR}"])
+    outcomes = [f'"access":"{name}"' for name, its in OUTCOMES.items() if its == (kind or REFUSAL)]
     previous = None
     with ExitStack() as stack:
         found = [
             _events(
                 node,
-                stack.enter_context(streams.command(reader_command(cluster, node, start, *words))),
+                stack.enter_context(streams.command(reader_command(cluster, node, start, *own))),
             )
-            for node in (cluster.pg if nodes is None else nodes)
+            for node in nodes
+            if node in cluster.pg
         ]
+        if outcomes and (journals := journal.volumes(cluster, nodes)):
+            found.append(_clients(journal.search(cluster, journals, start, *(words or outcomes))))
         for act in heapq.merge(*found, key=lambda act: act.moment):
-            if act.moment >= start and act.key != previous:
+            wanted = act.kind == kind if kind else act.kind != trail_kinds.LOGIN
+            if wanted and act.moment >= start and act.key != previous:
                 yield act
             previous = act.key
 
@@ -146,6 +164,14 @@ def reader_command(cluster: Cluster, node: str, start: datetime, *words: str) ->
         logged=False,
     )
     return reader.command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
+
+
+def _clients(entries: Iterable[dict[str, Any]]) -> Iterator[Event]:
+    """Yield the journal's logins and refusals."""
+    for entry in entries:
+        if kind := OUTCOMES.get(entry.get("access", "")):
+            number, program = str(entry["line_num"]), entry["program"]
+            yield Event(entry["container"], entry, number, kind, program, entry["message"])
 
 
 def _events(node: str, stream: IO[bytes]) -> Iterator[Event]:
@@ -166,10 +192,12 @@ def _events(node: str, stream: IO[bytes]) -> Iterator[Event]:
 
 
 def parse_event(node: str, entry: dict[str, Any]) -> Event | None:
-    """Return the event that a log entry records, or None if it is no audit entry or refusal."""
+    """Return the event that a log entry records, or None if it is of no kind."""
     state = str(entry.get("state_code", ""))
     if state.startswith(REFUSED):
         return Event(node, entry, str(entry["line_num"]), REFUSAL, state, entry["message"])
+    if entry.get("file_name") == "postinit.c" and entry["message"].startswith(AUTHORIZED):
+        return Event(node, entry, "", trail_kinds.LOGIN, "postgresql", entry["message"])
     written = entry.get("file_name") == SOURCE and entry["message"].startswith(AUDIT)
     # Parallel workers repeat what their leader wrote.
     if not written or entry.get("backend_type") == "parallel worker":

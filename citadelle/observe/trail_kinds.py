@@ -1,6 +1,7 @@
 """The kinds of audit events that `invoke trace --kind` accepts; kept apart so help loads fast."""
 
-# KINDS has pgAudit's classes (its README, "pgaudit.log"); REFUSAL is for PostgreSQL's refusals.
+# KINDS has pgAudit's classes (its README, "pgaudit.log"). REFUSAL is for the refusals of any entry,
+# and LOGIN for its logins, which are so many that they are listed only on request.
 KINDS = {
     "READ": "lecture",
     "WRITE": "écriture",
@@ -9,4 +10,4 @@ KINDS = {
     "FUNCTION": "fonction",
     "MISC": "autre",
 }
-REFUSAL = "refus"
+REFUSAL, LOGIN = "refus", "connexion"

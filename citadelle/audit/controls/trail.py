@@ -1,17 +1,21 @@
-"""Controls on pgAudit: the classes logged for all roles, and the audited tables.
+"""Controls on the trail: the classes that pgAudit logs, its tables, and where the logs go.
 
 The superuser's own audit settings are checked by PG-38.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import conclude, leader, on_each, sql, sql_command
+from citadelle.clients import engine
 from citadelle.deploy import context
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
+from citadelle.model.topology import kept_logs
+from citadelle.model.topology.roles import UID, Role
 
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 # This reads the file's value, because the superuser that runs the query has its own.
@@ -24,6 +28,13 @@ UNAUDITED = (
 )
 TRIGGER_ENABLED = (
     "SELECT evtname FROM pg_event_trigger WHERE evtname = 'citadelle_audit' AND evtenabled = 'O';"
+)
+LOG = "/var/log/citadelle"
+# A keeper renews each `sent` every 10 s, if the collector has all that it sent. It can only keep
+# what a container writes to a spool that it may read and free.
+FRESH = (
+    *("find", LOG, kept_logs.JOURNAL, kept_logs.SPOOL, "-type", "f"),
+    *("(", "-name", "sent", "-mmin", "-1", "-o", "-name", "output", "-writable", ")"),
 )
 
 
@@ -52,6 +63,28 @@ def _tables(cluster: Cluster) -> Finding:
         count, command = count + len(wanted), sql_command(cluster, node, query, one.name)
     good = f"{count} droits tracés" if count else "aucune table nommée"
     return conclude(sorted(faults), good, command)
+
+
+def forwarded(cluster: Cluster) -> Finding:
+    """Check that every log is kept, and that its keeper has just seen the collector receive it."""
+    topology, account = cluster.topology, str(UID[Role.LOG])
+
+    def faults(node: str) -> Iterator[str]:
+        found = engine.execute(topology.container(f"{node}-log"), *FRESH, user=account).split()
+        sources = kept_logs.sources(topology, node)
+        if lost := [n for n in sources if f"{kept_logs.SPOOL}/{n}/output" not in found]:
+            yield f"journal pas gardé : {', '.join(lost)} (« invoke logs --node {lost[0]} »)"
+        places = [f"{kept_logs.JOURNAL}/{name}" for name in sources] + [LOG] * (node in cluster.pg)
+        if any(f"{place}/sent" not in found for place in places):
+            yield f"le collecteur ne reçoit pas son journal (« invoke logs --node {node}-log »)"
+
+    first = topology.container(f"{cluster.pg[0]}-log")
+    command = shlex.join(("docker", "exec", "--user", account, first, *FRESH))
+    if not cluster.settings.syslog_address:
+        nowhere = "SYSLOG_ADDRESS vide : les journaux sont perdus avec la machine"
+        return conclude([nowhere], "", command)
+    good = "journaux reçus par le collecteur : PostgreSQL, Patroni, etcd et chaque entrée"
+    return conclude(on_each(topology.keepers, faults), good, command)
 
 
 CONTROLS = (

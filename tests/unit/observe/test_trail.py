@@ -12,7 +12,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
 from citadelle.deploy import compose
-from citadelle.observe import show, trail
+from citadelle.observe import journal, show, trail
 from tests.unit import factory
 
 LINE = {
@@ -104,6 +104,7 @@ def test_whole_line_is_harmless_json() -> None:
 def image(monkeypatch: pytest.MonkeyPatch) -> None:
     """What would be read from a running cluster."""
     monkeypatch.setattr(compose, "image", lambda *_: "log")
+    monkeypatch.setattr(journal, "volumes", lambda *_: [])
 
 
 @pytest.mark.usefixtures("image")
@@ -159,6 +160,29 @@ def test_nodes_are_merged_in_the_order_of_time(monkeypatch: pytest.MonkeyPatch) 
     assert [a.text for a in found] == ["pg11", "pg21", "pg31", "pg12", "pg22", "pg32"]
 
 
+@pytest.mark.usefixtures("image")
+@pytest.mark.parametrize(
+    ("kind", "wanted"),
+    [("", ["pgbouncer1", "pg1"]), ("refus", ["pgbouncer1", "pg1"]), ("connexion", ["haproxy1"])],
+)
+def test_refusals_of_every_entry(
+    monkeypatch: pytest.MonkeyPatch, kind: str, wanted: list[str]
+) -> None:
+    """In the order of time with PostgreSQL's; logins come only on request."""
+    early = {"timestamp": "2026-01-02 01:00:00.000 UTC", "user": "al", "line_num": 0}
+    kept = [
+        early | {"container": name, "access": access, "program": "x", "message": "m"}
+        for name, access in (("pgbouncer1", "denied"), ("haproxy1", "accepted"))
+    ]
+    own = json.dumps(entry("refused", state_code="28P01")).encode()
+    monkeypatch.setattr(streams, "command", lambda _: _stream([own]))
+    monkeypatch.setattr(journal, "volumes", lambda *_: ["journal-pg1"])
+    monkeypatch.setattr(journal, "search", lambda *_: iter(kept))
+    found = trail.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC), "al", ["pg1"], kind)
+
+    assert [one.node for one in found] == wanted
+
+
 class _stream(list[bytes]):  # noqa: N801  # stands for a function's result
     def __enter__(self) -> _stream:
         return self
@@ -207,8 +231,9 @@ def test_operator_is_that_of_the_login() -> None:
     ]
     stream = io.BytesIO("\n".join(map(json.dumps, lines)).encode())
 
-    signed, other = trail._events("pg1", stream)
+    entered, signed, _, other = trail._events("pg1", stream)
 
+    assert (entered.kind, entered.operator) == ("connexion", "al@poste")
     assert (signed.operator, other.operator) == ("al@poste", "")
     assert "[local] exploitant:al@poste : lecture" in str(signed)
     assert json.loads(signed.json)["operator"] == "al@poste"

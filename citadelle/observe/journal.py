@@ -1,0 +1,59 @@
+"""Read the logs that outlive their containers: PostgreSQL's, and the journal of all the others."""
+
+from __future__ import annotations
+
+import heapq
+import json
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import ExitStack, suppress
+from datetime import datetime
+from typing import Any
+
+from citadelle.clients import engine, streams
+from citadelle.clients.oneoff import jobs
+from citadelle.clients.oneoff.confined import Confined, Volume, owned
+from citadelle.deploy import compose
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology.inventory import LocatedName
+from citadelle.model.topology.kept_logs import JOURNAL
+from citadelle.model.topology.roles import UID, Role
+
+Entry = dict[str, Any]
+SEARCH = jobs.program_command("log/journal.py")
+
+
+def volumes(cluster: Cluster, nodes: Iterable[str]) -> list[LocatedName]:
+    """Return the journals on these nodes' machines, including those of former keepers.
+
+    The engine is asked, because mounting a volume that does not exist yet would create it.
+    """
+    machines = [*dict.fromkeys(map(cluster.topology.machine, nodes))]
+    found = owned(cluster, "volume", machines) if machines else []
+    start = f"{cluster.name}_journal-"
+    return [LocatedName(name, engine.where(name)) for name in found if name.startswith(start)]
+
+
+def search(
+    cluster: Cluster, journals: Collection[LocatedName], start: datetime, *words: str
+) -> Iterator[Entry]:
+    """Yield the entries since about ``start`` that hold one of the words, in the order of time."""
+    image = compose.image(cluster, "log")
+    with ExitStack() as stack:
+        found = []
+        for volume in journals:
+            reader = Confined(
+                LocatedName(image, volume.machine),
+                user=UID[Role.LOG],
+                mounts=[Volume(volume, JOURNAL, read_only=True)],
+                logged=False,
+            )
+            argv = reader.command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
+            found.append(entries(stack.enter_context(streams.command(argv))))
+        yield from heapq.merge(*found, key=lambda entry: entry["timestamp"])
+
+
+def entries(lines: Iterable[bytes]) -> Iterator[Entry]:
+    """Yield the entries of some lines, except one that a power failure has cut short."""
+    for line in lines:
+        with suppress(ValueError):
+            yield json.loads(line.decode(errors="replace"))

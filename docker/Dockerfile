@@ -50,11 +50,13 @@ COPY wan /usr/local/lib/citadelle/wan
 RUN register
 ENTRYPOINT ["/usr/bin/python3", "/usr/local/lib/citadelle/wan/delay_line.py"]
 
-# This sidecar of each PostgreSQL prints, prunes and forwards its log.
+# This sidecar of each PostgreSQL keeps and forwards its log, and those of its neighbours. An exporter
+# reads one file at the top of the journal.
 FROM pod AS log
 ARG UID_LOG
 RUN groupadd -g ${UID_LOG} postgres && useradd -r -u ${UID_LOG} -g postgres -d /nonexistent postgres \
- && install -d -m 0700 -o postgres -g postgres /var/log/citadelle
+ && install -d -m 0700 -o postgres -g postgres /var/log/citadelle \
+ && install -d -m 0755 -o postgres -g postgres /var/lib/journal
 COPY log/keep /usr/local/sbin/
 COPY log /usr/local/lib/citadelle/log
 RUN register
@@ -105,15 +107,20 @@ RUN groupadd -g ${UID_ETCD} etcd && useradd -r -u ${UID_ETCD} -g etcd -d /var/li
  && apt-get satisfy -y "etcd-server (>= ${ETCD_MINIMUM}), etcd-client (>= ${ETCD_MINIMUM}), curl" \
  && rm -rf /var/lib/apt/lists/* /usr/bin/etcdutl \
  && install -d -m 0700 -o etcd -g etcd /var/lib/citadelle/etcd
+COPY log/capture /usr/local/bin/
+RUN install -d -o etcd -g etcd /var/spool/citadelle
 USER etcd
-ENTRYPOINT ["/usr/bin/etcd", "--config-file=/etc/citadelle/etcd.yml"]
+ENTRYPOINT ["/usr/local/bin/capture", "/usr/bin/etcd", "--config-file=/etc/citadelle/etcd.yml"]
 
 FROM base AS haproxy
 ARG UID_HAPROXY
 RUN groupadd -g ${UID_HAPROXY} haproxy \
  && useradd -r -u ${UID_HAPROXY} -g haproxy -d /var/lib/citadelle haproxy \
  && apt-get update && apt-get install -y haproxy socat curl && rm -rf /var/lib/apt/lists/*
-ENTRYPOINT ["/usr/sbin/haproxy", "-W", "-db", "-f", "/etc/citadelle/haproxy.cfg"]
+COPY log/capture /usr/local/bin/
+# A gateway starts as root, without the capability to write in another account's folder.
+RUN install -d -m 0775 -o haproxy -g root /var/spool/citadelle
+ENTRYPOINT ["/usr/local/bin/capture", "/usr/sbin/haproxy", "-W", "-db", "-f", "/etc/citadelle/haproxy.cfg"]
 
 # trixie's PgBouncer 1.24: a client whose COPY fails keeps its connection to PostgreSQL until it leaves.
 FROM forky AS pgbouncer
@@ -127,10 +134,10 @@ RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  # The mode of the tmpfs there after a restart: runc then takes that of what it covers.
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
 COPY --chown=pgbouncer pgbouncer/image.ini /etc/pgbouncer/image.ini
-COPY pgbouncer/start /usr/local/bin/start
+COPY pgbouncer/start log/capture /usr/local/bin/
 COPY register /usr/local/sbin/
 COPY pgbouncer /usr/local/lib/citadelle/pgbouncer
-RUN register
+RUN register && install -d -o pgbouncer -g pgbouncer /var/spool/citadelle
 USER pgbouncer
 # SIGTERM would wait for every client to leave; SIGINT lets transactions end (PgBouncer, usage).
 STOPSIGNAL SIGINT
@@ -226,7 +233,7 @@ RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
       && install -m 0755 /usr/local/lib/citadelle/postgres/launch.py $program || exit; \
     done
 COPY failover /usr/local/lib/citadelle/failover
-COPY failover/start /usr/local/bin/start
+COPY failover/start log/capture /usr/local/bin/
 COPY monitor /usr/local/lib/citadelle/monitor
 COPY backup /usr/local/lib/citadelle/backup
 COPY overrides /usr/local/lib/citadelle/overrides
@@ -237,7 +244,8 @@ RUN register && cd /opt/patroni/lib/python3.*/site-packages \
  && sed -i '$a from overrides import api, logical, promotion, rejoin, shutdown' patroni/api.py \
  && /opt/patroni/bin/python3 -m compileall -q patroni \
  && /opt/patroni/bin/python3 -Ic 'import patroni.api, patroni.dcs.etcd3' \
- && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/unarchived
+ && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/unarchived \
+ && install -d -o postgres -g postgres /var/spool/citadelle
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${PG_MAJOR}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 USER postgres
 ENTRYPOINT ["/usr/local/bin/start"]

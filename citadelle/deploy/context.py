@@ -10,7 +10,7 @@ from citadelle.model.network.flows import FLOWS, POOLED
 from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.parsing.variables import ALL_TABLES
 from citadelle.model.settings import tuning
-from citadelle.model.topology import LOAD_BALANCERS, Topology
+from citadelle.model.topology import LOAD_BALANCERS, Topology, kept_logs
 from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME, WATCH, certificates
 from citadelle.model.topology.inventory import kind_of, possible_names
 from citadelle.model.topology.roles import Container, Role
@@ -280,7 +280,7 @@ def _alerts(topology: Topology, container: Container) -> dict[str, object]:
 
 def _tools(topology: Topology, _container: Container) -> dict[str, object]:
     hosts = (*topology.haproxy, *topology.pgbouncer, *topology.pg)
-    return {"hosts": hosts, "members": topology.pg}
+    return {"hosts": hosts, "members": topology.pg, "keepers": topology.keepers}
 
 
 _SPECIFIC: dict[Role, Callable[[Topology, Container], dict[str, object]]] = {
@@ -292,7 +292,7 @@ _SPECIFIC: dict[Role, Callable[[Topology, Container], dict[str, object]]] = {
     Role.HOLDER: _pause_container,
     Role.GUARD: _guard,
     Role.VIP: lambda topology, container: vip.template_values(topology, container.node),
-    Role.LOG: _nothing,
+    Role.LOG: lambda topology, container: {"sources": kept_logs.sources(topology, container.node)},
     Role.AGENT: _backup,
     Role.BACKUP: _backup,
     Role.JOBS: _backup,

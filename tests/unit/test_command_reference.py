@@ -36,7 +36,7 @@ CHOICES = {
     "flows": {"form": "csv nftables firewalld"},
     "psql": {"path": "pooled pooled_ro pooled_session rw ro superuser"},
     "stress": {"mode": "rw ro mixed", "path": "pooled rw ro", "profile": PROFILES},
-    "trace": {"kind": "lecture écriture droit définition fonction autre refus"},
+    "trace": {"kind": "lecture écriture droit définition fonction autre refus connexion"},
 }
 
 

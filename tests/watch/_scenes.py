@@ -181,6 +181,15 @@ SCENES = (
         ("ReplicaNonRepare",),
     ),
     Scene(
+        "un mot de passe essayé chaque seconde",
+        {series("citadelle_refused_logins_total", instance="pg1", entry="pgbouncer1"): "0+5x150"},
+        ("ConnexionsRefusees",),
+    ),
+    Scene(
+        "vingt refus d'un coup",
+        {series("citadelle_refused_logins_total", instance="pg1", entry="pg1"): "0x110 20x40"},
+    ),
+    Scene(
         "page abîmée",
         {series("citadelle_checksum_failures", instance="pg2"): "1"},
         ("PagesAbimees",),

@@ -70,8 +70,9 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
     before = without(cluster, new)
     bootstrap.install(cluster, steps)
     applied.record(cluster)
-    if missing := status.health(before).new_containers:
-        bootstrap.start_only(cluster, missing)
+    # Without its PostgreSQL, a machine would have a log keeper that the whole cluster does not.
+    missing = status.health(before).new_containers
+    bootstrap.start_only(cluster, [n for n in missing if n in cluster.topology.container_names])
     by_kind = {kind: [node for node in new if kind_of(node) == kind] for kind in KINDS}
     for node in by_kind["etcd"]:
         with steps.step(f"{node} : entrée dans le quorum"):
@@ -86,6 +87,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
                 with suppress(CitadelleError):
                     engine.containers.remove(*map(cluster.topology.container, own))
                 raise
+            bootstrap.start_only(cluster, [name for name in own if name.endswith("-log")])
     _start_copies(cluster, steps, by_kind["pg"])
     for node in (n for kind in KINDS[2:] for n in by_kind[kind]):
         with steps.step(f"{node} : démarrage"):

@@ -26,6 +26,7 @@ from citadelle.observe.operations import upgrade_state
 
 # Patroni forgets a removed member when its lease expires.
 FORGOTTEN_SECONDS = 60
+SPOOL = "spool-"
 # The replicas and the logical replication slots that a node feeds.
 FOLLOWERS = """
 SELECT application_name FROM pg_stat_replication
@@ -65,6 +66,7 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
     # When two etcd members leave in turn, the other nodes are updated once, after the last.
     if kind_of(node) == "etcd" and not preflight.undeclared_nodes(cluster):
         apply_changes()
+    _delete_spools(whole, cluster)
     return steps
 
 
@@ -121,7 +123,18 @@ def _delete(whole: Cluster, node: str) -> None:
     for machine in whole.topology.machines:
         # Include the volumes on the node's dedicated disks, and the copies that moves left behind.
         own = {v for v in disk_volumes.store(whole, machine).locations() if v.endswith(f"-{node}")}
-        disk_volumes.delete(whole, machine, gone | own)
+        # The log keeper may still have a spool mounted.
+        disk_volumes.delete(whole, machine, {v for v in gone | own if not v.startswith(SPOOL)})
+
+
+def _delete_spools(whole: Cluster, left: Cluster) -> None:
+    """Delete the spools of the nodes that have left, once no log keeper has them mounted."""
+    kept = delivery.volumes(left.topology)
+    for machine in whole.topology.machines:
+        store = disk_volumes.store(whole, machine)
+        old = [v for v in store.locations() if v.startswith(SPOOL) and v not in kept]
+        if unused := [v for v in old if not store.users(v)]:
+            disk_volumes.delete(whole, machine, unused)
 
 
 def _listed(cluster: Cluster, node: str) -> str | None:

@@ -98,7 +98,7 @@ def _may_move_vip(topology: Topology, node: str, names: tuple[str, ...]) -> bool
     """Tell whether these containers of a node include keepalived or a service that it checks."""
     beside = topology.machine(node) in map(topology.machine, topology.vip_nodes)
     checked = node in (*topology.haproxy, *topology.pgbouncer)
-    return beside and checked and bool({*names} - {f"{node}-metrics"})
+    return beside and checked and bool({*names} - {f"{node}-metrics", f"{node}-log"})
 
 
 def outdated(desired: Desired, observed: Observed) -> dict[str, str]:

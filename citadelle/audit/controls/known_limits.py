@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.controls import secrets
+from citadelle.audit.controls import secrets, trail
 from citadelle.audit.controls.patroni import curl
 from citadelle.audit.controls.pgbouncer import (
     WRONG_PASSWORD,
@@ -36,7 +36,6 @@ CIS = "CIS PostgreSQL 17 v1.1.0, "
 # This version fixes reads of keys next to a granted one, and floods of slow handshakes
 # (GHSA-xg4h-6gfc-h4m8, GHSA-6vch-q96h-7gc3).
 ETCD_FIXED = (3, 5, 33)
-LOG = "/var/log/citadelle"
 
 NODE_FOLDERS = {
     "/var/lib/citadelle": "données",
@@ -81,22 +80,6 @@ def _encryption_at_rest(cluster: Cluster) -> Finding:
 
     good = "données, WAL, journaux et sauvegardes sur dm-crypt"
     return conclude(on_each([*folders], faults), good, "lsblk -o NAME,MAJ:MIN,TYPE,MOUNTPOINT")
-
-
-def _collector(cluster: Cluster) -> Finding:
-    """Check the marker that each log container touches every 10 s once the collector has it all."""
-    argv = ("find", LOG, "-name", "sent", "-mmin", "-1")
-
-    def faults(node: str) -> Iterator[str]:
-        if not inside(cluster, node, *argv).strip():
-            yield "le collecteur ne reçoit pas son journal (« invoke logs »)"
-
-    command = inside_command(cluster, cluster.pg[0], *argv)
-    if not cluster.topology.settings.syslog_address:
-        return conclude(
-            ["SYSLOG_ADDRESS vide : les journaux sont perdus avec la machine"], "", command
-        )
-    return conclude(on_each(cluster.pg, faults), "journaux reçus par le collecteur", command)
 
 
 def _watchdog(cluster: Cluster) -> Finding:
@@ -203,5 +186,5 @@ CONTROLS = (
     Control("LI-12", "Un nom de compte ne se devine pas", (), _user_enumeration),
     Control("LI-13", "Mot de passe lié au canal TLS par PgBouncer", (), _channel_binding),
     Control("LI-14", "Jamais d'acquittement sans réplica", (), _synchronous_strict),
-    Control("LI-15", "Journaux envoyés hors de la machine", (), _collector),
+    Control("LI-15", "Journaux envoyés hors de la machine", (), trail.forwarded),
 )

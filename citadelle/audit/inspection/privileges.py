@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from citadelle.deploy import delivery, images
 from citadelle.model.network import dns_names
 from citadelle.model.network.flows import FLOWS
-from citadelle.model.topology import Topology
+from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
 from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.roles import EGRESS_ROLES, UID, Container, Role
@@ -219,6 +219,7 @@ def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, st
     name, role, node = container.name, container.role, container.node
     log = f"log-{name.removesuffix('-log')}"
     volumes = {f"conf-{name}": (CONF, False), f"data-{name}": (DATA, True), log: (LOG, True)}
+    volumes |= kept_logs.mounts(topology, container)
     if role in (Role.AGENT, Role.METRICS):
         volumes[f"data-{node}"] = (DATA, False)
     if role in (Role.PG, Role.AGENT):

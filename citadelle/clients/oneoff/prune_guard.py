@@ -20,6 +20,8 @@ PROTECTED_PREFIXES = (
     "data",
     "wal",
     "log",
+    "journal",
+    "spool",
     "archive",
     "backup",
     "drill",

@@ -62,8 +62,8 @@ TABLE = {
     "citadelle/pki/site/*": "site:authority",
     "citadelle/pki/*": "security current:rotation",
     "citadelle/apply/rotation.py": "current:rotation",
-    "docker/log/*": "security attacks",
-    "config/log/*": "security attacks",
+    "docker/log/*": "security attacks site:logs",
+    "config/log/*": "security attacks site:logs",
     # Changes made by hand.
     "citadelle/model/drift.py": "e2e security databases chaos:diagnoses",
     "citadelle/databases/drift/*": "e2e security databases attacks:broken compat",

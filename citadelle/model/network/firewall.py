@@ -84,7 +84,7 @@ def _all_ports(topology: Topology) -> Iterator[OpenPort]:
     tunnelled = topology.settings.pooled_path_between_machines == "tunnel"
     for flow in (one for one in FLOWS if not (tunnelled and one is POOLED)):
         for target, machine in _targets(topology, flow):
-            everywhere = map(topology.machine, topology.of(flow.source))
+            everywhere = map(topology.machine, _callers(topology, flow))
             sources = tuple(source for source in everywhere if source != machine)
             if sources or flow.source == "client":
                 port = _port(topology, flow, target)
@@ -96,10 +96,16 @@ def _all_ports(topology: Topology) -> Iterator[OpenPort]:
     yield from _lookups(topology)
 
 
+def _callers(topology: Topology, flow: Flow) -> tuple[str, ...]:
+    """Return a flow's source nodes; "pg" also stands for the log keepers of other nodes."""
+    keeping = flow.port == "SYSLOG_PORT" or (flow in LOOKUPS and flow.source == "pg")
+    return topology.keepers if keeping else topology.of(flow.source)
+
+
 def _lookups(topology: Topology) -> Iterator[OpenPort]:
     asking = [container.node for container in dns_names.resolving(topology)]
     for flow in LOOKUPS:
-        sources = tuple(topology.machine(n) for n in topology.of(flow.source) if n in asking)
+        sources = tuple(topology.machine(n) for n in _callers(topology, flow) if n in asking)
         for address in topology.settings.dns_servers or ("",) if sources else ():
             yield OpenPort(Machine("dns", address=address), DNS_PORT, DNS, sources, flow.encryption)
 

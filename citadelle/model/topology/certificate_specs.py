@@ -163,7 +163,7 @@ def _syslog(topology: Topology) -> list[CertificateSpec]:
     name = topology.settings.certificate_name("syslog")
     return [
         _server("syslog", "collector", (name,), (), TOOLS, "collector"),
-        *(_client("syslog", node, node, f"{node}-log", "syslog-client") for node in topology.pg),
+        *(_client("syslog", n, n, f"{n}-log", "syslog-client") for n in topology.keepers),
     ]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 
 from citadelle.model.topology import Topology
-from citadelle.model.topology.inventory import DISKS
+from citadelle.model.topology.inventory import DISKS, kind_of
 from citadelle.model.topology.roles import UID, Role
 
 # Containers mount the WAL disk (docker/postgres/disks.py) and the gauge volumes at these paths.
@@ -29,7 +29,10 @@ def owner(volume: str) -> tuple[int, int]:
         return UID[Role.BACKUP], postgres
     if volume.startswith("data-watch"):
         return UID[Role.WATCH], UID[Role.WATCH]
-    return (postgres, postgres) if part in ("log", "wal", "drill") else (0, 0)
+    if part == "spool":  # a gateway opens its own as root
+        writer = 0 if volume.endswith("-gw") else UID[Role(kind_of(node_of(volume)))]
+        return writer, writer
+    return (postgres, postgres) if part in ("log", "journal", "wal", "drill") else (0, 0)
 
 
 def paths(topology: Topology) -> dict[str, str]:

@@ -32,7 +32,7 @@ SELF_TUNED = (
     "max_user_connections",
 )
 # These decide who may log in, what is encrypted or logged, and what a client leaves behind.
-SECURITY = re.compile(r"auth_|admin_users|stats_users|(client|server)_tls|server_reset|log_")
+SECURITY = re.compile(r"auth_|admin_users|stats_users|(client|server)_tls|server_reset|log[_f]")
 
 Row = dict[str, str]
 

@@ -48,7 +48,7 @@ def test_containers_mount_what_the_audit_expects(ready):
         mounts = [mount.split(":") for mount in found["services"][row.name]["volumes"]]
         assert {(f"{cluster.name}_{v}", at, not ro) for v, at, *ro in mounts} == row.mounts
         assert {volume for volume, *_ in mounts} <= found["volumes"].keys()
-    assert len(found["services"]["pg1-metrics"]["volumes"]) == 2 + 3
+    assert len(found["services"]["pg1-metrics"]["volumes"]) == 3 + 3
 
 
 def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(ready):

@@ -88,9 +88,10 @@ experimental-compact-hash-check-enabled: true
 experimental-compact-hash-check-time: 60000000000
 
 # --- Journal et observation --------------------------------------------------------------
-# Journal en JSON sur la sortie d'erreur, lu par « invoke logs ».
+# Journal en JSON sur la sortie d'erreur, lu par « invoke logs » ; et sur la sortie standard, que l'image
+# mène au fichier que garde un conteneur « -log » (docs/trace.md).
 logger: zap
 log-level: info
-log-outputs: [stderr]
+log-outputs: [stderr, stdout]
 # Pas de profileur : il donnerait la mémoire du processus à qui a un certificat.
 enable-pprof: false

@@ -31,8 +31,8 @@ SILENCE_HOURS = 4
 def machines_check(_c: Context) -> None:
     """Dire si chaque machine peut porter le cluster ; code 1 sinon.
 
-    SSH, droits, Docker, horloge, mémoire, disque, ports libres, et chemins d'une machine à
-    l'autre. Rien n'y est installé ni changé.
+    SSH, droits, Docker, horloge, mémoire, disque, ports libres, routes, filtre des pods, et chemins
+    d'une machine à l'autre. Rien n'y est installé ni changé.
     """
     from citadelle.machines import fitness
 
@@ -45,7 +45,7 @@ def machines_check(_c: Context) -> None:
 
 @task(name="prepare", help={"yes": "Ne pas demander de confirmation."})
 def machines_prepare(_c: Context, yes: bool = False) -> None:
-    """Installer Docker, et l'arrêt ordonné des nœuds par systemd.
+    """Installer Docker, les modules du noyau, et l'arrêt ordonné des nœuds.
 
     Si sudo demande un mot de passe, il est lu au clavier, ou sur l'entrée standard.
     """

@@ -17,11 +17,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import compose
+from citadelle.machines import subnet, survey
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file
 from citadelle.model.settings import KINDS
-from citadelle.model.topology.inventory import Machine
+from citadelle.model.topology.inventory import HERE, Machine
 
 # Test clusters take their subnets from 10.208.0.0/16 instead (lab/sandbox.py).
 SUBNETS = tuple(IPv4Network("10.209.0.0/16").subnets(new_prefix=22))
@@ -47,8 +48,10 @@ def identity(home: Home) -> dict[str, str]:
     usual, neighbours, taken = IPv4Network(defaults["SUBNET"]), False, []
     with suppress(CitadelleError):  # without an engine, there is no other cluster
         neighbours, taken = bool(engine.names("volume", cluster=None)), taken_subnets()
-    free = [one for one in SUBNETS if not any(map(one.overlaps, taken))]
-    if (neighbours or usual not in free) and (others := [one for one in free if one != usual]):
+    used = [*subnet.routes(survey.network_facts(HERE)), *(subnet.Used(one, "") for one in taken)]
+    free = [one for one in SUBNETS if not any(other.overlaps(one) for other in used)]
+    if neighbours or usual not in free:
+        others = [one for one in free if one != usual] or [subnet.free(used) or usual]
         values["SUBNET"] = str(secrets.choice(others))
     if neighbours or not all(map(port_is_free, every)):
         shifts = [n for n in SHIFTS if all(port_is_free(port + n) for port in every)]
@@ -77,7 +80,7 @@ def port_is_free(port: int) -> bool:
 def taken_subnets() -> list[IPv4Network]:
     """Return the IPv4 networks of this machine's engine."""
     found = engine.networks.everything()
-    return [IPv4Network(subnet) for one in found for subnet in one.subnets if ":" not in subnet]
+    return [IPv4Network(text) for one in found for text in one.subnets if ":" not in text]
 
 
 def refuse_copy(cluster: Cluster) -> None:

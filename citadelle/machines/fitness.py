@@ -20,9 +20,10 @@ from citadelle import pki
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, plain, table
 from citadelle.clients import engine, ssh
+from citadelle.clients.engine import api_version
 from citadelle.clients.oneoff.confined import Bind, Confined
 from citadelle.clients.ssh import UnreachableError
-from citadelle.machines import preflight, survey
+from citadelle.machines import filters, preflight, subnet, survey
 from citadelle.machines.survey import Survey
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.firewall import OpenPort, open_ports
@@ -71,23 +72,28 @@ class Fitness:
     free: set[int] = field(default_factory=set)
     # Another program uses these ports, so reaching them would prove nothing about a node.
     taken: set[int] = field(default_factory=set)
-    mtu_tried: bool = True
+    warnings: list[str] = field(default_factory=list)
+    # This is false if no container can be expected to start, which a problem then explains.
+    runs_containers: bool = False
 
 
 def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
     """Check every machine, then the network paths between those that answer."""
     listeners = open_ports(cluster.topology)
-    with steps.step("Chaque machine : SSH, moteur, horloge, place, ports"):
+    with steps.step("Chaque machine : SSH, moteur, horloge, place, ports, routes, filtre des pods"):
         found = engine.each(
             cluster.topology.machines, lambda one: _check_machine(cluster, one, listeners)
         )
+        facts = {machine: one.seen.facts for machine, one in found.items() if one.seen}
+        for overlap in subnet.overlaps(cluster, facts):
+            own = found[overlap.machine]
+            (own.problems if overlap.refused else own.warnings).append(overlap.message)
     with steps.step("D'une machine à l'autre : les ports de la table des flux"):
         closed = _test_flows(found, listeners)
-        answering = [machine for machine, one in found.items() if one.seen]
-        lost = engine.each(answering, lambda one: check_mtu(one, answering))
+        lost = engine.each(facts, lambda one: check_mtu(one, facts))
     for machine, (problems, tried) in lost.items():
         found[machine].problems += problems
-        found[machine].mtu_tried = tried
+        found[machine].warnings += [] if tried else ["MTU non essayée : ping n'y passe pas"]
     for source, listener in closed:
         found[listener.machine].problems.append(
             f"{source.name} n'atteint pas le port {listener.port} ({listener.target}) : "
@@ -103,8 +109,7 @@ def _test_flows(found: dict[Machine, Fitness], listeners: Iterable[OpenPort]) ->
     free = {
         machine: one.free
         for machine, one in found.items()
-        if (seen := one.seen) and seen.engine
-        if not [*survey.blocking(seen), *survey.network_problems(seen.facts)]
+        if one.runs_containers and one.seen and not [*survey.network_problems(one.seen.facts)]
     }
     flows = [
         replace(
@@ -122,6 +127,14 @@ def _check_machine(cluster: Cluster, machine: Machine, listeners: list[OpenPort]
     except UnreachableError as error:
         return Fitness([str(error).removeprefix(f"{machine.name} : ")])
     fitness = Fitness(list(survey.problems(seen)), seen)
+    if unread := ", ".join(seen.facts.get("unread", ())):
+        fitness.warnings.append(f"illisible, donc pas vérifié : {unread}")
+    if seen.engine and not [*survey.blocking(seen)]:
+        refused = [*api_version.refusals(machine)]
+        problems, warnings = (refused, []) if refused else filters.check(cluster.topology, seen)
+        fitness.problems += problems
+        fitness.warnings += warnings
+        fitness.runs_containers = not problems
     if seen.engine:
         fitness.problems += preflight.foreign_objects(cluster, machine)
         if engine.names("container", [machine], ca=pki.fingerprint(cluster.home)):
@@ -134,19 +147,15 @@ def _check_machine(cluster: Cluster, machine: Machine, listeners: list[OpenPort]
 
 
 def as_table(found: dict[Machine, Fitness]) -> Table:
-    """Return a table with one line for each problem."""
+    """Return a table with one line for each problem or warning."""
     grid = table("Machines", "Machine", "État")
     for machine, fitness in found.items():
         for problem in fitness.problems:
             grid.add_row(machine.name, f"[red]✘[/] {plain(problem)}")
         if not fitness.problems and fitness.seen:
             grid.add_row(machine.name, f"[green]✔[/] {_ready(fitness.seen)}")
-        if fitness.seen and (unread := ", ".join(fitness.seen.facts.get("unread", ()))):
-            grid.add_row(
-                machine.name, f"[yellow]⚠[/] illisible, donc pas vérifié : {plain(unread)}"
-            )
-        if not fitness.mtu_tried:
-            grid.add_row(machine.name, "[yellow]⚠[/] MTU non essayée : ping n'y passe pas")
+        for warning in fitness.warnings:
+            grid.add_row(machine.name, f"[yellow]⚠[/] {plain(warning)}")
     return grid
 
 

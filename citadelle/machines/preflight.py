@@ -8,20 +8,20 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
-from ipaddress import IPv4Network
 
 from citadelle import pki
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
+from citadelle.clients.engine import api_version
 from citadelle.clients.oneoff import volume_files
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import compose, images
-from citadelle.machines import survey, vip
+from citadelle.machines import subnet, survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FROZEN, MAJOR
-from citadelle.model.topology import Topology, credentials
+from citadelle.model.topology import credentials
 from citadelle.model.topology.inventory import HERE, NODE, Machine, refusal
 from citadelle.model.topology.roles import UID, Role
 
@@ -41,7 +41,7 @@ def check(cluster: Cluster) -> None:
         *_frozen(cluster),
         *(one for machine in machines for one in _unfit(cluster, machine)),
         *vip.refusals(cluster),
-        *(one for machine in machines for one in _busy_subnet(cluster.topology, machine)),
+        *subnet.refusals(cluster),
         # With several machines, `invoke machines.check` checks the ports, memory and disk space.
         *([] if cluster.topology.several else (*_busy_ports(cluster), *_resources(cluster.home))),
     ]
@@ -105,8 +105,8 @@ def _has_run(cluster: Cluster, member: str) -> bool:
 def _unfit(cluster: Cluster, machine: Machine) -> Iterator[str]:
     """Refuse a machine on which pods would not work, unless it has some already."""
     if not owned(cluster, "container", [machine]):
-        seen = survey.inspect(machine)
-        yield from (f"{machine.name} : {one}." for one in survey.blocking(seen))
+        found = [*survey.blocking(survey.inspect(machine)), *api_version.refusals(machine)]
+        yield from (f"{machine.name} : {one}." for one in found)
 
 
 def _single_remote_machine(cluster: Cluster) -> Iterator[str]:
@@ -228,20 +228,6 @@ def _port_owner(port: int) -> str:
         if found := LISTENER.search(output):
             return f" par {found[1]} (processus {found[2]})"
     return ""
-
-
-def _busy_subnet(topology: Topology, machine: Machine) -> Iterator[str]:
-    """Name a Docker network of another cluster or project that overlaps SUBNET."""
-    own = topology.settings.cluster_name
-    for found in engine.networks.everything(machine):
-        for text in found.subnets if found.labels.get("cluster") != own else ():
-            if re.fullmatch(r"[\d./]+", text) and IPv4Network(text).overlaps(
-                topology.settings.subnet
-            ):
-                yield (
-                    f"SUBNET = {topology.settings.subnet} recouvre le réseau Docker "
-                    f"{found.name} ({text}) : choisissez-en un autre dans .env."
-                )
 
 
 def _resources(home: Home) -> Iterator[str]:

@@ -46,11 +46,22 @@ cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n "s/^$listening$/port=\1/p"
 command -v dockerd | sed 's/.*/engine=Docker/'
 command -v podman | sed 's/.*/engine=Podman/'
 if [ -S $socket ] && [ ! -w $socket ]; then echo "closed=$(id -un)"; fi
+[ ! -x /usr/sbin/nft ] || echo nft=1
+"""
+# This prints the machine's routes, and the hosts that it must keep reaching.
+NETWORK_SCRIPT = r"""
+PATH=$PATH:/usr/sbin:/sbin
+{ ip -o -4 route show table all 2>/dev/null || echo; } |
+  sed 's/^./route=&/; s/^$/unread=ses routes (installez iproute2)/'
+cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null |
+  sed -n 's/^nameserver\s*\([0-9.]*\)\s*$/resolver=\1/p'
+[ -z "${SSH_CLIENT:-}" ] || echo "client=${SSH_CLIENT%% *}"
 """
 
 Facts = Mapping[str, Sequence[str]]
 
-# These are the kernel modules of Docker, followed by those of the pods' packet filters.
+# Every cluster needs these kernel modules: Docker's, then those of the pods' packet filters.
+# scripts/server/modules.conf adds those that only some settings need.
 MODULES = (
     "overlay bridge veth nf_nat nft_compat nft_chain_nat xt_addrtype xt_conntrack xt_MASQUERADE "
     "xt_nat xt_tcpudp nft_connlimit nft_ct nft_limit nft_log nfnetlink_log nft_masq nft_nat "
@@ -67,6 +78,11 @@ folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
 done
 find /etc/sysctl.conf /etc/sysctl.d /etc/modprobe.d ! -readable -printf 'unread=%p\n' 2>/dev/null
 sed 's/^/modules_disabled=/' /proc/sys/kernel/modules_disabled 2>/dev/null
+# Under this policy, which is RHEL 9's, the kernel loads no module at a container's request.
+grep -qs 1 /sys/fs/selinux/enforce &&
+  grep -qs ^0 /sys/fs/selinux/booleans/domain_kernel_load_modules &&
+  [ ! -e /etc/modules-load.d/citadelle.conf ] && echo boot_modules=missing
+! systemctl -q is-active fapolicyd 2>/dev/null || echo fapolicyd=1
 kernel=/lib/modules/$(uname -r)
 [ ! -r "$kernel/modules.dep" ] || for module in {MODULES}; do
   case $module$kernel in xt_MASQUERADE*/4.*) module=ipt_MASQUERADE ;; esac
@@ -103,8 +119,17 @@ class Survey:
 
 def facts_of(machine: Machine) -> dict[str, list[str]]:
     """Run the fact-gathering scripts on a machine and return their values by name."""
+    return _facts(machine, FACTS_SCRIPT + NETWORK_SCRIPT + HARDENING_SCRIPT)
+
+
+def network_facts(machine: Machine) -> Facts:
+    """Return only a machine's routes and the hosts that it must reach, which is faster."""
+    return _facts(machine, NETWORK_SCRIPT)
+
+
+def _facts(machine: Machine, script: str) -> dict[str, list[str]]:
     facts: dict[str, list[str]] = {}
-    for line in ssh.run(machine, FACTS_SCRIPT + HARDENING_SCRIPT).splitlines():
+    for line in ssh.run(machine, script).splitlines():
         name, _, value = line.partition("=")
         facts.setdefault(name, []).append(value)
     return facts
@@ -212,8 +237,9 @@ def hardening_blockers(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
         yield f"{_quoted(line)} interdit un module nécessaire : ôtez cette ligne"
     if "1" in facts.get("modules_disabled", ()) and facts.get("unloaded"):
         yield (
-            f"kernel.modules_disabled = 1, et il manque {', '.join(facts['unloaded'])} : écrivez "
-            f"dans /etc/modules-load.d/citadelle.conf, un par ligne, « {MODULES} », puis redémarrez"
+            f"kernel.modules_disabled = 1, et il manque {', '.join(facts['unloaded'])} : "
+            "« invoke machines.prepare » écrit /etc/modules-load.d/citadelle.conf ; redémarrez "
+            "ensuite"
         )
 
 
@@ -238,6 +264,11 @@ def latent_problems(facts: Facts) -> Iterator[str]:
                 f"{_quoted(line)} coupe les pods à chaque « sysctl --system » : remplacez cette "
                 "ligne par « net.ipv4.ip_forward = 1 »"
             )
+    if "boot_modules" in facts:
+        yield (
+            "SELinux interdit aux pods de faire charger leurs modules, et rien ne les charge au "
+            "démarrage : « invoke machines.prepare »"
+        )
     if units := facts.get("unit"):
         yield f"arrêté, ou absent du démarrage : {', '.join(units)} (« invoke machines.prepare »)"
 

@@ -101,6 +101,23 @@ def test_problems(lab: Laboratory, cluster: Cluster, restarted: None, foreign: L
     ]
 
 
+def test_route_into_the_subnet(lab: Laboratory, cluster: Cluster) -> None:
+    """It is refused before anything is created; each server also loads the pods' filters."""
+    host, inside = lab.hosts["srv2"], cluster.topology.subnets["pg"]
+    host.sh(f"ip route add {inside} via {lab.hosts['srv1'].address}")
+    try:
+        code, said = check(cluster)
+        refused = operator.invoke(cluster.home, "up")
+    finally:
+        host.sh(f"ip route delete {inside}")
+
+    words = f"recouvre sa route vers {inside} : écrivez par exemple SUBNET=10.209.0.0/22"
+    assert (code, said.count("✘"), words in said) == (1, 1, True)
+    assert "filtre des pods non essayé" not in said
+    assert (refused.returncode, words in " ".join(refused.stderr.split())) == (2, True)
+    assert engine.names("volume", cluster.topology.machines) == []
+
+
 def test_silent(lab: Laboratory, cluster: Cluster) -> None:
     """One that is off is told, and the others are looked at."""
     lab.hosts["srv3"].cut_power()

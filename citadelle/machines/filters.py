@@ -29,8 +29,8 @@ set -e
 libraries=$(LD_TRACE_LOADED_OBJECTS=1 {NFT} | grep -o '/[^ ]*')
 echo; tar -chPf - --hard-dereference --transform='s,^/,,' {NFT} $libraries | gzip -1 | base64 -w0
 """
-# nft prints this when the kernel rejects a rule. Its other errors are about the text.
-REJECTED = re.compile(r"Could not process rule: (.*)")
+# nft prints the first when the kernel rejects a rule, and the second when nf_tables is not loaded.
+REJECTED = re.compile(r"(?:Could not process rule|cache initialization failed): (.*)")
 SYNTAX_ERROR = "syntax error"
 SECONDS = 120
 

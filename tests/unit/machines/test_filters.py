@@ -21,6 +21,7 @@ from tests.unit import factory
 TOPOLOGY = factory.CLUSTER.topology
 MACHINE = TOPOLOGY.machines[0]
 NO_MODULE = "/dev/stdin:9:5-20: Error: Could not process rule: No such file or directory"
+NO_NFTABLES = "netlink: Error: cache initialization failed: Invalid argument"
 
 
 def tried(monkeypatch, error="", *, pod=False, facts=("nft",)):
@@ -57,6 +58,7 @@ def test_filters_are_loaded_as_in_a_pod(monkeypatch):
     ("error", "facts", "problem", "warning"),
     [
         (NO_MODULE, ["nft"], "(No such file or directory) : « invoke machines.prepare »", ""),
+        (NO_NFTABLES, ["nft"], "(Invalid argument) : « invoke machines.prepare »", ""),
         ("Operation not permitted", ["nft", "fapolicyd"], "fapolicyd est actif", ""),
         ("Error: syntax error, unexpected doff", ["nft"], "", "trop ancien"),
         ("", [], "", "installez-y le paquet nftables"),

@@ -4,7 +4,7 @@
 #   sans option   outils de diagnostic : psql, etcdctl, patronictl, openssl, curl, jq, tcpdump, socat
 #   --engine      Docker Engine, Compose v2 et, sur la famille Debian, mmdebstrap ; démarre le démon
 #   --server      Docker Engine seul : pour un serveur que l'exploitant conduit par SSH ; et les unités
-#                 systemd de scripts/server, qui y arrêtent et relancent les nœuds
+#                 systemd de scripts/server, qui y arrêtent et relancent les nœuds, et les modules du noyau
 #
 # Ces deux options prennent Podman là où il est sans Docker Engine ; --podman ou --docker en décide.
 #
@@ -31,7 +31,7 @@ readonly REVIVE=/opt/citadelle/relance
 readonly OPERATORS=/opt/citadelle/conduite
 readonly REVIVE_UNIT=/etc/systemd/system/citadelle-relance.service
 readonly SERVER_FILES="$ROOT/scripts/server" UNITS=(citadelle-reseau citadelle-noeuds)
-readonly SYSTEMD=/etc/systemd/system
+readonly SYSTEMD=/etc/systemd/system MODULES=/etc/modules-load.d/citadelle.conf
 # Une machine qui a cette unité est une machine Podman (citadelle/clients/ssh/tunnel.py).
 readonly PODMAN_UNIT=podman-citadelle.socket PODMAN_HOST=unix:///run/podman-citadelle.sock
 readonly PODMAN_OLDEST=5.4 BRIDGES=ctd+
@@ -221,6 +221,7 @@ readonly STEP_UNITS="unités citadelle-noeuds (arrêt ordonné et relance des n�
     (remet net.ipv4.ip_forward à 1 et les règles du moteur, si on les défait)"
 readonly STEP_PODMAN="$PODMAN_UNIT : l'API de Podman, pour le groupe docker (autant que root) ; avec
     firewalld, les ponts du cluster ($BRIDGES) dans sa zone trusted"
+readonly STEP_MODULES="modules du noyau chargés maintenant, et à chaque démarrage ($MODULES)"
 readonly STEP_LEAVE_PODMAN="retrait de $PODMAN_UNIT : Docker Engine devient le moteur"
 readonly STEP_PATRONICTL="patronictl dans $PATRONICTL_HOME (verrou docker/patroni/requirements.lock)"
 
@@ -306,6 +307,7 @@ plan_podman() {
     if [[ $SERVER == 1 ]]; then plan_relay; else plan_client; fi
     podman_ready || STEPS+=("$STEP_PODMAN")
     units_ready || STEPS+=("$STEP_UNITS")
+    modules_ready || STEPS+=("$STEP_MODULES")
 }
 
 require_recent_podman() {
@@ -360,6 +362,7 @@ plan_server() {
     systemctl is-enabled --quiet docker 2>/dev/null || STEPS+=("$STEP_ENABLE")
     if [[ -d $SERVER_FILES ]]; then
         units_ready || STEPS+=("$STEP_UNITS")
+        modules_ready || STEPS+=("$STEP_MODULES")
     else
         NOTES+=("Pas d'arrêt ordonné des nœuds : copiez tout le dossier scripts, puis relancez.")
     fi
@@ -702,6 +705,34 @@ install_units() {
     systemctl enable --now --quiet "${UNITS[@]}"
 }
 
+# --- Modules du noyau ----------------------------------------------------------------------------
+
+# Écrit ceux qui restent à charger. « invoke machines.check » nomme ceux que le noyau n'a pas.
+unloaded_modules() {
+    local module
+    while read -r module; do
+        [[ -d /sys/module/$module || $(modinfo -n "$module" 2>/dev/null) != /* ]] || echo "$module"
+    done < <(grep '^[a-z]' "$SERVER_FILES/modules.conf")
+}
+
+# Une machine sans modules a un noyau d'un seul bloc, ou partage celui de son hôte.
+modules_ready() {
+    [[ ! -r /lib/modules/$(uname -r)/modules.dep ]] ||
+        { cmp -s "$SERVER_FILES/modules.conf" "$MODULES" && [[ -z $(unloaded_modules) ]]; }
+}
+
+install_modules() {
+    local left
+    install -D -m 0644 "$SERVER_FILES/modules.conf" "$MODULES"
+    # Comme au démarrage, un module en liste noire n'est pas chargé. L'échec est dit ensuite.
+    unloaded_modules | xargs -r modprobe --all --use-blacklist || true
+    left=$(unloaded_modules | paste -sd' ')
+    [[ -n $left ]] || return 0
+    ! grep -qs 1 /proc/sys/kernel/modules_disabled ||
+        die 1 "kernel.modules_disabled = 1 : redémarrez la machine, qui chargera $left."
+    die 1 "modules refusés : $left. Ôtez de /etc/modprobe.d ce qui les interdit, puis relancez."
+}
+
 # --- Point d'entrée ------------------------------------------------------------------------------
 
 apply_plan() {
@@ -721,6 +752,7 @@ apply_plan() {
             "$STEP_PODMAN") install_podman ;;
             "$STEP_LEAVE_PODMAN") leave_podman ;;
             "$STEP_UNITS") install_units ;;
+            "$STEP_MODULES") install_modules ;;
         esac
     done
     say "Terminé."

@@ -167,6 +167,7 @@ def doctor(_c: Context, json: bool = False) -> None:
     Regarde l'état, les échéances, le primaire, chaque base et les poolers ; ne change rien.
     """
     from citadelle.deploy import images
+    from citadelle.machines import subnet
     from citadelle.observe import doctor as doctor_
     from citadelle.observe import doctor_facts, status
 
@@ -184,6 +185,8 @@ def doctor(_c: Context, json: bool = False) -> None:
             raise CitadelleError("\n".join([*seen.causes, str(error)])) from None
         unkept = images.export_warnings(cluster) if cluster.topology.backup else ()
         found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept]
+        overlaps = subnet.warnings(cluster, seen.silent)
+        found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in overlaps]
         if json:
             write_json(
                 {"advice": [vars(one) | {"urgency": one.urgency.name.lower()} for one in found]}

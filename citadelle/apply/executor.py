@@ -91,7 +91,8 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
         dns.check(cluster)
         check_disks(cluster)
         engine_limits.check(plan.desired, plan.observed)
-        pooled_path.check(cluster.topology, plan.observed.record and plan.observed.record.inputs)
+        if record := plan.observed.record:
+            pooled_path.check(cluster.topology, record.inputs)
     if plan.actions and not (plan.online and plan.observed.record):
         applied.refuse_older(cluster)
     elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):

@@ -15,14 +15,14 @@ from citadelle.model.topology import Topology
 VARIABLE = "POOLED_PATH_BETWEEN_MACHINES"
 
 
-def check(topology: Topology, applied: Mapping[str, str] | None) -> None:
+def check(topology: Topology, applied: Mapping[str, str]) -> None:
     """Raise CitadelleError if the direct path is newly chosen, and a firewall blocks it.
 
     ``applied`` holds the variables that a running cluster was last given.
     """
     s = topology.settings
     chosen = topology.several and s.pooled_path_between_machines == "direct"
-    if not (chosen and applied and applied.get(VARIABLE) != "direct"):
+    if not chosen or applied.get(VARIABLE) == "direct":
         return
     ports = [p for p in open_ports(topology) if p.target in topology.pg and p.port == s.pg_port]
     blocked = [

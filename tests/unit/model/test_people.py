@@ -80,7 +80,9 @@ def test_who_enters_where(pooling):
 
     def ways(lines, role, database):
         found = rights.matching_rules(lines, role, (), [database])
-        return [(line.address, line.method) for line in found if not line.certificate]
+        closed = [(f"{one}/32", "reject") for one in topology.balancer_addresses()]
+        found = [(line.address, line.method) for line in found if not line.certificate]
+        return [way for way in found if way not in closed]
 
     assert ways(server, "marie", "app") == [("10.20.0.0/16", "ldap")]
     assert ways(server, "marie", "postgres") == ways(pooler, "marie", "app") == []

@@ -37,7 +37,7 @@ def test_what_was_negotiated_is_told(tmp_path: Path) -> None:
     [
         ("dcs", "etcd1", "pg1", "PG_PORT"),
         ("dcs", "etcd1", "etcd2", "ETCD_CLIENT_PORT"),
-        ("pg", "haproxy1", "pg1", "PG_PORT"),
+        ("pg", "backup1", "pg1", "PG_PORT"),
         ("pool", "haproxy1", "pgbouncer1", "PGBOUNCER_PORT"),
         ("pool", "machine", "haproxy1", "HAPROXY_RW_PORT"),
         ("front", "haproxy1", "pgbouncer1", "PGBOUNCER_PORT"),

@@ -79,9 +79,10 @@ def inside(cluster: Cluster, name: str, *argv: str) -> str:
     return engine.execute(cluster.topology.container(name), *argv)
 
 
-def inside_command(cluster: Cluster, name: str, *argv: str) -> str:
+def inside_command(cluster: Cluster, name: str, *argv: str, user: str = "") -> str:
     """Return the `docker exec` command with which an auditor repeats `inside`."""
-    return " ".join(map(_quoted, ("docker", "exec", cluster.topology.container(name), *argv)))
+    where = (*(("--user", user) if user else ()), cluster.topology.container(name))
+    return " ".join(map(_quoted, ("docker", "exec", *where, *argv)))
 
 
 def _quoted(word: str) -> str:

@@ -5,11 +5,10 @@ The superuser's own audit settings are checked by PG-38.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import conclude, leader, on_each, sql, sql_command
+from citadelle.audit.reads import conclude, inside_command, leader, on_each, sql, sql_command
 from citadelle.clients import engine
 from citadelle.deploy import context
 from citadelle.model.cluster import Cluster
@@ -78,8 +77,7 @@ def forwarded(cluster: Cluster) -> Finding:
         if any(f"{place}/sent" not in found for place in places):
             yield f"le collecteur ne reçoit pas son journal (« invoke logs --node {node}-log »)"
 
-    first = topology.container(f"{cluster.pg[0]}-log")
-    command = shlex.join(("docker", "exec", "--user", account, first, *FRESH))
+    command = inside_command(cluster, f"{cluster.pg[0]}-log", *FRESH, user=account)
     if not cluster.settings.syslog_address:
         nowhere = "SYSLOG_ADDRESS vide : les journaux sont perdus avec la machine"
         return conclude([nowhere], "", command)

@@ -78,7 +78,7 @@ def export(home: Home, passphrase: str, target: Path) -> list[str]:
     kept = {name: path.read_bytes() for name, path in contents(home).items()}
     members = dict(kept)
     if ring := keyring.load(home):
-        encryption.read(home, ring)  # a vault must not replace a good one with a damaged secret
+        encryption.read_trusted(home, ring)  # a damaged secret must not replace a good vault
         members[DATA_KEYS] = ring.identity_file()
     files.replace(target, pyrage.passphrase.encrypt(_archive(members), passphrase), 0o600)
     if _decrypt(target, passphrase) != members:
@@ -98,7 +98,12 @@ def restore(home: Home, passphrase: str, source: Path) -> list[str]:
     """
     kept = _decrypt(source, passphrase)
     there = {name: path.read_bytes() for name, path in contents(home).items()}
-    wider = _with_operator(source, kept.pop(DATA_KEYS)) if DATA_KEYS in kept else None
+    if DATA_KEYS not in kept and keyring.is_expected(home):
+        raise CitadelleError(
+            "Ce coffre a ses secrets en clair, et git pourrait les prendre dans ce dossier, qui "
+            "est chiffré : rien n'a été écrit. Ouvrez le coffre dans un dossier vide."
+        )
+    wider = _with_operator(home, source, kept.pop(DATA_KEYS)) if DATA_KEYS in kept else None
     if wider and home.keyring.name in there and _has_keyring(home, wider):
         del there[home.keyring.name]  # an earlier import wrote it
     if other := [name for name, data in there.items() if kept.get(name) != data]:
@@ -119,12 +124,13 @@ def restore(home: Home, passphrase: str, source: Path) -> list[str]:
     return missing
 
 
-def _with_operator(source: Path, data_keys: bytes) -> Keyring | None:
+def _with_operator(home: Home, source: Path, data_keys: bytes) -> Keyring | None:
     """Return the vault's keyring with the operator's identity added, or None if it has it."""
     try:
         ring = keyring.from_identity_file(data_keys)
     except ValueError:
         raise CitadelleError(f"{source} n'est pas un coffre de Citadelle ({DATA_KEYS}).") from None
+    keyring.refuse_replaced(home, ring)
     if ring.holder(own := identity.current()):
         return None
     new = replace(next(iter(own.keys)), name=f"coffre-{today()}")

@@ -24,6 +24,14 @@ from citadelle.commands.shared import (
 RESUME = "le dossier reste lisible, et la même commande termine"
 KEY = "Clé publique age ou SSH suivie d'un nom, ou son fichier ; une par exploitant."
 NAME = "Variable de .env, ou fichier sous build/."
+IN_HISTORY = (
+    "git a déjà gardé .env ou build/, peut-être en clair : partez d'un dépôt neuf, et remplacez "
+    "les secrets si l'ancien a été partagé (docs/secrets.md)."
+)
+IN_IMAGES = (
+    "Le mot de passe de DEBIAN_MIRROR reste en clair dans les images dont Citadelle construit la "
+    "base, et dans leurs bundles : apt l'y lit."
+)
 VAULT = "Refaites le coffre : « invoke vault.export »."
 
 
@@ -50,9 +58,10 @@ def secrets_list(_c: Context, json: bool = False) -> None:
             grid.add_row(plain(one.name), one.short, "vous" * (one == keyring.operator(home())))
         console.print(grid)
         console.print(f"{len(forms) - len(exposed)} secrets et clés chiffrés, tous relus.")
-        remedy = ring.resume if ring.pending else "« invoke secrets.encrypt »"
-        warn([f"{remedy} a été interrompu : relancez-le."] if ring.pending else [])
-        warn(f"{name} est {forms[name]} : {remedy}." for name in exposed)
+        warn([f"{ring.resume} a été interrompu : relancez-le."] if ring.pending else [])
+        for name in exposed:
+            remedy = ring.resume if ring.pending else encryption.remedy(name, forms[name])
+            warn([f"{name} est {forms[name]} : {remedy}."])
         warn(encryption.leftovers(home()))
 
 
@@ -64,7 +73,7 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
     ce qui a été ajouté en clair. Exemple : invoke secrets.encrypt --recipient ~/.ssh/id_ed25519.pub
     """
     from citadelle.apply import applied
-    from citadelle.model.env import encryption, identity, keyring
+    from citadelle.model.env import encrypted_values, encryption, identity, keyring, repository
     from citadelle.model.env.keyring import Form
 
     with handle_errors(RESUME), cluster_lock("secrets"):
@@ -82,6 +91,8 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
         warn(encryption.leftovers(home()))
         if first:
             applied.note_local(home())
+            warn([IN_HISTORY] if repository.has_history(home()) else [])
+            warn([IN_IMAGES] if encrypted_values.MIRROR in done else [])
             console.print("Si un timer est installé, refaites-le : « invoke certs.timer ».")
             if home().path == ROOT:
                 console.print("Pour git, il faut un dossier distinct du projet : docs/secrets.md.")

@@ -80,8 +80,11 @@ CREATING_TASKS = ("env", "certs", "vault.import")
 def cluster_lock(task: str) -> Iterator[None]:
     """Lock the cluster and its files against other commands, local or on another workstation."""
     from citadelle.clients.ssh import operator_lock
+    from citadelle.model.env import keyring, repository
     from citadelle.model.topology import inventory
 
+    if keyring.is_expected(home()):
+        repository.refuse_foreign(home())  # the lock itself may be a link
     if INSTALLED and task not in CREATING_TASKS and not home().env_file.exists():
         current_cluster()  # fail before the lock creates build/ in an unrelated folder
     with files.locked(home().lock, f"invoke {task}"), _shared_home(task):

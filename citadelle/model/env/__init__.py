@@ -39,6 +39,7 @@ def create(home: Home, overrides: Mapping[str, str] | None = None) -> bool:
     """
     if home.env_file.exists():
         return False
+    keyring.refuse_lost(home)
     if keyring.exists(home):
         env_file.read(home.env_file)  # it says where to find the lost file
     _write(home.env_file, fill_example(EXAMPLE.read_text(encoding="utf-8"), overrides or {}), 0o600)

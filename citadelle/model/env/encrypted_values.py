@@ -22,6 +22,7 @@ REMAINS = re.compile(rf"^{MARK}|[A-Za-z0-9+/]{{200}}")
 VARIABLES = tuple(name for name, one in FIELDS.items() if "Secret" in str(one.type))
 # This URL is a secret only if it holds a password.
 MIRROR = "DEBIAN_MIRROR"
+NO_URL = re.compile(r"(?:a?g?e?:)?[A-Za-z0-9+/=]+|age:.*")
 
 
 def is_secret(name: str, value: str) -> bool:
@@ -46,8 +47,9 @@ def encrypt(keyring: Keyring, name: str, value: str) -> str:
 def decrypt(keyring: Keyring, name: str, stored: str) -> tuple[str, Form]:
     """Return a variable's value and its form; raise ValueError, in French, if it is unreadable."""
     if not is_encrypted(stored):
-        suspect = name in VARIABLES or (name == MIRROR and stored.startswith(MARK))
-        if suspect and REMAINS.search(stored) and not keyring.accepts(Form.CLEAR):
+        cut = name in VARIABLES and REMAINS.search(stored)
+        cut = cut or (name == MIRROR and NO_URL.fullmatch(stored.strip()))
+        if cut and not keyring.accepts(Form.CLEAR):
             raise ValueError("valeur chiffrée abîmée")
         return stored, Form.CLEAR if is_secret(name, stored) else Form.CURRENT
     try:

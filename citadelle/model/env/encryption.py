@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -29,6 +30,8 @@ from citadelle.model.env.keyring import Form, Keyring, Pending
 from citadelle.model.parsing.variables import PASSWORD_MIN_LENGTH
 
 COMMENTED = re.compile(rf"#.*\b(?:{'|'.join(encrypted_values.VARIABLES)}) *= *[^\s#]{{8}}")
+PRIVATE_KEY = re.compile(rb"^(?:-----BEGIN [A-Z ]*PRIVATE KEY-----|AGE-SECRET-KEY-1)", re.MULTILINE)
+KEY_FILE_BYTES = 64 * 1024
 
 
 @dataclass(frozen=True, repr=False)
@@ -58,6 +61,22 @@ def read(home: Home, ring: Keyring | None) -> Secrets:
     )
 
 
+def read_trusted(home: Home, ring: Keyring) -> Secrets:
+    """Do as `read`, but refuse a secret in clear that no operator is known to have written."""
+    found = read(home, ring)
+    env_file.refuse_clear(ring, env_file.read(home.env_file), found.values)
+    for path, (content, form) in found.files.items():
+        name = str(path.relative_to(home.path))
+        added = form is Form.CLEAR and not ring.accepts(form)
+        if added and repository.has_content(home, name, content):
+            raise CitadelleError(
+                f"{name} est en clair dans git. S'il est de vous, lancez « git rm --cached "
+                f"{name} », relancez cette commande, puis remplacez ce secret. Sinon, voyez qui "
+                f"l'a écrit (« git log -- {name} »), et annulez ce commit. Rien n'a été écrit."
+            )
+    return found
+
+
 def encrypt(home: Home, recipients: Sequence[Recipient]) -> dict[str, Form]:
     """Encrypt whatever is not under the current data key; return those secrets and their old form.
 
@@ -74,7 +93,7 @@ def encrypt(home: Home, recipients: Sequence[Recipient]) -> dict[str, Form]:
             "et « invoke secrets.remove » changent leur liste."
         )
     _refuse_pending(ring, Pending.ENCRYPT, Pending.DECRYPT)
-    return _convert(home, ring, read(home, ring))
+    return _convert(home, ring, read_trusted(home, ring))
 
 
 def _encrypt_first(home: Home, recipients: tuple[Recipient, ...]) -> dict[str, Form]:
@@ -89,6 +108,7 @@ def _encrypt_first(home: Home, recipients: tuple[Recipient, ...]) -> dict[str, F
             f"{own.source} n'est la clé privée d'aucun --recipient : vous ne pourriez plus lire "
             "les secrets. Rien n'a été écrit."
         )
+    repository.refuse_foreign(home)  # git may already track the folder
     found = read(home, None)
     if link := next(filter(Path.is_symlink, (home.env_file, *found.files)), None):
         raise CitadelleError(
@@ -115,6 +135,9 @@ def _convert(home: Home, ring: Keyring, found: Secrets) -> dict[str, Form]:
     partial = [path for folder in folders for path in folder.glob("*.partial")]
     for path in (*partial, *(Path(f"{one}.partial") for one in (home.env_file, home.rotation))):
         path.unlink(missing_ok=True)
+    if ring.pending in (Pending.ENCRYPT, Pending.DECRYPT):
+        # It has the digests of files in clear, against which a short password could be tried.
+        home.vault.unlink(missing_ok=True)
     repository.share(home)
     if ring.pending:
         keyring.write(home, replace(ring, pending=None, leaving=None))
@@ -124,7 +147,7 @@ def _convert(home: Home, ring: Keyring, found: Secrets) -> dict[str, Form]:
 def decrypt(home: Home) -> int:
     """Write every secret in clear, for its owner alone, and return how many there are."""
     ring = keyring.require(home)
-    found = read(home, ring)
+    found = read_trusted(home, ring)
     if repository.is_tracked(home):
         raise CitadelleError(
             "git suit ce dossier, et le prochain commit publierait les secrets en clair : lancez "
@@ -137,7 +160,7 @@ def decrypt(home: Home) -> int:
     for path, (content, _) in found.files.items():
         files.replace_verified(path, content, content.__eq__)
     env.store(home, None, {name: value for name, (value, _) in found.values.items()})
-    home.keyring.unlink()
+    keyring.delete(home)
     return len(found.forms(home))
 
 
@@ -155,7 +178,7 @@ def remove(home: Home, named: str) -> Recipient:
     """Remove an operator, encrypt every secret under a new data key, and return who left."""
     ring = keyring.require(home)
     leaving = _find(named, [*ring.recipients, *filter(None, [ring.leaving])])
-    found = read(home, ring)
+    found = read_trusted(home, ring)
     if leaving != ring.leaving:
         _refuse_pending(ring)
         others = tuple(one for one in ring.recipients if one != leaving)
@@ -198,6 +221,12 @@ def _refuse_pending(ring: Keyring, *allowed: Pending) -> None:
         raise CitadelleError(f"Terminez d'abord {ring.resume}, qui a été interrompu.")
 
 
+def remedy(name: str, form: Form) -> str:
+    """Return the command that brings a variable or a file under the current data key."""
+    typed = form is Form.CLEAR and "/" not in name
+    return f"« invoke secrets.set {name} »" if typed else "« invoke secrets.encrypt »"
+
+
 def commit_advice(home: Home) -> str:
     """Say in French whether to commit, without asking for an identity; raise for a conflict."""
     repository.refuse_conflicts(home)
@@ -208,7 +237,7 @@ def commit_advice(home: Home) -> str:
     ]
     paths = (path for path in private_files.every(home) if not private_files.is_encrypted(path))
     if clear := clear + [str(path.relative_to(home.path)) for path in paths]:
-        return f"{clear[0]} n'est pas chiffré : « invoke secrets.encrypt » avant tout commit."
+        return f"{clear[0]} n'est pas chiffré : {remedy(clear[0], Form.CLEAR)} avant tout commit."
     return "Ce dossier a changé : « git add -A », « git commit », puis « git push »."
 
 
@@ -223,3 +252,10 @@ def leftovers(home: Home) -> Iterator[str]:
     for path in sorted(home.path.glob(".env?*")):
         if path.name != env_file.EXAMPLE.name:
             yield f"{path.name} est peut-être une copie en clair de .env ; supprimez-la."
+    secret = private_files.every(home)
+    for path in sorted((*home.path.glob("*"), *home.pki.rglob("*"), *home.mirror.rglob("*"))):
+        with suppress(OSError):
+            small = path.is_file() and path.stat().st_size < KEY_FILE_BYTES
+            if small and path not in secret and PRIVATE_KEY.search(path.read_bytes()):
+                name = path.relative_to(home.path)
+                yield f"{name} contient une clé privée en clair ; sortez-le de ce dossier."

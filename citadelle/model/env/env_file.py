@@ -65,6 +65,7 @@ def clear_values(home: Home, found: Lines) -> dict[str, str]:
     """
     ring = keyring.load(home)
     values = decrypt(home, ring, found)
+    refuse_clear(ring, found, values)
     _refuse(
         [
             f"ligne {found.numbers[name]} : {name} est {form} : lancez « invoke secrets.encrypt » "
@@ -74,6 +75,25 @@ def clear_values(home: Home, found: Lines) -> dict[str, str]:
         ]
     )
     return {name: value for name, (value, _) in values.items()}
+
+
+def refuse_clear(
+    ring: Keyring | None, found: Lines, values: Mapping[str, tuple[str, Form]]
+) -> None:
+    """Raise CitadelleError for a secret in clear among encrypted ones.
+
+    Nothing tells a typed value from the tail of a ciphertext, or from one that a stranger pushed,
+    so only `secrets.set` may replace it.
+    """
+    _refuse(
+        [
+            f"ligne {found.numbers[name]} : {name} est en clair, ou c'est le reste d'une valeur "
+            f"chiffrée. Avant tout commit, donnez sa vraie valeur à « invoke secrets.set {name} », "
+            "ou reprenez la ligne de git ou du coffre."
+            for name, (_, form) in values.items()
+            if ring and form is Form.CLEAR and not ring.accepts(form)
+        ]
+    )
 
 
 def decrypt(home: Home, ring: Keyring | None, found: Lines) -> dict[str, tuple[str, Form]]:

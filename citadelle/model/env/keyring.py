@@ -7,8 +7,10 @@ half of the data key is written nowhere: only an operator can make a value that 
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cache
@@ -113,6 +115,21 @@ def exists(home: Home) -> bool:
     return os.path.lexists(home.keyring)
 
 
+def is_expected(home: Home) -> bool:
+    """Tell whether the home is encrypted, or was and has lost its keyring."""
+    note = repository.key_note(home)
+    return exists(home) or repository.is_shared(home) or bool(note and os.path.lexists(note))
+
+
+def refuse_lost(home: Home) -> None:
+    """Raise CitadelleError if the keyring has gone: new secrets would go to git in clear."""
+    if not exists(home) and is_expected(home):
+        raise CitadelleError(
+            f"Ce dossier est chiffré, et {home.keyring.name} est absent ; rien n'est régénéré. "
+            f"{RESTORE} Des secrets en clair demandent un dossier neuf."
+        )
+
+
 _opened: dict[tuple[bytes, int], Keyring] = {}
 
 
@@ -120,14 +137,61 @@ def load(home: Home) -> Keyring | None:
     """Open the keyring with the operator's identity; return None for a home in clear.
 
     Raises:
-        CitadelleError: for a missing or wrong identity, or a damaged or edited file.
+        CitadelleError: for a missing or wrong identity, or a file that is damaged, edited,
+            replaced or lost.
     """
     if not exists(home):
+        refuse_lost(home)
         return None
     content, own = home.keyring.read_bytes(), identity.current()
     if (content, id(own)) not in _opened:  # identities live as long as the process
         _opened[content, id(own)] = _open(home.keyring, content, own)
-    return _opened[content, id(own)]
+    found = _opened[content, id(own)]
+    if _noted(home) not in (None, _digest(found.keys[0])):
+        refuse_replaced(home, found)
+        _note(home, found)
+    return found
+
+
+def refuse_replaced(home: Home, keyring: Keyring) -> None:
+    """Raise CitadelleError unless a keyring has the last data key that this clone used.
+
+    age does not authenticate a sender: whoever can push could write a keyring for the same
+    operators, or bring back the one from before a removal. Neither would have that key.
+    """
+    if _noted(home) not in (None, b"", *map(_digest, keyring.keys)):
+        raise CitadelleError(
+            f"{home.keyring.name} n'a plus la clé que ce clone employait : il date d'avant un "
+            "retrait, ou quelqu'un l'a remplacé, et lirait vos prochains secrets. Voyez « git log "
+            f"{home.keyring.name} », et revenez au bon commit. Si toute l'équipe a voulu ce "
+            f"changement, supprimez {repository.key_note(home)}."
+        )
+
+
+def _noted(home: Home) -> bytes | None:
+    """Return the digest that this clone noted, empty at first; None if the home is no clone."""
+    try:
+        return note.read_bytes() if (note := repository.key_note(home)) else None
+    except FileNotFoundError:
+        return b""
+
+
+def _note(home: Home, keyring: Keyring) -> None:
+    note, digest = repository.key_note(home), _digest(keyring.keys[0])
+    if note and _noted(home) != digest:
+        with suppress(OSError):  # an account may read a clone that it cannot change
+            files.replace(note, digest)
+
+
+def _digest(key: str) -> bytes:
+    return hashlib.sha256(key.encode()).hexdigest().encode()
+
+
+def delete(home: Home) -> None:
+    """Make the home one in clear, once every secret is."""
+    if note := repository.key_note(home):
+        note.unlink(missing_ok=True)
+    home.keyring.unlink()
 
 
 def require(home: Home) -> Keyring:
@@ -169,6 +233,7 @@ def write(home: Home, keyring: Keyring) -> None:
         (HEADER + listed).encode() + encrypted,
         lambda written: _open(home.keyring, written, own) == keyring,
     )
+    _note(home, keyring)
 
 
 def from_identity_file(content: bytes) -> Keyring:

@@ -11,6 +11,7 @@ from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.env import encrypted_values, env_file, keyring, migration, private_files
 from citadelle.model.env.env_file import Lines
+from citadelle.model.env.keyring import Form
 from citadelle.model.settings import FIELDS
 from citadelle.model.topology.credentials import IRREPLACEABLE
 
@@ -50,8 +51,9 @@ def _value(home: Home, name: str) -> str:
     if name not in found.values:
         env_file.refuse_lost(home.env_file, [name])
         return env_file.defaults()[name]
-    line = Lines({name: found.values[name]}, found.numbers)
-    return env_file.decrypt(home, keyring.load(home), line)[name][0]
+    ring, line = keyring.load(home), Lines({name: found.values[name]}, found.numbers)
+    env_file.refuse_clear(ring, line, values := env_file.decrypt(home, ring, line))
+    return values[name][0]
 
 
 def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None:
@@ -72,7 +74,9 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
     readable = {}
     for one, stored in found.values.items():
         with suppress(ValueError):  # each damaged line is repaired by a command of its own
-            readable[one] = encrypted_values.decrypt(ring, one, stored)[0] if ring else stored
+            old, form = encrypted_values.decrypt(ring, one, stored) if ring else (stored, None)
+            if form is not Form.CLEAR or one == name:
+                readable[one] = old
     if ring is None:
         env_file.clear_values(home, found)  # the keyring may be missing
     precious = name in IRREPLACEABLE and migration.in_use(home, name)

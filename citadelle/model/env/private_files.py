@@ -19,6 +19,8 @@ from citadelle.model.env.keyring import Form, Keyring
 
 # Both ends of the armor have these words, so one damaged end does not hide an encrypted file.
 ARMOR = b" AGE ENCRYPTED FILE-----"
+ARMOR_ENDS = b"-----BEGIN%b\n-----END%b" % (ARMOR, ARMOR)
+ARMOR_BODY = re.compile(rb"(?:[A-Za-z0-9+/=]{1,64}\s+)*[A-Za-z0-9+/]{64}[A-Za-z0-9+/=\s-]*")
 
 
 def every(home: Home) -> list[Path]:
@@ -46,6 +48,11 @@ def is_clear(home: Home, path: Path, stored: bytes) -> bool:
     return path.parent == home.mirror or b"PRIVATE KEY-----" in stored or b"PASSWORD=" in stored
 
 
+def _is_fragment(stored: bytes) -> bool:
+    """Tell whether this may be what is left of an encrypted file that has lost both its marks."""
+    return stored.strip() in ARMOR_ENDS or bool(ARMOR_BODY.fullmatch(stored.strip()))
+
+
 def read(home: Home, path: Path) -> bytes:
     """Return a file's content in clear.
 
@@ -57,13 +64,15 @@ def read(home: Home, path: Path) -> bytes:
     if not is_secret(home, path):
         return path.read_bytes()
     try:
-        ring, stored = keyring.load(home), path.read_bytes()
+        ring, stored = keyring.load(home) if keyring.exists(home) else None, path.read_bytes()
     except OSError as error:
         if isinstance(error, FileNotFoundError) or not keyring.exists(home):
             raise
         raise CitadelleError(
             f"{path} illisible ({error.strerror}) : est-ce bien votre compte ?"
         ) from None
+    if ring is None and path.parent == home.mirror and path.name != "rclone.conf":
+        return stored  # it may be an age file of the operator's own
     content, form = decrypt(home, ring, path, stored)
     if ring and not ring.accepts(form):
         raise CitadelleError(
@@ -82,7 +91,7 @@ def decrypt(home: Home, ring: Keyring | None, path: Path, stored: bytes) -> tupl
     if ARMOR in stored:
         if found := ring.decrypt(stored.replace(b"\r\n", b"\n")):
             return found
-    elif is_clear(home, path, stored):
+    elif is_clear(home, path, stored) and (ring.accepts(Form.CLEAR) or not _is_fragment(stored)):
         return stored, Form.CLEAR
     name = str(path.relative_to(home.path))
     repository.refuse_conflict(name, stored)

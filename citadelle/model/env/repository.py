@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import subprocess
 from contextlib import suppress
+from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
@@ -18,16 +20,24 @@ SHARED_BUILD = (
     *("remplacement", "rotation.env", "secours.json", "version.json"),
 )
 BEGIN, END = "# Début des lignes de Citadelle\n", "# Fin des lignes de Citadelle\n"
+ENCRYPTED = "# Les secrets sont chiffrés : git ne prend que les fichiers nommés ici."
+# Any other file may hold a secret in clear: a copy of a key, an identity, an extracted vault.
 SHARED = "\n".join(
     (
-        "# Les secrets sont chiffrés : git garde .env, les clés, et l'état du dernier changement.",
-        *("/.env?*", "!/.env", "!/trousseau.txt", "!/*.crt", "/dist/", "/reports/", "/wheels/"),
-        *("!/build/", "/build/*", "!/build/pki/", "!/build/pki/**", "!/build/copie/"),
-        *("!/build/copie/*", "!/build/airgap/", "/build/airgap/*", "!/build/airgap/citadelle.*"),
+        ENCRYPTED,
+        *("*", "!/.gitignore", "!/.gitattributes", "!/.env", "!/trousseau.txt", "!/machines.yml"),
+        *("!/databases.yml", "!/*.crt", "!/*.md", "!/build/", "!/build/pki/", "!/build/pki/*/"),
+        *("!/build/pki/identite", "!/build/pki/*/*.crt", "!/build/pki/*/*.key", "!/build/copie/"),
+        *("!/build/copie/*", "/build/copie/*.partial", "!/build/airgap/"),
+        *("!/build/airgap/citadelle.key", "!/build/airgap/citadelle.pub"),
         *(f"!/build/{name}" for name in SHARED_BUILD),
-        *("/build/pki/server/pg_service.conf", "*.partial", ""),
+        "",
     )
 )
+LOCAL = re.compile(
+    rf"build/(?!pki/|copie/|airgap/citadelle\.|(?:{'|'.join(map(re.escape, SHARED_BUILD))})$)"
+)
+LINK_MODE = "120000"
 PRIVATE = "# Les secrets sont en clair : git ne doit pas les garder.\n/.env*\n/build/\n/dist/\n"
 ATTRIBUTES = "# Citadelle compare ces fichiers octet par octet, fins de ligne comprises.\n* -text\n"
 CONFLICT = re.compile(rb"^(?:<{7}|>{7})(?: |\r?$)", re.MULTILINE)
@@ -42,6 +52,57 @@ def share(home: Home) -> None:
 def unshare(home: Home) -> None:
     """Have git ignore the secrets, before they are written in clear."""
     _set_lines(home, ".gitignore", PRIVATE)
+
+
+def is_shared(home: Home) -> bool:
+    """Tell whether ``.gitignore`` lets git take the secrets."""
+    try:
+        return ENCRYPTED.encode() in (home.path / ".gitignore").read_bytes()
+    except OSError:
+        return False
+
+
+def key_note(home: Home) -> Path | None:
+    """Return the file where a clone notes its data key; None outside a site's repository.
+
+    It is in git's own directory, since a pull can replace any other file, even an ignored one.
+    """
+    for folder in (home.path, *home.path.parents):
+        if folder == ROOT:
+            break
+        git = folder / ".git"
+        with suppress(OSError):
+            if git.is_file():  # a worktree or a submodule
+                git = folder / os.fsdecode(git.read_bytes()).removeprefix("gitdir:").strip()
+            if git.is_dir():
+                place = hashlib.sha256(bytes(home.path.relative_to(folder))).hexdigest()[:8]
+                return git / f"citadelle-{place}"
+    return None
+
+
+def refuse_foreign(home: Home) -> None:
+    """Raise CitadelleError if git brought a link, or a file that each workstation makes itself.
+
+    Through a link, a command would overwrite any file of the operator's, or copy it into git.
+    """
+    listed = _git(home, "ls-files", "--stage", "-z") if key_note(home) else None
+    for entry in os.fsdecode(listed or b"").split("\0"):
+        details, _, name = entry.partition("\t")
+        if (link := details.startswith(LINK_MODE)) or LOCAL.match(name):
+            raise CitadelleError(
+                f"git suit {name}, qui est {'un lien' if link else 'propre à chaque poste'}. "
+                "Voyez qui l'a ajouté (« git log -- FICHIER »), puis retirez-le par « git rm »."
+            )
+
+
+def has_content(home: Home, name: str, content: bytes) -> bool:
+    """Tell whether git has this very content for a file: it was pulled, committed or staged."""
+    return _git(home, "cat-file", "blob", f":./{name}") == content
+
+
+def has_history(home: Home) -> bool:
+    """Tell whether a commit ever had ``.env`` or a key."""
+    return bool(_git(home, "log", "--all", "-1", "--format=%h", "--", ".env", "build"))
 
 
 def _set_lines(home: Home, name: str, lines: str) -> None:
@@ -67,6 +128,7 @@ def refuse_conflict(name: str, content: bytes) -> None:
 
 def refuse_conflicts(home: Home) -> None:
     """Check every shared file: with both sides of a conflict, a certificate would still load."""
+    refuse_foreign(home)  # before reading through a link
     paths = (
         *(home.keyring, home.env_file, home.machines, home.databases),
         *(home.build / name for name in SHARED_BUILD),

@@ -1,16 +1,21 @@
 """Test two operators on two clones of a real git repository."""
 
+import os
 import shutil
 
+import pyrage
 import pytest
 
 from citadelle.apply import applied
 from citadelle.audit.controls import secrets as controls
+from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.commands import shared
 from citadelle.deploy import compose, secret_scan
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import encryption, env_file, one_secret, private_files, repository
+from citadelle.model.env import encryption, env_file, keyring, one_secret, private_files, repository
 from citadelle.model.env.keyring import Form
 from tests import team
 from tests.unit.secrets._homes import opened, stored
@@ -94,6 +99,115 @@ def test_file_written_during_a_removal_is_not_lost(second, home):
         opened(second)
     assert encryption.encrypt(second, []) == {"build/copie/id_ed25519": Form.RETIRED}
     assert one_secret.show(second, "build/copie/id_ed25519") == NEW.encode()
+
+
+def test_git_takes_no_stray_copy_of_a_key(second, home, model, alice):
+    """Each is named, since it lies in clear on the disk."""
+    key, before = (model.pki / "server" / "ca.key").read_bytes(), team.git(home.path, "ls-files")
+    copies = {
+        "build/copie/ancien/id": key,
+        "build/pki/avant/server/ca.key": key,
+        "build/pki/server/ca.key.bak": key,
+        "cle.txt": alice.file.read_bytes(),
+        "trousseau.cle": keyring.load(home).identity_file(),
+    }
+    others = {"env.bak": key[:9], "avant/.env": key[:9], "build/airgap/citadelle.key~": key[:9]}
+    for name, content in (copies | others).items():
+        (home.path / name).parent.mkdir(parents=True, exist_ok=True)
+        (home.path / name).write_bytes(content)
+    team.commit(home)
+
+    assert team.git(home.path, "ls-files") == before
+    assert [one.split()[0] for one in encryption.leftovers(home) if "clé privée" in one] == [
+        *copies
+    ]
+
+
+def test_keyring_of_a_stranger_gets_no_secret(second, home, alice, bob):
+    """Public keys are enough to write one that every operator opens."""
+    opened(home)
+    ring = keyring.Keyring((alice.recipient, bob.recipient), ()).with_new_key()
+    keyring.write(second, ring)
+    team.push(second)
+    team.git(home.path, "pull", "-q")
+    before = stored(home)
+    for command in (
+        lambda: one_secret.set_value(home, "APP_PASSWORD", NEW),
+        lambda: one_secret.set_file(home, home.mirror / "rclone.conf", NEW.encode()),
+    ):
+        with pytest.raises(CitadelleError, match="n'a plus la clé que ce clone employait"):
+            command()
+
+    assert stored(home) == before
+
+
+def test_removal_is_not_undone_by_a_revert(second, home, model):
+    """Neither where it was made, nor in a clone that has followed it."""
+    opened(second)
+    encryption.remove(home, "bob")
+    team.push(home)
+    team.git(second.path, "pull", "-q")
+    assert opened(second) == opened(model)
+    for clone in (home, second):
+        team.git(clone.path, "revert", "--no-edit", "HEAD")
+        with pytest.raises(CitadelleError, match="date d'avant un retrait") as error:
+            opened(clone)
+
+    os.unlink(str(error.value).rpartition("supprimez ")[2].removesuffix("."))  # noqa: PTH108  # as typed
+    assert opened(second) == opened(model)
+
+
+@pytest.mark.parametrize("pulled", [True, False])
+def test_clone_never_falls_back_to_secrets_in_clear(second, model, pulled, tmp_path, monkeypatch):
+    """Its files were deleted by a commit, or moved aside to make room for an older vault."""
+    monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, _: data)
+    monkeypatch.setattr(pyrage.passphrase, "decrypt", lambda data, _: data)
+    older = Home(shutil.copytree(model.path, tmp_path / "avant"))
+    vault.export(older, NEW, tmp_path / "coffre.age")
+    if pulled:
+        opened(second)
+    team.git(second.path, "rm", "-qr", *(["."] if pulled else [".env", "trousseau.txt", "build"]))
+
+    with pytest.raises(CitadelleError, match=r"trousseau\.txt est absent ; rien n'est régénéré"):
+        env.create(second)
+    with pytest.raises(CitadelleError, match="Ce coffre a ses secrets en clair"):
+        vault.restore(second, NEW, tmp_path / "coffre.age")
+    assert not second.env_file.exists()
+    shutil.copy2(model.env_file, second.env_file)
+    with pytest.raises(CitadelleError, match=r"trousseau\.txt est absent"):
+        one_secret.set_value(second, "APP_PASSWORD", NEW)
+
+
+def test_key_pushed_in_clear_is_not_adopted(second, home, model):
+    """Whoever pushed it would hold an authority of the cluster."""
+    shutil.copy(model.pki / "server" / "pg1.key", second.pki / "server" / "ca.key")
+    team.push(second)
+    team.git(home.path, "pull", "-q")
+
+    for command in (lambda: encryption.encrypt(home, []), lambda: encryption.remove(home, "bob")):
+        with pytest.raises(CitadelleError, match=r"server/ca\.key est en clair dans git"):
+            command()
+
+
+@pytest.mark.parametrize("name", [".gitattributes", "build/commande.lock", "build/compose.yaml"])
+def test_pushed_link_or_local_file_is_refused(second, home, name, tmp_path, monkeypatch):
+    """The first link would copy its target into git, and the second would overwrite it."""
+    (target := tmp_path / "cle-privee").write_text(NEW)
+    (second.path / name).unlink(missing_ok=True)
+    if name.endswith(".yaml"):
+        (second.path / name).write_text("services: {}")
+    else:
+        (second.path / name).symlink_to(target)
+    team.git(second.path, "add", "-f", name)
+    team.push(second)
+    team.git(home.path, "pull", "-q")
+    monkeypatch.setenv("CITADELLE_HOME", str(home.path))
+
+    with pytest.raises(CitadelleError, match=f"git suit {name}"), shared.cluster_lock("secrets"):
+        encryption.encrypt(home, [])
+    with pytest.raises(CitadelleError, match=f"git suit {name}"):
+        Cluster.load(home)
+    assert target.read_text() == NEW
 
 
 def test_decrypted_secrets_stay_out_of_git(second, model):

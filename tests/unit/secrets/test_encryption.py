@@ -1,5 +1,6 @@
 """Test that encrypted secrets come back whole, and that none is lost, replaced or left in clear."""
 
+import hashlib
 import os
 import shutil
 import stat
@@ -7,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import secret_scan
@@ -158,10 +160,60 @@ def test_damaged_value_names_its_line(home, damage):
     assert env_file.load(home.env_file).backup_key.reveal() == value
 
 
-def test_two_damaged_values_are_repaired_one_by_one(home):
+@pytest.mark.parametrize("name", ["BACKUP_KEY", "ALERT_WEBHOOK_TOKEN", "DEBIAN_MIRROR"])
+def test_tail_of_a_value_never_becomes_the_secret(home, name, tmp_path):
+    """It looks just like a typed password."""
+    value = one_secret.show(home, name)
+    line, before = edit(home, name, lambda value: value[-40:]), stored(home)
+    for command in (
+        opened,
+        encryption.decrypt,
+        lambda home: encryption.encrypt(home, []),
+        lambda home: encryption.remove(home, "bob"),
+        lambda home: one_secret.show(home, name),
+        lambda home: vault.export(home, NEW, tmp_path / "coffre.age"),
+    ):
+        with pytest.raises(CitadelleError, match=f"ligne {line} : {name} .*secrets.set {name}"):
+            command(home)
+
+    assert stored(home) == before
+    one_secret.set_value(home, name, value.decode().rstrip("\n"), force=True)
+    assert one_secret.show(home, name) == value
+
+
+@pytest.mark.parametrize("part", [slice(0), slice(12), slice(-12, None), slice(50, 250)])
+def test_fragment_of_a_file_never_becomes_the_secret(home, part):
+    """The files of rclone may have any content."""
+    path = home.mirror / "rclone.conf"
+    path.write_bytes(path.read_bytes()[part])
+
+    with pytest.raises(CitadelleError, match=r"rclone\.conf : fichier chiffré abîmé"):
+        encryption.encrypt(home, [])
+
+
+def test_home_in_clear_delivers_an_age_file_as_it_is(clear):
+    """Earlier releases delivered whatever was in that folder."""
+    content = keyring.Keyring((), ()).with_new_key().encrypt(b"x", armored=True)
+    (clear.mirror / "notes.age").write_bytes(content)
+
+    assert private_files.read(clear, clear.mirror / "notes.age") == content
+
+
+def test_digests_of_files_in_clear_do_not_reach_git(clear, alice):
+    """A short password of rclone.conf could be found from the record of the last vault."""
+    vault._remember(clear, {"rclone.conf": b"pass = court"})
+    digest = hashlib.sha256(b"pass = court").hexdigest().encode()
+    assert digest in b"".join(stored(clear).values())
+    encryption.encrypt(clear, [alice.recipient])
+
+    assert digest not in b"".join(stored(clear).values())
+
+
+@pytest.mark.parametrize("damage", [lambda value: value[:-8], lambda value: value[-8:]])
+def test_two_damaged_values_are_repaired_one_by_one(home, damage):
     """And the sound ones can be read meanwhile."""
     for name in ("APP_PASSWORD", "WATCH_PASSWORD"):
-        edit(home, name, lambda value: value[:-8])
+        edit(home, name, damage)
 
     assert one_secret.show(home, "ALERT_WEBHOOK_TOKEN") == b"jeton 'avec' des # signes\n"
     one_secret.set_value(home, "APP_PASSWORD", NEW)
@@ -189,7 +241,9 @@ def test_secrets_added_in_clear_are_refused_then_encrypted(home):
         opened(home)
 
     assert NEW not in str(error.value)
-    assert {*encryption.encrypt(home, [])} == {"LDAP_BIND_PASSWORD", "build/copie/id_ed25519"}
+    assert "secrets.set LDAP_BIND_PASSWORD" in encryption.commit_advice(home)
+    one_secret.set_value(home, "LDAP_BIND_PASSWORD", NEW)
+    assert {*encryption.encrypt(home, [])} == {"build/copie/id_ed25519"}
     assert team.leaks(home.path, {NEW.encode(): "nouveau"}) == []
     assert one_secret.show(home, "build/copie/id_ed25519") == NEW.encode()
 

@@ -155,7 +155,12 @@ def test_commands(clear, alice, bob, monkeypatch, capfd):
         return "".join(capfd.readouterr())
 
     before = env_file.load(clear.env_file)
+    team.git(clear.path, "init", "-q")
+    team.commit(clear)
     said = run("secrets.encrypt", "--recipient", alice.recipient.line)
+    assert "git a déjà gardé .env" in said
+    assert "DEBIAN_MIRROR reste en clair" in said
+    shutil.rmtree(clear.path / ".git")
     said += run("secrets.add", "--recipient", f"{bob.file}.pub", "secrets", "env")
     listed = json.loads(run("secrets.list", "--json"))
     said += run("secrets.set", "APP_PASSWORD", "--random")

@@ -98,7 +98,7 @@ class Apt:
                     shutil.chown(place, "_apt")
             (self.folder / "status").write_text("")
             lines = debian.sources(settings, self.suite, f"signed-by={debian.KEYRING}")
-            (self.folder / "sources.list").write_text("\n".join(lines) + "\n")
+            _write_sources(self.folder / "sources.list", "\n".join(lines) + "\n")
         self.run("apt-get", "update", "--error-on=any")
 
     def packages(self, *names: str) -> list[Package]:
@@ -187,6 +187,17 @@ class Apt:
         }
         for name, value in options.items():
             yield f"--option={name}={value}"
+
+
+def _write_sources(path: Path, text: str) -> None:
+    """Write sources.list; with a password, it is a link to memory that lasts as this process."""
+    path.unlink(missing_ok=True)
+    if "@" in text:
+        memory = os.memfd_create("sources.list")
+        os.write(memory, text.encode())
+        path.symlink_to(f"/proc/{os.getpid()}/fd/{memory}")
+    else:
+        path.write_text(text)
 
 
 def gather(folder: Path, settings: Settings, steps: Steps) -> None:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import shutil
 import subprocess
+import threading
 from collections.abc import Callable
 from email.utils import format_datetime
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -122,6 +126,36 @@ def test_folder_is_a_repository(gather: Callable[[], Path], tmp_path: Path) -> N
     uris = apt.run("apt-get", "install", "--print-uris", "--yes", "moteur")
 
     assert {line.split("'")[1].rpartition("/")[2] for line in uris.splitlines()} == FILES
+
+
+def test_mirror_password_reaches_no_file(gather, tmp_path, monkeypatch):
+    """The mirror gets it all the same."""
+
+    class Guarded(SimpleHTTPRequestHandler):
+        def do_GET(self):
+            if self.headers["Authorization"] == f"Basic {base64.b64encode(b'moi:sesame').decode()}":
+                super().do_GET()
+            else:
+                self.send_error(401)
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(Guarded, directory=gather())) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        line = f"deb [trusted=yes] http://moi:sesame@127.0.0.1:{server.server_port} ./"
+        monkeypatch.setattr(debian, "sources", lambda *_: [line])
+        config = tmp_path / "apt.conf"
+        config.write_text('Acquire::http::Proxy::127.0.0.1 "DIRECT";')
+        monkeypatch.setenv("APT_CONFIG", str(config))
+        apt = debs.Apt(SUITE, tmp_path / "apt")
+        try:
+            apt.prepare(None)
+            found = apt.packages("moteur")
+            apt.fetch(found, "install", "--download-only", "moteur")
+        finally:
+            server.shutdown()
+    written = [path for path in apt.folder.rglob("*") if path.is_file() and not path.is_symlink()]
+
+    assert {one.file for one in found} == FILES
+    assert [path for path in written if b"sesame" in bytes(path) + path.read_bytes()] == []
 
 
 def test_second_export_needs_the_index_alone(

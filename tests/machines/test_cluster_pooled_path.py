@@ -3,9 +3,10 @@
 import psycopg
 import pytest
 
+from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.machines.pooled_path import VARIABLE
-from tests.machines._cluster import invoke, primary
+from tests.machines._cluster import BACK_SECONDS, invoke, primary
 from tests.operator import change_env
 
 pytestmark = pytest.mark.disruptive
@@ -21,17 +22,22 @@ def seen(cluster):
         ).fetchone()
 
 
+def await_path(cluster, ends):
+    """Wait for these ends: a pooler uses the other HAProxy for a while after its own restarts."""
+    wait_until(lambda: None if (now := seen(cluster)) == ends else str(now), "Chemin", BACK_SECONDS)
+
+
 def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
     """The primary is on srv2, and haproxy1 shares srv1 with pg1, whose address it takes."""
     topology, srv1 = cluster.topology, lab.hosts["srv1"]
     direct = tuple(str(topology.address(node, "pg")) for node in ("pg1", "pg2"))
     tunnel = (str(topology.address("pgbouncer1", "pool")), "127.0.0.1")
     primary(cluster, "pg2")
-    assert seen(cluster) == direct
+    await_path(cluster, direct)
 
     change_env(cluster.home, **{VARIABLE: "tunnel"})
     invoke(cluster, "up")
-    assert seen(cluster) == tunnel
+    await_path(cluster, tunnel)
     assert f"{VARIABLE}=direct" in invoke(cluster, "doctor")
 
     change_env(cluster.home, **{VARIABLE: "direct"})
@@ -41,8 +47,8 @@ def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
         assert "srv1 n'atteint pas le port" in " ".join(invoke(cluster, "up", code=2).split())
     finally:
         srv1.sh(f"ip rule del {rule}")
-    assert seen(cluster) == tunnel
+    await_path(cluster, tunnel)
 
     invoke(cluster, "up")
-    assert seen(cluster) == direct
+    await_path(cluster, direct)
     primary(cluster, "pg1")

@@ -14,8 +14,9 @@ from functools import partial
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.oneoff.confined import Confined, Tmpfs
 from citadelle.deploy import delivery, images, render
+from citadelle.deploy.images import packages
 from citadelle.model.cluster import Cluster
-from citadelle.model.settings import tuning
+from citadelle.model.settings import preload, tuning
 from citadelle.model.topology.roles import Container, Role, files_uid
 
 PLACE = "/etc/citadelle"
@@ -55,6 +56,37 @@ PAGES = f"""{START}
 "$0/postgres" -C shared_memory_size_in_huge_pages -D boot "$@" 2> log || refused
 sed -n 's/^HugePages_Total: *//p' /proc/meminfo
 """
+# Starts a whole server with the nodes' libraries, since one may fail only once it serves, and then
+# with a copy's. credcheck 3.0 crashes on ALTER ROLE CURRENT_USER with some of its settings. An
+# error of these statements, or of a worker that misses its database, is no reason to refuse.
+SERVE = r"""
+cd /tmp
+cat > base.conf
+nodes=$1 copies=$2
+shift 2
+export PGHOST=/tmp PGUSER=postgres
+refused() {
+    grep -E "$1|FATAL|PANIC|terminated by|Failed process" log | cut -d ']' -f 2- >&2
+    exit 1
+}
+unknown='WARNING: .*parameter|too many background workers'
+"$0/initdb" --pgdata=data --username=postgres --auth=trust --no-sync > said
+serve() {
+    "$0/postgres" -D data -F -k /tmp -c listen_addresses= -c lc_messages=C -c shared_buffers=16MB \
+        -c huge_pages=off -c restart_after_crash=off "$@" > said 2> log &
+    until "$0/pg_isready" --quiet; do
+        kill -0 $! 2> said || refused 'LOG: .*parameter|WARNING|DETAIL|HINT'
+        sleep 0.2
+    done
+    "$0/psql" -c 'SELECT count(*) FROM pg_class' \
+        -c "ALTER ROLE CURRENT_USER PASSWORD 'Only-a-trial-of-30-characters!'" &> said || true
+    "$0/psql" -c SELECT &> said || { cat said >> log; refused psql; }
+    kill -INT $! 2> said && wait $! || refused "$unknown"
+    if grep -qE "$unknown" log; then refused "$unknown"; fi
+}
+serve -c config_file=/tmp/base.conf "$@" -c "shared_preload_libraries=$nodes"
+serve -c "shared_preload_libraries=$copies"
+"""
 IMAGES = {Role.PG: "pg", Role.GATEWAY: "haproxy", Role.HAPROXY: "haproxy"}
 
 
@@ -72,8 +104,10 @@ def patroni(cluster: Cluster, names: Iterable[str]) -> None:
 
 
 def settings(cluster: Cluster) -> None:
-    """Check that an empty PostgreSQL starts with PG_SETTINGS, before the cluster's has to."""
+    """Check that an empty PostgreSQL starts with PG_SETTINGS and PG_PRELOAD, before a node does."""
     chosen = dict(cluster.settings.pg_settings)
+    if cluster.settings.pg_preload:
+        libraries(cluster, images.name(cluster.topology, "pg"))
     if not chosen:
         return
     try:
@@ -82,6 +116,26 @@ def settings(cluster: Cluster) -> None:
         raise CitadelleError(f".env : PG_SETTINGS, refusé par PostgreSQL : {error}") from None
     if chosen.get("huge_pages", "try").lower() in ("on", "true", "yes", "1"):
         _huge_pages(cluster)
+
+
+def libraries(cluster: Cluster, image: str) -> None:
+    """Refuse a library of PG_PRELOAD that the image lacks, or with which PostgreSQL fails."""
+    s = cluster.settings
+    present = packages.library_names(image, s.pg_major)
+    for name in (name for name in s.pg_preload if name not in present):
+        line = preload.package_line(s, name)
+        advice = f"Écrivez {line}" if line else "Vérifiez son nom, et son paquet dans PG_EXTENSIONS"
+        raise CitadelleError(
+            f".env : PG_PRELOAD, l'image de PostgreSQL {s.pg_major} n'a pas la bibliothèque "
+            f"{name}. Aucun nœud n'a été touché. {advice}, puis relancez."
+        )
+    try:
+        _run_trial(cluster, image, SERVE, preload.on_nodes(s), ",".join(preload.on_copies(s)))
+    except CitadelleError as error:
+        raise CitadelleError(
+            f".env : PG_PRELOAD et PG_SETTINGS, refusés par un PostgreSQL d'essai : {error}\n"
+            "Aucun nœud n'a été touché. Corrigez-les, puis relancez."
+        ) from None
 
 
 def _huge_pages(cluster: Cluster) -> None:
@@ -99,7 +153,7 @@ def _huge_pages(cluster: Cluster) -> None:
             )
 
 
-def _run_trial(cluster: Cluster, image: str, script: str) -> str:
+def _run_trial(cluster: Cluster, image: str, script: str, *arguments: str) -> str:
     """Run a script in a temporary PostgreSQL container, passing it the cluster's settings."""
     s, uid = cluster.settings, files_uid(Role.PG)
     [node] = _of(cluster, cluster.pg[:1], Role.PG)
@@ -107,7 +161,7 @@ def _run_trial(cluster: Cluster, image: str, script: str) -> str:
     shared = tuning.shared(s) | {"max_connections": s.pg_max_connections}
     options = [f"-c{name}={value}" for name, value in shared.items()]
     machine = Confined(image, user=uid, mounts=[Tmpfs(owner=uid)])
-    return machine.run("bash", "-euc", script, s.pg_bin, *options, stdin=text.encode())
+    return machine.run("bash", "-euc", script, s.pg_bin, *arguments, *options, stdin=text.encode())
 
 
 def _of(cluster: Cluster, names: Iterable[str], *roles: Role) -> list[Container]:

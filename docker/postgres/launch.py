@@ -27,8 +27,9 @@ QUESTIONS = frozenset({"-V", "--version", "-?", "--help", "--describe-config"})
 # Only initdb passes these. It gets no pinned parameters: no file can have been tampered with yet,
 # and its thousands of statements would be logged.
 INITDB = frozenset({"--boot", "--check", "-O"})
-# Preloaded for PG_EXTENSIONS. patroni.yml names a new one before the container has its image.
-OPTIONAL = frozenset({"pg_cron", "timescaledb"})
+# Any other library may be absent: patroni.yml names a new one before the container has its image.
+# `invoke up` reads back what each node has loaded.
+REQUIRED = frozenset({"pg_stat_statements", "pgaudit", "announce"})
 # These serve LDAP, if it is ever configured: libldap's settings, read at each login, and a search
 # domain under which the engine resolves the server's name to the relay
 # (citadelle/model/network/ldap_auth.py).
@@ -49,7 +50,7 @@ def pinned(arguments: list[str], parameters: dict[str, object]) -> list[str]:
 def loadable(parameters: dict[str, object], folder: Path) -> dict[str, object]:
     """Return the parameters without the optional libraries that the image lacks."""
     names = str(parameters["shared_preload_libraries"]).split(",")
-    kept = (name for name in names if name not in OPTIONAL or (folder / f"{name}.so").exists())
+    kept = (name for name in names if name in REQUIRED or (folder / f"{name}.so").exists())
     return parameters | {"shared_preload_libraries": ",".join(kept)}
 
 

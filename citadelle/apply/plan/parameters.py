@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from citadelle.apply.plan.actions import Change
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.observed import Server
+from citadelle.model.settings import preload
 
 # A standby may not have a lower value than its primary (PostgreSQL manual, 26.4.3).
 MATCHED = (
@@ -17,6 +18,7 @@ MATCHED = (
     "max_worker_processes",
 )
 DEFAULT = "défaut"
+LIBRARIES = "shared_preload_libraries"
 
 
 def reloaded(desired: Desired, server: Server) -> tuple[Change, ...]:
@@ -31,7 +33,7 @@ def reloaded(desired: Desired, server: Server) -> tuple[Change, ...]:
 
 def restarted(desired: Desired, server: Server) -> tuple[Change, ...]:
     """Return the parameter changes that need a restart."""
-    shared = _shared(desired)
+    shared = _shared(desired) | {LIBRARIES: preload.on_nodes(desired.topology.settings)}
     rewritten, found = _rewritten(desired, server), []
     for name, known in server.settings.items():
         wanted = shared.get(name, desired.parameters.get(name))
@@ -45,6 +47,11 @@ def restarted(desired: Desired, server: Server) -> tuple[Change, ...]:
         if differs:
             found.append(Change(name, known.shown, wanted or DEFAULT))
     return tuple(found)
+
+
+def changes_libraries(desired: Desired, server: Server) -> bool:
+    """Tell whether a node has yet to restart with other preloaded libraries."""
+    return any(one.name == LIBRARIES for one in restarted(desired, server))
 
 
 def awaited(desired: Desired, server: Server) -> list[str]:

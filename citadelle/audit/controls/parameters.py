@@ -23,6 +23,7 @@ from citadelle.audit.reads import (
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import listeners
+from citadelle.model.settings import ALWAYS_PRELOADED, preload
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe.operations import upgrade_state
 
@@ -47,7 +48,7 @@ COMMANDS = {
     "restore_command": "/usr/local/lib/citadelle/monitor/fetch-wal %f %p || exit 1",
     "recovery_end_command": "",
     "ssl_passphrase_command": "",
-    "shared_preload_libraries": "pg_stat_statements,pgaudit,announce",
+    "shared_preload_libraries": ",".join(ALWAYS_PRELOADED),
     "session_preload_libraries": "",
     "local_preload_libraries": "",
     "dynamic_library_path": "$libdir",
@@ -71,6 +72,8 @@ QUIET = {
 }
 # These settings write statements or their parameters to the log; these values turn that off.
 STATEMENT_LOGGING = {"log_min_duration_statement": "-1", "log_parameter_max_length_on_error": "0"}
+# A plan comes with its statement's text, and its conditions show the values of parameters.
+PLAN_LOGGING = {"auto_explain.log_min_duration": "-1"}
 DURABILITY = {
     "fsync": "on",
     "full_page_writes": "on",
@@ -122,20 +125,17 @@ def _tls(cluster: Cluster) -> Finding:
 
 
 def _commands(cluster: Cluster) -> Finding:
-    """Check the commands and libraries, allowing those that PG_EXTENSIONS preloads."""
-    libraries = ",".join((COMMANDS["shared_preload_libraries"], *cluster.settings.preloaded))
+    """Check the commands and libraries, allowing those that .env preloads."""
+    libraries = preload.on_nodes(cluster.settings)
     return _expect(COMMANDS | {"shared_preload_libraries": libraries})(cluster)
 
 
 def _statement_logging(cluster: Cluster) -> Finding:
     """Check that statements are logged only if PG_SETTINGS asks, and report that choice."""
     chosen = dict(cluster.settings.pg_settings)
-    found = _expect(QUIET | {n: v for n, v in STATEMENT_LOGGING.items() if n not in chosen})(
-        cluster
-    )
-    if enabled := [
-        f"{n} = {chosen[n]}" for n, v in STATEMENT_LOGGING.items() if chosen.get(n, v) != v
-    ]:
+    off = STATEMENT_LOGGING | (PLAN_LOGGING if "auto_explain" in cluster.settings.preloaded else {})
+    found = _expect(QUIET | {n: v for n, v in off.items() if n not in chosen})(cluster)
+    if enabled := [f"{n} = {chosen[n]}" for n, v in off.items() if chosen.get(n, v) != v]:
         choice = f"Choix de PG_SETTINGS, des données vont au journal : {', '.join(enabled)}"
         return dataclasses.replace(found, seen=f"{choice}\n{found.seen}")
     return found

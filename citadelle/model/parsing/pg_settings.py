@@ -19,6 +19,7 @@ VARIABLES = {
     "temp_file_limit": "PG_TEMP_FILES_MB",
     "archive_timeout": "BACKUP_ARCHIVE_SECONDS",
     "ssl_min_protocol_version": "CLIENT_TLS_MIN",
+    "shared_preload_libraries": "PG_PRELOAD",
     "port": "PG_PORT",
     "cluster_name": "CLUSTER_NAME",
     "synchron(ous|ized)_standby_(names|slots)": "REMOTE_REPLICATION et SYNCHRONOUS_STRICT",

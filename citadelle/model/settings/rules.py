@@ -184,6 +184,20 @@ def _mail_is_complete(s: Settings) -> Iterator[str]:
         yield f"ALERT_MAIL_NAME et ALERT_WEBHOOK_NAME = {name} : un nom, deux adresses"
 
 
+def _credcheck_lets_roles_be_created(s: Settings) -> Iterator[str]:
+    """With these settings, credcheck refuses a CREATE ROLE that has no VALID UNTIL."""
+    for name, value in s.pg_settings if "credcheck" in s.preloaded else ():
+        if re.fullmatch(r"credcheck\.password_valid_(until|max)", name) and value != "0":
+            yield f"PG_SETTINGS : {name} refuserait les rôles du cluster, qui n'expirent pas"
+
+
+def _pgdg_is_chosen(s: Settings) -> Iterator[str]:
+    """A mirror that is named but not chosen would silently leave Debian's packages."""
+    for name in ("PGDG_MIRROR", "PGDG_KEY") if s.pg_packages != "pgdg" else ():
+        if getattr(s, name.lower()):
+            yield f"{name} ne sert qu'avec PG_PACKAGES=pgdg : écrivez cette ligne, ou videz {name}"
+
+
 RULES = (
     _ports_are_distinct,
     _secrets_are_distinct,
@@ -199,4 +213,6 @@ RULES = (
     _outside_servers_are_outside,
     _mail_is_complete,
     _s3_secret_is_one_word,
+    _credcheck_lets_roles_be_created,
+    _pgdg_is_chosen,
 )

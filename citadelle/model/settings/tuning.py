@@ -22,6 +22,7 @@ CACHES = re.compile(
 # As in docker/postgres/governor.py, these are the share of the container's memory that all sessions
 # may commit, and the bytes that a process takes per byte that a setting grants it.
 PROMISED, OVERHEAD = 0.7, 1.5
+NEVER_BANNED = "credcheck.whitelist_auth_failure"
 
 
 def shared(s: Settings) -> dict[str, int | str]:
@@ -34,9 +35,15 @@ def shared(s: Settings) -> dict[str, int | str]:
 
 
 def local(s: Settings) -> dict[str, str]:
-    """Return the settings for postgresql.base.conf: PG_SETTINGS and pg_cron's database."""
+    """Return the settings for postgresql.base.conf: PG_SETTINGS and what libraries need."""
     cron = {"cron.database_name": own[0].name} if (own := s.catalog.having("pg_cron")) else {}
-    return cron | {name: value for name, value in s.pg_settings if name not in NUMBERS | WORDS}
+    chosen = cron | {name: value for name, value in s.pg_settings if name not in NUMBERS | WORDS}
+    if "credcheck" in s.preloaded:
+        # Otherwise a few wrong passwords would lock replication or the poolers out.
+        users = (s.postgres_user, s.replicator_user, s.rewind_user, s.pgbouncer_auth_user)
+        roles = (*users, s.monitoring_user, "citadelle_backup", chosen.get(NEVER_BANNED, ""))
+        chosen[NEVER_BANNED] = ",".join(filter(None, roles))
+    return chosen
 
 
 def count(s: Settings, name: str, default: int = 0) -> int:

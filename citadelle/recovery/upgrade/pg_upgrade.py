@@ -16,7 +16,7 @@ from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import DATA, PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
-from citadelle.model.settings import tuning
+from citadelle.model.settings import preload, tuning
 from citadelle.model.topology.disk_layout import WAL
 from citadelle.model.topology.inventory import LocatedName
 from citadelle.recovery.restore.copies import TMPFS_PATHS
@@ -45,12 +45,13 @@ chown --reference={PGDATA} {NEXT}
 # to $7 are the limits on slots (which may be logical), prepared transactions, locks and
 # connections. The last three must be the cluster's: Patroni never starts with less than the control
 # file says. $8 lists the libraries that must be preloaded. TimescaleDB's jobs are disabled; pg_cron
-# is not loaded, since pg_upgrade does not need it, and so runs no job.
+# is not loaded, since pg_upgrade does not need it, and so runs no job. credcheck must accept the
+# roles' verifiers.
 UPGRADE = f"""
 cd /tmp
 echo 'local all all trust' > hba
 printf '%s\\n' "hba_file = '/tmp/hba'" "shared_preload_libraries = '$8'" \\
-  'timescaledb.max_background_workers = 0' \\
+  'timescaledb.max_background_workers = 0' 'credcheck.encrypted_password_allowed = on' \\
   'wal_level = logical' "max_replication_slots = $4" "max_prepared_transactions = $5" \\
   "max_locks_per_transaction = $6" "max_connections = $7" > server.conf
 old=/usr/lib/postgresql/$1/bin new=/usr/lib/postgresql/$2/bin
@@ -124,7 +125,7 @@ class DataDirectory:
             tuning.count(s, n) for n in ("max_prepared_transactions", "max_locks_per_transaction")
         )
         limits = (slots, *counts, s.pg_max_connections)
-        modules = ("pg_stat_statements", "pgaudit", *({"timescaledb"} & {*s.preloaded}))
+        modules = dict.fromkeys(("pg_stat_statements", *preload.on_copies(s)))
         arguments = (
             "upgrade",
             before,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from postgres import launch
 
-from citadelle.model.settings import PRELOADED
+from citadelle.model.settings import ALWAYS_PRELOADED
 
 PINS = ["-c", "archive_command=", "-c", 'search_path="$user", public']
 
@@ -28,12 +28,12 @@ def test_what_is_fixed_comes_after_the_mode_only(asked: list[str], mode: list[st
 def test_only_optional_libraries_may_be_absent(tmp_path):
     """A former primary restarts in its old image, with the next one's patroni.yml."""
     (tmp_path / "pg_cron.so").touch()
-    fixed = {"shared_preload_libraries": "pgaudit,pg_cron,timescaledb", "ssl": "on"}
+    fixed = {"shared_preload_libraries": "pgaudit,pg_cron,credcheck", "ssl": "on"}
 
     assert launch.loadable(fixed, tmp_path) == fixed | {
         "shared_preload_libraries": "pgaudit,pg_cron"
     }
-    assert {*PRELOADED.values()} == launch.OPTIONAL
+    assert {*ALWAYS_PRELOADED} == launch.REQUIRED
 
 
 @pytest.mark.parametrize(

@@ -96,6 +96,21 @@ RUN apt-get update \
       > /etc/apt/sources.list.d/forky.list \
  && rm -rf /var/lib/apt/lists/*
 
+# With PG_PACKAGES=pgdg, the stages of PgBouncer and PostgreSQL start from this one instead, and lose
+# their `-t` option (citadelle/deploy/images/package_source.py, which also writes pgdg.list and
+# pgdg.asc). No key is downloaded: unless .env names one, it is the one that Debian ships.
+FROM base AS pgdg
+COPY pgdg.asc /etc/apt/keyrings/
+RUN apt-get update && apt-get install -y ca-certificates \
+ && if [ ! -s /etc/apt/keyrings/pgdg.asc ]; then cd /tmp \
+      && apt-get -o APT::Sandbox::User=root download postgresql-client-common \
+      && dpkg-deb -x postgresql-client-common_*.deb common \
+      && cp common/usr/share/postgresql-common/pgdg/apt.postgresql.org.asc /etc/apt/keyrings/pgdg.asc; \
+    fi \
+ && rm -rf /var/lib/apt/lists/* /tmp/*
+COPY pgdg.pref /etc/apt/preferences.d/
+COPY pgdg.list /etc/apt/sources.list.d/
+
 # trixie's etcd 3.5.16 lacks security fixes.
 FROM forky AS etcd
 ARG UID_ETCD

@@ -50,9 +50,9 @@ def save_images(topology: Topology, base: str, folder: Path) -> None:
     Raises:
         CitadelleError: an image is missing, or the disk is full.
     """
-    own = images.suffix(topology.settings)
     names = {
-        stage: images.bundle_name(stage, own=own) for stage in local_image_names(topology, base)
+        stage: images.bundle_name(stage, s=topology.settings)
+        for stage in local_image_names(topology, base)
     }
     raw = folder / RAW_ARCHIVE
     with explain_write_errors(folder / IMAGES_ARCHIVE):

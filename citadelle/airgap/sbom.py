@@ -26,6 +26,7 @@ from citadelle.base.files import digest
 from citadelle.clients import streams
 from citadelle.clients.oneoff.confined import Confined
 from citadelle.deploy.images import packages
+from citadelle.deploy.images.package_source import PGDG_URL
 from citadelle.deploy.images.packages import Package
 
 VERSION = "1.6"
@@ -150,6 +151,8 @@ def _package(package: Package, system: Component, texts: Mapping[str, bytes]) ->
     name, version = package.name, package.version
     source = (package.source, package.source_version)
     where = f"arch={package.architecture}&distro={system.reference}"
+    if package.from_pgdg:
+        where += f"&repository_url={quote(PGDG_URL, safe='')}"
     properties = {}
     if source != (name, version):
         where += f"&upstream={quote('@'.join(source), safe='')}"

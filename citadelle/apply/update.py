@@ -1,4 +1,4 @@
-"""Apply Debian's updates: find newer packages, rebuild the images, replace the nodes in turn."""
+"""Apply package updates: find newer packages, rebuild the images, replace the nodes in turn."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ from citadelle.apply import executor
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, table
+from citadelle.base.progress import Steps, console, plain, table
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import containers, images
-from citadelle.deploy.images import freshness, image_build, packages
-from citadelle.deploy.images.packages import Package, Update
+from citadelle.deploy.images import freshness, image_build, indexes, packages
+from citadelle.deploy.images.indexes import Index
+from citadelle.deploy.images.packages import Offer, Package, Update
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE, Machine
 
@@ -40,6 +41,13 @@ class AvailableUpdates:
     outdated: bool
     # Some containers do not run the images that are ready for them.
     behind: bool
+    # The package indexes that were read.
+    indexes: Sequence[Index] = ()
+
+    @property
+    def expired(self) -> bool:
+        """Whether an index has expired, so that finding nothing newer proves nothing."""
+        return any(one.expired for one in self.indexes)
 
     def __bool__(self) -> bool:
         return self.outdated or self.behind
@@ -57,14 +65,15 @@ def find_updates(cluster: Cluster, steps: Steps) -> AvailableUpdates:
     best = ready or {_stage(image): image for image in sorted(running)}
     with steps.step("Paquets des images"):
         held = packages.installed_in({*running, *best.values()})
-    with steps.step("Versions que Debian propose"):
-        newer = _newer(best, held, alone=not behind)
+    with steps.step("Versions que les dépôts proposent"):
+        offer = _offer(best, held, alone=not behind)
+    newer = offer.updates
     if running and ready and not (newer or behind):
         # Ask every machine: each image store has its own identifier for the same image.
         used = containers.images(cluster.topology, containers.inspected(cluster))
-        freshness.confirm_up_to_date(cluster.home, used)
+        freshness.confirm_up_to_date(cluster.home, used, offer.indexes)
     found = changes(running if behind else best.values(), best, held, newer)
-    return AvailableUpdates(found, outdated=bool(newer) or not ready, behind=behind)
+    return AvailableUpdates(found, bool(newer) or not ready, behind, offer.indexes)
 
 
 def _running(cluster: Cluster) -> set[str]:
@@ -84,18 +93,23 @@ def _stage(image: str) -> str:
     return image.partition("/")[2].partition(":")[0]
 
 
-def _newer(best: Mapping[str, str], held: PackagesByImage, *, alone: bool) -> set[Update]:
-    """Ask Debian for newer packages; a failure only raises if Debian is the ``alone`` source."""
-    if not best:
-        return set()
+def _offer(best: Mapping[str, str], held: PackagesByImage, *, alone: bool) -> Offer:
+    """Ask for newer packages; a failure only raises if the mirrors are the ``alone`` source."""
+    # Each image is judged by an apt that has its sources: only etcd's has Debian testing for sure.
+    asked: dict[str, list[Package]] = {}
+    for image in best.values():
+        judge = "pgbouncer" if any(one.from_pgdg for one in held[image]) else "etcd"
+        asked.setdefault(best[judge], []).extend(held[image])
     try:
-        return packages.find_updates(
-            best["etcd"], (p for image in best.values() for p in held[image])
-        )
+        offers = [packages.find_updates(judge, found) for judge, found in asked.items()]
     except CitadelleError:
         if alone:
             raise
-        return set()
+        return Offer()
+    return Offer(
+        frozenset(one for offer in offers for one in offer.updates),
+        tuple(indexes.oldest(one for offer in offers for one in offer.indexes)),
+    )
 
 
 def changes(
@@ -124,7 +138,9 @@ def changes(
 
 
 def show(updates: AvailableUpdates) -> None:
-    """Print the available updates and a summary."""
+    """Print the available updates, the date of each index, and a summary."""
+    for index in updates.indexes:
+        console.print(plain(f"  Index {index}"))
     if updates.changes:
         grid = table("Versions plus récentes", "Paquet", "Ici", "Disponible", "Faille", "Images")
         for one, stages in sorted(updates.changes.items(), key=lambda row: row[0].name):
@@ -137,10 +153,21 @@ def show(updates: AvailableUpdates) -> None:
         security_fixes = sum(one.security is True for one in updates.changes)
         packages = quantity(len(updates.changes), "paquet")
         console.print(f"{packages} à changer, dont {security_fixes} pour une faille connue.")
-    elif updates:
-        console.print("Les fichiers des images ont changé dans le projet, pas leurs paquets.")
     else:
-        console.print("Images à jour : Debian n'a rien de plus récent.")
+        console.print(_without_changes(updates))
+    for warning in indexes.expiry_warnings(updates.indexes):
+        console.print(f"[yellow]![/] {plain(warning)}", soft_wrap=True)
+
+
+def _without_changes(updates: AvailableUpdates) -> str:
+    """Return the French summary for when no package changes."""
+    if updates:
+        return "Les images ont changé, par les fichiers du projet ou par .env."
+    if updates.expired:
+        return "Rien de plus récent dans ces index, mais des corrections peuvent manquer."
+    if any(one.suite == indexes.PGDG for one in updates.indexes):
+        return "Images à jour : ni Debian ni PGDG n'ont rien de plus récent."
+    return "Images à jour : Debian n'a rien de plus récent."
 
 
 def run(operation: OperationContext, updates: AvailableUpdates) -> None:

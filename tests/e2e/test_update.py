@@ -43,7 +43,7 @@ def judge(cluster: Cluster) -> Iterator[str]:
 
 def test_correction_is_seen(judge: str) -> None:
     """The later version, where it comes from, and nothing about what has none."""
-    found = packages.find_updates(judge, [OPENSSL, CURL])
+    found = packages.find_updates(judge, [OPENSSL, CURL]).updates
 
     assert found == {Update("openssl", OPENSSL.version, LATER, security=True)}
 
@@ -52,7 +52,7 @@ def test_latest_version_is_silent(judge: str) -> None:
     """After the update."""
     held = Package("deb", "openssl", LATER, "amd64", "openssl")
 
-    assert packages.find_updates(judge, [held, CURL]) == set()
+    assert packages.find_updates(judge, [held, CURL]).updates == set()
 
 
 def test_missing_archive_is_no_good_news(judge: str) -> None:

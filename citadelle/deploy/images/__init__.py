@@ -50,12 +50,20 @@ VERIFIED_FILE = SITE / ".citadelle-images.json"
 # The label of an image to which files were added. Its value is the ID of the bundle image that
 # lacks them, because labels are inherited: a later bundle may carry this image, files included.
 EXTENDED_LABEL = "extended"
+# The label that holds the dates of the package indexes from which an image was built.
+INDEXES_LABEL = "indexes"
 
 
 def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
     """Return the images' tag for an edition, by default the current one."""
     s = topology.settings
-    return _tag(s.base_image, edition) + (suffix(s) if stage in WITH_POSTGRESQL else "")
+    return _tag(_origin(s), edition) + (suffix(s) if stage in WITH_POSTGRESQL else "")
+
+
+def _origin(s: Settings) -> str:
+    """Return what the images are made from: the base, and PGDG's mirror if it is chosen."""
+    pgdg = f" pgdg {s.pgdg_mirror} {s.pgdg_key}" if s.pg_packages == "pgdg" else ""
+    return s.base_image + pgdg
 
 
 def _tag(base: str, edition: str | None) -> str:
@@ -114,13 +122,15 @@ def name(topology: Topology, stage: str, edition: str | None = None) -> str:
     return f"{topology.settings.cluster_name}/{stage}:{tag(topology, edition, stage)}"
 
 
-def bundle_name(stage: str, edition: str | None = None, own: str = "") -> str:
+def bundle_name(stage: str, edition: str | None = None, s: Settings | None = None) -> str:
     """Return the name that an image has in an air-gap bundle.
 
-    It ignores the base image, which the offline site cannot choose. ``own`` is the tag's `suffix`.
+    It ignores the base image and the mirrors, which the offline site cannot choose. Without
+    settings, it is the name of a default cluster's image.
     """
-    more = own if stage in WITH_POSTGRESQL else ""
-    return f"citadelle-airgap/{stage}:{_tag('', edition)}{more}"
+    more = suffix(s) if s and stage in WITH_POSTGRESQL else ""
+    source = "pgdg" if s and s.pg_packages == "pgdg" else ""
+    return f"citadelle-airgap/{stage}:{_tag(source, edition)}{more}"
 
 
 def missing(
@@ -128,7 +138,7 @@ def missing(
 ) -> list[str]:
     """Return the stages that have no image yet in ``present``, by default in the local engine."""
     present, s = present or known(_own(topology)), topology.settings
-    common = _tag(s.base_image, edition)  # it reads every source
+    common = _tag(_origin(s), edition)  # it reads every source
     tags = {stage: common + (suffix(s) if stage in WITH_POSTGRESQL else "") for stage in STAGES}
     return [stage for stage in STAGES if f"{s.cluster_name}/{stage}:{tags[stage]}" not in present]
 
@@ -160,7 +170,7 @@ def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
     present = present or known(_own(topology))
     own = editions(present, name(topology, "pod", ""))
     own = {one for one in own if not missing(topology, one, present)}
-    brought = editions(verified_ids(), bundle_name("pod", ""))
+    brought = editions(verified_ids(), bundle_name("pod", "", topology.settings))
     latest = max({current_edition(), *own, *brought})
     return max(brought) if brought and latest not in own else latest
 
@@ -174,8 +184,7 @@ def ready(topology: Topology) -> dict[str, str]:
     """Return the images that a build would reuse, by stage; nothing if one must be built."""
     edition, present = latest_edition(topology), known()
     own = {stage: name(topology, stage, edition) for stage in STAGES}
-    asked = suffix(topology.settings)
-    brought = {stage: bundle_name(stage, edition, asked) for stage in STAGES}
+    brought = {stage: bundle_name(stage, edition, topology.settings) for stage in STAGES}
     found = (own, brought if verified_ids().keys() >= set(brought.values()) else {})
     return next((one for one in found if one and present.issuperset(one.values())), {})
 

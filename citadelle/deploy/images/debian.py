@@ -139,7 +139,8 @@ def _make(image: str, lines: list[str]) -> None:
         archive = Path(scratch) / "base.tar"
         argv = [maker, "--quiet", "--variant=minbase", "--include=ca-certificates"]
         argv += [f"--keyring={KEYRING}", *(f"--dpkgopt={option}" for option in DOCUMENTS)]
-        argv += [SUITE, str(archive), "-"]
+        # The build of the images warns of an expired index (package_source.py).
+        argv += ['--aptopt=Acquire::Check-Valid-Until "false"', SUITE, str(archive), "-"]
         env = {**os.environ, "TMPDIR": str(_executable_folder())}
         result = subprocess.run(  # a failure is reported below, with mmdebstrap's words
             argv, input="\n".join(lines), env=env, capture_output=True, text=True, check=False

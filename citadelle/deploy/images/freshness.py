@@ -13,10 +13,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import images
+from citadelle.deploy.images import indexes
+from citadelle.deploy.images.indexes import Index
 from citadelle.deploy.images.packages import Package
 
-# These packages follow Debian testing, so they change even when Citadelle does not. Each has its
-# usual name, its oldest accepted version and the last series that was tested.
+# These packages follow Debian testing or PGDG, so they change even when Citadelle does not. Each
+# has its usual name, its oldest accepted version and the last series that was tested.
 TESTED_RANGES = {
     "etcd-server": ("etcd", images.ETCD_MINIMUM, "3.5"),
     "pgbouncer": ("PgBouncer", images.PGBOUNCER_MINIMUM, "1.26"),
@@ -33,9 +35,9 @@ def today() -> date:
     return datetime.now(UTC).date()
 
 
-def confirm_up_to_date(home: Home, images: Iterable[str]) -> None:
-    """Record that Debian has no newer packages today for these image IDs."""
-    found = {"date": str(today()), "images": sorted(images)}
+def confirm_up_to_date(home: Home, images: Iterable[str], seen: Iterable[Index] = ()) -> None:
+    """Record that these indexes have no newer packages today for these image IDs."""
+    found = {"date": str(today()), "images": sorted(images), "indexes": indexes.dump(seen)}
     files.replace(home.debian, json.dumps(found, indent=1).encode())
 
 
@@ -47,7 +49,26 @@ def cache_dates(home: Home, images: Iterable[str]) -> None:
 
 def _package_dates(home: Home, images: Iterable[str]) -> dict[str, date | None]:
     noted = json.loads(home.image_days.read_bytes()) if home.image_days.is_file() else {}
-    return {one: date.fromisoformat(noted[one]) if one in noted else _made(one) for one in images}
+    return {one: date.fromisoformat(noted[one]) if one in noted else _fixed(one) for one in images}
+
+
+def _fixed(image: str) -> date | None:
+    made = _made(image)
+    return made and _at_most(made, built_from(image))
+
+
+def _at_most(day: date, seen: Iterable[Index]) -> date:
+    """Return the day, or the date of an expired index that should have brought security fixes."""
+    late = (one for one in seen if one.expired and one.suite != indexes.TESTING)
+    return min([day, *(one.date.date() for one in late)])
+
+
+def _confirmed(home: Home, images: set[str]) -> tuple[date, list[Index]] | None:
+    """Return the day and the indexes of the last check that found nothing newer for the images."""
+    found = json.loads(home.debian.read_bytes()) if home.debian.is_file() else {"images": []}
+    if not images or not images <= set(found["images"]):
+        return None
+    return date.fromisoformat(found["date"]), indexes.load(found.get("indexes", ""))
 
 
 def as_of(home: Home, images: set[str]) -> date | None:
@@ -59,10 +80,25 @@ def as_of(home: Home, images: set[str]) -> date | None:
     if not made or None in made:
         return None
     oldest = min(day for day in made if day)
-    confirmed = json.loads(home.debian.read_bytes()) if home.debian.is_file() else {"images": []}
-    if not images <= set(confirmed["images"]):
-        return oldest
-    return max(oldest, date.fromisoformat(confirmed["date"]))
+    confirmed = _confirmed(home, images)
+    return max(oldest, _at_most(*confirmed)) if confirmed else oldest
+
+
+def indexes_of(home: Home, images: set[str]) -> list[Index]:
+    """Return the indexes whose packages these images have: those of a check, else of the build."""
+    if (confirmed := _confirmed(home, images)) and confirmed[1]:
+        return confirmed[1]
+    return indexes.oldest(one for image in images for one in built_from(image))
+
+
+def built_from(image: str) -> list[Index]:
+    """Return the indexes of an image's build, except those that are later than a cached layer."""
+    try:
+        label = engine.images.get(image).labels.get(images.INDEXES_LABEL, "")
+    except CitadelleError:
+        return []
+    made = _made(image) if label else None
+    return [one for one in indexes.load(label) if made and one.date.date() <= made]
 
 
 @functools.cache
@@ -87,7 +123,7 @@ def untested_warnings(held: Iterable[Package]) -> list[str]:
             :2
         ] > _upstream_version(last):
             found.append(
-                f"{name} {version}, venu de Debian testing, est hors de la plage testée "
+                f"{name} {version} est hors de la plage testée "
                 f"({oldest} à {last}.x). {UNTESTED_ADVICE}"
             )
     return found

@@ -9,6 +9,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -21,7 +22,8 @@ from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Bind, Confined, Mount, Tmpfs, owned
 from citadelle.deploy import containers, images
-from citadelle.deploy.images import debian, freshness, packages, shipping
+from citadelle.deploy.images import debian, freshness, indexes, package_source, packages, shipping
+from citadelle.deploy.images.package_source import PackageSource
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -40,7 +42,9 @@ WHEEL_BUILDER, WHEEL_INSTALLER = "wheels", "patroni"
 # Builds run in parallel, because they wait for the mirror and the disk as much as they compute.
 AT_ONCE = 4
 # These stages form the longest chain, so they are started before the others.
-FIRST = ("forky", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extension", "pg", "tools")
+FIRST = ("forky", "pgdg", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extension", "pg", "tools")
+# Between them, these images use every package index, and their labels keep its date.
+DATED = ("etcd", "pgbouncer", "pg")
 
 _START = re.compile(r"^(?=FROM )", re.MULTILINE)
 _NAME = re.compile(r"FROM \S+ AS (\S+)")
@@ -152,32 +156,47 @@ def _make(
     with files.locked(CONTEXT.with_suffix(".lock"), "construction des images", wait=True):
         with steps.step("Image de base (Debian 13)"):
             base = debian.base_image(cluster.settings)
+            source = package_source.of(cluster, base)
         labels = {**_labels(cluster), "base": debian.identity(base)}
         arguments = _arguments(cluster.topology, base, edition)
+        seen: list[indexes.Index] = []
 
         def make(stage: str) -> None:
             if stage == WHEEL_BUILDER:
-                _wheels(cluster.topology, base, _labels(cluster))
+                _wheels(cluster.topology, base, source, _labels(cluster))
             elif stage in stages:
                 image = images.name(cluster.topology, stage, edition)
-                _build(stage, arguments, image, labels, cache=cache)
+                _build(stage, source, arguments, image, labels, cache=cache)
+                seen.extend(_label_indexes(image) if stage in DATED else ())
             elif cache:
                 # Build this stage once into the cache, so the images that need it share its layers.
-                _build(stage, arguments)
+                _build(stage, source, arguments)
 
         with steps.step(f"Images : {', '.join(stages)}"):
-            for stage in _concurrently(make, _graph(stages)):
+            for stage in _concurrently(make, _graph(stages, source)):
                 if stage in stages:
                     console.print(f"    Image {stage} prête")
+    for warning in indexes.expiry_warnings(indexes.oldest(seen)):
+        console.print(f"  [yellow]![/] {plain(warning)}", soft_wrap=True)
 
 
-def _dockerfile() -> Dockerfile:
-    return Dockerfile((images.SOURCES / "Dockerfile").read_text(encoding="utf-8"))
+def _label_indexes(image: str) -> list[indexes.Index]:
+    """Label an image with the dates of its package indexes, and return them."""
+    found: list[indexes.Index] = []
+    with suppress(CitadelleError):  # built from the cache, without a mirror: the dates are unknown
+        found = indexes.read(image)
+    if found:
+        engine.images.derive(image, image, {images.INDEXES_LABEL: indexes.dump(found)})
+    return found
 
 
-def _graph(stages: Sequence[str]) -> dict[str, set[str]]:
+def _dockerfile(source: PackageSource) -> Dockerfile:
+    return Dockerfile(source.recipe((images.SOURCES / "Dockerfile").read_text(encoding="utf-8")))
+
+
+def _graph(stages: Sequence[str], source: PackageSource) -> dict[str, set[str]]:
     """Return the dependencies of each stage."""
-    recipe = _dockerfile()
+    recipe = _dockerfile(source)
     graph = {stage: recipe.needs(stage) for stage in recipe.closure(stages)}
     if WHEEL_INSTALLER in graph:
         graph[WHEEL_INSTALLER].add(WHEEL_BUILDER)
@@ -208,7 +227,7 @@ def wheels(cluster: Cluster, steps: Steps) -> str:
     with steps.step("Image de base (Debian 13)"):
         base = debian.base_image(cluster.settings)
     with steps.step("Roues Python de Patroni"):
-        _wheels(cluster.topology, base, _labels(cluster))
+        _wheels(cluster.topology, base, package_source.of(cluster, base), _labels(cluster))
     return base
 
 
@@ -223,10 +242,7 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
     """
     verified = images.verified_ids()
     present = images.known() if verified else set()
-    brought = {
-        stage: images.bundle_name(stage, own=images.suffix(cluster.settings))
-        for stage in images.STAGES
-    }
+    brought = {stage: images.bundle_name(stage, s=cluster.settings) for stage in images.STAGES}
     for stage in (one for one in images.STAGES if brought[one] in present & verified.keys()):
         origin = images.require_verified(brought[stage], verified)
         mine = images.name(cluster.topology, stage)
@@ -243,6 +259,7 @@ def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
 
 def _build(
     stage: str,
+    source: PackageSource,
     arguments: dict[str, str],
     name: str = "",
     labels: dict[str, str] | None = None,
@@ -250,10 +267,11 @@ def _build(
     cache: bool = True,
 ) -> None:
     """Build one stage, from a context of its own: the sources, and the wheels if it needs them."""
-    recipe = _dockerfile()
+    recipe = _dockerfile(source)
     with tempfile.TemporaryDirectory(prefix=CONTEXT.name, dir=_parent(CONTEXT)) as scratch:
         context = Path(scratch) / stage
         images.copy_sources(context)
+        source.write(context)
         (context / "Dockerfile").write_text(recipe.only(stage), encoding="utf-8")
         if WHEEL_INSTALLER in recipe.closure([stage]):
             shutil.copytree(WHEELS, context / "wheels")
@@ -262,7 +280,7 @@ def _build(
         )
 
 
-def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
+def _wheels(topology: Topology, base: str, source: PackageSource, labels: dict[str, str]) -> None:
     """Build the wheels of the lock with the image's own Python; each source's hash is checked."""
     stamp = WHEELS / "requirements.txt"
     want = f"# {hashlib.sha256(images.LOCK.read_bytes() + base.encode()).hexdigest()}\n"
@@ -270,7 +288,7 @@ def _wheels(topology: Topology, base: str, labels: dict[str, str]) -> None:
         return
     builder = images.name(topology, WHEEL_BUILDER)
     arguments = _arguments(topology, base, images.current_edition())
-    _build(WHEEL_BUILDER, arguments, builder, labels)
+    _build(WHEEL_BUILDER, source, arguments, builder, labels)
     with tempfile.TemporaryDirectory(dir=_parent(WHEELS)) as scratch:
         _run_pip(builder, Path(scratch))
         wheels = sorted(Path(scratch).glob("*.whl"))

@@ -19,8 +19,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Tmpfs
 from citadelle.deploy import images
+from citadelle.deploy.images import indexes
+from citadelle.deploy.images.indexes import NOBODY, Index
 
-NOBODY = 65534
 # Lists each Debian package with its source package, which Debian's advisories name (dpkg-query(1)),
 # then the Python projects of the role.
 _READ = r"""
@@ -31,21 +32,15 @@ find /opt -maxdepth 5 -name '*.dist-info' -printf 'pypi\t%f\n'
 """
 # This pin priority identifies a security fix, and prefers it to a later point release.
 _SECURITY = 991
-# Runs apt as nobody on a read-only root, against the given dpkg status files, not the image's own.
-_ASK = rf"""
-set -eu
-mkdir -p /tmp/held /tmp/lists/partial && tar --extract --directory=/tmp/held
+# Runs apt against the given dpkg status files, not the image's own.
+_ASK = rf"""{indexes.APT}
+mkdir /tmp/held && tar --extract --directory=/tmp/held
 printf 'Package: *\nPin: release l=Debian-Security\nPin-Priority: {_SECURITY}\n' > /tmp/preferences
-cat > /tmp/apt.conf <<'END'
-Dir::State "/tmp"; Dir::State::Lists "/tmp/lists"; Dir::Cache "/tmp";
-Dir::Etc::Preferences "/tmp/preferences"; Acquire::Languages "none";
-END
-export APT_CONFIG=/tmp/apt.conf
 apt-get update --error-on=any >&2
 for held in /tmp/held/*; do
   sed -n 's/^Package: //p' "$held" | xargs apt-cache --option=Dir::State::Status="$held" policy
 done
-"""
+{indexes.PRINT}"""
 _POLICY = re.compile(r"^(\S+):\n  Installed: (\S+)\n  Candidate: (\S+)\n((?: .*\n)*)", re.MULTILINE)
 _MIRROR_SECONDS = 300
 # The number of images that are read in parallel: enough for two cores.
@@ -66,6 +61,11 @@ class Package:
     source: str = ""
     source_version: str = ""
 
+    @property
+    def from_pgdg(self) -> bool:
+        """Whether PGDG built it, as in ``17.6-1.pgdg13+1``."""
+        return ".pgdg" in self.version
+
 
 @dataclass(frozen=True, order=True)
 class Update:
@@ -75,6 +75,14 @@ class Update:
     installed: str
     available: str
     security: bool | None
+
+
+@dataclass(frozen=True)
+class Offer:
+    """The updates that the repositories offer, and the indexes that say so."""
+
+    updates: frozenset[Update] = frozenset()
+    indexes: tuple[Index, ...] = ()
 
 
 def installed(image: str) -> list[Package]:
@@ -113,8 +121,8 @@ def _package(kind: str, name: str, *about: str) -> Package:
     return Package(kind, name, *about)
 
 
-def find_updates(judge: str, held: Iterable[Package]) -> set[Update]:
-    """Ask Debian for updates to packages, using the apt sources of the image ``judge``.
+def find_updates(judge: str, held: Iterable[Package]) -> Offer:
+    """Ask for updates to packages, using the apt sources of the image ``judge``.
 
     Raises:
         CitadelleError: when a mirror does not answer, since nothing can be concluded then.
@@ -124,14 +132,15 @@ def find_updates(judge: str, held: Iterable[Package]) -> set[Update]:
         output = container.run("sh", "-c", _ASK, stdin=_status_files(held), seconds=_MIRROR_SECONDS)
     except CitadelleError as error:
         raise CitadelleError(
-            "Les dépôts Debian n'ont pas répondu : rien ne dit si les images sont à jour. Sans "
+            "Les dépôts n'ont pas répondu : rien ne dit si les images sont à jour. Sans "
             f"Internet, installez un bundle plus récent (docs/airgap.md).\n{error}"
         ) from None
-    return {
+    updates = frozenset(
         Update(name, old, new, f" {new} {_SECURITY}\n" in versions)
         for name, old, new, versions in _POLICY.findall(output)
         if new != old
-    }
+    )
+    return Offer(updates, tuple(indexes.parse(output)))
 
 
 def _status_files(held: Iterable[Package]) -> bytes:

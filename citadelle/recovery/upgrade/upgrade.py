@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply import bootstrap, readiness, version_check
 from citadelle.apply.plan import planner
 from citadelle.apply.switchover.pause import Pause
 from citadelle.backup import backups
@@ -19,7 +19,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, decimal
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, postgres
-from citadelle.clients.oneoff.confined import Confined, labels
+from citadelle.clients.oneoff.confined import labels
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations, extensions
 from citadelle.deploy import containers, images, validate
@@ -71,21 +71,14 @@ def with_version(cluster: Cluster, version: str) -> Cluster:
 def prepare_images(cluster: Cluster, new: Cluster, steps: Steps) -> None:
     """Build and send the new images; CitadelleError if they are vulnerable or lack a library."""
     own = [images.name(new.topology, stage) for stage in reversed(images.WITH_POSTGRESQL)]
-    # Rebuild the vulnerable images of an earlier attempt: Debian may have a fix by now.
-    old = images.known().issuperset(own) and _missing_fixes(new)
+    # Rebuild the vulnerable images of an earlier attempt: the mirror may have a fix by now.
+    old = images.known().issuperset(own) and version_check.missing_fixes(new)
     image_build.build(new, steps, anew=bool(old))
-    if reason := _missing_fixes(new):
-        raise CitadelleError(f"{reason}, que Debian n'a pas encore. Rien n'a été touché.")
+    if reason := version_check.missing_fixes(new):
+        raise CitadelleError(f"{reason}. Rien n'a été touché : relancez ensuite.")
     validate.settings(new)
     extensions.require_libraries(cluster.topology, Patroni(cluster).require_leader(), new.topology)
     image_build.send(new, steps)
-
-
-def _missing_fixes(new: Cluster) -> str | None:
-    """Return the security fixes that the image's PostgreSQL lacks, in French, or None."""
-    program, image = f"{new.settings.pg_bin}/postgres", images.name(new.topology, "pg")
-    text = Confined(image).run(program, "--version")  # « postgres (PostgreSQL) 18.7 (Debian… »
-    return upgrade_state.flawed(text.partition(") ")[2])
 
 
 def run(cluster: Cluster, version: str, steps: Steps) -> None:

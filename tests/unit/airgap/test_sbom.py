@@ -107,6 +107,15 @@ def test_scanners_know_a_debian_package(source: str, where: str, properties: lis
     assert [one["value"] for one in row.get("properties", [])] == properties
 
 
+def test_package_of_pgdg_names_its_repository() -> None:
+    """Debian never published that version."""
+    held = Package("deb", "pgbouncer", "1.26.1-1.pgdg13+1", "amd64", "pgbouncer", "1.26.1-1")
+
+    assert "&repository_url=https%3A%2F%2Fapt.postgresql.org" in (
+        sbom._package(held, DEBIAN, {}).reference
+    )
+
+
 def test_distribution_is_a_component() -> None:
     """Scanners that do not find one skip every Debian package."""
     (row,) = document(DEBIAN)["components"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import UTC, datetime
 
 import pytest
 
@@ -14,7 +15,8 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import containers, images
 from citadelle.deploy.images import freshness, image_build, packages
-from citadelle.deploy.images.packages import Package, Update
+from citadelle.deploy.images.indexes import Index
+from citadelle.deploy.images.packages import Offer, Package, Update
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 
@@ -40,17 +42,18 @@ class Scene:
         self.ready = names(OLD)
         self.held = {OLD: [CURL], NEW: [Package("deb", "curl", FIX.available, "amd64", "curl")]}
         self.newer: set[Update] | None = set()
+        self.indexes: tuple[Index, ...] = ()
         self.events: list[str] = []
 
     def installed_in(self, asked: Iterable[str]) -> dict[str, list[Package]]:
         """Return what images hold, by their tag."""
         return {name: self.held[name.rpartition(":")[2]] for name in asked}
 
-    def ask(self, _judge: str, _held: object) -> set[Update]:
+    def ask(self, _judge: str, _held: object) -> Offer:
         """Answer for Debian, if it can be reached."""
         if self.newer is None:
             raise CitadelleError("Les dépôts Debian n'ont pas répondu")
-        return self.newer
+        return Offer(frozenset(self.newer), self.indexes)
 
     def tidy(self, _cluster: Cluster) -> list[str]:
         """Remove what is no longer used."""
@@ -88,6 +91,20 @@ def test_nothing_newer_changes_nothing(scene: Scene, ready: Cluster) -> None:
     """And that is remembered, for `status` and the audit."""
     assert not update.find_updates(ready, Steps())
     assert done(scene, ready) == ["à jour", "à jour"]
+
+
+@pytest.mark.parametrize("expired", [False, True])
+def test_expired_index_is_never_up_to_date(scene, ready, capsys, expired):
+    """Each index has its date; an update from an expired one is still possible."""
+    written, end = datetime(2026, 10, 30, tzinfo=UTC), datetime(2026, 11, 6, tzinfo=UTC)
+    scene.indexes = (Index("forky", written, end, expired),)
+    update.show(update.find_updates(ready, Steps()))
+    said = " ".join(capsys.readouterr().out.split())
+
+    assert "Index forky du 30/10/2026" in said
+    assert ("Images à jour" in said, "expiré depuis le 06/11" in said) == (not expired, expired)
+    scene.newer, scene.events = {FIX}, []
+    assert done(scene, ready) == ["sain", "images", "machines", "ménage"]
 
 
 def test_correction_reaches_every_machine(scene: Scene, ready: Cluster) -> None:

@@ -13,7 +13,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
 from citadelle.deploy import images
-from citadelle.deploy.images import debian, image_build
+from citadelle.deploy.images import debian, image_build, indexes
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 
@@ -104,6 +104,7 @@ def test_new_images_are_in_force_at_the_end(
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
     monkeypatch.setattr(images, "known", lambda *_: set())
+    monkeypatch.setattr(indexes, "read", lambda _: [])
     monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: built.append(" ".join(argv) + " "))
     image_build.renew(ready, Steps())
     new = edition.read_text()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from pathlib import Path
 
 import pytest
@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Step
-from citadelle.deploy.images import freshness
+from citadelle.deploy.images import freshness, indexes
 
 # As `docker image history` tells it: labels put today on layers that the builder had kept.
 LAYERS = """\
@@ -41,6 +41,7 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Home:
         return steps(layers[name])
 
     monkeypatch.setattr(engine.images, "history", history)
+    monkeypatch.setattr(engine.images, "get", engine.images.Image)
     freshness._made.cache_clear()
     (tmp_path / "build").mkdir()
     return Home(tmp_path)
@@ -77,6 +78,36 @@ def test_confirmation_is_read_again(home: Home) -> None:
     freshness.confirm_up_to_date(home, ["ancienne"])
 
     assert freshness.as_of(home, {"ancienne"}) == freshness.today()
+
+
+def index(suite: str, month: int, *, expired: bool = True) -> indexes.Index:
+    """Return an index of the first of a month, valid for a week."""
+    first, eighth = (datetime(2026, month, day, tzinfo=UTC) for day in (1, 8))
+    return indexes.Index(suite, first, eighth, expired)
+
+
+def labelled(monkeypatch, *seen):
+    """Have every image built from these indexes."""
+    labels = {"indexes": indexes.dump(seen)}
+    monkeypatch.setattr(engine.images, "get", lambda name: engine.images.Image(name, labels))
+
+
+@pytest.mark.parametrize("suite", ["trixie-security", "trixie-pgdg"])
+def test_stale_mirror_does_not_make_images_younger(home, monkeypatch, suite):
+    """Neither by a build, nor by a check that finds nothing newer in it."""
+    labelled(monkeypatch, index(suite, 9))
+    assert freshness.as_of(home, {"récente"}) == date(2026, 9, 1)
+
+    freshness.confirm_up_to_date(home, ["récente"], [index(suite, 10)])
+    assert freshness.as_of(home, {"récente"}) == date(2026, 10, 1)
+    assert freshness.indexes_of(home, {"récente"}) == [index(suite, 10)]
+
+
+def test_index_later_than_cached_layers_is_not_theirs(home, monkeypatch):
+    """The mirror has moved on since the builder kept these packages."""
+    labelled(monkeypatch, index("forky", 10), index("trixie-security", 12, expired=False))
+
+    assert freshness.indexes_of(home, {"ancienne"}) == [index("forky", 10)]
 
 
 def test_remembered_images_are_not_asked_again(home, monkeypatch):

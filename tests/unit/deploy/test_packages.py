@@ -65,7 +65,7 @@ def test_answer_of_apt_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """What the security archive has is named so; what has not changed is not named."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: POLICY)
 
-    assert packages.find_updates("essai", [HAPROXY]) == {
+    assert packages.find_updates("essai", [HAPROXY]).updates == {
         Update("haproxy", "3.0.11-1+deb13u4", "3.0.11-1+deb13u5", security=True),
         Update("tzdata", "2026e-0+deb13u1", "2026f-0+deb13u1", security=False),
     }

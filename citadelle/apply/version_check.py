@@ -1,0 +1,46 @@
+"""Judge the PostgreSQL version of an image by one rule, for a new cluster and for `upgrade`."""
+
+from __future__ import annotations
+
+from citadelle.base.progress import console, plain
+from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import Confined
+from citadelle.deploy import images
+from citadelle.deploy.images import freshness, indexes
+from citadelle.model.cluster import Cluster
+from citadelle.model.settings import Settings
+from citadelle.observe.operations import upgrade_state
+
+
+def missing_fixes(cluster: Cluster) -> str | None:
+    """Say, in French, which fixes the image's PostgreSQL lacks, why, and what to do; or None."""
+    s, image = cluster.settings, images.name(cluster.topology, "pg")
+    # It prints « postgres (PostgreSQL) 18.7 (Debian 18.7-1) ».
+    text = Confined(image).run(f"{s.pg_bin}/postgres", "--version")
+    if not (reason := upgrade_state.flawed(text.partition(") ")[2])):
+        return None
+    suite, known = _suite(s), freshness.built_from(engine.images.get(image).id)
+    index = next((one for one in known if one.suite == suite), None)
+    if index is None:
+        origin = f"{suite}, de date inconnue (« invoke update --check » la donne)"
+        way = "Vérifiez que votre miroir est à jour"
+    else:
+        origin = str(index)
+        way = "Faites mettre ce miroir à jour" if index.expired else "Attendez sa publication"
+    if s.pg_packages == "debian":
+        way += ", ou prenez le dépôt de PostgreSQL (PG_PACKAGES=pgdg, puis « invoke up »)"
+    return f"{reason}. Cette version vient de l'index {origin}. {way}"
+
+
+def _suite(s: Settings) -> str:
+    """Return the suite that brings the fixes of this major version."""
+    if s.pg_packages == "pgdg":
+        return indexes.PGDG
+    return "trixie-security" if s.pg_major == images.DEBIAN_MAJOR else indexes.TESTING
+
+
+def warn_new_cluster(cluster: Cluster) -> None:
+    """Warn that a cluster is about to be created on a version that `upgrade` would refuse."""
+    if reason := missing_fixes(cluster):
+        after = "Le cluster est créé quand même : « invoke update » le corrigera."
+        console.print(f"[yellow]⚠[/] {plain(reason)}. {after}", soft_wrap=True)

@@ -1,0 +1,91 @@
+"""Test the choice of PGDG, the dates of package indexes, and the verdict on a version."""
+
+from datetime import UTC, datetime, timedelta
+from email.utils import format_datetime
+
+import pytest
+
+from citadelle.apply import version_check
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
+from citadelle.clients import engine
+from citadelle.deploy import images
+from citadelle.deploy.images import freshness, image_build, indexes, package_source
+from citadelle.deploy.images.package_source import PackageSource
+from tests.unit import factory
+
+DOCKERFILE = (images.SOURCES / "Dockerfile").read_text()
+STALE = "index|forky|Fri, 30 Oct 2020 08:08:01 UTC|Fri, 06 Nov 2020 08:08:01 UTC\n"
+
+
+def test_only_etcd_stays_on_testing():
+    """Any other stage that kept it could take its libc."""
+    recipe = image_build.Dockerfile(PackageSource("http://miroir.test").recipe(DOCKERFILE))
+    code = (line for stage in ("pg", "pgbouncer") for line in recipe.only(stage).splitlines())
+
+    assert [line for line in code if "forky" in line and not line.startswith("#")] == []
+    assert recipe.needs("etcd") == {"forky"}
+    assert PackageSource().recipe(DOCKERFILE) == DOCKERFILE
+
+
+def test_source_names_the_images_and_the_mirror_does_not_name_a_bundle():
+    """The offline site knows the source, but not where the exporter took it."""
+    sources = ({}, {"PG_PACKAGES": "pgdg"}, {"PG_PACKAGES": "pgdg", "PGDG_MIRROR": "http://a.test"})
+    found = [factory.topology(**variables) for variables in sources]
+    debian, pgdg, mirror = (images.bundle_name("pgbouncer", s=one.settings) for one in found)
+
+    assert len({images.name(one, "pgbouncer") for one in found}) == len(sources)
+    assert images.bundle_name("pgbouncer") == debian != pgdg == mirror
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [
+        {"PG_PACKAGES": "pgdg", "PGDG_MIRROR": "https://moi:sesame@miroir.test/apt"},
+        {"PG_PACKAGES": "pgdg", "PGDG_MIRROR": "http://miroir.test/apt trixie-pgdg"},
+        {"PGDG_MIRROR": "http://miroir.test/apt"},
+    ],
+)
+def test_mirror_is_refused(variables):
+    """The images would keep a password; a mirror that is not chosen would do nothing."""
+    with pytest.raises(CitadelleError, match="PGDG_MIRROR") as caught:
+        factory.topology(**variables)
+
+    assert "sesame" not in str(caught.value)
+
+
+@pytest.mark.parametrize("content", [None, "-----BEGIN PGP PRIVATE KEY BLOCK-----"])
+def test_key_is_refused(tmp_path, content):
+    """It is absent, or would put a private key in the images."""
+    if content:
+        (tmp_path / "cle.asc").write_text(content)
+    cluster = factory.cluster(Home(tmp_path), PG_PACKAGES="pgdg", PGDG_KEY="cle.asc")
+
+    with pytest.raises(CitadelleError, match="PGDG_KEY"):
+        package_source.of(cluster, "base")
+
+
+@pytest.mark.parametrize(
+    ("suite", "days", "expired"),
+    [("trixie", 90, False), ("trixie-pgdg", 30, False), ("trixie-pgdg", 32, True)],
+)
+def test_index_without_an_end(suite, days, expired):
+    """Debian's stable index only changes at a point release; PGDG's changes all the time."""
+    date = format_datetime(datetime.now(UTC) - timedelta(days=days))
+    found = indexes.parse(f"index|{suite}|{date}|\n")
+
+    assert [one.expired for one in found] == [expired]
+    assert indexes.load(indexes.dump(found)) == found
+
+
+@pytest.mark.parametrize(("version", "told"), [("18.6", True), ("18.7", False)])
+def test_new_cluster_is_told_what_upgrade_refuses(monkeypatch, capsys, version, told):
+    """The version, the date of its index and the way on."""
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: f"postgres (PostgreSQL) {version}")
+    monkeypatch.setattr(engine.images, "get", engine.images.Image)
+    monkeypatch.setattr(freshness, "built_from", lambda _: indexes.parse(STALE))
+    version_check.warn_new_cluster(factory.cluster(PG_MAJOR="18"))
+    said = " ".join(capsys.readouterr().out.split())
+    words = (version, "forky du 30/10/2020, expiré", "miroir à jour", "PG_PACKAGES=pgdg")
+
+    assert [word in said for word in words] == [told] * len(words)

@@ -15,7 +15,7 @@ from typing import NoReturn
 import yaml
 
 from citadelle import pki
-from citadelle.apply import applied, readiness, reload, teardown
+from citadelle.apply import applied, readiness, reload, teardown, version_check
 from citadelle.apply.nodes import disk_moves, election, etcd_member
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups
@@ -67,11 +67,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
             election.elect(cluster)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
-            # The first node to start initializes the cluster.
-            near = [node for node in cluster.pg if not cluster.topology.is_remote(node)]
-            first = max(near, key=cluster.topology.priority)
-            start(cluster, *(near if election.identifiers(cluster) else [first]))
-            readiness.wait_primary(cluster)
+            _initialize(cluster)
         start(cluster, *cluster.topology.container_names, spare=spare)
         _reopen_poolers(cluster, ran)
         readiness.wait_primary(cluster)
@@ -99,6 +95,17 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     cluster.home.replacing.unlink(missing_ok=True)
     disk_moves.clean_up(cluster)
     return steps
+
+
+def _initialize(cluster: Cluster) -> None:
+    """Start the node that initializes the cluster, or all the near ones if there are data."""
+    near = [node for node in cluster.pg if not cluster.topology.is_remote(node)]
+    if election.identifiers(cluster):
+        start(cluster, *near)
+    else:
+        version_check.warn_new_cluster(cluster)
+        start(cluster, max(near, key=cluster.topology.priority))
+    readiness.wait_primary(cluster)
 
 
 def _up_without(

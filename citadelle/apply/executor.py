@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import applied, bootstrap, dispatch, ldap_check, readiness
+from citadelle.apply import applied, bootstrap, dispatch, ldap_check, libraries, readiness
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves, etcd_member, join
@@ -96,6 +96,7 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
     elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):
         raise CitadelleError(problem)
     _check_declared(cluster, plan)
+    libraries.check_settings(cluster, plan.observed.record)
     warnings = wal_room.check(cluster, plan.observed)
     if ldap_check.settings_changed(plan):
         ldap_check.check(cluster, plan)
@@ -297,6 +298,7 @@ def apply_online(operation: OperationContext, *, certificates: bool = False) -> 
         actions = [one for one in actions if not (certificates and one.target in watch)]
     if not certificates:  # no disk moves here, but new WAL limits would be delivered
         wal_room.check(cluster, replace(plan.observed, moves=()))
+        libraries.refuse_pending(cluster, plan.observed.record)
     applied.record(cluster, applied.CERTIFICATES if certificates else "")
     only = _renewed if certificates else None
     # Deliver with the running image: newer images may not be built yet.
@@ -365,12 +367,18 @@ def _carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
 
 
 def _require_libraries(operation: OperationContext, plan: Plan) -> None:
-    """Refuse new images on which a database would lose an extension."""
+    """Refuse new images on which a database would lose an extension, and libraries that fail."""
     topology, leader = operation.cluster.topology, plan.observed.health.leader
+    starts = plan.of(Kind.START, Kind.ADD, Kind.REPLACE_ALL)
+    if starts and libraries.changed(operation.cluster, plan.observed.record):
+        # A start only validates PostgreSQL's files once it has replaced the other containers.
+        bootstrap.ensure_images(operation.cluster, operation.steps)
+        validate.settings(operation.cluster)
     if leader and rollout.new_image(plan.desired, plan.observed, leader):
         image_build.fetch_running(operation.cluster, operation.steps)
         image_build.build(operation.cluster, operation.steps)
         extensions.require_libraries(topology, leader, topology)
+        libraries.check_new_image(operation.cluster, plan, leader)
 
 
 def _serving(plan: Plan) -> set[str]:

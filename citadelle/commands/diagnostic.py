@@ -88,7 +88,9 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
     with handle_errors("aucun rapport n'a été écrit"):
         start, cluster, steps = trail.parse_since(since), current_cluster(), Steps()
         silent = containers.unreachable(cluster, cluster.pg)
-        if dict(cluster.settings.pg_settings).get(THRESHOLD, "-1").startswith("-"):
+        chosen = dict(cluster.settings.pg_settings)
+        plans = ["auto_explain.log_min_duration"] * ("auto_explain" in cluster.settings.preloaded)
+        if all(chosen.get(name, "-1").startswith("-") for name in (THRESHOLD, *plans)):
             warn([NO_THRESHOLD])
         path = pages.REPORTS / "pgbadger.html"
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -247,7 +247,7 @@ def roll(
 
 @task(
     help={
-        "check": "Dire seulement ce qui est plus récent ; code 1 s'il y en a.",
+        "check": "Dire seulement ce qui est plus récent ; code 1 s'il y en a, 2 dans le doute.",
         **DRAIN_HELP,
         **WAIT_HELP,
     }
@@ -280,5 +280,7 @@ def update(
         update_.show(updates)
         if updates and check:
             raise Exit("", code=1)
+        if updates.expired and check:
+            raise Exit("", code=2)
         if updates:
             update_.run(work, updates)

@@ -34,7 +34,11 @@ OWN_ROLES = ("app", "monitoring", "pgbouncer_auth")
 # The role comment that identifies a read-only account as created by Citadelle.
 READER_COMMENT = "Citadelle : compte de lecture"
 # Keeps a verifier out of pg_stat_activity and out of the slow-query log.
-HIDE_FROM_LOGS = "SET track_activities = off; SET log_min_duration_statement = -1;\n"
+# credcheck, if PG_PRELOAD names it, would refuse a verifier; otherwise that setting does nothing.
+HIDE_FROM_LOGS = (
+    "SET track_activities = off; SET log_min_duration_statement = -1; "
+    "SET credcheck.encrypted_password_allowed = on;\n"
+)
 VERIFIERS = r"""
 SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid WHERE rolname !~ '\n';
 """

@@ -36,6 +36,7 @@ SUBSCRIPTION = "citadelle_import"
 HIDE_FROM_LOGS = """
 SET track_activities = off; SET pg_stat_statements.track = 'none'; SET pgaudit.log = 'none';
 SET log_min_duration_statement = -1;
+SET auto_explain.log_min_duration = -1;
 """
 # How long the start of the copy waits for the transactions that are open at the source.
 BEGIN_SECONDS = 300

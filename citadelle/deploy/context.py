@@ -9,7 +9,7 @@ from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools,
 from citadelle.model.network.flows import FLOWS, POOLED
 from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.parsing.variables import ALL_TABLES
-from citadelle.model.settings import tuning
+from citadelle.model.settings import preload, tuning
 from citadelle.model.topology import LOAD_BALANCERS, Topology
 from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME, WATCH, certificates
 from citadelle.model.topology.inventory import kind_of, possible_names
@@ -47,6 +47,8 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
     values: dict[str, object] = {
         "s": topology.settings,
         "pg_shared": tuning.shared(topology.settings),
+        "node_libraries": preload.on_nodes(topology.settings),
+        "copy_libraries": preload.on_copies(topology.settings),
         "node": container.node,
         "etcd": topology.etcd,
         "pg": topology.pg,

@@ -38,7 +38,7 @@ SLICE = re.compile(r"\['(.*?)', (\d+(?:\.\d+)?)\]")
 # PgBouncer appends the client's port to application_name, which would split one application in
 # many.
 CLIENT_PORT = re.compile(r"( - \S+):\d+$")
-SLOW = re.compile(r"duration: [\d.]+ ms  (?:statement|execute)")
+SLOW = re.compile(r"duration: [\d.]+ ms  (?:statement|execute|plan)")
 AUDITED = f'"file_name":"{trail.SOURCE}"'.encode()
 OPTIONS = (
     *("--format=jsonlog", "--extension=html", "--outfile=-", "--quiet", "--title=Citadelle (UTC)"),

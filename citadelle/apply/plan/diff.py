@@ -45,6 +45,8 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
     accounts = [sql] if observed.accounts else []
     # SQL comes after the restarts if the image changes: the schema may need the new image.
     late = any(rollout.new_image(desired, observed, node) for node in desired.topology.pg)
+    # An extension may likewise need its library loaded.
+    late |= any(parameters.changes_libraries(desired, one) for one in observed.servers.values())
     reloaded = [*reloads(desired, observed)]
     # The expiry alert gets the new dates only once every listener has its new certificate.
     watch = [action for action in reloaded if action.target in desired.topology.watch]

@@ -164,8 +164,10 @@ def _security_updates(cluster: Cluster) -> Finding:
     if day is None:
         raise CitadelleError("date des paquets inconnue : une image en marche a disparu")
     late = (freshness.today() - day).days
-    faults = [f"corrections de Debian jusqu'au {day} seulement, il y a {late} jours"]
-    good = f"corrections de Debian reçues jusqu'au {day} (au plus {LATE_DAYS} jours)"
+    dates = " ; ".join(map(str, freshness.indexes_of(cluster.home, found)))
+    seen = f"index des paquets : {dates or 'dates inconnues'}"
+    faults = [f"corrections de Debian jusqu'au {day} seulement, il y a {late} jours", seen]
+    good = f"corrections de Debian reçues jusqu'au {day} (au plus {LATE_DAYS} jours)\n{seen}"
     return conclude(faults if late > LATE_DAYS else [], good, "invoke update --check")
 
 

@@ -34,6 +34,10 @@ SECOND_SUFFIX, READER_SUFFIX = "_bis", "_lecture"
 WORKLOAD_DATABASES = ("citadelle_rapports", "citadelle_lots")
 # This matches the end of a package name after « postgresql-17- » (Debian Policy, 5.6.7).
 PACKAGE = re.compile(r"[a-z0-9]([a-z0-9.+-]{0,60}[a-z0-9])?")
+# A library is named without its folder or its suffix, so it can only be one of the image.
+LIBRARY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}")
+# It has no user or password, because the images keep it.
+REPOSITORY = re.compile(r"https?://[A-Za-z0-9][A-Za-z0-9.-]*(:[0-9]{1,5})?(/[A-Za-z0-9._~%+/-]*)?")
 
 NUMBER = re.compile(r"(\d[\d _'\u2019.,]{0,20}?) ?([a-z]*)")
 GROUPED = re.compile(r"[1-9]\d{0,2}([ _'\u2019.,])\d{3}(\1\d{3})*")
@@ -195,6 +199,31 @@ def packages() -> Any:  # noqa: ANN401  # a dataclass field
         return items
 
     return kind("packages", parse)
+
+
+def library_names(value: str) -> tuple[str, ...]:
+    """Parse comma-separated names of PostgreSQL libraries, keeping their order."""
+    items = tuple(dict.fromkeys(listed(value)))
+    for item in items:
+        if not LIBRARY.fullmatch(item):
+            raise ValueError(f"« {item} » refusé : un nom sans dossier ni « .so » (auto_explain)")
+    return items
+
+
+def libraries() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the names of PostgreSQL libraries, possibly none."""
+    return kind("libraries", library_names)
+
+
+def repository() -> Any:  # noqa: ANN401  # a dataclass field
+    """Return a field for the URL of a package repository, which may be empty."""
+
+    def parse(value: str) -> str:
+        if value and not REPOSITORY.fullmatch(value):
+            raise ValueError("attendu http(s)://serveur/chemin, sans compte ni mot de passe")
+        return value.rstrip("/")
+
+    return kind("text", parse, verbatim=True)
 
 
 def locale() -> Any:  # noqa: ANN401  # a dataclass field

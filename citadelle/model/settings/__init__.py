@@ -25,6 +25,8 @@ POOLER_EXTRA = LOOKUPS + 3
 SPARE = 10
 # Each connection of this margin costs a gateway four open files for each load balancer.
 TUNNEL_MARGIN = 250
+# Every node preloads these libraries, before any other.
+ALWAYS_PRELOADED = ("pg_stat_statements", "pgaudit", "announce")
 # This maps the suffix of a package's name to the library that it needs preloaded.
 PRELOADED = {"cron": "pg_cron", "timescaledb": "timescaledb"}
 # This is the default SYSLOG_NAME; a DNS name in SYSLOG_ADDRESS takes precedence over it.
@@ -38,6 +40,9 @@ class Settings:
     cluster_name: str = variables.cluster()
     base_image: str = variables.image()
     debian_mirror: str = variables.text()
+    pg_packages: str = variables.choice("debian", "pgdg")
+    pgdg_mirror: str = variables.repository()
+    pgdg_key: str = variables.text()
     bind_address: str = network_variables.address()
     subnet: IPv4Network = network_variables.subnet()
     server_extra_names: tuple[str, ...] = network_variables.names()
@@ -108,6 +113,7 @@ class Settings:
     patroni_retry_timeout: int = variables.integer(3, 60, SECONDS)
     pg_major: str = variables.choice("17", "18")
     pg_extensions: tuple[str, ...] = variables.packages()
+    pg_preload: tuple[str, ...] = variables.libraries()
     pg_max_connections: int = variables.integer(50, 5000)
     pg_memory_mb: int = variables.integer(1024, 4194304, MB)
     pg_shared_buffers_mb: int = variables.integer(16, 1048576, MB)
@@ -209,8 +215,10 @@ class Settings:
 
     @property
     def preloaded(self) -> tuple[str, ...]:
-        """The libraries that PostgreSQL loads at its start for the packages of PG_EXTENSIONS."""
-        return tuple(PRELOADED[name] for name in self.pg_extensions if name in PRELOADED)
+        """The libraries that PostgreSQL loads at its start for PG_EXTENSIONS, then PG_PRELOAD."""
+        implied = (PRELOADED[name] for name in self.pg_extensions if name in PRELOADED)
+        names = dict.fromkeys((*implied, *self.pg_preload))
+        return tuple(name for name in names if name not in ALWAYS_PRELOADED)
 
     @property
     def pool_ceiling(self) -> int:

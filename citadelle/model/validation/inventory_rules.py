@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Address
 
 from citadelle.model.network.flows import published
-from citadelle.model.settings import tuning
+from citadelle.model.settings import preload, tuning
 from citadelle.model.topology import PUBLISHED, Topology, address_share
 from citadelle.model.topology.inventory import KINDS, TITLES, Node, kind_of, refusal
 
@@ -300,6 +300,7 @@ WARNED = (
     _endpoints_are_in_each_site,
     _synchronous_link_costs,
     lambda topology: tuning.memory_warnings(topology.settings),
+    lambda topology: preload.warnings(topology.settings),
 )
 
 

@@ -291,6 +291,7 @@ def test_images_left_behind_are_reported(
         confinement, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))}
     )
     monkeypatch.setattr(freshness, "as_of", lambda *_: day)
+    monkeypatch.setattr(freshness, "indexes_of", lambda *_: [])
 
     assert corrections() is right
 

@@ -4,7 +4,7 @@
 - entrance: "5000"
   work: crowd
   reason: one machine holds 150 connections of its own; the others are the poolers' and its neighbours'
-  told: Une même machine tient 150 connexions directes
+  told: Une même machine peut tenir 150 connexions directes
   got: {psycopg: "100"}
 
 - entrance: "6432"
@@ -24,7 +24,7 @@
 - entrance: "6432"
   work: prepared
   reason: pgx 4 closes the oldest of more than 512 statements by SQL, which the pooler does not follow
-  told: pgx 4 (Go) au-delà de 512 requêtes différentes
+  told: si l'application a plus de 512 requêtes différentes
   got: {pgx: "26000"}
 
 - entrance: "6432"

@@ -12,7 +12,7 @@ from citadelle.clients import engine
 from citadelle.deploy import images, validate
 from citadelle.deploy.images import packages
 from citadelle.model.cluster import Cluster
-from citadelle.model.parsing import pg_settings, variables
+from citadelle.model.parsing import pg_settings, spelling, variables
 from citadelle.model.settings import preload
 
 # Patroni creates its roles with clear-text passwords, which these rules would judge.
@@ -47,12 +47,17 @@ def _had(record: Record, name: str, value: str) -> bool:
     return same and preload.library_of(name) not in _applied(record)
 
 
+def _value(record: Record, name: str) -> str:
+    """Return a variable as .env's parser sees it: the record keeps it as it was typed."""
+    return spelling.plain(spelling.unquoted(record.inputs.get(name, "")))
+
+
 def _settings(record: Record) -> dict[str, str]:
-    return dict(pg_settings.parse_pairs(record.inputs.get("PG_SETTINGS", "")))
+    return dict(pg_settings.parse_pairs(_value(record, "PG_SETTINGS")))
 
 
 def _applied(record: Record) -> tuple[str, ...]:
-    return variables.library_names(record.inputs.get("PG_PRELOAD", ""))
+    return variables.library_names(_value(record, "PG_PRELOAD"))
 
 
 def changed(cluster: Cluster, record: Record | None) -> bool:

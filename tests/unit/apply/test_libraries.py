@@ -74,6 +74,22 @@ def test_library_does_not_leave_without_its_settings():
         )
 
 
+@pytest.mark.parametrize(
+    "typed",
+    [
+        {"PG_PRELOAD": "« auto_explain »", "PG_SETTINGS": PLANS},
+        {"PG_SETTINGS": f"« {PLANS} »"},
+        {"PG_SETTINGS": f"work_mem=8MB\u00a0;\u00a0{PLANS}"},
+    ],
+)
+def test_record_is_read_as_env_is(typed):
+    """It keeps each value as it was typed, with the quotes and blanks of a word processor."""
+    cluster = factory.cluster(**typed)
+    libraries.check_settings(cluster, applied(**typed))
+
+    assert libraries.changed(cluster, applied(**typed)) is False
+
+
 def test_settings_that_work_without_preloading_pass():
     """An application's own, and those of libraries that a session loads by itself."""
     chosen = "app.x=1; plpgsql.extra_warnings=all; hnsw.ef_search=80; pg_stat_statements.max=9000"

@@ -32,8 +32,9 @@ PREFIXES = {
     "extwlist": "pgextwlist",
     "squeeze": "pg_squeeze",
 }
-# A copy runs no scheduled job, so that it stays as it was at the restored moment.
-SCHEDULERS = ("pg_cron", "pg_partman_bgw", "powa", "pg_squeeze")
+# A copy runs no scheduled job, so that it stays as it was at the restored moment. pg_squeeze is
+# not listed: only a setting starts its jobs, and pg_upgrade fails on it unless it is preloaded.
+SCHEDULERS = ("pg_cron", "pg_partman_bgw", "powa")
 
 
 def on_nodes(s: Settings) -> str:

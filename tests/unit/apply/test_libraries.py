@@ -90,6 +90,13 @@ def test_record_is_read_as_env_is(typed):
     assert libraries.changed(cluster, applied(**typed)) is False
 
 
+def test_copies_load_pg_squeeze():
+    """pg_upgrade cannot load it later, and it starts no job with its default settings."""
+    s = factory.topology(PG_EXTENSIONS="squeeze", PG_PRELOAD="pg_squeeze").settings
+
+    assert preload.on_copies(s) == ("pg_stat_statements", "pgaudit", "pg_squeeze")
+
+
 def test_settings_that_work_without_preloading_pass():
     """An application's own, and those of libraries that a session loads by itself."""
     chosen = "app.x=1; plpgsql.extra_warnings=all; hnsw.ef_search=80; pg_stat_statements.max=9000"

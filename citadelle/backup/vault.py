@@ -20,7 +20,7 @@ import pyrage
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import Home
+from citadelle.base.workspace import PGDG_KEYS, Home
 from citadelle.deploy.images.freshness import today
 from citadelle.model.env import encryption, identity, keyring, repository
 from citadelle.model.env.keyring import Keyring
@@ -54,14 +54,15 @@ def _single_files(home: Home) -> tuple[Path, ...]:
         home.identity,
         # The docs have the CAs of the site's own servers (SYSLOG_CA, ALERT_CA) put here.
         *sorted(home.path.glob("*.crt")),
+        *sorted(home.path.glob(PGDG_KEYS)),
     )
 
 
 def _is_allowed(home: Home, path: Path) -> bool:
     """Tell whether a vault may hold this path. Otherwise a forged vault could write anywhere."""
     certificate = path.parent.parent == home.pki and path.suffix in (".crt", ".key")
-    site_ca = path.parent == home.path and path.suffix == ".crt"
-    known = certificate or site_ca or path.parent == home.mirror
+    public = path.parent == home.path and (path.suffix == ".crt" or path.match(PGDG_KEYS))
+    known = certificate or public or path.parent == home.mirror
     return path in _single_files(home) or (known and ".." not in path.parts)
 
 
@@ -110,7 +111,8 @@ def restore(home: Home, passphrase: str, source: Path) -> list[str]:
         shown = ", ".join(other[:3]) + (f" et {len(other) - 3} de plus" if other[3:] else "")
         raise CitadelleError(
             f"D'autres fichiers sont déjà ici ({shown}) : rien n'a été écrit. Ouvrez le coffre "
-            "dans un clone neuf, ou déplacez d'abord .env, les *.yml, build/ et les *.crt."
+            "dans un clone neuf, ou déplacez d'abord .env, les *.yml, build/, les *.crt et "
+            f"les {PGDG_KEYS}."
         )
     missing = [name for name in kept if name not in there]
     for name in missing:

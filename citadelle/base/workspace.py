@@ -25,6 +25,8 @@ SITE = Path(os.environ.get(HOME_VARIABLE) or ".").resolve() if INSTALLED else RO
 DISPOSABLE_VARIABLE = "CITADELLE_DISPOSABLE"
 # This labels every engine object with its creator. CI (`.ci/run`) finds its own objects by it.
 ORIGIN_VARIABLE = "CITADELLE_ORIGIN"
+# The vault and git keep these files of a home, for PGDG_KEY. Any other .asc may be a private key.
+PGDG_KEYS = "pgdg*.asc"
 
 
 @dataclass(frozen=True)

@@ -74,7 +74,10 @@ def _key(cluster: Cluster) -> bytes:
     try:
         key = (cluster.home.path / path).read_bytes()
     except OSError as error:
-        raise CitadelleError(f".env : PGDG_KEY = {path} : illisible ({error.strerror}).") from None
+        raise CitadelleError(
+            f".env : PGDG_KEY = {path} : illisible ({error.strerror}). Mettez-y la clé publique "
+            "du miroir (« gpg --export --armor »), puis relancez."
+        ) from None
     if _PUBLIC_KEY not in key or b"PRIVATE KEY" in key:
         raise CitadelleError(
             f".env : PGDG_KEY = {path} : il faut une clé publique seule, en texte "

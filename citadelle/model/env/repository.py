@@ -11,7 +11,7 @@ from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT, Home
+from citadelle.base.workspace import PGDG_KEYS, ROOT, Home
 
 # Besides the keys, operators share the record of what was last applied and of the operations under
 # way. compose.yaml is left out: it has digests of files that may hold a short external password.
@@ -29,7 +29,7 @@ SHARED = "\n".join(
         *("!/databases.yml", "!/*.crt", "!/*.md", "!/build/", "!/build/pki/", "!/build/pki/*/"),
         *("!/build/pki/identite", "!/build/pki/*/*.crt", "!/build/pki/*/*.key", "!/build/copie/"),
         *("!/build/copie/*", "/build/copie/*.partial", "!/build/airgap/"),
-        *("!/build/airgap/citadelle.key", "!/build/airgap/citadelle.pub"),
+        *("!/build/airgap/citadelle.key", "!/build/airgap/citadelle.pub", f"!/{PGDG_KEYS}"),
         *(f"!/build/{name}" for name in SHARED_BUILD),
         "",
     )

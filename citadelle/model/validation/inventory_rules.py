@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Address
+from pathlib import PurePath
 
+from citadelle.base.workspace import PGDG_KEYS
 from citadelle.model.network.flows import published
 from citadelle.model.settings import preload, tuning
 from citadelle.model.topology import PUBLISHED, Topology, address_share
@@ -282,6 +284,15 @@ def _synchronous_link_costs(topology: Topology) -> Iterator[str]:
         )
 
 
+def _pgdg_key_is_kept(topology: Topology) -> Iterator[str]:
+    key = topology.settings.pgdg_key
+    if key and not (len(PurePath(key).parts) == 1 and PurePath(key).match(PGDG_KEYS)):
+        yield (
+            f"PGDG_KEY = {key} : ni le coffre ni git ne gardent ce fichier. Placez-le à côté de "
+            f".env sous un nom en {PGDG_KEYS}, et écrivez ce nom dans PGDG_KEY"
+        )
+
+
 # These rules run first, because the others assume that they pass.
 COUNTED = (_numbers_are_allowed, _ports_suffice)
 REFUSED = (
@@ -302,6 +313,7 @@ WARNED = (
     _synchronous_link_costs,
     lambda topology: tuning.memory_warnings(topology.settings),
     lambda topology: preload.warnings(topology.settings),
+    _pgdg_key_is_kept,
     lambda topology: catalog_rules.too_many(topology.settings),
 )
 

@@ -70,6 +70,17 @@ def test_gives_back_what_was_put_in(home: Home, tmp_path: Path) -> None:
     assert (there.pki / "server" / "ca.key").read_text() == "de ca.key"
 
 
+@pytest.mark.usefixtures("quick")
+def test_keeps_the_key_of_the_package_mirror(home: Home, tmp_path: Path) -> None:
+    """No image could be built without it; another armored file is none of the cluster's."""
+    for name in ("pgdg-2027.asc", "signature.asc"):
+        (home.path / name).write_text(name)
+    there = Home(tmp_path / "là")
+    vault.restore(there, PHRASE, filled(home))
+
+    assert [path.read_text() for path in there.path.glob("*.asc")] == ["pgdg-2027.asc"]
+
+
 @pytest.mark.skipif(shutil.which("age") is None, reason="age n'est pas installé (apt install age)")
 def test_age_opens_it(home: Home, tmp_path: Path) -> None:
     """Where this project is not; it asks a terminal for the passphrase."""

@@ -12,6 +12,7 @@ from citadelle.clients import engine
 from citadelle.deploy import images
 from citadelle.deploy.images import freshness, image_build, indexes, package_source
 from citadelle.deploy.images.package_source import PackageSource
+from citadelle.model.validation import inventory_rules
 from tests.unit import factory
 
 DOCKERFILE = (images.SOURCES / "Dockerfile").read_text()
@@ -61,8 +62,22 @@ def test_key_is_refused(tmp_path, content):
         (tmp_path / "cle.asc").write_text(content)
     cluster = factory.cluster(Home(tmp_path), PG_PACKAGES="pgdg", PGDG_KEY="cle.asc")
 
-    with pytest.raises(CitadelleError, match="PGDG_KEY"):
+    with pytest.raises(CitadelleError, match=r"PGDG_KEY.*gpg --export --armor"):
         package_source.of(cluster, "base")
+
+
+@pytest.mark.parametrize(
+    ("key", "warned"),
+    [
+        *((key, False) for key in ("", "pgdg.asc", "./pgdg-2027.asc")),
+        *((key, True) for key in ("cle.asc", "cles/pgdg.asc", "/etc/pgdg.asc", "../pgdg.asc")),
+    ],
+)
+def test_key_that_nothing_keeps_is_told(key, warned):
+    """Otherwise its loss would only show on another workstation, or after a disaster."""
+    found = inventory_rules.warnings(factory.topology(PG_PACKAGES="pgdg", PGDG_KEY=key))
+
+    assert ["ni le coffre ni git" in one for one in found] == [True] * warned
 
 
 @pytest.mark.parametrize(

@@ -52,6 +52,16 @@ def test_clone_has_the_secrets_and_nothing_local(second, home, model, bob, monke
     assert "build/copie/id_ed25519 n'est pas chiffré" in encryption.commit_advice(second)
 
 
+def test_clone_has_the_key_of_the_package_mirror(second, home):
+    """Another armored file may be a private key."""
+    for name in ("pgdg.asc", "privee.asc"):
+        (home.path / name).write_text(name)
+    team.push(home)
+    team.git(second.path, "pull", "-q")
+
+    assert [path.name for path in second.path.glob("*.asc")] == ["pgdg.asc"]
+
+
 def test_changes_to_different_secrets_merge(second, home):
     """Each ciphertext has its own line."""
     one_secret.set_value(home, "APP_PASSWORD", NEW)

@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -63,6 +64,7 @@ def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
     _adopt(cluster, steps)
     made = [*images.WITH_POSTGRESQL] if anew else images.missing(cluster.topology)
     if made:
+        _warn_other_source(cluster)
         _make(cluster, steps, images.current_edition(), made, cache=not anew)
     if earlier:
         for kept in packages.keep_timescaledb(images.name(cluster.topology, "pg"), {*earlier}):
@@ -249,6 +251,24 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
         if mine not in present or origin != images.bundle_origin(mine):
             with steps.step(f"Image {stage}, du bundle"):
                 engine.images.derive(brought[stage], mine, {**_labels(cluster), "bundle": origin})
+
+
+def _warn_other_source(cluster: Cluster) -> None:
+    """Warn if the bundle is left unused because of PG_PACKAGES: offline, the build will fail."""
+    names = images.verified_ids()
+    brought = [
+        source
+        for source in ("debian", "pgdg")
+        if images.editions(
+            names, images.bundle_name("pod", "", replace(cluster.settings, pg_packages=source))
+        )
+    ]
+    if brought and cluster.settings.pg_packages not in brought:
+        console.print(
+            "  [yellow]![/] Les images du bundle viennent d'une autre source de paquets. Pour les "
+            f"employer, écrivez PG_PACKAGES={brought[0]} dans .env, puis relancez.",
+            soft_wrap=True,
+        )
 
 
 def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:

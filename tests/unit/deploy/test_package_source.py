@@ -2,16 +2,19 @@
 
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
+from unittest.mock import Mock
 
 import pytest
 
 from citadelle.apply import version_check
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import images
 from citadelle.deploy.images import freshness, image_build, indexes, package_source
 from citadelle.deploy.images.package_source import PackageSource
+from citadelle.model.validation import inventory_rules
 from tests.unit import factory
 
 DOCKERFILE = (images.SOURCES / "Dockerfile").read_text()
@@ -38,6 +41,20 @@ def test_source_names_the_images_and_the_mirror_does_not_name_a_bundle():
     assert images.bundle_name("pgbouncer") == debian != pgdg == mirror
 
 
+@pytest.mark.parametrize(("source", "told"), [("debian", True), ("pgdg", False)])
+def test_bundle_of_another_source_is_told(monkeypatch, capsys, source, told):
+    """The offline site would only learn that no mirror answers."""
+    name = images.bundle_name("pod", "20261230-0800", factory.topology(PG_PACKAGES="pgdg").settings)
+    monkeypatch.setattr(images, "verified_ids", lambda: {name: "sha256:0"})
+    monkeypatch.setattr(images, "known", lambda *_: set())
+    monkeypatch.setattr(image_build, "follow_edition", lambda _: None)
+    monkeypatch.setattr(image_build, "_make", Mock(side_effect=CitadelleError("aucun miroir")))
+    with pytest.raises(CitadelleError, match="aucun miroir"):
+        image_build.build(factory.cluster(PG_PACKAGES=source), Steps())
+
+    assert ("écrivez PG_PACKAGES=pgdg" in capsys.readouterr().out) is told
+
+
 @pytest.mark.parametrize(
     "variables",
     [
@@ -61,8 +78,22 @@ def test_key_is_refused(tmp_path, content):
         (tmp_path / "cle.asc").write_text(content)
     cluster = factory.cluster(Home(tmp_path), PG_PACKAGES="pgdg", PGDG_KEY="cle.asc")
 
-    with pytest.raises(CitadelleError, match="PGDG_KEY"):
+    with pytest.raises(CitadelleError, match=r"PGDG_KEY.*gpg --export --armor"):
         package_source.of(cluster, "base")
+
+
+@pytest.mark.parametrize(
+    ("key", "warned"),
+    [
+        *((key, False) for key in ("", "pgdg.asc", "./pgdg-2027.asc")),
+        *((key, True) for key in ("cle.asc", "cles/pgdg.asc", "/etc/pgdg.asc", "../pgdg.asc")),
+    ],
+)
+def test_key_that_nothing_keeps_is_told(key, warned):
+    """Otherwise its loss would only show on another workstation, or after a disaster."""
+    found = inventory_rules.warnings(factory.topology(PG_PACKAGES="pgdg", PGDG_KEY=key))
+
+    assert ["ni le coffre ni git" in one for one in found] == [True] * warned
 
 
 @pytest.mark.parametrize(

@@ -84,7 +84,8 @@ class Event:
         names = ("user", "dbname", "remote_host", "application_name")
         entry = self.entry | ({names[-1]: OPERATOR + self.operator} if self.operator else {})
         who = " ".join(str(entry.get(name, "-")) for name in names)
-        head = f"{self.moment.astimezone():%Y-%m-%d %H:%M:%S} {self.node} {who}"
+        # With its offset, this time means the same to `restore --to`, which reads TIME_ZONE.
+        head = f"{self.moment.astimezone().isoformat(' ', 'seconds')} {self.node} {who}"
         return (
             f"{printable(head)} : {self.kind} {printable(self.target)}\n    {printable(self.text)}"
         )

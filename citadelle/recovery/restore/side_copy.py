@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Callable
 from dataclasses import replace
@@ -180,9 +181,15 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
     if source.returncode or taken.returncode:
         engine.execute(copy_of(cluster).name, "touch", TABLE_FAILED)
         load_errors = taken.stderr.decode(errors="replace")
-        lines = (load_errors if taken.returncode else dump_errors).strip().splitlines()
+        cause = from_first_error(load_errors if taken.returncode else dump_errors)
         raise CitadelleError(
-            f"{table} n'est pas revenue : {lines[-1] if lines else 'sans raison'}\nLa copie "
+            f"{table} n'est pas revenue : {cause or 'sans raison'}\nLa copie "
             f"restaurée reste en marche, sur 127.0.0.1:{port(cluster)} : la même commande la "
             "réutilise pendant une heure ; « invoke restore.drop » la supprime."
         )
+
+
+def from_first_error(output: str) -> str:
+    """Return a client's error with its details, without the notices that came before it."""
+    found = re.search(r"^(ERROR|FATAL|\w+: error):", output, re.MULTILINE)
+    return output[found.start() if found else 0 :].strip()

@@ -46,3 +46,11 @@ def test_only_a_kept_state_takes_a_name_back() -> None:
     assert not one_database.is_kept(suffixed(long, "_avant_20261217_104100"), "é" * 30 + "a")
     with pytest.raises(CitadelleError, match="n'est pas l'état gardé"):
         one_database.revert(factory.cluster(), "dpi_avant_20261217_104100", pytest.fail)
+
+
+def test_table_failure_keeps_the_error_before_its_details():
+    """The last line alone would say only which row was being copied."""
+    error = "ERROR:  invalid input value for enum\nCONTEXT:  COPY patients, line 1"
+
+    assert side_copy.from_first_error(f"NOTICE:  rien\n{error}\n") == error
+    assert side_copy.from_first_error("Killed\n") == "Killed"

@@ -6,12 +6,14 @@ import io
 import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
 from citadelle.deploy import compose
+from citadelle.model.parsing import timestamps
 from citadelle.observe import journal, show, trail
 from tests.unit import factory
 
@@ -237,3 +239,11 @@ def test_operator_is_that_of_the_login() -> None:
     assert (signed.operator, other.operator) == ("al@poste", "")
     assert "[local] exploitant:al@poste : lecture" in str(signed)
     assert json.loads(signed.json)["operator"] == "al@poste"
+
+
+def test_printed_time_names_the_same_instant_to_a_restore():
+    """Whatever the workstation's time zone and TIME_ZONE are."""
+    day, clock, *_ = str(act(READ.format("SELECT 1", "<none>"))).split()
+    now = datetime.now(ZoneInfo("Indian/Reunion"))
+
+    assert timestamps.parse(f"{day} {clock}", now) == datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

@@ -171,6 +171,8 @@ def configuration(cluster: Cluster, node: str, *, copy: bool) -> dict[str, Any]:
     found["listen-client-urls"] = f"https://127.0.0.1:{s.etcd_client_port}"
     found["listen-metrics-urls"] = f"https://127.0.0.1:{s.etcd_metrics_port}"
     found["force-new-cluster"] = True
+    # The script's standard output carries etcd's responses, and nothing else.
+    found["log-outputs"] = ["stderr"]
     if copy:
         found["data-dir"] = "/tmp/data"  # noqa: S108  # the container's tmpfs
     return found

@@ -87,11 +87,9 @@ def test_every_secret_is_of_the_secret_kind() -> None:
     lent = [name for name, field in FIELDS.items() if field.metadata["kind"] == "password"]
     endings = ("_PASSWORD", "_KEY", "_TOKEN", "_SECRET")
 
-    # An access key names an account, as a user does.
-    assert {name for name in FIELDS if name.endswith(endings)} - {"BACKUP_S3_KEY"} == {
-        *SECRETS,
-        *lent,
-    }
+    # An access key names an account, as a user does; PGDG_KEY is the path of a public key.
+    public = {"BACKUP_S3_KEY", "PGDG_KEY"}
+    assert {name for name in FIELDS if name.endswith(endings)} - public == {*SECRETS, *lent}
 
 
 @pytest.mark.parametrize("show", [repr, str, "{}".format])

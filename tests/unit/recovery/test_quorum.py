@@ -53,8 +53,10 @@ def test_only_what_the_start_needs_differs() -> None:
 
     assert changed == {
         "force-new-cluster",
+        "log-outputs",
         *(f"listen-{who}-urls" for who in ("peer", "client", "metrics")),
     }
+    assert "stdout" not in found["log-outputs"]  # it carries the responses
 
 
 def test_a_rehearsal_has_its_own_data() -> None:

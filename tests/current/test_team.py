@@ -42,7 +42,7 @@ def run(home, who, *task, code=0, stdin=""):
 @pytest.fixture
 def copy(arena, tmp_path):
     """Yield a copy of the sandbox's files; the originals are applied again afterwards."""
-    home, found = arena.home, Home(tmp_path / "alice")
+    home, found = arena.home, Home(tmp_path / "clone-alice")
     for path in (*vault.contents(home).values(), home.applied, home.compose_env):
         target = found.path / path.relative_to(home.path)
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -82,7 +82,7 @@ def test_two_operators_on_two_clones(arena, copy, tmp_path, monkeypatch, capsys)
     with capsys.disabled():
         compare_status(arena.home, hers, alice)
     team.publish(hers, tmp_path / "origine")
-    his = team.clone(tmp_path / "origine", tmp_path / "bob")
+    his = team.clone(tmp_path / "origine", tmp_path / "clone-bob")
 
     # Alice replaces a password and every certificate's key. Bob is refused until he pulls.
     run(hers, alice, "secrets.set", "APP_PASSWORD", "--random", "rotate", "--certificates")

@@ -134,7 +134,11 @@ class Etcd:
     def _post(self, node: str, path: str, body: dict[str, object], token: str) -> dict[str, Any]:
         headers = {"Authorization": token} if token else {}
         response = self._request(node, "POST", f"/v3{path}", body=body, headers=headers)
-        answer: dict[str, Any] = response.json()
+        try:
+            answer: dict[str, Any] = response.json()
+        except ValueError as error:
+            # Such a member counts as one that does not answer, so the next one is asked.
+            raise httpx.DecodingError(str(error)) from error
         if response.status_code != httpx.codes.OK:
             raise EtcdError(str(answer.get("message", answer)))
         return answer

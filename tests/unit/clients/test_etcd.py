@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import base64
 
+import httpx
 import pytest
 
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import etcd, etcd_users
 from citadelle.clients.etcd import EtcdError
 from tests.unit import factory
@@ -71,3 +73,15 @@ def test_any_other_refusal_is_one() -> None:
     late = Late("etcdserver: permission denied")
     with pytest.raises(EtcdError, match="permission denied"):
         etcd_users._add(late, "/auth/user/add", {})  # type: ignore[arg-type]  # asked only
+
+
+def test_member_that_answers_without_json_is_skipped(monkeypatch):
+    """The next member is asked, and the operator gets a message if none is left."""
+    answers = {"etcd1": httpx.Response(503, text="busy"), "etcd2": httpx.Response(200, json={})}
+    client = object.__new__(etcd.Etcd)
+    client.nodes, client.token = tuple(answers), ""
+    monkeypatch.setattr(client, "_request", lambda node, *_, **__: answers[node])
+
+    assert client.call("/kv/range", {}) == {}
+    with pytest.raises(CitadelleError, match="Aucun membre etcd ne répond"):
+        client.call("/kv/range", {}, ("etcd1",))

@@ -177,7 +177,7 @@ def test_vanished_database_is_reported_and_not_made_anew(site):
     site.sql("ALTER DATABASE synapse RENAME TO egaree;")
 
     assert "« synapse » a disparu" in site.task("up")
-    assert "« synapse » a disparu" in site.task("status")
+    assert "« synapse » a disparu" in site.task("status", code=1)
     assert site.sql("SELECT 1 FROM pg_database WHERE datname = 'synapse';") == ""
     site.sql("ALTER DATABASE egaree RENAME TO synapse;")
 

@@ -164,7 +164,7 @@ def test_logs_reach_replaced_containers(scene: Scene) -> None:
     pooler = scene.task("logs", "--node", "pgbouncer1").splitlines()
 
     assert sum("process up: PgBouncer" in line for line in pooler) > 1
-    assert any("x\\n\\t2026-01-01" in line for line in pooler)
+    assert any("x\\n\t2026-01-01" in line for line in pooler)
     assert all(line.startswith("pgbouncer1  | ") and "\x1b" not in line for line in pooler)
     assert not any(line.startswith("pgbouncer1  | 2026-01-01") for line in pooler)
     assert "bootstrap from leader" in scene.task("logs", "--node", "pg3")

@@ -207,6 +207,11 @@ def library_names(value: str) -> tuple[str, ...]:
     for item in items:
         if not LIBRARY.fullmatch(item):
             raise ValueError(f"« {item} » refusé : un nom sans dossier ni « .so » (auto_explain)")
+    if "pgauditlogtofile" in items:
+        raise ValueError(
+            "retirez pgauditlogtofile, qui ôterait du journal les lignes de pgAudit : ni "
+            "« invoke trace » ni le collecteur ne les verraient plus"
+        )
     return items
 
 

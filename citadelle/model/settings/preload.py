@@ -11,7 +11,7 @@ from citadelle.model.settings import ALWAYS_PRELOADED, PRELOADED, Settings
 # (plpgsql, pg_trgm, PostGIS) are not listed: their settings work, like an application's own.
 PACKAGES = {
     **dict.fromkeys(("auth_delay", "auto_explain", "passwordcheck", "pg_prewarm"), ""),
-    **{name: name for name in ("credcheck", "pgauditlogtofile", "pglogical", "powa")},
+    **{name: name for name in ("credcheck", "pglogical", "powa")},
     **{
         name: name.replace("_", "-")
         for name in (

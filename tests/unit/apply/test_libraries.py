@@ -37,6 +37,7 @@ def test_order_on_nodes_and_copies():
     [
         ({"PG_PRELOAD": "$libdir/auto_explain"}, "sans dossier"),
         ({"PG_PRELOAD": "auto_explain.so"}, "sans dossier"),
+        ({"PG_PRELOAD": "auto_explain,pgauditlogtofile"}, "invoke trace"),
         ({"PG_SETTINGS": "shared_preload_libraries=auto_explain"}, "se règle par PG_PRELOAD"),
         ({"PG_PRELOAD": "credcheck", "PG_SETTINGS": "credcheck.password_valid_max=9"}, "expirent"),
     ],

@@ -14,7 +14,7 @@ from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, postgres
-from citadelle.clients.oneoff import disk_volumes
+from citadelle.clients.oneoff import disk_volumes, prune_guard
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers, delivery
@@ -133,6 +133,8 @@ def _delete_spools(whole: Cluster, left: Cluster) -> None:
     for machine in whole.topology.machines:
         store = disk_volumes.store(whole, machine)
         old = [v for v in store.locations() if v.startswith(SPOOL) and v not in kept]
+        # The container that guards against a prune references them too.
+        prune_guard.protect(whole, machine, but=[*map(store.name, old)])
         if unused := [v for v in old if not store.users(v)]:
             disk_volumes.delete(whole, machine, unused)
 

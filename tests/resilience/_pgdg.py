@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from email.utils import format_datetime
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from ipaddress import IPv4Network
 
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import SITE, home
@@ -84,7 +85,9 @@ def served(image):
     if not KEY.is_file():
         _fill(image)
     sign(datetime.now(UTC))
-    address = engine.api.inspect("network", "bridge")[0]["IPAM"]["Config"][0]["Gateway"]
+    bridge = engine.api.inspect("network", "bridge")[0]["IPAM"]["Config"][0]
+    # On its very first start, Docker does not record the gateway, which is the first address.
+    address = bridge.get("Gateway") or str(IPv4Network(bridge["Subnet"])[1])
     handler = partial(SimpleHTTPRequestHandler, directory=SERVED)
     with ThreadingHTTPServer((address, PORT), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()

@@ -164,13 +164,13 @@ def test_deliberate_pause_outlives_the_timers(run: Run, arena: Cluster) -> None:
         try:
             steady(resume_timer.LIMIT_SECONDS + MARGIN_SECONDS)
             kept = held(arena)
-            warned = json.loads(invoke(arena.home, "status", "--json").stdout)["warnings"]
+            told = json.loads(invoke(arena.home, "status", "--json").stdout)["problems"]
         finally:
             console.execute(f"RESUME {database}".encode())
     assert kept == [f"{PGBOUNCER[0]}/{database}"]
-    assert [line.partition(",")[0] for line in warned if "en pause" in line] == [
-        f"{PGBOUNCER[0]} : la base {database} est en pause"
-    ]
+    (problem,) = told
+    assert PGBOUNCER[0] in problem
+    assert f"base {database} : en pause (PAUSE)" in problem
 
 
 def test_long_transaction_makes_it_give_up(settled: Place, arena: Cluster) -> None:

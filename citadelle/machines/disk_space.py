@@ -29,6 +29,7 @@ class Space:
 def measure(machine: Machine, path: str) -> Space:
     """Return the file system of a path; raise CitadelleError if it cannot be measured."""
     quoted = shlex.quote(path)
+    # If df fails, its row is missing, and the message below says what to do.
     command = f"realpath -m -- {quoted}; df --output=used,avail,target -k -- {quoted} || true"
     output = ssh.run(machine, command, seconds=SECONDS)
     if not (row := ROW.search(output)):

@@ -34,7 +34,9 @@ def test_every_alert_has_its_check(cluster: Cluster) -> None:
         names = alerts.names(cluster)
         return ", ".join(n for n in names if _nagios.check(cluster, n) != _nagios.OK) or None
 
-    wait_until(firing, "Alertes éteintes", JUDGED_SECONDS)
+    # The logins that earlier stages had refused count for two minutes, plus one scrape.
+    refusals_seconds = 135
+    wait_until(firing, "Alertes éteintes", refusals_seconds + JUDGED_SECONDS)
 
 
 @nagios

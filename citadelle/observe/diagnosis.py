@@ -79,8 +79,6 @@ DAMAGED = re.compile(
 PGDATA = "/var/lib/citadelle/pgdata"
 
 QUERY_SECONDS, MAX_SHOWN = 6, 5
-# The verdict on health depends on this answer, so a busy primary gets longer.
-ACCESS_SECONDS = 30
 # This finds transactions with over 64 writing subtransactions: a standby that starts gets no
 # snapshot until they end.
 OVERFLOWED = """
@@ -313,7 +311,7 @@ def blocking_transactions(
 
 
 def accounts(
-    topology: Topology, leader: str | None
+    topology: Topology, leader: str | None, seconds: float = QUERY_SECONDS
 ) -> tuple[dict[str, access.Refusal] | None, list[str]]:
     """Return the databases that refuse their accounts, and warnings on passwords that expire.
 
@@ -323,9 +321,7 @@ def accounts(
         return {}, []
     s = topology.settings
     try:
-        output = postgres.run_sql(
-            topology, leader, EXPIRING + access.query(s), seconds=ACCESS_SECONDS
-        )
+        output = postgres.run_sql(topology, leader, EXPIRING + access.query(s), seconds=seconds)
     except CitadelleError:
         return None, []
     expiring, _, refusals = output.partition("\n")

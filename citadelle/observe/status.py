@@ -28,6 +28,8 @@ from citadelle.pki.site import activation
 
 # `observe` waits for this many readings at once.
 READERS = 6
+# The verdict on health depends on the primary's answer, so a busy one is asked again for this long.
+BUSY_PRIMARY_SECONDS = 30
 
 
 def health(cluster: Cluster, looked: containers.Observation | None = None) -> Status:
@@ -101,6 +103,9 @@ def observe(
     except CitadelleError as error:  # unreachable members are already reported
         blank = "authentication is not enabled" in str(error)
         keys, causes = etcd.Keys(), [diagnosis.ETCD_LOST] if blank else []
+    # A known cause, such as a locked catalog, is reported at once: the answer would wait for it.
+    if refused is None and not causes:
+        refused, expiring = diagnosis.accounts(cluster.topology, seen.leader, BUSY_PRIMARY_SECONDS)
     return replace(
         seen,
         seconds=seconds.result(),

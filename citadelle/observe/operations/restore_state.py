@@ -17,6 +17,8 @@ RECORD = f"{DATA}/restauration-inachevee"
 RESTORING, SETTLED, CANCELLING = "restoring", "settled", "cancelling"
 READ = f"[ ! -e {RECORD} ] || cat {RECORD}"
 PEEK_SECONDS = 6
+# A container starts slowly on a machine whose disk is busy with the restore.
+START_SECONDS = 30
 
 
 class Record(NamedTuple):
@@ -39,7 +41,7 @@ def read(cluster: Cluster) -> Record:
 
 
 def peek(cluster: Cluster) -> Record:
-    """Return the record for `status`: without privileges, and within a few seconds."""
+    """Return the record for `status`: without privileges, and within a time limit."""
     topology, name = cluster.topology, node(cluster)
     if any(one.running for one in engine.containers.find(topology.container(name))):
         output = engine.execute(topology.container(name), "sh", "-c", READ, seconds=PEEK_SECONDS)
@@ -47,7 +49,7 @@ def peek(cluster: Cluster) -> Record:
         image = topology.there(images.name(topology, "pg"), name)
         mounts = [Volume(_volume(cluster), DATA, read_only=True)]
         reader = Confined(image, user="postgres", mounts=mounts)
-        output = reader.run("sh", "-c", READ, seconds=PEEK_SECONDS)
+        output = reader.run("sh", "-c", READ, seconds=START_SECONDS)
     else:
         output = ""
     return _parse(output)

@@ -6,6 +6,7 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.machines.pooled_path import VARIABLE
+from citadelle.model.cluster import Cluster
 from tests.machines._cluster import BACK_SECONDS, invoke, primary
 from tests.operator import change_env
 
@@ -29,6 +30,7 @@ def await_path(cluster, ends):
 
 def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
     """The primary is on srv2, and haproxy1 shares srv1 with pg1, whose address it takes."""
+    cluster = Cluster.load(cluster.home)  # an earlier test may have replaced a machine
     topology, srv1 = cluster.topology, lab.hosts["srv1"]
     direct = tuple(str(topology.address(node, "pg")) for node in ("pg1", "pg2"))
     tunnel = (str(topology.address("pgbouncer1", "pool")), "127.0.0.1")
@@ -41,7 +43,8 @@ def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
     assert f"{VARIABLE}=direct" in invoke(cluster, "doctor")
 
     change_env(cluster.home, **{VARIABLE: "direct"})
-    rule = f"to {lab.hosts['srv3'].address} ipproto tcp dport {cluster.settings.pg_port} prohibit"
+    remote = topology.machine("pg3").address
+    rule = f"to {remote} ipproto tcp dport {cluster.settings.pg_port} prohibit"
     srv1.sh(f"ip rule add {rule}")
     try:
         assert "srv1 n'atteint pas le port" in " ".join(invoke(cluster, "up", code=2).split())

@@ -8,6 +8,7 @@ from ipaddress import IPv4Address
 from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools, vip
 from citadelle.model.network.flows import FLOWS, POOLED
 from citadelle.model.network.listeners import LISTENERS, Listener
+from citadelle.model.parsing import hba_lines
 from citadelle.model.parsing.variables import ALL_TABLES
 from citadelle.model.settings import preload, tuning
 from citadelle.model.topology import LOAD_BALANCERS, Topology, kept_logs
@@ -86,6 +87,11 @@ def _pg(topology: Topology, container: Container) -> dict[str, object]:
         "members": possible_names("pg"),
         "poolers": topology.tunnelled_addresses(),
         "balancers": topology.balancer_addresses(),
+        "pooled_extra": hba_lines.for_balancers(
+            topology.settings.pg_hba_extra,
+            [topology.address(node, "pool") for node in topology.pgbouncer],
+            topology.balancer_addresses(),
+        ),
         "pool": topology.subnets["pool"],
         "sync_priority": topology.sync_priority(container.node),
         "priority": topology.priority(container.node),

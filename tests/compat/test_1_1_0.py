@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from secrets import token_hex
 from types import SimpleNamespace
 
 import psycopg
@@ -10,8 +11,11 @@ import pytest
 from citadelle.base.workspace import ROOT, version
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import accounts
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.variables import Secret
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+from tests.operator import change_env
 
 RELEASE, VERSION = "c0089a3", "1.1.0"
 NOT_PRODUCT = ("tests", "docs", ".ci", "*.md")
@@ -46,6 +50,24 @@ def described(described):
     return described
 
 
+def admit_by_extra_lines(old, cluster, leader):
+    """Let an undeclared role through the poolers, as the release's manual says."""
+    password, database = token_hex(16), cluster.settings.app_database
+    postgres.run_sql(
+        cluster.topology,
+        leader,
+        f"CREATE ROLE rapports LOGIN PASSWORD '{accounts.verifier('rapports', password)}';"
+        f"GRANT CONNECT ON DATABASE {database} TO rapports;",
+    )
+    line = f"hostssl {database} rapports {{}} scram-sha-256 clientcert=verify-ca"
+    lines = (line.format(cluster.topology.address(one, "pool")) for one in cluster.pgbouncer)
+    change_env(old.home, PG_HBA_EXTRA=";".join(lines))
+    old.invoke("up")
+    login = {"app_user": "rapports", "app_password": Secret(password)}
+    assert sql(old.home, "SELECT current_user", **login) == ("rapports",)
+    return login
+
+
 @pytest.fixture(scope="module")
 def before(old, new, tmp_path_factory):
     """What the release stored, on two timelines; the cluster is then upgraded."""
@@ -54,11 +76,14 @@ def before(old, new, tmp_path_factory):
     sql(home, ACTS, **owner)
     account(old, "ancien")
     cluster = Cluster.load(home)
-    postgres.run_sql(cluster.topology, Patroni(cluster).require_leader(), BY_HAND)
+    leader = Patroni(cluster).require_leader()
+    postgres.run_sql(cluster.topology, leader, BY_HAND)
+    undeclared = admit_by_extra_lines(old, cluster, leader)
     old.invoke("db.dump", "DPI-Prod", "--create", f"--to={dump}")
     old.invoke("backup", "switchover")
     sql(home, WRITE)
     found = SimpleNamespace(owner=owner, guest=guest, dump=dump, secrets=secrets(home))
+    found.undeclared = undeclared
     found.rows, found.moment = sql(home, READ), now(home)
     found.said = new.invoke("certs", "up")
     return found
@@ -102,6 +127,12 @@ def test_declared_keys_hold(new, before, service):
     assert sql(new.home, "SHOW work_mem", service, **before.guest) == ("7MB",)
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
         sql(new.home, "SELECT FROM public.actes", service, **before.guest)
+
+
+@pytest.mark.parametrize("service", ["pooled", "pooled_session"])
+def test_extra_lines_for_the_poolers_hold(new, before, service):
+    """PostgreSQL now sees those connections at the address of a load balancer."""
+    assert sql(new.home, "SELECT current_user", service, **before.undeclared) == ("rapports",)
 
 
 def test_session_state_is_still_allowed(new, before):

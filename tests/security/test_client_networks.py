@@ -30,7 +30,7 @@ ROLE = "rapports"
 QUERY = "SELECT client_addr, usename FROM pg_stat_activity WHERE pid = pg_backend_pid()"
 # Last bytes of two client machines, on either side of the network's border.
 INSIDE, OUTSIDE = 130, 140
-LOG_SECONDS = 10.0
+LOG_SECONDS, RETRY_SECONDS = 10.0, 30.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -144,6 +144,29 @@ def test_pgbouncer_s_log_names_the_client(opened: Opened) -> None:
     assert answer.row in seen, answer.refusal
     wanted = f"{s.app_database}/{s.app_user}@{source}:"
     _await_log(opened.cluster.topology, (pooler,), lambda line: wanted in line)
+
+
+def test_role_passes_the_poolers_only_with_a_line_for_them(opened: Opened) -> None:
+    """Its own network's line is not enough, since PostgreSQL does not see a pooler's client."""
+    cluster, topology = opened.cluster, opened.cluster.topology
+    s, source = cluster.settings, address(topology, INSIDE)
+
+    def ask(pooler):
+        login = {"user": ROLE, "password": opened.password}
+        return _client.ask(cluster, source, pooler, s.pgbouncer_port, QUERY, **login)
+
+    assert "pg_hba.conf rejects connection" in ask(PGBOUNCER[0]).refusal
+
+    line = f"hostssl {s.app_database} {ROLE} {{}} scram-sha-256 clientcert=verify-ca"
+    lines = [line.format(topology.address(pooler, "pool")) for pooler in PGBOUNCER]
+    apply(cluster, PG_HBA_EXTRA=";".join([*s.pg_hba_extra, *lines]))
+    seen = [[str(one), ROLE] for one in topology.balancer_addresses()]
+    for pooler in PGBOUNCER:  # one that has just been refused waits before it logs in again
+        wait_until(
+            lambda pooler=pooler: None if (got := ask(pooler)).row in seen else str(got),
+            f"{ROLE} par {pooler}",
+            RETRY_SECONDS,
+        )
 
 
 def test_pooler_s_console_is_closed_to_other_machines(opened: Opened) -> None:

@@ -6,8 +6,8 @@ A rule must require TLS and strong authentication (PostgreSQL 17 manual, 20.1 an
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
-from ipaddress import IPv4Network
+from collections.abc import Collection, Iterable
+from ipaddress import IPv4Address, IPv4Network
 
 # These are keywords of pg_hba.conf or of GRANT, so they cannot be names.
 KEYWORDS = frozenset(
@@ -24,6 +24,28 @@ def parse(value: str) -> tuple[str, ...]:
     """Parse semicolon-separated rules; raise ValueError, in French, for a weak or invalid one."""
     found = (" ".join(line.split()) for line in value.split(";"))
     return tuple(_line(line) for line in found if line)
+
+
+def for_balancers(
+    lines: Iterable[str], poolers: Collection[IPv4Address], balancers: Collection[IPv4Address]
+) -> list[str]:
+    """Return each rule that covers a pooler, rewritten for the load balancers' addresses.
+
+    PostgreSQL sees a pooler at one of those when its connection skips the tunnel. A load balancer
+    must not get in by itself, so these rules always ask for a certificate.
+    """
+    found = []
+    for line in lines:
+        kind, databases, users, network, method, *options = line.split(" ")
+        if network != "all" and not any(pooler in IPv4Network(network) for pooler in poolers):
+            continue
+        if not options and method != "reject":
+            options = ["clientcert=verify-full" if method == "cert" else "clientcert=verify-ca"]
+        found += [
+            " ".join([kind, databases, users, f"{address}/32", method, *options])
+            for address in balancers
+        ]
+    return found
 
 
 def _line(line: str) -> str:

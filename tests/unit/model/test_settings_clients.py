@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 
+from ipaddress import IPv4Address
+
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.model.env import env_file
+from citadelle.model.parsing import hba_lines
 from tests.unit import factory
 
 LINE = "hostssl app rapports 192.0.2.0/24 scram-sha-256"
@@ -27,6 +30,30 @@ LINE = "hostssl app rapports 192.0.2.0/24 scram-sha-256"
 def test_lines_are_kept_in_order(lines: tuple[str, ...]) -> None:
     """The first line that matches decides."""
     assert env_file.parse(factory.env(PG_HBA_EXTRA=" ; ".join(lines))).pg_hba_extra == lines
+
+
+@pytest.mark.parametrize(
+    ("rule", "repeated"),
+    [
+        ("192.0.2.0/24 scram-sha-256", "scram-sha-256 clientcert=verify-ca"),
+        (
+            "192.0.2.7/32 scram-sha-256 clientcert=verify-full",
+            "scram-sha-256 clientcert=verify-full",
+        ),
+        ("192.0.2.8/32 cert", "cert clientcert=verify-full"),
+        ("all reject", "reject"),
+        ("192.0.2.9/32 scram-sha-256", None),
+        ("198.51.100.0/24 scram-sha-256", None),
+    ],
+)
+def test_line_for_a_pooler_holds_at_the_load_balancers(rule, repeated):
+    """Never without a certificate; a line that covers only the load balancer opens nothing."""
+    poolers = [IPv4Address("192.0.2.7"), IPv4Address("192.0.2.8")]
+    lines = hba_lines.parse(f"hostssl app rapports {rule}")
+
+    found = hba_lines.for_balancers(lines, poolers, [IPv4Address("198.51.100.1")])
+
+    assert found == ([f"hostssl app rapports 198.51.100.1/32 {repeated}"] if repeated else [])
 
 
 def test_address_gets_its_length() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
-
 from ipaddress import IPv4Address
 
 import pytest

@@ -39,7 +39,7 @@ def rotate(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
 ) -> None:
-    """Remplacer secrets et autorités, sans erreur pour les clients du pooler.
+    """Remplacer les secrets et les autorités d'un cluster en service.
 
     Sans option : où en est chaque autorité. Exemple : invoke rotate --authority server
     """

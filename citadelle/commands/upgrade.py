@@ -58,7 +58,7 @@ def upgrade(
     back: bool = False,
     yes: bool = False,
 ) -> None:
-    """Changer de version majeure de PostgreSQL, sans erreur pour les clients du pooler.
+    """Changer de version majeure de PostgreSQL ; les sessions directes sont coupées.
 
     Exemples : invoke upgrade --to 18 --rehearse, puis invoke upgrade --to 18
     """

@@ -202,11 +202,12 @@ def _fast_failover(status: Status) -> str:
     if any(member.alarm for member in status.etcd):
         return "Aucune bascule tant qu'etcd n'écrit pas."
     if status.failover_candidates:
-        return (
-            f"Surveille le primaire, prêt à lui succéder : {', '.join(status.failover_candidates)}."
-        )
+        return f"Prêt pour un failover rapide : {', '.join(status.failover_candidates)}."
     why = "" if s.succession_seconds else " (SUCCESSION_SECONDS=0)"
-    return f"Personne ne surveille le primaire{why} : muet, il coûterait {s.patroni_ttl} s."
+    return (
+        f"Aucun réplica n'est prêt pour un failover rapide{why} : si le primaire ne répond plus, "
+        f"le failover attendra la fin de son bail, soit {s.patroni_ttl} s au plus."
+    )
 
 
 def _red_unless(good: bool, word: str) -> str:

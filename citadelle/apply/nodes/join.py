@@ -61,7 +61,10 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
         CitadelleError: naming what did not start; what has started keeps running.
     """
     if replaced := _replaces_lost(cluster, new):
-        console.print(f"{replaced} renaît sur d'autres machines ; ensuite : « invoke switchover ».")
+        console.print(
+            f"{replaced} est réinstallé sur d'autres machines. Lancez ensuite "
+            "« invoke switchover »."
+        )
         # Forget the takeover now, so that an interrupted run resumes like any other start.
         dr_state.forget(cluster.home)
     else:

@@ -145,8 +145,8 @@ def _require_reachable(cluster: Cluster) -> None:
     if away := [node for node in nodes if seen[topology.services(node)[0]] in gone]:
         raise CitadelleError(
             f"{', '.join(away)} : machine muette ou vide, rien n'a été changé. Rallumez-la et "
-            "rétablissez son lien. Si elle ne revient pas, le centre renaît sur des machines "
-            "neuves : docs/machines.md."
+            "rétablissez son lien. Si elle ne revient pas, réinstallez le centre sur des machines "
+            "neuves : docs/deux-centres.md."
         )
     dedicated = [node for node in map(node_of, paths(topology)) if node in nodes]
     for machine in dict.fromkeys(map(topology.machine, dedicated)):
@@ -154,8 +154,8 @@ def _require_reachable(cluster: Cluster) -> None:
             if node_of(volume) in nodes:
                 raise CitadelleError(
                     f"Le disque {place} ({machine.name}) n'est pas monté, ou n'a plus {volume}. "
-                    "Rien n'a été changé : montez-le, puis relancez. S'il est perdu, le centre "
-                    "renaît sur des machines neuves : docs/machines.md."
+                    "Rien n'a été changé : montez-le, puis relancez. S'il est perdu, réinstallez "
+                    "le centre sur des machines neuves : docs/deux-centres.md."
                 )
 
 

@@ -21,6 +21,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import access, declared, drift, role_settings, state
 from citadelle.databases.drift import internal
+from citadelle.databases.drift.expected import READER_COMMENT
 from citadelle.deploy import render
 from citadelle.model.drift import Drift, Repair
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
@@ -32,7 +33,6 @@ from citadelle.model.topology import Topology
 PATRONI_ROLES = ("postgres", "replicator", "rewind")
 OWN_ROLES = ("app", "monitoring", "pgbouncer_auth")
 # The role comment that identifies a read-only account as created by Citadelle.
-READER_COMMENT = "Citadelle : compte de lecture"
 # Keeps a verifier out of pg_stat_activity and out of the slow-query log.
 # credcheck, if PG_PRELOAD names it, would refuse a verifier; otherwise that setting does nothing.
 HIDE_FROM_LOGS = (

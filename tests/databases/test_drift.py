@@ -8,9 +8,10 @@ import pytest
 
 from citadelle.audit.controls import roles
 from citadelle.base.progress import wait_until
-from citadelle.clients import pgbouncer
+from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import drift
+from citadelle.databases.drift.expected import DUMP_ROLE_COMMENT
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Effect, Repair
 from tests.operator import invoke
@@ -209,6 +210,60 @@ def test_role_that_an_extra_rule_admits_is_no_drift(site):
     assert [one.title for one in drift.read(topology, site.leader)] == [
         "base archives, droit CONNECT de etl"
     ]
+
+
+@pytest.mark.parametrize("day", ["9999-12-31", "1969-12-30"])
+def test_extreme_end_of_password_is_no_drift(site, day):
+    """Some sites write the last day of the calendar for a password that never ends."""
+    try:
+        site.apply(f"{FILE}  durable: {{databases: {{dpi: connect}}, expires: {day}}}\n")
+        assert found(site) == []
+    finally:
+        site.apply(FILE)
+
+
+def test_declared_role_of_a_dump_keeps_its_tables_for_the_owner(site):
+    """No other account may be a member of it."""
+    site.sql(f"CREATE ROLE chargeur; COMMENT ON ROLE chargeur IS '{DUMP_ROLE_COMMENT}';")
+    site.sql("GRANT chargeur TO dpi;")
+    try:
+        site.apply(f"{FILE}  chargeur: {{databases: {{dpi: connect}}}}\n")
+        site.sql("GRANT chargeur TO stat;")
+        assert [(one["name"], one["attribute"]) for one in found(site)] == [
+            ("stat", "membre de chargeur")
+        ]
+    finally:
+        site.sql("REVOKE chargeur FROM dpi, stat;")
+        site.apply(FILE)
+
+
+def test_extra_accounts_outlive_their_database_without_drift(site):
+    """Their owner stays declared."""
+    try:
+        site.apply(FILE.replace("databases:\n", "databases:\n  passage: {}\n", 1))
+        site.task("db.password", "passage", "--second")
+        site.task("db.password", "passage", "--reader")
+        site.apply(f"{FILE}  passage: {{databases: {{dpi: connect}}}}\n")
+        assert found(site) == []
+    finally:
+        site.apply(FILE)
+
+
+def test_system_grant_fails_the_audit_only_if_it_widens(site):
+    """Everybody may read pg_stat_activity already; dumps carry such grants."""
+
+    def faults():
+        return postgres.run_sql(
+            site.cluster.topology, site.leader, roles.SYSTEM_GRANTS, database="dpi"
+        ).splitlines()
+
+    on = "SELECT ON pg_stat_activity, pg_statistic"
+    postgres.run_sql(site.cluster.topology, site.leader, f"GRANT {on} TO stat;", database="dpi")
+    try:
+        assert faults() == ["pg_statistic : SELECT à stat"]
+    finally:
+        order = f"REVOKE {on} FROM stat;"
+        postgres.run_sql(site.cluster.topology, site.leader, order, database="dpi")
 
 
 def test_another_change_reopens_nothing(site):

@@ -134,8 +134,9 @@ WHERE d.rolname = '{DBA}' AND NOT r.rolsuper AND pg_has_role(r.oid, d.oid, 'MEMB
 """  # noqa: S608  # a constant
 
 
-# This lists the privileges on PostgreSQL's own functions and tables that initdb did not give. PG-44
-# reads those of `postgres`. pgAudit's role is given some, which only make their use audited.
+# This lists the privileges on PostgreSQL's own functions and tables that initdb gave neither to
+# that role nor to PUBLIC (0). PG-44 reads those of `postgres`. pgAudit's role is given some, which
+# only make their use audited.
 SYSTEM_GRANTS = """
 SELECT name || ' : ' || privilege_type || ' à '
     || coalesce(pg_get_userbyid(nullif(grantee, 0)), 'PUBLIC')
@@ -146,7 +147,7 @@ FROM (SELECT oid::regprocedure::text, tableoid, oid, proacl, acldefault('f', pro
     LEFT JOIN pg_init_privs ON (classoid, objoid, objsubid) = (class, oid, 0), aclexplode(acl) a
 WHERE current_database() <> 'postgres' AND grantee NOT IN (10, 'citadelle_audit'::regrole::oid)
 AND NOT EXISTS (SELECT FROM aclexplode(coalesce(initprivs, usual)) i
-    WHERE (i.grantee, i.privilege_type) = (a.grantee, a.privilege_type));
+    WHERE i.grantee IN (0, a.grantee) AND i.privilege_type = a.privilege_type);
 """
 
 

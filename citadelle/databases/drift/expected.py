@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from citadelle.databases.drift import internal
-from citadelle.databases.drift.live import YES, Fact, Facts, Live, Topic, setting_value
+from citadelle.databases.drift.live import LAST_EXPIRY, YES, Fact, Facts, Live, Topic, setting_value
 from citadelle.databases.state import DATABASE, ROLE, Key, Spec
 from citadelle.model.catalog import (
     DBA,
@@ -31,6 +31,8 @@ PRIVILEGES = {
 TEMPORARY_PREFIX = "citadelle_load"
 # The comment of a role that `db.load` made for a dump's objects; the owner is a member of it.
 DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
+# The comment of the account that `db.password --reader` made.
+READER_COMMENT = "Citadelle : compte de lecture"
 
 
 @dataclass
@@ -92,12 +94,19 @@ class Expected:
         group = fact.detail
         if group not in self.live.roles or group.startswith(TEMPORARY_PREFIX):
             return False
+        from_dump = self.live.roles[group] == DUMP_ROLE_COMMENT
+        # An owner reaches a dump's tables through such a role, even once that role is declared.
+        if from_dump and fact not in self.facts and self._is_owner(fact.role):
+            return False
         if group in self.roles or group.startswith("pg_"):
             return True
-        if self.live.roles[group] == DUMP_ROLE_COMMENT:
+        if from_dump:
             return False
         # A membership between undeclared roles matters only to one that can log in.
         return fact.role in self.roles or Fact(Topic.LOGIN, fact.role) in self.live.facts
+
+    def _is_owner(self, role: str) -> bool:
+        return any(profile is Profile.OWNER for _, profile in self.opens.get(role, ()))
 
     def _grant(self, role: str, database: str, profile: Profile, *, required: bool) -> None:
         for privilege in PRIVILEGES[profile]:
@@ -140,8 +149,7 @@ class Expected:
         self.roles.add(name)
         if not (spec.get("group") or spec.get("locked")):
             self._login(name, opened=bool(spec.get("ldap")) or name == self.s.app_user)
-        end = spec.get("expires") and str(int(datetime.fromisoformat(spec["expires"]).timestamp()))
-        self.facts[Fact(Topic.EXPIRY, name)] = end or ""
+        self.facts[Fact(Topic.EXPIRY, name)] = _expiry(spec.get("expires"))
         self.facts[Fact(Topic.ROLE_LIMIT, name)] = spec.get("connection_limit", "")
         self.facts |= self._settings(name, "", spec)
         for group in spec.get("member_of", ()):
@@ -176,10 +184,14 @@ class Expected:
     def _extra_accounts(self, owner: str, spec: Spec) -> None:
         """Expect the second and the read-only account of an owner, if `db.password` made them."""
         second, reader = (suffixed(owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX))
-        if not (owner in self.opens or spec.get("removed")):
-            return
+        # They outlive the database of an owner that stays declared.
+        marked = {
+            second: self.live.facts.get(Fact(Topic.SETTING, second, detail="role")) == owner,
+            reader: self.live.roles.get(reader) == READER_COMMENT,
+        }
+        owns = owner in self.opens or spec.get("removed")
         for name in {second, reader} & self.live.roles.keys():
-            if (ROLE, name) in self.specs:
+            if (ROLE, name) in self.specs or not (owns or marked[name]):
                 continue
             self.roles.add(name)
             if not spec.get("locked"):
@@ -218,3 +230,10 @@ class Expected:
         for one in family:
             family += [m.role for m in memberships if m.detail == one and m.role not in family]
         return family
+
+
+def _expiry(date: str | None) -> str:
+    """Return a declared end of password in seconds, within the bounds of the live value."""
+    if not date:
+        return ""
+    return str(min(max(int(datetime.fromisoformat(date).timestamp()), 0), LAST_EXPIRY))

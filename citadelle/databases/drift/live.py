@@ -51,6 +51,8 @@ class Fact(NamedTuple):
 
 
 Facts = dict[Fact, str]
+# Later dates compare equal to this one, in the year 9892: Python has no year 10000.
+LAST_EXPIRY = 250_000_000_000
 
 # The superuser's own grants are left out. An object of pg_catalog is compared with the privileges
 # that initdb gave it. A role that is NOINHERIT gets its memberships without inheritance by default.
@@ -84,7 +86,7 @@ WITH object (name, owner, acl, initial) AS (
     ('login', '', CASE WHEN rolcanlogin THEN '{YES}' END),
     ('role_limit', '', nullif(rolconnlimit, -1)::text),
     ('expiry', '', CASE WHEN rolvaliduntil < 'infinity'
-      THEN floor(least(greatest(extract(epoch FROM rolvaliduntil), 0), 2.5e11))::text END),
+      THEN floor(least(greatest(extract(epoch FROM rolvaliduntil), 0), {LAST_EXPIRY}))::text END),
     ('power', 'SUPERUSER', CASE WHEN rolsuper THEN '{YES}' END),
     ('power', 'CREATEROLE', CASE WHEN rolcreaterole THEN '{YES}' END),
     ('power', 'CREATEDB', CASE WHEN rolcreatedb THEN '{YES}' END),

@@ -101,12 +101,17 @@ def test_renamed_application_finds_its_schema_and_settings(site, former, load):
 def test_a_script_is_run_on_request_by_the_owner(site, load):
     """Whole or not at all."""
     script = b"/* l'editeur; */ create table t as select current_user::text as nom"
+    watcher = site.cluster.settings.monitoring_user
+    script += f";\nGRANT SELECT ON t TO {watcher};\nGRANT INSERT ON t TO pg_monitor;\n".encode()
 
     assert "--script" in load(script, code=2)
     assert "sans COMMIT" in load(b"begin;" + script, "--script", code=2)
     load(script, "--script", "--base", "editeur")
 
     assert site.run("editeur", "editeur", "TABLE t") == [("editeur",)]
+    for role, right in ((watcher, "SELECT"), ("pg_monitor", "INSERT")):
+        asked = f"SELECT has_table_privilege('{role}', 't', '{right}')"
+        assert site.run("editeur", "editeur", asked) == [(True,)]
     assert site.sql("SELECT datname FROM pg_database WHERE datname = 'x';") == ""
 
 

@@ -450,7 +450,7 @@ class LoadJob:
         ) - merged
         if given := sorted(merged & found.owners - ours):
             self.notes.append(f"Ce qui était à {', '.join(given)} est à {owner}.")
-        if lost := sorted(ignored & ours - {"citadelle_audit", DBA}):
+        if not found.script and (lost := sorted(ignored & ours - {"citadelle_audit", DBA})):
             self.notes.append(f"Les rôles du cluster ne reçoivent rien : {', '.join(lost)}.")
         new = {*(named - ours - ignored), owner} - there.keys()
         if brought := sorted(new - {owner}):

@@ -138,7 +138,8 @@ class Rewriter:
                 yield item
             elif not isinstance(item, Comment):
                 number += 1
-                if item.text.startswith("INSERT "):
+                # A script's grant to a cluster role is played as written, with the owner's rights.
+                if item.text.startswith("INSERT ") or (self.script and self._for_ignored(item)):
                     yield Step(number, item)
                 elif self._needless(item) or self._defer_publication(item):
                     continue
@@ -243,6 +244,10 @@ class Rewriter:
             if one.text.startswith("CREATE "):
                 return not self.script or found[1] == "SERVER"
             return found[1] != "SCHEMA" and not (self.script and one.text.startswith("ALTER EXT"))
+        return self._for_ignored(one)
+
+    def _for_ignored(self, one: Statement) -> bool:
+        """Tell whether a statement changes the privileges of a role that a dump gives nothing."""
         found = one.match(dump_survey.GRANTEE)
         return bool(found and one.name(found) in self.roles.ignored)
 

@@ -53,11 +53,12 @@ REFUSED = {
     r"|debug_print_\w+|pg_stat_statements\.track_utility": (
         "les mots de passe du cluster pourraient être écrits (voyez log_min_duration_statement)"
     ),
-    r"search_path|role|session_(authorization|replication_role)|default_transaction_read_only"
+    r"search_path|role|session_authorization|default_transaction_read_only"
     r"|transaction_(isolation|read_only|deferrable)|client_encoding|intervalstyle|exit_on_error"
     r"|standard_conforming_strings|quote_all_identifiers": (
         "il changerait aussi les sessions du cluster ; donnez-le au rôle (ALTER ROLE … SET)"
     ),
+    "session_replication_role": "il désactiverait les déclencheurs et les clés étrangères",
 }
 # These settings are allowed, except for the values that match the pattern.
 REFUSED_VALUES = {

@@ -16,3 +16,7 @@ machines:
       etcd3: {}, pg3: {priority: 10}, haproxy2: {}, pgbouncer2: {}, backup1: {},
       watch1: {}}}
 """
+# A fourth machine, without PostgreSQL.
+ENTRIES = """\
+  srv4: {ssh: srv4, address: 198.18.0.14, datacenter: dc1, nodes: {haproxy3: {}, pgbouncer3: {}}}
+"""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 
 import psycopg
@@ -107,11 +107,13 @@ def wait_endpoints(cluster: Cluster, trouble: str = "") -> None:
         console.print(f"[yellow]⚠[/] {plain(text)}", soft_wrap=True)
 
 
-def wait_healthy(cluster: Cluster, seconds: float = HEALTH_SECONDS) -> None:
-    """Wait until the cluster's status reports no problem."""
+def wait_healthy(
+    cluster: Cluster, seconds: float = HEALTH_SECONDS, but: Collection[str] = ()
+) -> None:
+    """Wait until the cluster's status reports no problem; ``but`` need not run."""
 
     def missing() -> str | None:
-        return "; ".join(status.health(cluster).problems()) or None
+        return "; ".join(status.health(cluster).problems(but)) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
     # No progress marks here: a caller that starts a clone follows it with `wait_replicas`.

@@ -32,7 +32,6 @@ from citadelle.model.topology import Topology
 # Roles that Patroni makes at bootstrap; here only their passwords are kept up to date.
 PATRONI_ROLES = ("postgres", "replicator", "rewind")
 OWN_ROLES = ("app", "monitoring", "pgbouncer_auth")
-# The role comment that identifies a read-only account as created by Citadelle.
 # Keeps a verifier out of pg_stat_activity and out of the slow-query log.
 # credcheck, if PG_PRELOAD names it, would refuse a verifier; otherwise that setting does nothing.
 HIDE_FROM_LOGS = (

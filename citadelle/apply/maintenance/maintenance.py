@@ -26,6 +26,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.ssh import Sudo
 from citadelle.machines import survey
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import kept_logs
 from citadelle.model.topology.inventory import Machine
 from citadelle.observe import alerts, operations, probe, routes, status
 from citadelle.observe.operations import maintenance_state
@@ -258,8 +259,10 @@ def resume(operation: OperationContext, state: Maintenance) -> None:
         for node in cluster.pg:
             if not topology.sync_priority(node):
                 node_maintenance.allow_synchronous(cluster, node, allowed=False)
+    if later := kept_logs.not_created(topology, seen.containers):
+        operation.notes.append(f"Il manque {', '.join(later)} : lancez « invoke certs up ».")
     with operation.steps.step(f"{name} de retour, cluster sain"):
-        readiness.wait_healthy(cluster, BACK_SECONDS)
+        readiness.wait_healthy(cluster, BACK_SECONDS, later)
     if topology.is_remote(leader := Patroni(cluster).require_leader()):
         operation.notes.append(
             f"Le primaire, {leader}, est distant : « invoke switchover » le ramène."

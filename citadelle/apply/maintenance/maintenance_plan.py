@@ -8,7 +8,7 @@ from dataclasses import replace
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.rollout import EFFECTS, VIP_MOVES, WRITERS_CUT
 from citadelle.model.network import vip
-from citadelle.model.topology import Topology
+from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.inventory import kind_of
 from citadelle.observe.operations.maintenance_state import nodes_of
 from citadelle.observe.snapshot import NO_STANDBY, Status
@@ -50,7 +50,8 @@ def problems_elsewhere(seen: Status, machine: str) -> list[str]:
     """Return the cluster's problems, except those caused by this machine's absence."""
     nodes = nodes_of(seen.topology, machine)
     alone = [NO_STANDBY] if len({*seen.topology.pg} - {*nodes}) == 1 else []
-    return [one for one in seen.problems() if not one.startswith((f"{machine} :", *nodes, *alone))]
+    found = seen.problems(kept_logs.not_created(seen.topology, seen.containers))
+    return [one for one in found if not one.startswith((f"{machine} :", *nodes, *alone))]
 
 
 def substitute_standbys(topology: Topology, machine: str) -> list[str]:

@@ -67,7 +67,7 @@ def _stop(topology: Topology, names: Sequence[str]) -> None:
 
 def restore_policies(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
     """Restore the restart policies of these nodes' containers."""
-    for name in (name for node in nodes for name in topology.services(node)):
+    for name in _existing(topology, nodes):
         policy = saved.get(name, "unless-stopped")
         engine.containers.set_restart_policy(policy, topology.container(name))
 
@@ -75,8 +75,14 @@ def restore_policies(topology: Topology, saved: dict[str, str], *nodes: str) -> 
 def lift(topology: Topology, saved: dict[str, str], *nodes: str) -> None:
     """Restore the restart policies of these nodes' containers, and start them."""
     restore_policies(topology, saved, *nodes)
-    for name in (name for node in nodes for name in topology.services(node)):
+    for name in _existing(topology, nodes):
         engine.containers.start(topology.container(name))
+
+
+def _existing(topology: Topology, nodes: Iterable[str]) -> list[str]:
+    """Return these nodes' containers in start order, except those that `up` has yet to add."""
+    names = (name for node in nodes for name in topology.services(node))
+    return [name for name in names if engine.containers.find(topology.container(name))]
 
 
 def _nodes(topology: Topology) -> tuple[str, ...]:

@@ -11,12 +11,8 @@ from citadelle.model.env import env_file
 from citadelle.model.network.firewall import open_ports
 from citadelle.model.topology import Topology, inventory, kept_logs
 from citadelle.model.topology.certificate_specs import certificates
-from tests.several import SEVERAL
+from tests.several import ENTRIES, SEVERAL
 from tests.unit import factory
-
-ENTRIES = """\
-  srv4: {ssh: srv4, address: 198.18.0.14, datacenter: dc1, nodes: {haproxy3: {}, pgbouncer3: {}}}
-"""
 
 
 def test_one_machine_needs_no_other_keeper() -> None:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from citadelle import pki
 from citadelle.apply import bootstrap, executor
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.nodes.join import with_nodes, without
@@ -44,6 +45,8 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
     steps, whole = Steps(), _with_node(cluster, node)
     if kind_of(node) == "etcd":
         etcd_member.ensure_listed_leader(cluster)
+    # The log keeper of its machine may move to another node, which has no certificate for it yet.
+    pki.issue_missing(cluster, "syslog")
     with steps.step(f"Rien ne dépend de {node}"):
         executor.require_rolling(executor.prepare(cluster, strays=True))
         if reasons := list(_reasons(whole, node)):

@@ -1,0 +1,88 @@
+"""Test a machine that runs no PostgreSQL, and so has a log keeper beside another node."""
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.model.cluster import Cluster
+from tests.machines._cluster import BACK_SECONDS, described, invoke, primary, problems
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def spare(lab, cluster):
+    """The server without a node; an earlier test may have replaced a machine."""
+    topology = Cluster.load(cluster.home).topology
+    used = {topology.machine(node).name for node in topology.nodes}
+    return next(host for name, host in lab.hosts.items() if name not in used)
+
+
+@pytest.fixture(scope="module")
+def hosting(cluster, spare):
+    """Describe these nodes on the spare server."""
+    lines = cluster.home.machines.read_text().splitlines(keepends=True)
+    others = "".join(line for line in lines if not line.startswith(f"  {spare.name}: {{"))
+
+    def describe(*nodes):
+        listed = ", ".join(f"{node}: {{}}" for node in nodes)
+        place = f"ssh: {spare.name}, address: {spare.address}, datacenter: dc1"
+        return described(cluster, f"{others}  {spare.name}: {{{place}, nodes: {{{listed}}}}}\n")
+
+    return describe
+
+
+def await_kept_log(cluster, node):
+    """Wait until the keeper has a line of this node; a container's own log has no date range."""
+
+    def missing():
+        said = invoke(cluster, "logs", "--node", node, "--since", "1j")
+        return None if "process up" in said else said
+
+    wait_until(missing, f"Journal de {node}", BACK_SECONDS)
+
+
+def test_its_logs_are_kept(cluster, hosting):
+    """By one keeper, for both nodes."""
+    primary(Cluster.load(cluster.home), "pg1")
+    more = hosting("haproxy3", "pgbouncer3")
+
+    invoke(more, "certs", "up")
+
+    assert problems(more) is None
+    await_kept_log(more, "pgbouncer3")
+
+
+def test_maintenance_ends_without_its_keeper(cluster, spare):
+    """As one that 1.1.0 began: `up` adds no container before the end of a maintenance."""
+    more = Cluster.load(cluster.home)
+    invoke(more, "machines.drain", "srv2")
+    spare.sh(f"{spare.engine} rm --force {more.name}-haproxy3-log")
+
+    invoke(more, "up")
+    assert "haproxy3-log" in invoke(more, "machines.resume")
+
+    invoke(more, "certs", "up")
+    assert problems(more) is None
+
+
+def test_keeper_moves_when_its_node_is_removed(hosting):
+    """`node.remove` alone is enough, although the new keeper needs a certificate."""
+    less = hosting("pgbouncer3")
+
+    invoke(less, "node.remove", "haproxy3", "--yes")
+
+    assert "pgbouncer3-log" in less.topology.container_names
+    assert problems(less) is None
+    await_kept_log(less, "pgbouncer3")
+
+
+def test_last_node_leaves_nothing(spare, hosting):
+    """Neither its keeper nor a volume of logs."""
+    none = hosting()
+
+    invoke(none, "node.remove", "pgbouncer3", "--yes")
+
+    assert problems(none) is None
+    assert none.name not in spare.sh(f"{spare.engine} ps --all")
+    volumes = spare.sh(f"{spare.engine} volume ls --quiet").split()
+    assert [name for name in volumes if "spool-" in name or "journal-" in name] == []

@@ -1,8 +1,12 @@
 """Test a machine that runs no PostgreSQL, and so has a log keeper beside another node."""
 
+import secrets
+
+import psycopg
 import pytest
 
 from citadelle.base.progress import wait_until
+from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from tests.machines._cluster import BACK_SECONDS, described, invoke, primary, problems
 
@@ -32,11 +36,15 @@ def hosting(cluster, spare):
 
 
 def await_kept_log(cluster, node):
-    """Wait until the keeper has a line of this node; a container's own log has no date range."""
+    """Fail to log in at a pooler, and wait until its keeper has the refusal."""
+    point, user = cluster.topology.endpoint("pooled", node), f"inconnu_{secrets.token_hex(4)}"
+    way = {"host": point.host, "port": point.port, "user": user}
+    with pytest.raises(psycopg.OperationalError, match="authentication failed"):
+        psycopg.connect(**connect.parameters(cluster, "pooled") | way)
 
     def missing():
-        said = invoke(cluster, "logs", "--node", node, "--since", "1j")
-        return None if "process up" in said else said
+        said = invoke(cluster, "trace", "--kind", "refus")
+        return None if user in said else said
 
     wait_until(missing, f"Journal de {node}", BACK_SECONDS)
 

@@ -223,17 +223,20 @@ def test_extreme_end_of_password_is_no_drift(site, day):
 
 
 def test_declared_role_of_a_dump_keeps_its_tables_for_the_owner(site):
-    """No other account may be a member of it."""
-    site.sql(f"CREATE ROLE chargeur; COMMENT ON ROLE chargeur IS '{DUMP_ROLE_COMMENT}';")
-    site.sql("GRANT chargeur TO dpi;")
+    """No other account may be a member of it, nor of an owner that came with a dump."""
+    mark = f"IS '{DUMP_ROLE_COMMENT}'"
+    site.sql(f"CREATE ROLE chargeur; COMMENT ON ROLE chargeur {mark}; GRANT chargeur TO dpi;")
     try:
         site.apply(f"{FILE}  chargeur: {{databases: {{dpi: connect}}}}\n")
-        site.sql("GRANT chargeur TO stat;")
-        assert [(one["name"], one["attribute"]) for one in found(site)] == [
-            ("stat", "membre de chargeur")
-        ]
+        site.sql(f"COMMENT ON ROLE archives {mark}; GRANT archives TO dpi;")
+        site.sql("GRANT chargeur TO stat, paie;")
+        assert {(one["name"], one["attribute"]) for one in found(site)} == {
+            ("stat", "membre de chargeur"),
+            ("paie", "membre de chargeur"),
+            ("dpi", "membre de archives"),
+        }
     finally:
-        site.sql("REVOKE chargeur FROM dpi, stat;")
+        site.sql("REVOKE chargeur FROM dpi, stat, paie; COMMENT ON ROLE archives IS NULL;")
         site.apply(FILE)
 
 

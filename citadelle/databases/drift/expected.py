@@ -96,7 +96,7 @@ class Expected:
             return False
         from_dump = self.live.roles[group] == DUMP_ROLE_COMMENT
         # An owner reaches a dump's tables through such a role, even once that role is declared.
-        if from_dump and fact not in self.facts and self._is_owner(fact.role):
+        if from_dump and fact not in self.facts and self._stays_within(group, fact.role):
             return False
         if group in self.roles or group.startswith("pg_"):
             return True
@@ -105,8 +105,12 @@ class Expected:
         # A membership between undeclared roles matters only to one that can log in.
         return fact.role in self.roles or Fact(Topic.LOGIN, fact.role) in self.live.facts
 
-    def _is_owner(self, role: str) -> bool:
-        return any(profile is Profile.OWNER for _, profile in self.opens.get(role, ()))
+    def _stays_within(self, group: str, owner: str) -> bool:
+        """Tell whether a role owns no database, and has profiles only in those of this owner."""
+        owned = {name for name, profile in self.opens.get(owner, ()) if profile is Profile.OWNER}
+        inside = {role for role, opened in self.opens.items() if {*dict(opened)} <= owned}
+        profiles = {*self.specs.get((ROLE, group), {}).get("member_of", ())}
+        return bool(owned) and group not in self.opens and profiles <= inside
 
     def _grant(self, role: str, database: str, profile: Profile, *, required: bool) -> None:
         for privilege in PRIVILEGES[profile]:
@@ -190,6 +194,8 @@ class Expected:
             reader: self.live.roles.get(reader) == READER_COMMENT,
         }
         owns = owner in self.opens or spec.get("removed")
+        if not owns and (spec.get("dba") or spec.get("group")):
+            return
         for name in {second, reader} & self.live.roles.keys():
             if (ROLE, name) in self.specs or not (owns or marked[name]):
                 continue

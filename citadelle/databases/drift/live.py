@@ -74,7 +74,7 @@ WITH object (name, owner, acl, initial) AS (
 ), granted (topic, place, grantee, privilege, grantable) AS (
   SELECT 'grant', name, grantee, privilege_type, is_grantable FROM object, aclexplode(acl) a
   WHERE NOT EXISTS (SELECT FROM aclexplode(initial) i
-    WHERE (i.grantee, i.privilege_type) = (a.grantee, a.privilege_type))
+    WHERE i.grantee IN (0, a.grantee) AND i.privilege_type = a.privilege_type)
   UNION ALL SELECT 'database_grant', datname::text, grantee, privilege_type, is_grantable
   FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba)))
 ), membership AS (

@@ -255,7 +255,7 @@ def listing(
     # Any image can list files, and one that is in use is sure to be present.
     tools = {
         topology.container(name).machine: found[name].image_id
-        for name in topology.pause_containers
+        for name in (*topology.haproxy, *topology.pause_containers)  # HAProxy has no pod
         if name in found
     }
 

@@ -89,17 +89,6 @@ def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
     return _issue(cluster, disk, due, PLANES)
 
 
-def issue_missing(cluster: Cluster, plane: str) -> list[Issued]:
-    """Issue the absent certificates of one plane, and renew none; never create its CA."""
-    disk = checks.read(cluster)
-    found = first_of_each(checks.find_problems(disk, 0, 0))
-    due = {key: one for key, one in found.items() if key[0] == plane and one.kind is Kind.MISSING}
-    if not due or (plane, AUTHORITY) in found:  # `require` reports an unusable CA
-        return []
-    checks.refuse_foreign(cluster.home, due)
-    return _issue(cluster, disk, due, [plane])
-
-
 def _issue(
     cluster: Cluster,
     disk: checks.DiskState,

@@ -1,13 +1,16 @@
 """Test a machine that runs no PostgreSQL, and so has a log keeper beside another node."""
 
-import secrets
+import json
 
 import psycopg
 import pytest
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
+from citadelle.lab.load.load_plan import LoadPlan
+from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
+from tests import operator
 from tests.machines._cluster import BACK_SECONDS, described, invoke, primary, problems
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -36,22 +39,35 @@ def hosting(cluster, spare):
 
 
 def await_kept_log(cluster, node):
-    """Fail to log in at a pooler, and wait until its keeper has the refusal."""
-    point, user = cluster.topology.endpoint("pooled", node), f"inconnu_{secrets.token_hex(4)}"
-    way = {"host": point.host, "port": point.port, "user": user}
+    """Fail to log in at a pooler, and wait until its keeper has one more refusal."""
+    point = cluster.topology.endpoint("pooled", node)
+    way = {"host": point.host, "port": point.port, "password": "faux"}
+
+    def refusals():
+        said = operator.invoke(cluster.home, "trace", "--kind", "refus", "--json").stdout
+        found = map(json.loads, said.splitlines())
+        wanted = (node, cluster.settings.app_user)
+        return sum((one["node"], one.get("user")) == wanted for one in found)
+
+    before = refusals()
     with pytest.raises(psycopg.OperationalError, match="authentication failed"):
         psycopg.connect(**connect.parameters(cluster, "pooled") | way)
-
-    def missing():
-        said = invoke(cluster, "trace", "--kind", "refus")
-        return None if user in said else said
-
-    wait_until(missing, f"Journal de {node}", BACK_SECONDS)
+    wait_until(lambda: None if refusals() > before else "aucun refus", node, BACK_SECONDS)
 
 
-def test_its_logs_are_kept(cluster, hosting):
-    """By one keeper, for both nodes."""
+def test_load_balancer_alone(cluster, hosting):
+    """Such a machine has no pod."""
     primary(Cluster.load(cluster.home), "pg1")
+    more = hosting("haproxy3")
+
+    invoke(more, "certs", "up")
+
+    assert problems(more) is None
+    assert json.loads(operator.invoke(more.home, "plan", "--json").stdout)["actions"] == []
+
+
+def test_its_logs_are_kept(hosting):
+    """By one keeper, for both nodes."""
     more = hosting("haproxy3", "pgbouncer3")
 
     invoke(more, "certs", "up")
@@ -66,7 +82,7 @@ def test_maintenance_ends_without_its_keeper(cluster, spare):
     invoke(more, "machines.drain", "srv2")
     spare.sh(f"{spare.engine} rm --force {more.name}-haproxy3-log")
 
-    invoke(more, "up")
+    assert "vos changements attendent" in invoke(more, "up", code=2)
     assert "haproxy3-log" in invoke(more, "machines.resume")
 
     invoke(more, "certs", "up")
@@ -77,8 +93,11 @@ def test_keeper_moves_when_its_node_is_removed(hosting):
     """`node.remove` alone is enough, although the new keeper needs a certificate."""
     less = hosting("pgbouncer3")
 
-    invoke(less, "node.remove", "haproxy3", "--yes")
+    with running(less, LoadPlan(threads=4, path="pooled", pause_seconds=0.05)) as load:
+        invoke(less, "node.remove", "haproxy3", "--yes")
 
+    print(load.result)
+    assert load.result.verdict.clean, load.result.problems()
     assert "pgbouncer3-log" in less.topology.container_names
     assert problems(less) is None
     await_kept_log(less, "pgbouncer3")

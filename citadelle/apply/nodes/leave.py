@@ -45,8 +45,9 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
     steps, whole = Steps(), _with_node(cluster, node)
     if kind_of(node) == "etcd":
         etcd_member.ensure_listed_leader(cluster)
-    # The log keeper of its machine may move to another node, which has no certificate for it yet.
-    pki.issue_missing(cluster, "syslog")
+    # Certificates name the HAProxy nodes and their machines, and a log keeper may change nodes.
+    pki.fingerprint(cluster.home)  # fails without an authority, rather than creating one
+    pki.ensure(cluster)
     with steps.step(f"Rien ne dépend de {node}"):
         executor.require_rolling(executor.prepare(cluster, strays=True))
         if reasons := list(_reasons(whole, node)):

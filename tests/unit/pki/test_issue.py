@@ -172,18 +172,6 @@ def test_directory_is_for_its_owner_only(issued: Home, folder: str) -> None:
 # --- What is left alone, what is issued again -----------------------------------------------------
 
 
-@pytest.mark.parametrize(("removed", "expected"), [("pg2", {"syslog/pg2"}), ("ca", set())])
-def test_only_what_one_plane_lacks_is_issued(tmp_path, removed, expected):
-    """Neither another plane's certificate, nor a new authority."""
-    cluster = factory.cluster(Home(tmp_path))
-    pki.ensure(cluster)
-    for stem in (f"syslog/{removed}", "syslog/pg2", "rest/pg2"):
-        for path in cluster.home.pki.glob(f"{stem}.*"):
-            path.unlink()
-
-    assert names(pki.issue_missing(cluster, "syslog")) == expected
-
-
 def test_second_run_writes_nothing(home: Home) -> None:
     """Not even the same bytes."""
     before = contents(home)

@@ -76,7 +76,8 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(executor, "prepare", lambda cluster, **_: found.observe(cluster))
     monkeypatch.setattr(executor, "require_rolling", Status.require)
     monkeypatch.setattr(engine, "require", lambda: None)
-    monkeypatch.setattr(pki, "require", lambda _: None)
+    for name in ("fingerprint", "ensure", "require"):
+        monkeypatch.setattr(pki, name, lambda _: None)
     monkeypatch.setattr(postgres, "run_sql", lambda *_: found.followers)
     monkeypatch.setattr(preflight, "nodes_with_data", lambda _: set())
     return found

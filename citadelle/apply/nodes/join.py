@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from citadelle.apply import applied, bootstrap, readiness
-from citadelle.apply.nodes import election, etcd_member
+from citadelle.apply.nodes import election, etcd_member, gateway_names
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -92,6 +92,8 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
                 raise
             bootstrap.start_only(cluster, [name for name in own if name.endswith("-log")])
     _start_copies(cluster, steps, by_kind["pg"])
+    if by_kind["haproxy"]:
+        gateway_names.admit(cluster.topology, before.pg)
     for node in (n for kind in KINDS[2:] for n in by_kind[kind]):
         with steps.step(f"{node} : démarrage"):
             bootstrap.start_only(cluster, cluster.topology.services(node))

@@ -96,7 +96,7 @@ def test_keeper_moves_when_its_node_is_removed(hosting):
     with running(less, LoadPlan(threads=4, path="pooled", pause_seconds=0.05)) as load:
         invoke(less, "node.remove", "haproxy3", "--yes")
 
-    print(load.result)
+    print(load.result.errors)
     assert load.result.verdict.clean, load.result.problems()
     assert "pgbouncer3-log" in less.topology.container_names
     assert problems(less) is None

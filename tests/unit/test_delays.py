@@ -95,7 +95,7 @@ DETECTION = {
     "Patroni constate la panne à son prochain cycle": (0.0, LOOP),
     "plus rien n'écoute sur le primaire": (SILENCE / 2, SILENCE / 2 + REST_SECONDS),
     # Renewed up to a round before the end, the lease is too old a second after the next round.
-    "le primaire se tait, et son bail est en retard": (
+    "le primaire ne répond plus, et son bail est en retard": (
         SILENCE,
         max(SILENCE + REST_SECONDS, LOOP + LATE_SECONDS),
     ),

@@ -40,8 +40,9 @@ def usual(cluster: Cluster) -> Run:
 
 
 def test_every_measure_has_a_rate(usual: Run) -> None:
-    """Every workload on four paths, each once."""
+    """Every workload on every path, each once; the peers have no standby, so no writes."""
     wanted = {(w.name, p.name) for w in usual.plan.workloads for p in usual.plan.paths}
+    wanted.remove(("écritures", "autobase, Pigsty"))
 
     assert {(m.workload, m.path) for m in usual.measures} == wanted
     assert len(usual.measures) == len(wanted)

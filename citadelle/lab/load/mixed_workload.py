@@ -32,7 +32,7 @@ from citadelle.model.cluster import Cluster
 
 START_SECONDS = 120.0
 TRANSACTION_SECONDS = 20.0
-# This is longer than a standby lets a query delay replay (max_standby_streaming_delay, 30 s).
+# PostgreSQL's default max_standby_streaming_delay (30 s) would cancel a report this long.
 REPORT_SECONDS = 45.0
 # These rows of 1 kB fill two WAL segments, more than the lag that HAProxy allows a replica.
 BURST_ROWS, BURST_PAUSE_SECONDS = 32_000, 15.0

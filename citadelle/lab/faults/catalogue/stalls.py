@@ -98,7 +98,7 @@ STALLS = (
     (
         "passerelle-figee",
         "Passerelle du primaire figée",
-        "Aucun client ne passe, et Patroni renouvelle son bail.",
+        "Aucun client direct ne passe, et Patroni renouvelle son bail.",
         _freeze_gateway,
         containers.revive,
     ),

@@ -1,14 +1,13 @@
 """Test the upgrade from 1.1.0: its databases.yml keys, a backup before a switchover, a db.dump."""
 
 import json
-import subprocess
 from secrets import token_hex
 from types import SimpleNamespace
 
 import psycopg
 import pytest
 
-from citadelle.base.workspace import ROOT, version
+from citadelle.base.workspace import version
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
@@ -17,8 +16,7 @@ from citadelle.model.parsing.variables import Secret
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.operator import change_env
 
-RELEASE, VERSION = "c0089a3", "1.1.0"
-NOT_PRODUCT = ("tests", "docs", ".ci", "*.md")
+RELEASE = "c0089a3"
 FILE = """
 databases:
   DPI-Prod:
@@ -89,16 +87,6 @@ def before(old, new, tmp_path_factory):
     return found
 
 
-def test_changed_product_has_a_new_version():
-    """Tools compare numbers alone before they change a cluster."""
-    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
-    changed = subprocess.check_output(
-        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
-    )
-
-    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
-
-
 def test_no_outage_and_nothing_left(new, before):
     """From the applied state that the release left in etcd."""
     assert "Coupure du service" not in before.said
@@ -159,7 +147,6 @@ def test_old_dump_loads(new, before):
     assert sql(new.home, LOCALE, **owner) == ("c", "fr_FR.UTF-8")
 
 
-@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     """Even by force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

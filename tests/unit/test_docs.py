@@ -48,7 +48,9 @@ RELEASED_ANCHORS = (
     "performances.md#débit",
     "performances.md#installer-et-vérifier",
     "performances.md#sauvegarder-et-restaurer",
+    "pooler.md#mode-session",
     "sauvegardes.md#perte-totale",
+    "secrets.md#chiffrer-les-secrets",
     "securite.md#ce-qui-nest-pas-couvert",
     "securite.md#filtrage-de-la-configuration-lue-dans-etcd",
 )

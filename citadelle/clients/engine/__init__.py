@@ -11,6 +11,7 @@ from citadelle.clients.engine.containers import Container, logs
 from citadelle.clients.engine.hosts import each, where
 from citadelle.clients.engine.objects import described, labels_of, names, remove
 from citadelle.clients.engine.processes import exec_command, execute, interactive, spawn
+from citadelle.clients.engine.reuse import reusing
 from citadelle.clients.engine.system import require
 
 __all__ = [
@@ -31,6 +32,7 @@ __all__ = [
     "networks",
     "remove",
     "require",
+    "reusing",
     "spawn",
     "system",
     "unmounted",

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
-from citadelle.clients.engine import api, cli, hosts
+from citadelle.clients.engine import api, cli, hosts, reuse
 from citadelle.model.topology.inventory import Machine
 
 # Each chunk of output starts with its stream and its size (Engine API, "Stream format").
@@ -27,6 +27,22 @@ def execute(
     Raises:
         CitadelleError: when it fails, takes too long, or the engine is lost before its end.
     """
+    runner = None if user else reuse.runners.get(container)
+    if runner and runner.lock.acquire(blocking=False):
+        try:
+            code, output, errors = runner.run(argv, stdin or b"", seconds)
+        finally:
+            runner.lock.release()
+    else:
+        code, output, errors = _execute(container, argv, stdin, seconds, user)
+    if code:
+        raise cli.failure(f"exec {container}", output + errors)
+    return output.decode(errors="replace")
+
+
+def _execute(
+    container: str, argv: Sequence[str], stdin: bytes | None, seconds: float, user: str
+) -> tuple[int, bytes, bytes]:
     machine, deadline = hosts.where(container), time.monotonic() + seconds
     streams = {"AttachStdin": stdin is not None, "AttachStdout": True, "AttachStderr": True}
     asked = {"Cmd": argv, "User": user, **streams}
@@ -41,9 +57,7 @@ def execute(
             code = _exit_code(machine, path, deadline)
         except TimeoutError:
             raise cli.too_long("exec", seconds) from None
-    if code:
-        raise cli.failure(f"exec {container}", bytes(output + errors))
-    return output.decode(errors="replace")
+    return code, bytes(output), bytes(errors)
 
 
 def _chunks(

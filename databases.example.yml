@@ -16,7 +16,7 @@ databases:
     lc_ctype:
     # Créées dans « public », avec leurs dépendances ; « nom: schéma » en choisit un autre.
     extensions: [vector, earthdistance, pg_trgm: recherche]
-    # Réglages de PostgreSQL pour les sessions de cette base.
+    # Réglages de PostgreSQL pour les sessions de cette base. Une clé s'écrit {secret: FICHIER} (docs/secrets.md).
     settings:
       work_mem: 32MB
       search_path: public, recherche

@@ -85,6 +85,8 @@ def _known_files(home: Home) -> Iterator[tuple[str, str]]:
         name = str(path.relative_to(home.path))
         if path.parent == home.mirror:
             yield name, f"changez l'accès au second dépôt, puis : invoke secrets.set {name} up"
+        elif path.parent == home.secret_settings:
+            yield name, f"changez cette clé de l'application, puis : invoke secrets.set {name} up"
         elif path == home.signing_key:
             yield "La clé des bundles", f"supprimez {name}, puis : invoke airgap.export"
 

@@ -22,7 +22,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import PGDG_KEYS, Home
 from citadelle.deploy.images.freshness import today
-from citadelle.model.env import encryption, identity, keyring, repository
+from citadelle.model.env import encryption, identity, keyring, private_files, repository
 from citadelle.model.env.keyring import Keyring
 
 COMMAND = "« invoke vault.export »"
@@ -36,13 +36,14 @@ DATA_KEYS = "trousseau.cle"
 
 def contents(home: Home) -> dict[str, Path]:
     """Return the files that belong in the vault, by their path relative to the home."""
-    found = (*_single_files(home), *sorted(home.pki.glob("*/*")), *sorted(home.mirror.glob("*")))
+    own = (path for folder in private_files.free_form(home) for path in sorted(folder.glob("*")))
+    found = (*_single_files(home), *sorted(home.pki.glob("*/*")), *own)
     kept = (path for path in found if path.is_file() and _is_allowed(home, path))
     return {str(path.relative_to(home.path)): path for path in kept}
 
 
 def _single_files(home: Home) -> tuple[Path, ...]:
-    """Return the vault's files that are outside the PKI and mirror folders."""
+    """Return the vault's files that are outside the folders that it takes whole."""
     return (
         home.env_file,
         home.keyring,
@@ -62,7 +63,7 @@ def _is_allowed(home: Home, path: Path) -> bool:
     """Tell whether a vault may hold this path. Otherwise a forged vault could write anywhere."""
     certificate = path.parent.parent == home.pki and path.suffix in (".crt", ".key")
     public = path.parent == home.path and (path.suffix == ".crt" or path.match(PGDG_KEYS))
-    known = certificate or public or path.parent == home.mirror
+    known = certificate or public or path.parent in private_files.free_form(home)
     return path in _single_files(home) or (known and ".." not in path.parts)
 
 

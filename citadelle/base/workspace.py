@@ -126,6 +126,11 @@ class Home:
         return self.build / "copie"
 
     @property
+    def secret_settings(self) -> Path:
+        """The directory of the settings that databases.yml names as secrets."""
+        return self.build / "reglages"
+
+    @property
     def kept_images(self) -> Path:
         """The record of the images in an export or a bundle, and of where it was written."""
         return self.build / "images-gardees.json"

@@ -62,7 +62,7 @@ def secrets_list(_c: Context, json: bool = False) -> None:
         for name in exposed:
             remedy = ring.resume if ring.pending else encryption.remedy(name, forms[name])
             warn([f"{name} est {forms[name]} : {remedy}."])
-        warn(encryption.leftovers(home()))
+        warn((*encryption.leftovers(home()), *encryption.clear_settings(home())))
 
 
 @task(name="encrypt", iterable=["recipient"], help={"recipient": KEY})
@@ -88,7 +88,7 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
             for name, form in done.items()
             if form is Form.RETIRED
         )
-        warn(encryption.leftovers(home()))
+        warn((*encryption.leftovers(home()), *encryption.clear_settings(home())))
         if first:
             applied.note_local(home())
             warn([IN_HISTORY] if repository.has_history(home()) else [])
@@ -135,7 +135,7 @@ def secrets_set(_c: Context, name: str, random: bool = False, force: bool = Fals
     """Changer un secret ; « invoke up » l'applique ensuite.
 
     La valeur est demandée deux fois ; sans terminal, c'est la première ligne reçue. Un fichier de
-    build/copie se donne en entier sur l'entrée standard.
+    build/copie ou de build/reglages se donne en entier sur l'entrée standard.
     """
     from citadelle.model import env
     from citadelle.model.env import env_file, keyring, one_secret

@@ -253,7 +253,7 @@ def _settings_sql(target: str, settings: Pairs, former: Pairs, *, everything: bo
     old, new = dict(former), dict(settings)
     sql = "".join(f"ALTER {target} RESET {identifier(name)};\n" for name in old if name not in new)
     changed = (one for one in new.items() if everything or one not in old.items())
-    return sql + "".join(f"ALTER {target} {role_settings.assignment(*one)}" for one in changed)
+    return sql + "".join(role_settings.alter_sql(target, *one) for one in changed)
 
 
 def _changed(before: Spec, settings: Pairs) -> list[str]:

@@ -212,9 +212,8 @@ class Import:
         one, (before, former, _) = s.catalog.database(self.database), self._inspect_source(source)
         here = read_inventory(self._here, one.owner)[0]
         warn(comparison.locale_differences(before.options, here.options))
-        self._here(
-            role_settings.carry_over_sql(before, former, one.owner, one.name, dict(one.settings))
-        )
+        settings = role_settings.carried(before, former, one.owner, dict(one.settings))
+        self._here(role_settings.carry_over_sql(one.owner, one.name, settings))
         # With synchronous_commit, whatever is confirmed to the source is also on the failover
         # candidate. The source never sends a confirmed change again.
         self._here(

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 
 from citadelle.databases.comparison import Inventory
 from citadelle.model.catalog import catalog_file
+from citadelle.model.catalog.secret_settings import may_hold_key, revealed
 from citadelle.model.parsing import locales
 from citadelle.model.parsing.quoting import (
     LISTS,
@@ -24,6 +25,9 @@ GUARDED = """BEGIN
     {order}
   END IF;
 EXCEPTION WHEN OTHERS THEN NULL; END"""
+UNLOGGED = (
+    "SET track_activities = off; SET log_min_duration_statement = -1; SET pgaudit.log = 'none';\n"
+)
 # These are skipped: until a library is loaded, PostgreSQL cannot tell that a setting needs a
 # superuser.
 LIBRARIES = (
@@ -49,9 +53,22 @@ def parse(setconfig: Collection[str]) -> dict[str, str]:
 
 
 def assignment(name: str, value: str) -> str:
-    """Return the SET clause of an ALTER ROLE or ALTER DATABASE."""
-    items = parse_list(value) if name in LISTS else [value]
+    """Return the SET statement of a setting."""
+    items = parse_list(value) if name in LISTS else [revealed(value)]
     return f"SET {identifier(name)} = {', '.join(map(literal, items))};\n"
+
+
+def alter_sql(target: str, name: str, value: str) -> str:
+    """Return SQL that gives a setting to a target, such as ``ROLE x``."""
+    return "".join(_alteration(target, name, value))
+
+
+def _alteration(target: str, name: str, value: str) -> tuple[str, str]:
+    """Return what must run first, and the ALTER; the audit trail gets the ALTER, but no key."""
+    if not may_hold_key(name, value):
+        return "", f"ALTER {target} {assignment(name, value)}"
+    hidden = f"{UNLOGGED}{assignment(name, value)}RESET pgaudit.log;\n"
+    return hidden, f"ALTER {target} SET {identifier(name)} FROM CURRENT;\n"
 
 
 def portable(settings: Mapping[str, str], encoding: str = "") -> dict[str, str]:
@@ -65,6 +82,8 @@ def portable(settings: Mapping[str, str], encoding: str = "") -> dict[str, str]:
 
 
 def _locale(value: str, encoding: str) -> str:
+    own = (name for name in locales.SHIPPED if locales.libc(value, name) == value)
+    encoding = encoding or next(own, "")
     return locales.libc(value, encoding) or locales.libc(
         locales.icu(value).replace("-", "_"), encoding
     )
@@ -82,13 +101,14 @@ def reset_overrides_sql(roles: Collection[str], names: Collection[str], database
 
 def apply_sql(role: str, database: str | None, settings: Mapping[str, str]) -> str:
     """Return SQL that applies settings from elsewhere to a role, if that role exists."""
-    whom = f"ALTER ROLE {identifier(role)} "
-    whom += f"IN DATABASE {identifier(database)} " if database else ""
-    blocks = (
-        GUARDED.format(name=literal(name), custom="." in name, order=whom + assignment(name, value))
-        for name, value in portable(settings).items()
-    )
-    return "".join(f"DO {literal(block)};\n" for block in blocks)
+    target = f"ROLE {identifier(role)}"
+    target += f" IN DATABASE {identifier(database)}" if database else ""
+    sql = ""
+    for name, value in portable(settings).items():
+        first, order = _alteration(target, name, value)
+        block = GUARDED.format(name=literal(name), custom="." in name, order=order)
+        sql += f"{first}DO {literal(block)};\n"
+    return sql
 
 
 def application_role(source: Inventory, roles: Collection[str], *likely: str) -> str:
@@ -98,10 +118,10 @@ def application_role(source: Inventory, roles: Collection[str], *likely: str) ->
     return next((found[0] for found in (named, at_home, [*roles]) if len(found) == 1), "")
 
 
-def carry_over_sql(
-    source: Inventory, former: str, owner: str, database: str, declared: Collection[str]
-) -> str:
-    """Return SQL that gives the owner's accounts the session settings of the ``former`` role.
+def carried(
+    source: Inventory, former: str, owner: str, declared: Collection[str]
+) -> dict[str, str]:
+    """Return the settings that the owner needs for its sessions to be those of the ``former`` role.
 
     The ``declared`` settings are already set on the database. The schema that "$user" stood for
     stays in the search path.
@@ -111,5 +131,10 @@ def carry_over_sql(
     path = parse_list(before.get("search_path", "$user, public"))
     if former != owner and f"SCHEMA {former}" in source.objects and "$user" in path:
         found["search_path"] = format_list(former if one == "$user" else one for one in path)
+    return found
+
+
+def carry_over_sql(owner: str, database: str, settings: Mapping[str, str]) -> str:
+    """Return SQL that gives settings to each of the owner's accounts, in one database."""
     accounts = (owner, suffixed(owner, SECOND_SUFFIX), suffixed(owner, READER_SUFFIX))
-    return "".join(apply_sql(role, database, found) for role in accounts)
+    return "".join(apply_sql(role, database, settings) for role in accounts)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from typing import Any
 
 import yaml
 from yaml import MappingNode, Node, ScalarNode
@@ -15,7 +16,9 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.model import env
 from citadelle.model.catalog import FILE, Catalog, Database, Profile, Role, catalog_file
+from citadelle.model.catalog.secret_settings import FOLDER, KEY, SecretSetting
 from citadelle.model.cluster import Cluster, validated_topology
+from citadelle.model.env import private_files
 
 Entries = Mapping[str, Mapping[str, object]]
 
@@ -26,7 +29,7 @@ BY_HAND = f"{FILE} est écrit d'une façon que cette commande ne sait pas modifi
 def add(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     """Declare a database in the file and return the updated cluster; see :func:`added`."""
     content, found = added(cluster, name, keys)
-    _write(cluster, content)
+    _write(cluster, content, found)
     return found
 
 
@@ -39,24 +42,40 @@ def added(cluster: Cluster, name: str, keys: Mapping[str, object]) -> tuple[str,
     content = _inserted(
         catalog_file.text(cluster.home.databases) or HEAD, "databases", {name: keys}
     )
-    return content, _with_catalog(cluster, catalog_file.parse(content))
+    return content, _with_catalog(cluster, _parse(content, [keys], cluster))
 
 
 def extend(cluster: Cluster, databases: Entries, roles: Entries) -> Cluster:
     """Declare databases and roles in the file and return the cluster; see :func:`extended`."""
     content, found = extended(cluster, databases, roles)
-    _write(cluster, content)
+    _write(cluster, content, found)
     return found
 
 
 def extended(cluster: Cluster, databases: Entries, roles: Entries) -> tuple[str, Cluster]:
     """Do as :func:`added` for those of the databases and roles that the file lacks."""
     content = catalog_file.text(cluster.home.databases) or HEAD
+    given: list[Mapping[str, object]] = []
     for title, entries in (("databases", databases), ("roles", roles)):
         known = {one.name for one in getattr(cluster.settings.declared, title)}
         if new := {n: keys for n, keys in entries.items() if n.removeprefix("+") not in known}:
             content = _inserted(content, title, new)
-    return content, _with_catalog(cluster, catalog_file.parse(content))
+            given += new.values()
+    return content, _with_catalog(cluster, _parse(content, given, cluster))
+
+
+def _parse(
+    content: str, new: Iterable[Mapping[str, Any]] = (), cluster: Cluster | None = None
+) -> Catalog:
+    """Parse a text whose secret settings are those of the cluster, or of these new entries."""
+    known = {one.file: one.value for one in cluster.settings.declared.secrets} if cluster else {}
+    values = (value for keys in new for value in dict(keys.get("settings") or ()).values())
+    for one in (value for value in values if isinstance(value, SecretSetting)):
+        if known.setdefault(one.file, one.value) != one.value:
+            raise CitadelleError(
+                f"{FOLDER}/{one.file} sert déjà à un autre réglage de {FILE} : renommez-le."
+            )
+    return catalog_file.parse(content, lambda file: known.get(file, ""))
 
 
 def without_lines(error: CitadelleError) -> str:
@@ -87,18 +106,28 @@ def _inserted(content: str, title: str, entries: Entries) -> str:
 
 def entry(name: str, keys: Mapping[str, object]) -> Database:
     """Return the database that :func:`add` would declare."""
-    return catalog_file.parse(_dumped({"databases": {name: dict(keys)}})).databases[0]
+    return _parse(_dumped({"databases": {name: dict(keys)}}), [keys]).databases[0]
+
+
+class _Dumper(yaml.SafeDumper):
+    """Writes a secret setting as the name of its file."""
+
+
+_Dumper.add_representer(
+    SecretSetting,
+    lambda dumper, one: dumper.represent_mapping("tag:yaml.org,2002:map", {KEY: one.file}, True),
+)
 
 
 def _dumped(found: object) -> str:
-    return yaml.safe_dump(found, allow_unicode=True, sort_keys=False, width=1000)
+    return yaml.dump(found, Dumper=_Dumper, allow_unicode=True, sort_keys=False, width=1000)
 
 
 def remove(cluster: Cluster, name: str) -> Cluster:
     """Remove a database from the file and from EXTRA_DATABASES; see :func:`removed`."""
     content, found = removed(cluster, name)
     if content != catalog_file.text(cluster.home.databases):
-        _write(cluster, content)
+        _write(cluster, content, found)
     if name in cluster.settings.extra_databases:
         env.change(cluster.home, {"EXTRA_DATABASES": ",".join(found.settings.extra_databases)})
     return found
@@ -114,7 +143,7 @@ def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
         CitadelleError: while a role has another profile on it, or a foreign server names it.
     """
     content = catalog_file.text(cluster.home.databases)
-    lines, before = content.splitlines(keepends=True), catalog_file.parse(content)
+    lines, before = content.splitlines(keepends=True), _parse(content, cluster=cluster)
     top, going, entry = catalog_file.tree(content), visitors(cluster, name), (name, Profile.CONNECT)
     cuts, roles = [_child(_child(top, "databases")[1], name)], []
     for role in before.roles:
@@ -130,7 +159,7 @@ def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
     cut = {number for span in spans for number in span}
     lines = [line for number, line in enumerate(lines) if number not in cut]
     after = Catalog(tuple(d for d in before.databases if d.name != name), tuple(roles))
-    if not _describes("".join(lines), after):
+    if not _describes(cluster, "".join(lines), after):
         raise CitadelleError(BY_HAND.format(f"retirez « {name} », partout où il la nomme,"))
     others = tuple(one for one in cluster.settings.extra_databases if one != name)
     try:
@@ -150,9 +179,9 @@ def visitors(cluster: Cluster, name: str) -> list[str]:
     return [role.name for role in catalog.roles if only_there(role)]
 
 
-def _describes(content: str, wanted: Catalog) -> bool:
+def _describes(cluster: Cluster, content: str, wanted: Catalog) -> bool:
     try:
-        return catalog_file.parse(content) == wanted
+        return _parse(content, cluster=cluster) == wanted
     except CitadelleError:
         return False
 
@@ -175,11 +204,20 @@ def _with_catalog(cluster: Cluster, declared: Catalog) -> Cluster:
     return replace(cluster, topology=validated_topology(settings, cluster.topology.inventory))
 
 
-def _write(cluster: Cluster, content: str) -> None:
-    path = cluster.home.databases
+def _write(cluster: Cluster, content: str, future: Cluster) -> None:
+    """Write the file after the secret settings that it names; those it names no more then go."""
+    path, folder = cluster.home.databases, cluster.home.secret_settings
+    before, after = (
+        {one.file: one.value for one in state.settings.declared.secrets}
+        for state in (cluster, future)
+    )
+    for file in after.keys() - before.keys():
+        private_files.write(cluster.home, folder / file, f"{after[file]}\n".encode())
     like = (path if path.exists() else cluster.home.env_file).stat()
     try:
         files.replace(path, content.encode(), stat.S_IMODE(like.st_mode))
         os.chown(path, like.st_uid, like.st_gid)
     except OSError as error:
         raise CitadelleError(f"{path} : écriture impossible ({error.strerror}).") from None
+    for file in before.keys() - after.keys():
+        (folder / file).unlink(missing_ok=True)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import dataclass
+from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.catalog import catalog_file
-from citadelle.model.env import env_file, keyring, repository
+from citadelle.model.env import env_file, keyring, private_files, repository
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Inventory
@@ -44,7 +45,8 @@ class Cluster:
         if keyring.exists(home):
             repository.refuse_conflicts(home)
         settings = env_file.load(home.env_file)
-        settings = dataclasses.replace(settings, declared=catalog_file.load(home.databases))
+        declared = catalog_file.load(home.databases, partial(private_files.read_setting, home))
+        settings = dataclasses.replace(settings, declared=declared)
         return cls(validated_topology(settings, env.load_inventory(home)), home)
 
     @property

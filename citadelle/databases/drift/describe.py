@@ -20,11 +20,10 @@ from citadelle.databases.drift.expected import Expected
 from citadelle.databases.drift.live import EMPTY, GRANTABLE, Fact, Topic
 from citadelle.databases.state import DATABASE, ROLE
 from citadelle.model.catalog import DBA, LISTING_DATABASE, READ_ONLY, Profile, catalog_file, is_on
+from citadelle.model.catalog.secret_settings import may_hold_key
 from citadelle.model.drift import Drift, Effect, Repair
 from citadelle.model.parsing.quoting import identifier, literal
 
-# The value of such a setting is not shown, since applications keep their keys there.
-SECRET = re.compile("secret|passw|key|token|conninfo")
 DEFINITION, HIDDEN = "définition", "(valeur masquée)"
 # An interrupted DROP DATABASE leaves this connection limit.
 INVALID = "-2"
@@ -282,16 +281,17 @@ def _grant_declaration(one: _Changed) -> str:
 
 def _setting(one: _Changed) -> Drift:
     _, role, database, name = one.fact
-    target = f"ALTER ROLE {identifier(role) if role else 'ALL'} "
-    target += f"IN DATABASE {identifier(database)} " if database else ""
-    undo = f"{target}RESET {identifier(name)};"
-    if one.wanted:
-        undo = target + role_settings.assignment(name, "" if one.wanted == EMPTY else one.wanted)
+    target = f"ROLE {identifier(role) if role else 'ALL'}"
+    target += f" IN DATABASE {identifier(database)}" if database else ""
+    undo = f"ALTER {target} RESET {identifier(name)};"
+    secrets = {secret.value: secret for secret in one.expected.s.catalog.secrets if "." in name}
+    if wanted := secrets.get(one.wanted, one.wanted):
+        undo = role_settings.alter_sql(target, name, "" if wanted == EMPTY else wanted)
     attribute = f"réglage {name}" + (f" dans {database}" if role and database else "")
     drift = one.drift(attribute, effect := _setting_effect(one), undo, "aucun")
     if not (role or database):
         drift = replace(drift, kind="role", name="ALL")
-    if SECRET.search(name):
+    if may_hold_key(name, one.found) or may_hold_key(name, wanted):
         return replace(
             drift,
             found=HIDDEN if one.found else drift.found,

@@ -7,7 +7,16 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from citadelle.databases.drift import internal
-from citadelle.databases.drift.live import LAST_EXPIRY, YES, Fact, Facts, Live, Topic, setting_value
+from citadelle.databases.drift.live import (
+    EMPTY,
+    LAST_EXPIRY,
+    YES,
+    Fact,
+    Facts,
+    Live,
+    Topic,
+    setting_value,
+)
 from citadelle.databases.state import DATABASE, ROLE, Key, Spec
 from citadelle.model.catalog import (
     DBA,
@@ -17,6 +26,7 @@ from citadelle.model.catalog import (
     Database,
     Profile,
 )
+from citadelle.model.catalog.secret_settings import MASK
 from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 from citadelle.model.settings import Settings
@@ -121,10 +131,19 @@ class Expected:
                 self.tolerated.add((fact, YES))
 
     def _settings(self, role: str, database: str, spec: Spec) -> Facts:
-        return {
-            Fact(Topic.SETTING, role, database, name): setting_value(name, value)
-            for name, value in spec.get("settings", ())
-        }
+        found = {}
+        for name, value in spec.get("settings", ()):
+            fact = Fact(Topic.SETTING, role, database, name)
+            found[fact] = self._secret(fact, value) or setting_value(name, value)
+        return found
+
+    def _secret(self, fact: Fact, stored: str) -> str:
+        """Return the value that a spec's mask stands for, or "" if it is no mask."""
+        if not MASK.fullmatch(stored):
+            return ""
+        known = {str(one): one.value for one in self.s.catalog.secrets}
+        # If its file has changed since, the value in force is about to be replaced.
+        return known.get(stored) or self.live.facts.get(fact) or EMPTY
 
     def _database(self, name: str, spec: Spec) -> None:
         self.databases.add(name)

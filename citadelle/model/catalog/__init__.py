@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
 
+from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 
@@ -182,6 +183,12 @@ class Catalog:
     def database(self, name: str) -> Database:
         """Return the database with this name, or raise KeyError."""
         return {one.name: one for one in self.databases}[name]
+
+    @property
+    def secrets(self) -> list[SecretSetting]:
+        """The values of the settings that are kept in files of their own."""
+        every = (*(one.settings for one in self.databases), *(one.settings for one in self.roles))
+        return [value for pairs in every for _, value in pairs if isinstance(value, SecretSetting)]
 
     @property
     def slots(self) -> tuple[Slot, ...]:

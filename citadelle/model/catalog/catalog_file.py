@@ -33,12 +33,16 @@ from citadelle.model.catalog import (
     Slot,
     is_on,
     refusal,
+    secret_settings,
 )
+from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing import locales, pg_settings, quoting, spelling, variables
 from citadelle.model.parsing.network_variables import is_loopback, name_or_address
 
 Value = TypeVar("Value")
 Readers = Mapping[str, Callable[[Node], Any]]
+# Returns the value in a file of secret_settings.FOLDER, or raises ValueError with a French reason.
+ReadSecret = Callable[[str], str]
 
 # This matches a search_path written as in postgresql.conf, which is invalid YAML: "$user", public
 PATH = re.compile(
@@ -71,9 +75,9 @@ LIBC = ("lc_collate", "lc_ctype")
 AUDITED = {"trace_reads": "SELECT", "trace_writes": "INSERT, UPDATE, DELETE"}
 
 
-def load(file: Path) -> Catalog:
+def load(file: Path, read_secret: ReadSecret = str) -> Catalog:
     """Read and validate the optional file; raise CitadelleError with one problem per line."""
-    return parse(text(file))
+    return parse(text(file), read_secret)
 
 
 def text(file: Path) -> str:
@@ -99,9 +103,9 @@ def tree(content: str) -> Node | None:
         ) from None
 
 
-def parse(content: str) -> Catalog:
+def parse(content: str, read_secret: ReadSecret = str) -> Catalog:
     """Return what a text declares; raise CitadelleError as :func:`load` does."""
-    reader, top = _Reader(), tree(content)
+    reader, top = _Reader(read_secret), tree(content)
     readers: Readers = {
         "databases": partial(reader.each, reader.database),
         "roles": partial(reader.each, reader.role),
@@ -209,6 +213,14 @@ def _setting(value: str) -> str:
     return found
 
 
+def _custom_setting(has_file: bool, value: str) -> str:
+    if not (has_file and "." in value):
+        raise ValueError(
+            f"{value} : une valeur, ou, si ce nom a un point, {{{secret_settings.KEY}: FICHIER}}"
+        )
+    return _setting(value)
+
+
 def is_setting(value: str) -> bool:
     """Tell whether ``databases.yml`` accepts a PostgreSQL setting of this name."""
     try:
@@ -279,7 +291,8 @@ def _pairs(node: Node) -> Iterator[tuple[Node, Node]]:
 class _Reader:
     """A parser of the file's nodes, which collects every problem."""
 
-    def __init__(self) -> None:
+    def __init__(self, read_secret: ReadSecret) -> None:
+        self.read_secret = read_secret
         self.problems: list[str] = []
 
     def each(self, read: Callable[[Node, Node], Value], node: Node) -> tuple[Value, ...]:
@@ -377,10 +390,19 @@ class _Reader:
 
     def _settings(self, node: Node) -> Pairs:
         def read(key: Node, value: Node) -> tuple[str, str]:
+            if isinstance(value, MappingNode):
+                found = self.fields(value, {secret_settings.KEY: _one(self._secret)})
+                return _scalar(partial(_custom_setting, bool(found)), key), found.popitem()[1]
             items = value.value if isinstance(value, SequenceNode) else [value]
             return _scalar(_setting, key), ", ".join(_scalar(str, item) for item in items)
 
         return self.each(read, node)
+
+    def _secret(self, file: str) -> SecretSetting:
+        rule = f"le nom d'un fichier de {secret_settings.FOLDER}, sans son dossier"
+        return SecretSetting.of(
+            file, self.read_secret(_matching(secret_settings.FILE_NAME, rule, file))
+        )
 
     def _slot(self, key: Node, node: Node) -> Slot:
         readers = {"role": _one(_role_name), "plugin": _one(_word), "all_tables": _one(_yes)}

@@ -17,6 +17,8 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
+from citadelle.model.catalog import FILE, Database, Role, catalog_file
+from citadelle.model.catalog.secret_settings import FOLDER, SecretSetting, may_hold_key
 from citadelle.model.env import (
     encrypted_values,
     env_file,
@@ -131,7 +133,7 @@ def _convert(home: Home, ring: Keyring, found: Secrets) -> dict[str, Form]:
     for path, (content, _) in found.files.items():
         private_files.write_encrypted(ring, path, content)
     # A killed command may have left a secret in clear in its temporary file.
-    folders = (*home.pki.glob("*"), home.mirror, home.signing_key.parent)
+    folders = (*home.pki.glob("*"), *private_files.free_form(home), home.signing_key.parent)
     partial = [path for folder in folders for path in folder.glob("*.partial")]
     for path in (*partial, *(Path(f"{one}.partial") for one in (home.env_file, home.rotation))):
         path.unlink(missing_ok=True)
@@ -239,6 +241,20 @@ def commit_advice(home: Home) -> str:
     if clear := clear + [str(path.relative_to(home.path)) for path in paths]:
         return f"{clear[0]} n'est pas chiffré : {remedy(clear[0], Form.CLEAR)} avant tout commit."
     return "Ce dossier a changé : « git add -A », « git commit », puis « git push »."
+
+
+def clear_settings(home: Home) -> Iterator[str]:
+    """Yield, in French, each setting that databases.yml has in clear and that may hold a key."""
+    with suppress(CitadelleError):  # the commands that use the file report its errors
+        found = catalog_file.load(home.databases)
+        entries: tuple[Database | Role, ...] = (*found.databases, *found.roles)
+        for one in entries:
+            yield from (
+                f"{FILE}, ligne {one.line} : {name} y est en clair ; si c'est une clé, écrivez "
+                f"{{secret: NOM}} à sa place, puis « invoke secrets.set {FOLDER}/NOM »."
+                for name, value in one.settings
+                if may_hold_key(name, value) and not isinstance(value, SecretSetting)
+            )
 
 
 def leftovers(home: Home) -> Iterator[str]:

@@ -30,7 +30,7 @@ def file_of(home: Home, name: str) -> Path | None:
     if not private_files.is_secret(home, path):
         raise CitadelleError(
             "Ce nom n'est pas celui d'un secret. Donnez une clé de build/pki, un fichier de "
-            f"build/copie, ou l'une de ces variables : {', '.join(VARIABLES)}."
+            f"build/copie ou de build/reglages, ou l'une de ces variables : {', '.join(VARIABLES)}."
         )
     return path
 
@@ -92,11 +92,11 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
 
 
 def set_file(home: Home, path: Path, content: bytes) -> None:
-    """Replace one of rclone's files; Citadelle makes all the other secret files itself."""
-    if path.parent != home.mirror:
+    """Replace one of rclone's files, or a setting; Citadelle makes the other files itself."""
+    if path.parent not in private_files.free_form(home):
         raise CitadelleError(
-            "Seuls les fichiers de build/copie se remplacent ainsi ; pour une clé de certificat, "
-            "voyez « invoke rotate »."
+            "Seuls les fichiers de build/copie et de build/reglages se remplacent ainsi ; pour une "
+            "clé de certificat, voyez « invoke rotate »."
         )
     if not content.strip():
         raise CitadelleError("L'entrée standard est vide : rien n'a été écrit.")

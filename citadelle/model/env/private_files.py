@@ -1,5 +1,6 @@
-"""Read and write the files that are secret as a whole: private keys, old passwords, rclone's files.
+"""Read and write the files that are secret as a whole.
 
+They are the private keys, the old passwords, rclone's files and the applications' secret settings.
 In a home that has a keyring, each is an armored age file under its usual name.
 """
 
@@ -25,15 +26,22 @@ ARMOR_BODY = re.compile(rb"(?:[A-Za-z0-9+/=]{1,64}\s+)*[A-Za-z0-9+/]{64}[A-Za-z0
 
 def every(home: Home) -> list[Path]:
     """Return the secret files that the home has."""
-    mirror = (path for path in sorted(home.mirror.glob("*")) if is_secret(home, path))
-    found = (*sorted(home.pki.glob("*/*.key")), home.signing_key, home.rotation, *mirror)
-    return [path for path in found if path.is_file()]
+    own = (path for folder in free_form(home) for path in sorted(folder.glob("*")))
+    found = (*sorted(home.pki.glob("*/*.key")), home.signing_key, home.rotation, *own)
+    return [path for path in found if path.is_file() and is_secret(home, path)]
+
+
+def free_form(home: Home) -> tuple[Path, Path]:
+    """Return the folders whose files the operator may write, with any content."""
+    return home.mirror, home.secret_settings
 
 
 def is_secret(home: Home, path: Path) -> bool:
     """Tell whether a file is secret. Of rclone's, all are but the public halves of SSH keys."""
     if path.parent == home.mirror:
         return path.suffix not in (".pub", ".partial") and path.name != "known_hosts"
+    if path.parent == home.secret_settings:
+        return path.suffix != ".partial"
     key = path.parent.parent == home.pki and path.suffix == ".key"
     return key or path in (home.signing_key, home.rotation)
 
@@ -45,7 +53,7 @@ def is_encrypted(path: Path) -> bool:
 
 def is_clear(home: Home, path: Path, stored: bytes) -> bool:
     """Tell whether a file that is not encrypted is what its name says, rather than a wreck."""
-    return path.parent == home.mirror or b"PRIVATE KEY-----" in stored or b"PASSWORD=" in stored
+    return path.parent in free_form(home) or b"PRIVATE KEY-----" in stored or b"PASSWORD=" in stored
 
 
 def _is_fragment(stored: bytes) -> bool:
@@ -103,9 +111,24 @@ def decrypt(home: Home, ring: Keyring | None, path: Path, stored: bytes) -> tupl
     )
 
 
+def read_setting(home: Home, name: str) -> str:
+    """Return a secret setting's value; raise ValueError, in French, if its file is missing."""
+    path = home.secret_settings / name
+    try:
+        return re.sub(r"\r?\n\Z", "", read(home, path).decode())
+    except (OSError, UnicodeError):
+        shown = path.relative_to(home.path)
+        raise ValueError(
+            f"{shown} est absent ou illisible : reprenez-le de git ou du coffre, ou donnez sa "
+            f"valeur par « invoke secrets.set {shown} »"
+        ) from None
+
+
 def write(home: Home, path: Path, content: bytes) -> None:
     """Write a secret file (mode 0600), encrypted if the home's secrets are."""
     if ring := keyring.load(home):
+        if path.parent == home.secret_settings:
+            repository.share(home)  # the .gitignore of 1.2.0 does not name this folder
         write_encrypted(ring, path, content)
     else:
         files.replace(path, content, 0o600)

@@ -29,13 +29,15 @@ SHARED = "\n".join(
         *("!/databases.yml", "!/*.crt", "!/*.md", "!/build/", "!/build/pki/", "!/build/pki/*/"),
         *("!/build/pki/identite", "!/build/pki/*/*.crt", "!/build/pki/*/*.key", "!/build/copie/"),
         *("!/build/copie/*", "/build/copie/*.partial", "!/build/airgap/"),
+        *("!/build/reglages/", "!/build/reglages/*", "/build/reglages/*.partial"),
         *("!/build/airgap/citadelle.key", "!/build/airgap/citadelle.pub", f"!/{PGDG_KEYS}"),
         *(f"!/build/{name}" for name in SHARED_BUILD),
         "",
     )
 )
 LOCAL = re.compile(
-    rf"build/(?!pki/|copie/|airgap/citadelle\.|(?:{'|'.join(map(re.escape, SHARED_BUILD))})$)"
+    r"build/(?!pki/|copie/|reglages/|airgap/citadelle\."
+    rf"|(?:{'|'.join(map(re.escape, SHARED_BUILD))})$)"
 )
 LINK_MODE = "120000"
 PRIVATE = "# Les secrets sont en clair : git ne doit pas les garder.\n/.env*\n/build/\n/dist/\n"
@@ -133,6 +135,7 @@ def refuse_conflicts(home: Home) -> None:
         *(home.keyring, home.env_file, home.machines, home.databases),
         *(home.build / name for name in SHARED_BUILD),
         *sorted((*home.pki.glob("*/*"), *home.mirror.glob("*"), *home.path.glob("*.crt"))),
+        *sorted(home.secret_settings.glob("*")),
     )
     for path in paths:
         with suppress(OSError):  # whoever needs the file reports it

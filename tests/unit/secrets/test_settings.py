@@ -1,0 +1,89 @@
+"""Test that a setting which may hold a key is kept, shared and saved like any other secret."""
+
+import pytest
+
+from citadelle.backup import vault
+from citadelle.base.errors import CitadelleError
+from citadelle.model import catalog_edit
+from citadelle.model.catalog import secret_settings
+from citadelle.model.cluster import Cluster
+from citadelle.model.env import encryption, repository
+from tests import team
+
+KEY = "une-cle-de-l-application"
+FILE = "build/reglages/base.api.app.jwt_secret"
+
+
+def declare(cluster, name="api"):
+    """Declare a database as db.load does."""
+    settings = secret_settings.protected("base", name, {"app.jwt_secret": KEY, "app.taux": "5.5"})
+    return catalog_edit.add(cluster, name, {"settings": settings})
+
+
+def value(home):
+    """Return the key that a command would give to PostgreSQL."""
+    settings = dict(Cluster.load(home).settings.catalog.database("api").settings)
+    return secret_settings.revealed(settings["app.jwt_secret"])
+
+
+def test_it_reaches_a_colleague_by_git_without_being_in_clear(whole, bob, tmp_path, monkeypatch):
+    """The site's .gitignore was written by 1.2.0, which did not know that folder."""
+    home = whole.home
+    ignored = home.path / ".gitignore"
+    ignored.write_text(ignored.read_text().replace("!/build/reglages/", "# "))
+    declare(whole)
+    team.publish(home, tmp_path / "origin")
+    bob.acts(monkeypatch)
+
+    assert value(team.clone(tmp_path / "origin", tmp_path / "bob")) == KEY
+    assert team.leaks(home.path, {KEY.encode(): "clé"}) == []
+    assert FILE in vault.contents(home)
+    repository.refuse_foreign(home)
+
+
+def test_it_follows_the_other_secrets(whole, alice, bob):
+    """Through the removal of an operator, a decryption and a new encryption."""
+    home, path = declare(whole).home, whole.home.path / FILE
+    before = path.read_bytes()
+    encryption.remove(home, bob.recipient.name)
+    assert (path.read_bytes() != before, value(home)) == (True, KEY)
+    encryption.decrypt(home)
+    assert (path.read_text(), path.stat().st_mode & 0o777) == (f"{KEY}\n", 0o600)
+    encryption.encrypt(home, [alice.recipient])
+    assert (KEY in path.read_text(), value(home)) == (False, KEY)
+
+
+def test_a_missing_file_is_named_with_its_remedy(whole):
+    """An empty key must not reach PostgreSQL."""
+    (declare(whole).home.path / FILE).unlink()
+
+    with pytest.raises(CitadelleError, match=f"ligne .*secrets.set {FILE}"):
+        Cluster.load(whole.home)
+
+
+@pytest.mark.parametrize(
+    "setting", ["app.a: {secret: ../pki/x}", "app.a: {}", "app.a: {secrets: a}", "jit: {secret: a}"]
+)
+def test_only_a_file_of_that_folder_can_be_named(whole, setting):
+    """And only for an application's own setting."""
+    whole.home.secret_settings.mkdir()
+    whole.home.databases.write_text(f"databases:\n  api:\n    settings:\n      {setting}\n")
+
+    with pytest.raises(CitadelleError, match="ligne 4"):
+        Cluster.load(whole.home)
+
+
+def test_two_names_never_share_a_file(whole):
+    """Nor does a database's name lead out of the folder."""
+    for name in ("a b", "a_b", "../a", "a.app"):
+        whole = declare(whole, name)
+
+    assert len([*whole.home.secret_settings.iterdir()]) == 4
+
+
+def test_a_key_that_an_earlier_load_wrote_in_clear_still_serves(whole):
+    """`invoke secrets` says how to move it."""
+    whole.home.databases.write_text(f"databases: {{api: {{settings: {{app.jwt_secret: {KEY}}}}}}}")
+
+    [warning] = encryption.clear_settings(whole.home)
+    assert (value(whole.home), "app.jwt_secret" in warning, KEY in warning) == (KEY, True, False)

@@ -16,6 +16,7 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console, plain
+from citadelle.commands.db.transfers import exit_if_incomplete
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     ask_secret,
@@ -109,9 +110,11 @@ def restore(
             _restore_aside(cluster, request, database, named=bool(base))
         elif base:
             confirmed = partial(_confirm_base, database, agreed=agreed)
-            one_database.run(cluster, replace(request, base=database), confirmed, Steps())
+            skipped = one_database.run(cluster, replace(request, base=database), confirmed, Steps())
             _report_kept(one_database.swap_of(cluster, database))
+            warn(filter(None, [skipped]))
             side_copy.drop(cluster)
+            exit_if_incomplete(database, skipped)
         else:
             steps = Steps()
             in_place.run(cluster, request, partial(_confirm, cluster, agreed=agreed), steps)

@@ -28,6 +28,15 @@ CONTENTS = """
 CREATE TABLE patients (id serial PRIMARY KEY, nom text);
 INSERT INTO patients (nom) SELECT 'é' || n FROM generate_series(1, 1000) AS n;
 SELECT lo_from_bytea(777, 'scan')"""
+FRAGILE = """
+CREATE FUNCTION chiffres(t text) RETURNS text LANGUAGE sql IMMUTABLE AS $$ SELECT btrim(t, 'x') $$;
+CREATE FUNCTION valide(t text) RETURNS bool LANGUAGE plpgsql IMMUTABLE
+  AS $$ BEGIN RETURN length(chiffres(t)) = 1; END $$;
+CREATE TABLE sites (code text CHECK (valide(code)), prix money, nb_collation int);
+CREATE INDEX par_code ON sites (valide(code));
+CREATE VIEW vue AS SELECT * FROM sites WHERE nb_collation = 0;
+CREATE MATERIALIZED VIEW "clôture" AS TABLE sites;
+INSERT INTO sites VALUES ('x1', 12.5, 0)"""
 COUNT = "SELECT count(*) FROM patients"
 
 
@@ -134,6 +143,25 @@ def test_trace_of_one_database(dpi: Cluster) -> None:
 
     assert "DROP TABLE" in invoke(dpi.home, "trace", "--base", BASE, "--about", "jours").stdout
     assert invoke(dpi.home, "trace", "--base", other, "--user", OWNER).stdout == ""
+
+
+def test_what_cannot_be_replayed_does_not_keep_the_rows_from_coming_back(dpi: Cluster) -> None:
+    """The command names that object and the views that it recomputed, and exits with code 1."""
+    run(dpi, FRAGILE)
+    moment = datetime.now(UTC).isoformat()
+    run(dpi, "DELETE FROM sites")
+
+    done = invoke(dpi.home, "restore", "--base", BASE, "--to", moment, "--yes")
+
+    said = " ".join(done.stdout.split())
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert run(dpi, "SELECT code, prix::numeric::text, nb_collation FROM vue") == [
+        ("x1", "12.50", 0)
+    ]
+    for words in ("CREATE INDEX par_code", "SET search_path", "recalculées", "public.clôture"):
+        assert words in said
+    assert "Contenu différent" not in said
+    run(dpi, "DROP TABLE sites CASCADE")
 
 
 def test_vanished_database_returns(dpi: Cluster) -> None:

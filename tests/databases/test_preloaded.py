@@ -34,6 +34,21 @@ def test_hypertable(owner):
     assert owner("SELECT count(*) FROM show_chunks('pouls')") == [(5,)]
 
 
+def test_a_clone_has_the_hypertable_and_says_that_it_lacks_pg_cron(site, owner):
+    """Its chunks are TimescaleDB's again: the next ones are made, and the old ones dropped."""
+    said = site.task("db.clone", "mesures", "copie")
+
+    def clone(text):
+        return site.run("copie", "copie", text)
+
+    assert "pg_cron et ses tâches" in said
+    assert " : 2 différences" in said
+    assert clone("TABLE pouls ORDER BY at") == owner("TABLE pouls ORDER BY at")
+    clone("INSERT INTO pouls VALUES (now() + interval '9 days')")
+    assert clone("SELECT count(*) FROM drop_chunks('pouls', now() + interval '99 days')") == [(6,)]
+    site.task("db.drop", "copie", "--yes")
+
+
 def test_package_in_use_is_not_removed(site, owner):
     """Without its library, the hypertable could not be read."""
     before = site.home.env_file.read_bytes()

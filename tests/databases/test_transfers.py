@@ -17,8 +17,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import declared, dropping
-from citadelle.databases.dump import loading
+from citadelle.databases import copying, declared, dropping
 from citadelle.databases.dump.source import Source
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Database
@@ -214,7 +213,7 @@ def test_a_clone_that_was_killed_with_its_name_is_finished(arena):
     cluster, leader = Cluster.load(arena.home), Patroni(arena).require_leader()
     source, target = Source.node(cluster.topology, leader, "modele"), Database("copie", "copie")
     command = '["clone", "modele"]'
-    loading.copy(cluster, source, target, lambda _: None, apart_from=["modele"], command=command)
+    copying.copy(cluster, source, target, lambda _: None, apart_from=["modele"], command=command)
     assert in_progress(arena) == {"load": "invoke db.clone modele copie"}
 
     with entered(done(arena, "db.clone", "modele", "copie")) as db:

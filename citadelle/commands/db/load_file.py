@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
-from urllib.parse import quote
 
 from citadelle.apply.plan import planner
 from citadelle.base.errors import CitadelleError
@@ -16,15 +15,17 @@ from citadelle.clients.patroni import Patroni
 from citadelle.commands.db.manage import declare, give_password, valid_name
 from citadelle.commands.shared import warn
 from citadelle.databases import accounts, declared
-from citadelle.databases.dump import dumpall, load_state, loader, loading
+from citadelle.databases.dump import dumpall, left_out, load_state, loader, loading
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items
-from citadelle.databases.dump.load_job import FileOptions, LoadJob, Outcome, Report
+from citadelle.databases.dump.load_job import FileOptions, LoadJob, ObstaclesError, Outcome, Report
 from citadelle.databases.dump.loading import Space
 from citadelle.databases.dump.reader import DumpFile, Kind
 from citadelle.model import catalog_edit
-from citadelle.model.catalog import Database
+from citadelle.model.catalog import FILE, Database, Pairs
+from citadelle.model.catalog.secret_settings import FOLDER, SecretSetting
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import keyring
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES
 from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
@@ -35,6 +36,8 @@ CHECKED = (
 KEPT = "Les lignes de « {} » sont déjà copiées : seuls les ordres en échec sont rejoués."
 # An archive is measured before its load unless this many times its size would fit.
 COMPRESSION = 20
+# A file smaller than this is read and loaded at once: what spares a long wait would only add to it.
+SMALL_BYTES = 1 << 20
 
 
 @dataclass(frozen=True)
@@ -51,8 +54,8 @@ class Request:
     ) -> LoadJob:
         """Return the load of one database of the file."""
         dump = self.dump
-        left_out = self.cluster.home.build / "non-repris" / f"{quote(target.name, safe='')}.sql"
-        options = FileOptions(dump.stamp, left_out, dump.kind is not Kind.ARCHIVE, self.skip)
+        path = left_out.path_of(self.cluster.home, target.name)
+        options = FileOptions(dump.stamp, path, dump.kind is not Kind.ARCHIVE, self.skip)
         return LoadJob(dump.topology, dump.leader, target, survey, items, options, command=command)
 
 
@@ -72,7 +75,7 @@ def load_one(request: Request, base: str, owner: str, source: str) -> None:
     command = json.dumps(identity + ([source] if source else []))
     keys: dict[str, object] = {"owner": valid_name(owner) if owner else ""}
     # Check the target before reading an SQL file, which can take a long time.
-    early = base and dump.kind is not Kind.ARCHIVE
+    early = base and dump.kind is not Kind.ARCHIVE and dump.size >= SMALL_BYTES
     if early and not load_state.find(topology, leader, valid_name(base), command):
         checked_target(cluster, leader, valid_name(base), keys)
     with closing(dumpall.Cursor(dump.items)) as cursor:
@@ -86,9 +89,21 @@ def load_one(request: Request, base: str, owner: str, source: str) -> None:
             if request.check:
                 console.print(CHECKED, soft_wrap=True)
                 return
-            with Steps().step(f"Chargement de « {plain(name)} »") as report:
-                outcome = loading.load(job, report)
+            outcome = _load(job)
     declare_loaded(cluster, name, keys if new else {}, outcome)
+
+
+def _load(job: LoadJob) -> Outcome:
+    """Load a database; if it had no trial and fails, a trial lists every obstacle."""
+    try:
+        with Steps().step(f"Chargement de « {plain(job.target.name)} »") as report:
+            return loading.load(job, report)
+    except ObstaclesError:
+        if job.tried:
+            raise
+    job.tried = True
+    try_schema(job)
+    return _load(job)
 
 
 def _survey(
@@ -113,7 +128,8 @@ def _prepare(request: Request, job: LoadJob) -> None:
     space = Space.of(job.topology, job.leader, dump.size if dump.path.is_dir() else 0)
     space.require(dump.size if dump.kind is Kind.ARCHIVE else survey.size)
     # The trial of a script would be its whole load, which already lists every obstacle.
-    if request.check or not survey.script:
+    job.tried = request.check or survey.script or dump.size >= SMALL_BYTES
+    if request.check or (job.tried and not survey.script):
         notes = try_schema(job)
         warn(notes if request.check else ())
     if dump.kind is Kind.ARCHIVE:
@@ -143,6 +159,13 @@ def checked_target(
     cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
 ) -> Database:
     """Return the database to load; CitadelleError if loading or declaring it would fail."""
+    with Steps().step("Vérification du cluster"):
+        return _checked_target(cluster, leader, name, keys)
+
+
+def _checked_target(
+    cluster: Cluster, leader: str, name: str, keys: Mapping[str, object]
+) -> Database:
     topology, s = cluster.topology, cluster.settings
     given = {key: value for key, value in keys.items() if value}
     loader.clear(topology, leader)
@@ -176,6 +199,17 @@ def checked_target(
     return target
 
 
+def warn_secrets(cluster: Cluster, settings: Pairs) -> None:
+    """Say where each of these settings went, if it is kept out of databases.yml."""
+    how = "chiffrée" if keyring.exists(cluster.home) else "en clair (mode 0600)"
+    warn(
+        f"Le réglage {name} peut être une clé : sa valeur est {how} dans {FOLDER}/{value.file}, "
+        f"que {FILE} ne fait que nommer."
+        for name, value in settings
+        if isinstance(value, SecretSetting)
+    )
+
+
 def declare_loaded(
     cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome
 ) -> None:
@@ -188,6 +222,7 @@ def declare_loaded(
             f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
         ) from None
     one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
+    warn_secrets(cluster, one.settings if keys else ())
     console.print(plain(outcome.shown(one.name)), soft_wrap=True)
     if accounts.was_opened(cluster.topology, leader, one.owner):
         console.print(plain(f"« {one.owner} » garde son mot de passe."))

@@ -17,7 +17,14 @@ from citadelle.apply.plan import planner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, printable
 from citadelle.clients.postgres import run_sql
-from citadelle.commands.db.load_file import CHECKED, KEPT, Request, made_role, try_schema
+from citadelle.commands.db.load_file import (
+    CHECKED,
+    KEPT,
+    Request,
+    made_role,
+    try_schema,
+    warn_secrets,
+)
 from citadelle.commands.shared import confirm, warn
 from citadelle.databases import accounts, comparison, declared, drift
 from citadelle.databases.dump import dumpall, load_state, loader, loading
@@ -235,11 +242,14 @@ class DumpallLoad:
             if not (outcome := self._loaded(one.name)):
                 raise CitadelleError(f"« {one.name} » n'est plus là : relancez la même commande.")
             warn(outcome.notes)
+            warn_secrets(cluster, cluster.settings.catalog.database(one.name).settings)
             console.print(plain(outcome.shown(one.name)), soft_wrap=True)
             if (owner := plan.owner(one)) not in plan.roles:
                 console.print(
                     plain(f"« {owner} » attend son mot de passe : « invoke db.password ».")
                 )
+        for role in (one for one in cluster.settings.declared.roles if one.name in plan.roles):
+            warn_secrets(cluster, role.settings)
         found = [*plan.differences(json.loads(self._sql(dumpall.ROLES)))]
         console.print(plain(comparison.roles_verdict(found)), soft_wrap=True)
         # databases.yml cannot declare every membership, such as one in an account.

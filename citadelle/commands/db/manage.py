@@ -97,9 +97,10 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
             )
         if future.settings.catalog.having("pg_cron") != cluster.settings.catalog.having("pg_cron"):
             raise CitadelleError(f"pg_cron demande un redémarrage : {FILE}, puis « invoke up ».")
-        declared.check(future.topology, leader)
-        # Do not apply unrelated pending changes: they might restart every node.
-        planner.refuse_pending(cluster)
+        with Steps().step(f"Déclaration de « {plain(name)} »"):
+            declared.check(future.topology, leader)
+            # Do not apply unrelated pending changes: they might restart every node.
+            planner.refuse_pending(cluster)
         cluster = catalog_edit.add(cluster, name, given)
     elif given and catalog_edit.entry(name, given) not in cluster.settings.declared.databases:
         raise CitadelleError(f"« {name} » est déjà déclarée : changez {FILE}, puis « invoke up ».")

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
+from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
@@ -60,7 +62,7 @@ def db_load(
     from citadelle.commands.db.load_file import Request, load_one
     from citadelle.databases.dump import dumpall, reader
 
-    with handle_errors(AGAIN), cluster_lock("db.load"):
+    with handle_errors(AGAIN), cluster_lock("db.load"), _many_queries():
         reader.require(path := Path(file).expanduser())
         if date_order.upper() not in ("", *dumpall.DATE_ORDERS):
             raise CitadelleError("--date-order vaut DMY (jour/mois) ou MDY (mois/jour).")
@@ -95,15 +97,14 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.commands.db.load_file import checked_target, declare_loaded, resumed
-    from citadelle.databases import declared
-    from citadelle.databases.dump import loading
+    from citadelle.databases import copying, declared
     from citadelle.databases.dump.source import Source
     from citadelle.model.catalog import GROUP_PROFILES, Database
     from citadelle.model.parsing.quoting import suffixed
     from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
     from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
-    with handle_errors(AGAIN), cluster_lock("db.clone"):
+    with handle_errors(AGAIN), cluster_lock("db.clone"), _many_queries():
         cluster, source, name = current_cluster(), valid_name(source), valid_name(name)
         s, leader = cluster.settings, Patroni(cluster).require_leader()
         there = declared.observe(cluster.topology, leader).databases
@@ -111,33 +112,49 @@ def db_clone(_c: Context, source: str, name: str) -> None:
             raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
         one = s.catalog.database(source) if source in s.databases else Database(source, source)
         if outcome := resumed(cluster, leader, name, command := json.dumps(["clone", source])):
-            declare_loaded(cluster, name, {} if name in s.databases else _clone_keys(one), outcome)
+            keys = {} if name in s.databases else _clone_keys(one, name)
+            declare_loaded(cluster, name, keys, outcome)
+            exit_if_incomplete(name, outcome.skipped)
             return
         if name in s.databases:
             raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
-        target = checked_target(cluster, leader, name, keys := _clone_keys(one))
+        target = checked_target(cluster, leader, name, keys := _clone_keys(one, name))
         extra = {suffixed(one.owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX)}
         extra -= {role.name for role in s.catalog.roles}
         theirs = [one.owner, *map(one.group_role, GROUP_PROFILES), *extra]
         with Steps().step(f"Copie de « {plain(source)} »") as report:
             origin = Source.node(cluster.topology, leader, source)
-            outcome = loading.copy(
+            outcome = copying.copy(
                 cluster, origin, target, report, apart_from=theirs, command=command
             )
         declare_loaded(cluster, name, keys, outcome)
+        exit_if_incomplete(name, outcome.skipped)
 
 
-def _clone_keys(one: Database) -> dict[str, object]:
+def _many_queries() -> AbstractContextManager[None]:
+    from citadelle.clients import engine
+
+    topology = current_cluster().topology
+    return engine.reusing(map(topology.container, topology.pg))
+
+
+def exit_if_incomplete(name: str, skipped: str) -> None:
+    """Exit with code 1 if a copy serves without some of its source's objects."""
+    if skipped:
+        raise Exit(f"« {name} » a toutes ses lignes, mais pas tous ses objets.", code=1)
+
+
+def _clone_keys(one: Database, name: str) -> dict[str, object]:
     """Return a clone's declaration: its source's, without the owner, slots and reserved pool."""
-    from citadelle.model.catalog import catalog_file
+    from citadelle.model.catalog import catalog_file, secret_settings
 
     return {
         "encoding": one.encoding,
         "locale": one.locale,
         "lc_collate": one.lc_collate,
         "lc_ctype": one.lc_ctype,
-        "extensions": {extension.name: extension.schema or None for extension in one.extensions},
-        "settings": dict(one.settings),
+        "extensions": {e.name: e.schema or None for e in one.extensions if e.name != "pg_cron"},
+        "settings": secret_settings.protected("base", name, dict(one.settings)),
         "pool_mode": one.pool_mode if one.pool_mode == "session" else "",
         "session_state": one.session_state,
         "servers": {

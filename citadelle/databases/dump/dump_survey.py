@@ -4,83 +4,32 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import EVERYBODY, Inventory
+from citadelle.databases.comparison.dumps import Contents
+from citadelle.databases.dump import dump_locales, recognise
 from citadelle.databases.dump.dump_text import (
     COMPLETE,
-    COPY,
-    NAME,
     START,
     TRUNCATED,
     Comment,
     Item,
     MissingSemicolonError,
     Rows,
-    Statement,
 )
-from citadelle.model.parsing.quoting import LISTS, format_list, identifier
+from citadelle.databases.dump.recognise import PUBLIC, Privilege
+from citadelle.databases.dump.statement import INSERT, Statement, Use, options, value
+from citadelle.model.parsing.quoting import parse_list
 
 SCRIPT = (
     "Ce fichier est un script SQL, pas un pg_dump : rien ne dit s'il est entier. --script le joue "
     "sous le rôle de la base."
 )
 NO_FOOTER = TRUNCATED.format(f"il lui manque la dernière ligne d'un pg_dump, « {COMPLETE} »")
-
-QUALIFIED = rf"{NAME}(?:\.{NAME})?"
-# Matches a role's name as pg_dump writes it. A statement that spells it otherwise is not rewritten.
-ROLE = r'(?!(?:public|(?:current|session)_(?:user|role))\b)(?:"_*"|[^\WA-Z]+\b)'
-# These patterns capture role names in the groups `owner`, `actor`, `grantee` and `subjects`.
-OWNER = rf"ALTER .* OWNER TO (?P<owner>{ROLE});$"
-DEFAULTS = rf"ALTER DEFAULT PRIVILEGES FOR ROLE (?P<owner>{ROLE}) "
-ACTOR = rf"SET SESSION AUTHORIZATION (?P<actor>{ROLE}|'_*');$"
-MAPPING = rf"CREATE USER MAPPING FOR (?P<actor>{ROLE}) "
-GRANTEE = (
-    r"(?:GRANT|REVOKE|ALTER DEFAULT PRIVILEGES) .* (?:TO|FROM) "
-    rf"(?P<grantee>{ROLE})(?: WITH GRANT OPTION)?;$"
-)
-POLICY = rf"CREATE POLICY [^(]* TO (?P<subjects>{ROLE}(?:, {ROLE})*)"
-EXTENSION = rf"(?i)CREATE\s+EXTENSION\s+(?:IF\s+NOT\s+EXISTS\s+)?({NAME})(?:.*\bSCHEMA\s+({NAME}))?"
-SERVER = rf"CREATE SERVER ({NAME}) "
-INSERT = re.compile(r'(?i)INSERT\s+INTO\s+((?:"[^"]*"|[\w.$])+)')
-LARGE_OBJECT = re.compile(
-    r"SELECT (?:pg_catalog\.)?lo(?:_\w+|write)\(|(?:ALTER|(?:GRANT|REVOKE|COMMENT)[A-Z, ]* ON) "
-    "LARGE OBJECT "
-)
-# Statements about the database itself rather than its contents (pg_dump --create).
-DATABASE = (
-    r"(?:CREATE|ALTER|DROP|COMMENT ON) DATABASE |(?:GRANT|REVOKE) [A-Z, ]+ ON DATABASE "
-    rf"|ALTER ROLE {NAME} IN DATABASE |\\encoding SQL_ASCII$"
-)
-CONNECT = r"\\c(?:onnect)? "
-# The audit trigger in a dump of a Citadelle database; config/postgresql/base.sql.j2 recreates it.
-AUDIT_TRIGGER = r'(?:CREATE|ALTER) EVENT TRIGGER "?citadelle_audit"? '
-RESTRICT = r"\\(?:un)?restrict \w+$"
-DECIDED = (
-    r"GRANT \S*(?:ALL|CREATE)|REVOKE TEMP|ALTER .* (?:CONNECTION LIMIT|IS_TEMPLATE) =|COMMENT "
-)
-ROLE_SETTING = rf"ALTER ROLE ({NAME}) IN DATABASE {NAME} SET ({QUALIFIED}) TO (.*);"
-# The use of a collation, and the creation of a libc collation.
-COLLATE = rf"(?:COLLATE|collation =) (?:({NAME})\.)?({NAME})"
-COLLATION = (
-    rf"CREATE COLLATION {QUALIFIED} \((provider = libc, (?:locale|lc_collate) = ('_*').*)\);"
-)
-# pg_dump's comment before each object, except privileges, data and Citadelle's own objects.
-HEADING = re.compile(
-    r"-- Name: (?!citadelle_audit;|LARGE OBJECT |DATABASE |(?:EXTENSION )?plpgsql;|SCHEMA public;)"
-    r"(.*); Type: (?!.*(?:ACL|DATA|SET);|BLOB|DATABASE)([A-Z ]+); Schema: (.*); Owner: ?([^;]*)"
-)
-PRIVILEGE = (
-    rf"(?:(ALTER DEFAULT PRIVILEGES) FOR ROLE {NAME}( IN SCHEMA {NAME})? )?"
-    rf"((?:GRANT|REVOKE) .* ON (?!LARGE OBJECT ).*) (?:TO|FROM) ({NAME})( WITH GRANT OPTION)?;$"
-)
-# Before version 9.6, the heading of these objects leaves out their table.
-OF_TABLE = ("CONSTRAINT", "FK CONSTRAINT", "DEFAULT", "TRIGGER", "RULE", "POLICY")
-TABLE = rf"(?:ALTER TABLE(?: ONLY)?|CREATE RULE .*? TO|CREATE .*? ON) (?:{NAME}\.)?({NAME})"
-# Until early 2018, pg_dump set the search path instead of qualifying names.
-SEARCH_PATH = rf"SET search_path = ({NAME})(?:, pg_catalog)?;"
-IN_A_SCHEMA = rf"(?:GRANT|REVOKE) .* ON (?:TABLE|SEQUENCE|FUNCTION|TYPE) ({NAME})[ (]"
+# These commands of psql decide which statements run, so none of them can be skipped.
+CONDITION = re.compile(r"\\(?:if|elif|else|endif|q|quit)\b")
 
 
 @dataclass
@@ -89,14 +38,17 @@ class Survey:
 
     name: str = ""
     owner: str = ""
-    inventory: Inventory = field(default_factory=Inventory)
+    contents: Contents = field(default_factory=Contents, repr=False, compare=False)
+    # The system's collations that the dump uses, and those that it creates.
     collations: set[str] = field(default_factory=set)
+    own_collations: set[str] = field(default_factory=set)
+    # True if a definition may name the type money.
+    money: bool = False
     # The roles that are granted CONNECT, and whether it is revoked from PUBLIC.
     connecting: set[str] = field(default_factory=set)
     closed: bool = False
-    # The statements on the database itself that are skipped, because databases.yml decides.
-    decided: list[str] = field(default_factory=list)
-    version: int = 0
+    # The statements on a database that are skipped, each with the role that it is for, if any.
+    decided: dict[str, str] = field(default_factory=dict)
     extensions: dict[str, str] = field(default_factory=dict)
     servers: list[str] = field(default_factory=list)
     owners: set[str] = field(default_factory=set)
@@ -109,8 +61,15 @@ class Survey:
     appended: int = 0
     # True for SQL that was accepted as a script, and does not begin like a pg_dump.
     script: bool = False
+    # The database that the statements on a database are about: the first that one of them names.
+    subject: str = ""
     # The statements without the data. For each table, an empty COPY or an EXPLAIN stands for them.
     schema: list[Statement | Rows] = field(default_factory=list, repr=False, compare=False)
+
+    @property
+    def inventory(self) -> Inventory:
+        """The objects, the privileges and the settings."""
+        return self.contents.inventory
 
     @property
     def holds_data(self) -> bool:
@@ -126,15 +85,10 @@ class Survey:
         Raises:
             CitadelleError: if a pg_dump is truncated, or for other SQL unless it is a ``script``.
         """
-        reading = _Reading(cls(script=script))
+        reading = Reading(cls(script=script))
         try:
             for item in items:
-                if isinstance(item, Rows):
-                    reading.found.size += len(item.data)
-                elif isinstance(item, Comment):
-                    reading.comment(item.text)
-                else:
-                    reading.statement(item)
+                reading.add(item)
         except MissingSemicolonError:
             if reading.started or reading.found.complete:
                 raise
@@ -144,152 +98,146 @@ class Survey:
 
 
 @dataclass
-class _Reading:
+class Reading:
     """The state of the pass that fills a survey."""
 
     found: Survey
     begun: bool = False
     # True between the first and the last line of a pg_dump.
     started: bool = False
-    heading: re.Match[str] | None = None
-    search_path: str = ""
+    # The database of the last \connect, and whether an object has been created.
+    connected: str = ""
+    created: bool = False
+    # The session's search path, the schemas that exist, and the tables that an INSERT has filled.
+    path: list[str] | None = None
+    schemas: set[str] = field(default_factory=lambda: {"public"})
     filled: set[str] = field(default_factory=set)
     # Statements that follow appended rows may depend on them, so they cannot be tried without.
     after_rows: bool = False
 
-    def comment(self, text: str) -> None:
-        if text in (START, COMPLETE):
-            self.started = text == START
-            self.found.script &= self.begun
-            self.found.complete |= text == COMPLETE
-        elif version := re.match(r"-- Dumped from \D+(\d+)", text):
-            self.found.version = int(version[1])
-        elif heading := HEADING.match(text.replace('"', "")):
-            self.heading = heading
+    def add(self, item: Item) -> None:
+        """Take the next item of the dump."""
+        found = self.found
+        found.contents.add(item)
+        if isinstance(item, Rows):
+            found.size += len(item.data)
+        elif not isinstance(item, Comment):
+            self.begun = True
+            if found.complete and not (self.started or found.appended or item.kind == "psql"):
+                found.appended = item.line
+            self._statement(item)
+        elif item.text in (START, COMPLETE):
+            self.started = item.text == START
+            found.script &= self.begun
+            found.complete |= item.text == COMPLETE
 
-    def statement(self, one: Statement) -> None:
-        found, self.begun = self.found, True
-        if found.complete and not (self.started or found.appended or one.text[0] == "\\"):
-            found.appended = one.line
-        if insert := INSERT.match(one.text):
-            found.size += len(one.text)
-            if insert[1] not in self.filled:
-                self.filled.add(insert[1])
-                self._keep(Statement(f"EXPLAIN {insert[0]} DEFAULT VALUES;", one.codec, one.line))
-            self.after_rows = bool(found.appended)
-        elif LARGE_OBJECT.match(one.text):
-            found.size += len(one.text)
-            if not one.text.startswith("SELECT "):
-                self._roles(one)
+    def _statement(self, one: Statement) -> None:
+        kind, name = recognise.target(one)
+        if one.kind in ("insert", "large_object") or one.takes_rows:
+            self._rows(one)
+        elif kind == "LARGE OBJECT":
+            self._roles(one)
         else:
-            self._definition(one)
+            if one.kind != "refresh_mat_view":
+                self._keep(one)
+            if kind == "DATABASE":
+                self._database(one, name)
+            elif one.kind == "psql":
+                self._meta_command(one)
+            elif not recognise.is_audit_trigger(one):
+                self._roles(one)
+                self._objects(one, name)
+
+    def _rows(self, one: Statement) -> None:
+        self.found.size += len(one.text)
+        if one.takes_rows:
+            self._keep(one, Rows(b"", last=True))
+        elif (insert := INSERT.match(one.text)) and insert[1] not in self.filled:
+            self.filled.add(insert[1])
+            self._keep(replace(one, text=f"EXPLAIN {insert[0]} DEFAULT VALUES;"))
+        self.after_rows = bool(self.found.appended)
 
     def _keep(self, *items: Statement | Rows) -> None:
         if not (self.found.script or self.after_rows):
             self.found.schema += items
 
-    def _definition(self, one: Statement) -> None:
-        if one.match(COPY):
-            self._keep(one, Rows(b"", last=True))
-            self.after_rows = bool(self.found.appended)
-        elif not one.text.startswith("REFRESH MATERIALIZED VIEW "):
-            self._keep(one)
-        if one.match(DATABASE):
-            self.heading = None
-            self._database(one)
-        elif not re.match(AUDIT_TRIGGER, one.text):
-            self._roles(one)
-            self._rights(one)
-            self._objects(one)
+    def _meta_command(self, one: Statement) -> None:
+        found = self.found
+        if condition := CONDITION.search(one.text):
+            raise CitadelleError(
+                f"Rien n'est chargé : ligne {one.line}, « {condition[0]} » décide de ce que psql "
+                "joue. Ne gardez dans le fichier que les ordres à jouer."
+            )
+        if (name := recognise.connected(one)) is None:
+            return
+        here = self.connected or ("" if found.name else found.subject)
+        if self.created and name not in ("", here):
+            raise CitadelleError(
+                f"Rien n'est chargé : ligne {one.line}, ce fichier passe à la base « {name} ». "
+                "Faites un fichier par base."
+            )
+        self.connected = name or self.connected
+        chosen = found.inventory.settings_of(EVERYBODY).get("search_path")
+        self.path = None if chosen is None else parse_list(chosen)
 
-    def _database(self, one: Statement) -> None:
-        survey, settings = self.found, self.found.inventory.settings
-        if one.match(DECIDED):
-            survey.decided.append(one.text)
-        if found := one.match(rf"CREATE DATABASE ({NAME})"):
-            if survey.name:
-                raise CitadelleError("Ce fichier a plusieurs bases : un fichier par base.")
-            survey.name, survey.inventory.options = one.name(found), options(one)
-            owner = one.match(rf".* OWNER = ({NAME})")  # before version 11
-            survey.owner = one.name(owner) if owner else ""
-        elif found := one.match(rf"ALTER DATABASE {NAME} SET ({QUALIFIED}) ?(?:TO|=) ?(.*);"):
-            settings.setdefault(EVERYBODY, {}).update(setting(one, found))
-        elif found := one.match(ROLE_SETTING):
-            settings.setdefault(one.name(found), {}).update(setting(one, found, 2))
-        elif found := one.match(OWNER):
-            survey.owner = one.name(found)
-        elif found := one.match(rf"(GRANT|REVOKE) \S*(?:ALL|CONNECT).* (?:TO|FROM) ({NAME})"):
-            survey.closed = found[1] == "REVOKE" if found[2] == "PUBLIC" else survey.closed
-            survey.connecting.update([one.name(found, 2)] if found[1] == "GRANT" else [])
+    def _database(self, one: Statement, name: str) -> None:
+        survey = self.found
+        if one.kind == "createdb" and survey.name:
+            raise CitadelleError("Ce fichier a plusieurs bases : un fichier par base.")
+        if one.kind == "createdb":
+            survey.name = survey.subject = name
+            survey.inventory.options = recognise.creation_options(one)
+            survey.owner = survey.inventory.options.get("OWNER", "")  # before version 11
+        elif one.kind != "dropdb":
+            survey.subject = survey.subject or name
+            if name != survey.subject or not self._property(one):
+                words = (token.word for token in one.tokens())
+                head = one.text if not one.kind.endswith("_set") else " ".join([*words][:5])
+                survey.decided[head] = next((found.role for found in one.roles), "")
+
+    def _property(self, one: Statement) -> bool:
+        """Record a property of the database; return False if databases.yml decides instead."""
+        survey = self.found
+        if one.kind in ("alter_database_set", "alter_role_set"):
+            role, name, text = recognise.assigned(one)
+            settings = survey.inventory.settings.setdefault(role, {})
+            for key in [key for key in settings if name in (key, "")]:
+                del settings[key]
+            settings |= {} if text is None else {name: text}
+            return text is not None or "current" not in (token.word for token in one.tokens())
+        if one.kind == "alter_owner":
+            survey.owner = next((found.role for found in one.roles), "")
+            return True
+        if not (found := Privilege.of(one)):
+            return False
+        rights = {right for right, _ in found.rights}
+        if rights & {"ALL", "CONNECT"} and found.role == PUBLIC:
+            survey.closed = not found.grants
+        elif rights & {"ALL", "CONNECT"} and found.grants:
+            survey.connecting.add(found.role)
+        return not rights & ({"ALL", "CREATE"} if found.grants else {"TEMP", "TEMPORARY"})
 
     def _roles(self, one: Statement) -> None:
-        for patterns, roles in (
-            ((OWNER, DEFAULTS), self.found.owners),
-            ((ACTOR, MAPPING), self.found.actors),
-            ((GRANTEE, POLICY), self.found.grantees),
-        ):
-            for found in filter(None, map(one.match, patterns)):
-                roles.update(one.names(found))
+        found = self.found
+        sets = {Use.OWNER: found.owners, Use.DEFAULTS: found.owners, Use.MAPPING: found.actors}
+        for use, role, _ in (mention for mention in one.roles if mention.role):
+            sets.get(use, found.grantees).add(role)
+        found.actors.update(filter(None, [recognise.actor(one)]))
 
-    def _rights(self, one: Statement) -> None:
-        """Record a privilege in a form that does not depend on the version of pg_dump."""
-        if self.search_path and (found := one.match(IN_A_SCHEMA)):
-            one = one.replaced(found, 1, f"{identifier(self.search_path)}.{one.part(found)}")
-        if not (found := one.match(PRIVILEGE)):
-            return
-        what = " ".join(one.part(found, group).strip() for group in (1, 2, 3, 5) if found[group])
-        role, what, rights = one.name(found, 4), _normalized(what), self.found.inventory.rights
-        # Before version 9.6, pg_dump revokes everything first, then grants the defaults again.
-        if (undone := (role, what.replace("GRANT ALL ", "REVOKE ALL ", 1))) in rights:
-            rights.remove(undone)
-        elif not (role == "PUBLIC" and re.match("REVOKE ALL ON (TABLE|SEQUENCE|SCHEMA) ", what)):
-            rights.add((role, what))
-
-    def _objects(self, one: Statement) -> None:
-        self.found.collations.update(one.name(found, 2) for found in collations(one))
-        if found := one.match(EXTENSION):
-            self.found.extensions[folded(one, found)] = folded(one, found, 2)
-        elif found := one.match(SERVER):
-            self.found.servers.append(one.name(found))
-        elif found := one.match(SEARCH_PATH):
-            self.search_path = one.name(found)
-        if self.heading and not one.text.startswith("SET "):
-            name, kind, schema, owner = self.heading.groups()
-            if kind in OF_TABLE and (found := one.match(TABLE)):
-                table = one.name(found).replace('"', "")
-                name = f"{table} {name.removeprefix(f'{table} ')}"
-            key = _normalized(f"{kind} {f'{schema}.'.removeprefix('-.')}{name}")
-            self.found.inventory.objects[key] = "" if owner == "-" else owner
-            self.heading = None
-
-
-def _normalized(text: str) -> str:
-    """Drop the quotes of a description, and the schemas and IN modes of a routine's arguments."""
-    name, opening, arguments = text.replace('"', "").partition("(")
-    return name + opening + re.sub(r"\w+\.|(?:^|(?<=,)) ?(?:IN )?", "", arguments)
-
-
-def folded(one: Statement, found: re.Match[str], group: int = 1) -> str:
-    """Return the name in a match group as PostgreSQL reads it, or "" if the group is empty."""
-    written = one.part(found, group)
-    return one.name(found, group) if written.startswith('"') else written.lower()
-
-
-def options(creation: Statement) -> dict[str, str]:
-    """Return the options of a CREATE DATABASE statement."""
-    pairs = re.finditer(r"\b(ENCODING|L[A-Z_]+|[A-Z]+_[A-Z]+) (?:= )?('_*'|\w+)", creation.shape)
-    return {found[1]: creation.name(found, 2) for found in pairs}
-
-
-def setting(one: Statement, found: re.Match[str], group: int = 1) -> dict[str, str]:
-    """Return the setting whose name is in a match group and whose value is in the next group."""
-    name, items = ".".join(one.names(found, group)).lower(), one.names(found, group + 1)
-    return {name: format_list(items) if name in LISTS else ", ".join(items)}
-
-
-def collations(one: Statement) -> list[re.Match[str]]:
-    """Return the matches of the source's locale names in a statement, each name in group 2."""
-    if found := one.match(COLLATION):
-        return [found]
-    used = re.finditer(COLLATE, one.shape)
-    return [found for found in used if not found[1] or one.name(found) == "pg_catalog"]
+    def _objects(self, one: Statement, name: str) -> None:
+        found, (setting, values) = self.found, one.setting
+        self.created |= one.creates
+        found.money |= "money" in one.text
+        used = dump_locales.used_collations(one, found.own_collations)
+        found.collations.update(filter(None, (*dict(used), dump_locales.libc_locale(one))))
+        found.own_collations.update(filter(None, [dump_locales.created_collation(one)]))
+        if one.kind == "create_extension":
+            schema = options(one.node.options).get("schema")
+            current = next((each for each in self.path or () if each in self.schemas), "")
+            found.extensions.setdefault(name, value(schema.arg) if schema else current)
+        elif one.kind == "create_foreign_server":
+            found.servers.append(name)
+        elif one.kind == "create_schema":
+            self.schemas.add(name or "".join(mention.role for mention in one.roles))
+        elif setting == "search_path":
+            self.path = parse_list(values[0]) if one.kind == "select" else values

@@ -6,8 +6,10 @@ import re
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import pairwise
 
 from citadelle.base.errors import CitadelleError
+from citadelle.databases.dump.statement import Statement
 
 BLOCK = 1 << 18
 START, COMPLETE = "-- PostgreSQL database dump", "-- PostgreSQL database dump complete"
@@ -16,28 +18,17 @@ TRUNCATED = (
     "entier, ajoutez-y ce qui manque."
 )
 END_OF_ROWS = b"\\.\n"
-# PostgreSQL manual, 4.1.
+QUIT = ("\\q", "\\quit")
+# These find where a statement ends, without reading the rows that follow (PostgreSQL manual, 4.1).
 OPENING = re.compile(
     rb"""--|/\*|[;'"]|(?<![\w$\x80-\xff])(?:[eE]'|\$(?:[A-Za-z_\x80-\xff][\w\x80-\xff]*)?\$)"""
 )
 NESTING = re.compile(rb"/\*|\*/")
 ESCAPED = re.compile(rb"(?:[^'\\]++|\\.|'')*+'", re.DOTALL)
 BLANKS, REST_OF_LINE = re.compile(rb"\s*"), re.compile(rb"[^\r\n]*")
-QUOTED = re.compile(
-    r"""(?:"[^"]*")+|(?<![\w$])[eE]'(?:[^'\\]|\\.|'')*+'|(?:'[^']*')+"""
-    r"|(?<![\w$])(\$(?:[^\W\d]\w*)?\$).*?\1|--[^\r\n]*|/\*.*?\*/",
-    re.DOTALL,
-)
 # Matches at once most statements of a dump made with --inserts.
 PLAIN_INSERT = re.compile(rb"""INSERT (?:[^'"$;/-]++|'[^'\\]*+'|"[^"]*+"|-(?!-))*+;""")
-# These statements may contain semicolons, between parentheses or after BEGIN ATOMIC.
-COMPOUND = re.compile(rb"(?i)CREATE\s+(?:OR\s+REPLACE\s+)?(?:RULE|FUNCTION|PROCEDURE)\b")
-BACKSLASHES = re.compile(r"(?i)SET\s+standard_conforming_strings\s*(?:=|TO)\s*'?(\w+)")
-ENCODING = re.compile(rb"(?i)SET client_encoding (?:=|TO) '([\w-]+)';")
 SINGLE_BYTE = re.compile(r"LATIN(?:[1-9]|10)|WIN(?:866|874|125[0-8])|ISO_8859_[5-8]")
-COPY = r"(?i)COPY\b.*\bFROM\s+stdin\b"
-# Matches an identifier in Statement.shape.
-NAME = r'(?:"_*"|\w+)'
 
 
 @dataclass(frozen=True)
@@ -60,67 +51,12 @@ class Comment:
     text: str
 
 
-@dataclass(frozen=True)
-class Statement:
-    """One SQL statement or psql meta-command, and the line of the file where it begins."""
-
-    text: str
-    codec: str = "utf-8"
-    line: int = 0
-
-    def __post_init__(self) -> None:
-        """Refuse a NUL: clients drop what follows it, with the quote that closes a name."""
-        if "\0" in self.text:
-            raise CitadelleError("Ce fichier n'est pas un pg_dump : son SQL contient un octet nul.")
-
-    @cached_property
-    def shape(self) -> str:
-        """The text with quoted parts and comments masked, so that none is taken for a keyword."""
-        return QUOTED.sub(_masked, self.text)
-
-    def match(self, pattern: str) -> re.Match[str] | None:
-        """Match a pattern at the start of ``shape``."""
-        return re.match(pattern, self.shape, re.DOTALL)
-
-    def part(self, found: re.Match[str], group: int | str = 1) -> str:
-        """Return the original, unmasked text of a match group."""
-        return self.text[slice(*found.span(group))] if found[group] else ""
-
-    def names(self, found: re.Match[str], group: int | str = 1) -> list[str]:
-        """Return the names and strings of a group, without their quotes."""
-        words = re.compile(rf"{NAME}|'_*'").finditer(self.shape, *found.span(group))
-        return [_unquoted(self.part(word, 0)) for word in words]
-
-    def name(self, found: re.Match[str], group: int | str = 1) -> str:
-        """Return the only name of a group."""
-        return self.names(found, group)[0]
-
-    def replaced(self, found: re.Match[str], group: int | str, text: str) -> Statement:
-        """Return a copy of the statement in which a group's text is replaced."""
-        start, end = found.span(group)
-        return replace(self, text=self.text[:start] + text + self.text[end:])
-
-    @property
-    def data(self) -> bytes:
-        """The text in the file's encoding."""
-        return self.text.encode(self.codec, "surrogateescape")
-
-
 class MissingSemicolonError(CitadelleError):
     """The text ends without the semicolon of its last statement, as a script may."""
 
 
 Item = Statement | Rows | Comment
 Items = Generator[Item, None, None]
-
-
-def _masked(found: re.Match[str]) -> str:
-    text = found[0]
-    return "-" * len(text) if text[0] in "-/" else text[0] + "_" * (len(text) - 2) + text[-1]
-
-
-def _unquoted(word: str) -> str:
-    return word[1:-1].replace(word[0] * 2, word[0]) if word[0] in "'\"" else word
 
 
 def read(chunks: Iterable[bytes], *, script: bool = False) -> Items:
@@ -169,8 +105,11 @@ class _Reader:
                 yield Comment(self._cut().rstrip().decode(self.codec, "surrogateescape"))
             else:
                 meta = self.block.startswith(b"\\", self.at)
-                yield (one := self._meta_command() if meta else self._statement())
-                if one.text[:4].upper() == "COPY" and one.match(COPY):
+                one = self._meta_command() if meta else self._statement()
+                if one.text in QUIT:
+                    return
+                yield one
+                if one.takes_rows:
                     yield from self._rows(one)
 
     def _more(self) -> bool:
@@ -199,36 +138,38 @@ class _Reader:
         self._skip(REST_OF_LINE)
         text = self._cut().rstrip().decode(self.codec, "surrogateescape")
         copy = Statement(f"{text[1:].rstrip(';')};", self.codec, self.line)
-        return copy if copy.match(COPY) else replace(copy, text=text)
+        return copy if copy.takes_rows else replace(copy, text=text)
 
     def _statement(self) -> Statement:
-        first = self.line
         if not self._skip(PLAIN_INSERT):
             self._skip_statement()
-        sql = self._cut()
-        one = Statement(sql.decode(self.codec, "surrogateescape"), self.codec, first)
-        if found := ENCODING.fullmatch(sql):
-            self.codec = _codec(found[1].decode().upper())
-        elif mode := BACKSLASHES.match(one.text):
-            self.backslashes = mode[1].lower() in ("off", "false")
+        one = self._so_far()
+        self._cut()
+        if one.text[:3].upper() == "SET":
+            name, values = one.setting
+            if name == "client_encoding" and values:
+                self.codec = codec_of(values[0].upper())
+            elif name == "standard_conforming_strings":
+                self.backslashes = "".join(values).lower() in ("off", "false")
         return one
+
+    def _so_far(self) -> Statement:
+        sql = b"".join((*self.taken, self.block[self.start : self.at]))
+        text = sql.decode(self.codec, "surrogateescape")
+        return Statement(text, self.codec, self.line, self.backslashes)
 
     def _skip_statement(self) -> None:
         creation = self.block[self.at : self.at + len(b"CREATE")].upper() == b"CREATE"
-        bare = bytearray()  # the text of a creation, without its quoted parts and comments
         while self._more():
             found = OPENING.search(self.block, self.at)
-            start, end = found.span() if found else (len(self.block), len(self.block))
-            bare += self.block[self.at : start] + b" " if creation else b""
-            self.at = end
+            self.at = found.end() if found else len(self.block)
             if not found:
                 continue
             if found[0] == b"--":
                 self._skip(REST_OF_LINE)
             elif found[0] != b";":
                 self._skip_quoted(found[0])
-                bare += b"_ " * (creation and found[0] != b"/*")
-            elif not (COMPOUND.match(bare) and _unfinished(bare)):
+            elif not (creation and _unfinished(self._so_far())):
                 return
         if not self.script:
             cause = f"il manque un « ; » à l'ordre de la ligne {self.line}"
@@ -288,16 +229,19 @@ def _marker(block: bytes, start: int) -> int:
     return start
 
 
-def _unfinished(bare: bytearray) -> bool:
-    """Tell whether a text without quotes ends inside parentheses or inside BEGIN ATOMIC."""
-    body = re.split(rb"\bBEGIN ATOMIC\b", b" ".join(bare.upper().split()), maxsplit=1)[1:]
-    words = re.findall(
-        rb"(?<![\w.$\x80-\xff])(?<!\bAS )(?:CASE|END)(?![\w$\x80-\xff])", b"".join(body)
+def _unfinished(one: Statement) -> bool:
+    """Tell whether the last semicolon is inside the actions of a rule, or a BEGIN ATOMIC body."""
+    lowered = one.text.lower()
+    words = (
+        [token.word for token in one.tokens()] if "rule" in lowered or "atomic" in lowered else []
     )
-    opened = len(body) + words.count(b"CASE") - words.count(b"END")
-    return opened > 0 or bare.count(b"(") > bare.count(b")")
+    # The END of a body follows a semicolon, unlike that of a CASE.
+    ended = words[-3:] in ([";", "end", ";"], ["atomic", "end", ";"])
+    routine = {"function", "procedure"} & {*words[:4]}
+    body = routine and ("begin", "atomic") in pairwise(words) and not ended
+    return bool(body) or words.count("(") > words.count(")")
 
 
-def _codec(encoding: str) -> str:
+def codec_of(encoding: str) -> str:
     """Return Python's codec for an encoding; under UTF-8, invalid bytes are kept unchanged."""
     return encoding.replace("WIN", "cp") if SINGLE_BYTE.fullmatch(encoding) else "utf-8"

@@ -16,20 +16,13 @@ from zoneinfo import ZoneInfo
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases import comparison, role_settings
-from citadelle.databases.dump import dump_survey, load_job, loading
-from citadelle.databases.dump.dump_survey import QUALIFIED, Survey
-from citadelle.databases.dump.dump_text import (
-    COMPLETE,
-    NAME,
-    START,
-    TRUNCATED,
-    Comment,
-    Item,
-    Items,
-    Statement,
-)
+from citadelle.databases.dump import carry_over, loading, recognise
+from citadelle.databases.dump.dump_survey import Survey
+from citadelle.databases.dump.dump_text import COMPLETE, START, TRUNCATED, Comment, Item, Items
 from citadelle.databases.dump.load_job import Report
+from citadelle.databases.dump.statement import Statement, options, restored, value
 from citadelle.model.catalog import Profile
+from citadelle.model.catalog.secret_settings import masked, may_hold_key, protected
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.validation.catalog_rules import SYSTEM_ROLES, cluster_users
@@ -57,8 +50,10 @@ SELECT json_object_agg(rolname, json_build_object('verifier', coalesce(rolpasswo
   'groups', ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = a.oid)))
 FROM pg_authid a;
 """
-# Statements that do not describe the server: session setup, role comments and --clean.
-NEEDLESS = r"\\|SET |DROP |COMMENT ON ROLE "
+# Statements that do not describe the server: session setup and --clean.
+NEEDLESS = ("psql", "variable_set", "drop_role", "dropdb", "drop_table_space")
+# The parser's names for the attributes of a role.
+ATTRIBUTES = {"canlogin": "LOGIN", "isreplication": "REPLICATION"}
 
 
 @dataclass
@@ -76,7 +71,7 @@ class Plan:
         return {
             name: one
             for name, one in self.server.roles.items()
-            if not load_job.is_internal_role(self.settings, name)
+            if not carry_over.is_internal_role(self.settings, name)
             if name not in (*SYSTEM_ROLES, *cluster_users(self.settings))
         }
 
@@ -107,7 +102,7 @@ class Plan:
             if name not in groups:
                 entered = (d.name for d in self._accessible(name) if self.owner(d) != name)
                 keys["databases"] = dict.fromkeys(entered, str(Profile.CONNECT))
-                keys["settings"] = self._portable_settings(one)
+                keys["settings"] = protected("role", name, self._portable_settings(one))
                 limit = one.limit and str(min(int(one.limit), MAX_CONNECTIONS))
                 keys |= {"connection_limit": limit, "expires": self._last_day(one.end)}
             # The entry of its database is enough to declare an owner, which then goes with it.
@@ -164,7 +159,10 @@ class Plan:
         end = "" if one.end is None else f"{self._local(one.end + 1):%Y-%m-%d %H:%M}"
         password = "celui de la source" if one.verifier == source.verifier else "un autre"
         facts |= {"mot de passe": one.verifier and password, "fin": end, "limite": one.limit}
-        return facts | {f"réglage {name}": value for name, value in one.settings.items()}
+        return facts | {
+            f"réglage {name}": masked(text) if may_hold_key(name, text) else text
+            for name, text in one.settings.items()
+        }
 
     def creation(self, mark: str) -> str:
         """Return SQL that creates the roles, without privileged attributes, and their grants."""
@@ -234,9 +232,10 @@ class Server:
         for between, dump in parts(items):
             entered = ""
             for one in between:
-                if one.match(dump_survey.CONNECT):
-                    entered = _entered(one)
-                elif name := _described(one):
+                kind, name = recognise.target(one)
+                if (database := recognise.connected(one)) is not None:
+                    entered = database
+                elif kind == "DATABASE" and one.kind != "dropdb":
                     described.setdefault(name, []).append(one)
                 else:
                     found._global(one)
@@ -252,36 +251,42 @@ class Server:
         return sorted({one.until for one in accounts} - {"", "infinity"})
 
     def _global(self, one: Statement) -> None:
-        if found := one.match(rf"(?:CREATE|ALTER) ROLE ({NAME})"):
-            _describe(self.roles.setdefault(one.name(found), Account()), one)
-        elif found := one.match(rf"GRANT ({NAME}) TO ({NAME})(.*)"):
-            options = re.findall("ADMIN OPTION|(?:INHERIT|SET) (?:TRUE|FALSE)", found[3])
-            self.roles.setdefault(one.name(found, 2), Account()).groups[one.name(found)] = options
-        elif not one.match(NEEDLESS):
+        node = one.node
+        if one.kind == "create_role":
+            self._account(node.role)
+        elif one.kind == "alter_role":
+            _describe(self._account(node.role.rolename), one)
+        elif one.kind == "alter_role_set" and node.role.rolename:
+            role, name, text = recognise.assigned(one)
+            self._account(role).settings |= {} if text is None else {name: text}
+        elif one.kind == "grant_role" and node.is_grant:
+            given = {name.upper(): found.arg for name, found in options(node.opt).items()}
+            words = [f"{name} {str(arg.boolean.boolval).upper()}" for name, arg in given.items()]
+            groups = {restored(group.access_priv.priv_name): words for group in node.granted_roles}
+            for member in node.grantee_roles:
+                self._account(member.role_spec.rolename).groups |= groups
+        elif one.kind not in NEEDLESS and (one.kind, recognise.target(one)[0]) != (
+            "comment",
+            "ROLE",
+        ):
             self.others.append(one.text)
 
-
-def _entered(connect: Statement) -> str:
-    if found := re.search(r"""dbname='((?:[^'\\]|\\.)*)'""", connect.text):
-        return re.sub(r"\\(.)", r"\1", found[1]).replace('""', '"')
-    found = connect.match(rf"\S+ +({NAME})")
-    return connect.name(found) if found else ""
-
-
-def _described(one: Statement) -> str:
-    """Return the database that a statement creates or describes, or ""."""
-    found = one.match(dump_survey.DATABASE) and one.match(rf"(?!DROP).*?DATABASE ({NAME})")
-    return one.name(found) if found else ""
+    def _account(self, name: str) -> Account:
+        return self.roles.setdefault(restored(name), Account())
 
 
 def _describe(account: Account, one: Statement) -> None:
-    if found := one.match(rf"ALTER ROLE {NAME} SET ({QUALIFIED}) TO (.*);"):
-        account.settings |= dump_survey.setting(one, found)
-    elif found := one.match(rf"ALTER ROLE {NAME} WITH ([A-Z ]+)"):
-        account.attributes = {*found[1].split()}
-        clauses = (r".* PASSWORD ('_*')", r".* VALID UNTIL ('_*')", r".* CONNECTION LIMIT (\d+)")
-        values = (one.name(clause) if clause else "" for clause in map(one.match, clauses))
-        account.verifier, account.until, account.limit = values
+    given = {name: found.arg for name, found in options(one.node.options).items()}
+    for name, flag in (
+        (name, arg.boolean) for name, arg in given.items() if arg.HasField("boolean")
+    ):
+        word = ATTRIBUTES.get(name, name.upper())
+        account.attributes -= {word, f"NO{word}"}
+        account.attributes.add(word if flag.boolval else f"NO{word}")
+    texts = {name: value(arg) for name, arg in given.items()}
+    account.verifier = texts.get("password", account.verifier)
+    account.until = texts.get("validUntil", account.until)
+    account.limit = texts.get("connectionlimit", account.limit).replace("-1", "")
 
 
 def dates_sql(dates: Iterable[str], order: str, zone: str) -> str:

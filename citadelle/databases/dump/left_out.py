@@ -3,31 +3,39 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from urllib.parse import quote
 
-from citadelle.databases.dump import obstacles
-from citadelle.databases.dump.dump_text import END_OF_ROWS, Rows, Statement
+from citadelle.base.workspace import Home
+from citadelle.databases.dump import obstacles, recognise
+from citadelle.databases.dump.dump_text import END_OF_ROWS, Rows
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Step
+from citadelle.databases.dump.statement import Statement, relation
 from citadelle.model.parsing.quoting import identifier
 
 HEAD = """\
--- Ce que « invoke db.load --skip-unsupported » n'a pas chargé. Chaque ordre suit son erreur.
+-- Ce qu'un chargement, un clone ou une restauration n'a pas repris. Chaque ordre suit son erreur.
 -- Relisez-le avant de le jouer en superutilisateur : il vient du dump, et peut tout faire.
 -- Un déclencheur d'événement exécute sa fonction pour tous, superutilisateur compris : donnez-la
 -- d'abord au superutilisateur. Les lignes insérées ici passent par les déclencheurs de leur table.
 SET client_encoding = 'UTF8';
 SET search_path = public;
 """
-# Matches a statement that changes a setting of the session, and captures the setting's name.
-SETTING = re.compile(
-    r"(?i)(?:(?:RE)?SET\s+(?:SESSION\s+)?|SELECT pg_catalog\.set_config\(')"
-    r"(?!LOCAL\b|TRANSACTION\b|CONSTRAINTS\b)([\w.]+)[^\n]*$"
-)
-ROLE_CHANGES = re.compile(r'^SET ROLE "(?:[^"]|"")*";\n|\n(?:RE)?SET ROLE[^\n]*;$')
-RELATION = r"(?i)CREATE\s+(?:UNLOGGED\s+|MATERIALIZED\s+)?(?:TABLE|VIEW|SEQUENCE)\b"
+# The owner creates these, so that it has them even if the dump names no owner.
+RELATIONS = ("create", "view", "create_table_as", "create_seq")
+
+
+def path_of(home: Home, database: str) -> Path:
+    """Return the file for a database's statements."""
+    return home.build / "non-repris" / f"{quote(database, safe='')}.sql"
+
+
+def _setting(one: Statement) -> str:
+    """Return the name of the setting that a statement changes for the rest of its session."""
+    name = one.setting[0]
+    return "" if name.startswith("transaction") or getattr(one.node, "is_local", False) else name
 
 
 def only(steps: Iterable[Step | Rows], numbers: Iterable[range]) -> Iterator[Step | Rows]:
@@ -38,7 +46,7 @@ def only(steps: Iterable[Step | Rows], numbers: Iterable[range]) -> Iterator[Ste
             while pending and step.number >= pending[-1].stop:
                 pending.pop()
             failed = bool(pending) and step.number in pending[-1]
-            wanted = failed or bool(SETTING.match(step.statement.text))
+            wanted = failed or bool(_setting(step.statement))
         if wanted:
             yield step
 
@@ -75,20 +83,22 @@ def _sql(steps: Iterable[Step | Rows], failures: Sequence[Failure], owner: str) 
             yield _entry(step.statement, failure, owner).encode(
                 step.statement.codec, "surrogateescape"
             )
-        elif not (found := SETTING.match(step.statement.text)):
+        elif not (name := _setting(step.statement)):
             yield step.statement.data + b"\n"
-        elif found[1].upper() != "ROLE":
-            settings[found[1]] = step.statement.data + b"\n"
+        elif name != "role":
+            settings.pop(name, None)
+            settings[name] = step.statement.data + b"\n"
 
 
 def _entry(one: Statement, failure: Failure, owner: str) -> str:
     """Return a statement that failed, after a comment that says why."""
     why = failure.shown(lines=False).encode(one.codec, "replace").decode(one.codec)
-    sql = ROLE_CHANGES.sub("", one.text)
+    sql = one.text
     if sql.startswith("\\"):  # psql would run it on the superuser's machine
         sql = "-- " + " ".join(sql.split())
-    elif failure.unvalidated and (found := one.match(obstacles.CONSTRAINT)):
-        sql = f"{one.part(found)} VALIDATE CONSTRAINT {one.part(found, 2)};"
-    elif one.match(RELATION) and failure.code not in obstacles.DENIED:
+    elif failure.unvalidated and (name := recognise.added_constraint(one)):
+        table = ".".join(map(identifier, relation(one.node.relation)))
+        sql = f"ALTER TABLE {table} VALIDATE CONSTRAINT {identifier(name)};"
+    elif one.kind in RELATIONS and failure.code not in obstacles.DENIED:
         sql = f"SET ROLE {identifier(owner)};\n{sql}\nRESET ROLE;"
     return f"\n-- {why}\n{sql}\n"

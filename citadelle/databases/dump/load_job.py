@@ -1,7 +1,7 @@
 """Fill a new database from a dump, under a temporary name until the load is complete.
 
-PostgreSQL decides what can be loaded: the schema is first played without its rows, in a database
-that is then dropped.
+PostgreSQL decides what can be loaded: a file's schema is first played without its rows, in a
+database that is then dropped.
 """
 
 from __future__ import annotations
@@ -18,7 +18,16 @@ from citadelle.base.numbers import count, quantity
 from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
-from citadelle.databases.dump import dump_text, left_out, load_state, loader, obstacles
+from citadelle.databases.comparison import loaded
+from citadelle.databases.comparison.loaded import Verdict
+from citadelle.databases.dump import (
+    left_out,
+    load_state,
+    loader,
+    obstacles,
+    recognise,
+)
+from citadelle.databases.dump.carry_over import CarryOver
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
 from citadelle.databases.dump.loader import LOADER, Run
@@ -27,9 +36,8 @@ from citadelle.databases.dump.rewrite import Rewriter, Roles, Step
 from citadelle.databases.dump.source import Source
 from citadelle.deploy import render
 from citadelle.model.catalog import DBA, Database, Extension
-from citadelle.model.parsing.quoting import identifier, parse_list, suffixed
-from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
-from citadelle.model.settings import Settings
+from citadelle.model.catalog.secret_settings import revealed
+from citadelle.model.parsing.quoting import identifier
 from citadelle.model.topology import Topology
 
 Report = Callable[[str], None]
@@ -76,6 +84,10 @@ ABOUT_ROWS = ("21", "22", "23", "P0")
 # A note lists at most this many objects, since the superuser may own the whole dump.
 MAX_NAMES = 20
 PUBLIC_CLOSED = 15
+NO_COPY = (
+    "Une copie ne laisse jamais de lignes derrière elle. « invoke restore --aside » lit cette base "
+    "telle qu'elle est sauvegardée."
+)
 OPEN = "SELECT nspname FROM pg_namespace WHERE has_schema_privilege('public', oid, 'CREATE');"
 
 
@@ -90,6 +102,15 @@ class Outcome:
     differences: Sequence[str] | None = None
     # Says what was skipped on request, and names the file that holds it.
     skipped: str = ""
+    compared: str = ""
+    unchecked: Sequence[str] = ()
+
+    @property
+    def verdict(self) -> str:
+        """The result of the comparison, if there was one."""
+        if self.differences is None:
+            return ""
+        return comparison.verdict(self.differences, self.compared, self.unchecked)
 
     def shown(self, name: str) -> str:
         """Return the summary that a command prints at the end."""
@@ -97,8 +118,7 @@ class Outcome:
         summary = (
             f"« {name} » est prête. Tables, vues et séquences : {count(self.relations)}{rows}."
         )
-        compared = "" if self.differences is None else comparison.verdict(self.differences)
-        return "\n".join(filter(None, (summary, compared, self.skipped)))
+        return "\n".join(filter(None, (summary, self.verdict, self.skipped)))
 
 
 class ObstaclesError(CitadelleError):
@@ -115,7 +135,7 @@ def with_progress(sql: Iterable[bytes], report: Report) -> Chunks:
 
 @dataclass(frozen=True)
 class FileOptions:
-    """What only the load of a file has.
+    """How a load treats its input.
 
     ``stamp`` changes with the file, and ``lines`` is false for an archive. With ``skip``, what
     fails is written to the file ``left_out`` instead of ending the load.
@@ -145,15 +165,13 @@ class _Progress:
             k: frozenset(v) if isinstance(v, list) else v for k, v in state["roles"].items()
         }
         present = [(kind, name) for kind, name in state["present"]]
+        present += [("FOREIGN SERVER", name) for kind, name in present if kind == "SERVER"]  # 1.2.0
         return cls(Roles(**roles), present, state["notes"], state["rows"], state["failed"])
 
 
-def is_internal_role(s: Settings, role: str) -> bool:
-    """Tell whether a role is PostgreSQL's or the cluster's own."""
-    own = (s.postgres_user, s.replicator_user, s.rewind_user, s.pgbouncer_auth_user)
-    if role in (one.name for one in s.catalog.roles):
-        return False
-    return role in (*own, s.monitoring_user, "postgres") or role.startswith(("pg_", "citadelle_"))
+def _of_large_object(step: Step) -> bool:
+    one = step.statement
+    return one.kind == "large_object" or recognise.target(one)[0] == "LARGE OBJECT"
 
 
 @dataclass
@@ -162,9 +180,8 @@ class LoadJob:
 
     With ``same_roles``, existing roles keep what they owned. Otherwise the dump cannot act as any
     of them, because other databases may trust them, and their objects go to the target's owner.
-    ``strangers`` are granted nothing. A ``trusted`` dump is one that we take from our own server.
-    With ``command``, the completed load is recorded so that this command can be resumed. ``items``
-    reads the dump from its start.
+    ``strangers`` are granted nothing. With ``command``, the completed load is recorded so that this
+    command can be resumed. ``items`` reads the dump from its start.
     """
 
     topology: Topology
@@ -172,9 +189,10 @@ class LoadJob:
     target: Database
     survey: Survey
     items: Callable[[Report], Items]
-    file: FileOptions | None = None
+    file: FileOptions
     same_roles: bool = False
-    trusted: bool = False
+    # For a dump that we take from our own server, the survey that reading ``items`` fills.
+    streamed: Survey | None = None
     strangers: Collection[str] = ()
     command: str = ""
     notes: list[str] = field(default_factory=list)
@@ -184,6 +202,22 @@ class LoadJob:
     inherited: Mapping[str, str] = field(default_factory=dict)
     # Returns SQL that copies another database's privileges and settings to this one.
     entry: Callable[[], str] = str
+    # Returns the differences that a dump does not show.
+    more: Callable[[], Verdict] = Verdict
+    # False if there was no trial: a failure is then reported without keeping anything.
+    tried: bool = True
+    # The settings of the load's sessions, which rows and materialized views depend on.
+    settings: dict[str, str] = field(default_factory=dict, repr=False)
+
+    @property
+    def trusted(self) -> bool:
+        """Whether the dump comes from one of our servers."""
+        return self.streamed is not None
+
+    @property
+    def _carry(self) -> CarryOver:
+        place = (self.topology, self.leader, self.target, self.survey)
+        return CarryOver(*place, self.same_roles, self.trusted, self.strangers, self.family)
 
     def sql(self, sql: str, database: str = LOADER) -> str:
         """Run Citadelle's own SQL as the superuser; it never reads a table of the dump."""
@@ -199,6 +233,7 @@ class LoadJob:
         Raises:
             ObstaclesError: with every statement that fails, unless they can be skipped as asked.
         """
+        self.settings = self._carry.session_settings(lambda: self.items(report))
         with self._temporary():
             progress = self._create(creation)
             rewriter, run = self._rewriter(progress), self._run(progress, trial=True)
@@ -216,14 +251,14 @@ class LoadJob:
 
     def resumable(self) -> bool:
         """Tell whether this command has already copied the rows of this very file."""
-        state = load_state.kept(self.topology, self.leader, self.target.name) if self.file else {}
+        state = load_state.kept(self.topology, self.leader, self.target.name)
         if state.get("identity") != self._identity:
             return False
         return bool(self.sql(UNLOGGED, load_state.kept_name(self.target.name)) == state["unlogged"])
 
     @property
     def _identity(self) -> list[str]:
-        return [self.command, self.file.stamp if self.file else "", self.target.owner]
+        return [self.command, self.file.stamp, self.target.owner]
 
     @contextmanager
     def loaded_database(self, creation: str, report: Report) -> Iterator[Outcome]:
@@ -231,19 +266,27 @@ class LoadJob:
 
         The caller renames the database inside the ``with`` block; otherwise it is dropped.
         """
-        if not (resumable := self.resumable()) and self.file:
+        self.settings = self.settings or self._carry.session_settings(lambda: self.items(report))
+        if not (resumable := self.resumable()):
             load_state.discard(self.topology, self.leader, self.target.name)
         with self._temporary():
             progress = self._take_back() if resumable else self._create(creation)
-            rewriter, failures = self._play(progress, report)
-            skipped = self._write_left_out(progress, failures, report)
+            played: list[Step] = []
+            rewriter, failures = self._play(progress, report, played)
+            skipped = self._write_left_out(progress, failures, report, played)
             self._finish(rewriter)
-            self.sql(self.entry() + self._settings_sql(rewriter.roles), "postgres")
+            self.sql(
+                self.entry() + self._carry.settings_sql(rewriter.roles, self.notes), "postgres"
+            )
             report("comparaison")
-            differences = [*self._differences(rewriter, failures)] if self.survey.complete else None
-            notes = (*self.notes, *rewriter.notes, *self._minor(failures, differences))
-            relations = int(self.sql(RELATIONS))
-            outcome = Outcome(relations, progress.rows, notes, differences, skipped)
+            found = self._compare(rewriter, failures)
+            notes = [*self.notes, *rewriter.notes, *self._minor(failures)]
+            outcome = Outcome(int(self.sql(RELATIONS)), progress.rows, notes, None, skipped)
+            if self.survey.complete:
+                rows = "sommes de contrôle des lignes" if self.trusted else "lignes"
+                outcome = replace(outcome, compared=loaded.COMPARED.format(rows), **asdict(found))
+            else:
+                notes += found.differences
             if self.command:
                 load_state.note(self.topology, self.leader, self.command, asdict(outcome))
             yield outcome
@@ -266,7 +309,7 @@ class LoadJob:
 
     def _create(self, creation: str) -> _Progress:
         self.notes = []
-        roles = self._roles()
+        roles = self._carry.roles(self.notes)
         loader.create_roles(self.topology, self.leader, roles)
         self.sql(creation, "postgres")
         return _Progress(roles, self._prepare(roles), self.notes)
@@ -275,6 +318,7 @@ class LoadJob:
         progress = _Progress.parse(load_state.kept(self.topology, self.leader, self.target.name))
         load_state.take_back(self.topology, self.leader, self.target.name)
         self.notes = progress.notes
+        progress.roles = replace(progress.roles, apart=bool(self.family))  # 1.2.0 did not record it
         return progress
 
     def _keep(self, progress: _Progress) -> None:
@@ -285,23 +329,34 @@ class LoadJob:
     def _rewriter(self, progress: _Progress) -> Rewriter:
         encoding, reserved = self.sql(f"SHOW server_encoding;{RESERVED}").split("\n", 1)
         rights = {tuple(key): rights for key, rights in json.loads(reserved)}
-        present, script = {*progress.present}, self.survey.script
-        return Rewriter(progress.roles, present, rights, self.trusted, encoding, script)
+        found = Rewriter(progress.roles, {*progress.present}, rights, self.trusted, encoding)
+        found.script, found.database = self.survey.script, self.survey.subject
+        found.own_collations = self.survey.own_collations
+        return found
 
     def _run(self, progress: _Progress, *, trial: bool = False) -> Run:
-        script, skip = self.survey.script, bool(self.file and self.file.skip)
-        start = [role_settings.assignment(*one) for one in self.target.settings if script]
+        script = self.survey.script
         handwritten = 1 if script else self.survey.appended
-        return Run(progress.roles, skip, handwritten, trial and not script, start)
+        run = Run(progress.roles, self.file.skip, handwritten, trial and not script)
+        run.settings, run.all_rows = self.settings, self.trusted
+        return run
 
-    def _play(self, progress: _Progress, report: Report) -> tuple[Rewriter, list[Failure]]:
-        """Play the dump, or only the statements that failed last time; return what fails."""
+    def _play(
+        self, progress: _Progress, report: Report, played: list[Step]
+    ) -> tuple[Rewriter, list[Failure]]:
+        """Play the dump, or only the statements that failed last time; return what fails.
+
+        A server's dump cannot be read twice, so its definitions are added to ``played``.
+        """
         rewriter, run = self._rewriter(progress), self._run(progress)
 
         def steps(items: Items) -> Iterator[Step | Rows]:
             again = [range(number, number + 1) for number in progress.failed]
             every = rewriter.steps(items)
-            yield from left_out.only(every, again) if again else every
+            for step in left_out.only(every, again) if again else every:
+                if self.trusted and isinstance(step, Step) and not _of_large_object(step):
+                    played.append(step)
+                yield step
             report("index, contraintes et statistiques")
 
         try:
@@ -325,12 +380,12 @@ class LoadJob:
     def _can_keep(self, failures: Sequence[Failure]) -> bool:
         """Tell whether only statements that pg_dump wrote stand in the way of a complete copy."""
         blocking, survey = obstacles.blocking(failures), self.survey
-        if not (self.file and blocking) or self.file.skip or survey.script:
+        if not (blocking and self.tried) or self.file.skip or survey.script:
             return False
         return not any(one.stopped or 0 < survey.appended <= one.line for one in blocking)
 
     def _set_aside(self, progress: _Progress, failures: Sequence[Failure]) -> None:
-        progress.failed = [one.number for one in failures if not one.nothing_to_drop]
+        progress.failed = [one.number for one in failures if one.number and not one.nothing_to_drop]
         self._keep(progress)
         kept = load_state.kept_name(self.target.name)
         head = f"Les lignes sont copiées, et gardées dans « {kept} », mais ces ordres échouent :"
@@ -342,7 +397,7 @@ class LoadJob:
 
     @property
     def _lines(self) -> bool:
-        return bool(self.file and self.file.lines)
+        return self.file.lines
 
     def _listed(self, head: str, failures: Sequence[Failure]) -> str:
         found = obstacles.listed(self.topology.settings, failures, lines=self._lines)
@@ -350,123 +405,80 @@ class LoadJob:
 
     def _require_allowed(self, failures: Sequence[Failure]) -> None:
         """Raise ObstaclesError unless the failures are harmless, or can be skipped as asked."""
-        blocking, skip = obstacles.blocking(failures), bool(self.file and self.file.skip)
+        blocking, skip = obstacles.blocking(failures), self.file.skip
         if blocking and (not skip or any(one.stopped for one in blocking)):
             listed = self._listed("Rien n'est chargé, car ces ordres échouent :", blocking)
             way_on = obstacles.way_on(blocking, lines=self._lines, offered=not skip)
-            raise ObstaclesError("\n".join((listed, *(way_on if self.file else ()))))
+            raise ObstaclesError("\n".join((listed, *([NO_COPY] if self.trusted else way_on))))
 
     def _write_left_out(
-        self, progress: _Progress, failures: Sequence[Failure], report: Report
+        self, progress: _Progress, failures: Sequence[Failure], report: Report, played: list[Step]
     ) -> str:
         """Write the statements that were skipped, and return the text that says so."""
-        if not (self.file and (blocking := obstacles.blocking(failures))):
+        if not (blocking := obstacles.blocking(failures)):
             return ""
-        path, rewriter = self.file.left_out, self._rewriter(progress)
-        with closing(self.items(report)) as items:
-            left_out.write(path, rewriter.steps(items), failures, progress.roles.owner)
+        path, owner = self.file.left_out, progress.roles.owner
+        if self.trusted:
+            left_out.write(path, played, failures, owner)
+        else:
+            with closing(self.items(report)) as items:
+                left_out.write(path, self._rewriter(progress).steps(items), failures, owner)
         total = quantity(sum(len(one.numbers) for one in blocking), "ordre")
         head = f"Non chargé : {total}, à relire puis à jouer en superutilisateur, dans {path}"
         return self._listed(head, blocking)
 
-    def _minor(self, failures: Sequence[Failure], differences: object) -> Iterator[str]:
+    def _minor(self, failures: Sequence[Failure]) -> Iterator[str]:
         """Yield a note for each statement that was left out without changing any behavior."""
-        if not obstacles.blocking(failures):  # otherwise they are in the file, with their cause
-            minor = (one for one in failures if not one.nothing_to_drop)
-            yield from (f"Non repris : {one.shown(lines=self._lines)}" for one in minor)
-        if differences is None:
-            yield from (f"Non repris : {one}" for one in self.survey.decided)
+        filed = bool(obstacles.blocking(failures))  # those of the dump are then in the file
+        minor = (one for one in failures if not (one.nothing_to_drop or (filed and one.number)))
+        yield from (f"Non repris : {one.shown(lines=self._lines)}" for one in minor)
 
-    @property
-    def _former_role(self) -> str:
-        """The application's role at the source, or "" if that is ambiguous."""
-        found, s = self.survey, self.topology.settings
-        if self.trusted or self.family:
-            return found.owner if self.trusted else self.target.owner
-        roles = {
-            role for role in {found.owner, *found.owners} if role and not is_internal_role(s, role)
-        }
-        # In a dump made with --no-owner, a schema named after the database identifies the role.
-        roles = roles or {found.name} - {""}
-        return role_settings.application_role(
-            found.inventory, roles, self.target.owner, found.owner
-        )
-
-    def _settings_sql(self, roles: Roles) -> str:
-        if self.same_roles:
-            return ""
-        source, known = self.survey.inventory, dict(self.target.settings)
-        others = source.settings.keys() & {*roles.new, *self.family}
-        homes = sorted(role for role in self.survey.owners if f"SCHEMA {role}" in source.objects)
-        path = parse_list(source.settings_of(self._former_role).get("search_path", ""))
-        if homes := [
-            role for role in homes if role not in (self._former_role, *self.family, *path)
-        ]:
-            self.notes.append(f"Pas dans le search_path de {roles.owner} : {', '.join(homes)}.")
-        sql = role_settings.carry_over_sql(source, self._former_role, roles.owner, LOADER, known)
-        # Another role may be named like one of the owner's other accounts.
-        theirs = {one.name for one in self.topology.settings.catalog.roles}
-        accounts = {suffixed(roles.owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX)}
-        for role in accounts & {*roles.new, *self.family, *theirs}:
-            sql += f"ALTER ROLE {identifier(role)} IN DATABASE {LOADER} RESET ALL;\n"
-        return sql + "".join(
-            role_settings.apply_sql(role, LOADER, source.settings[role]) for role in others
-        )
-
-    def _differences(self, rewriter: Rewriter, failures: Sequence[Failure]) -> Iterator[str]:
-        """Compare the schema dumps of source and result; the player has counted the rows."""
-        loaded = Source.node(self.topology, self.leader, LOADER).dump("--schema-only", "--create")
-        result, roles = Survey.of(dump_text.read(loaded)).inventory, rewriter.roles
+    def _compare(self, rewriter: Rewriter, failures: Sequence[Failure]) -> Verdict:
+        """Compare the result with a dump; of a script, only the settings can be compared."""
+        source, roles = self.streamed or self.survey, rewriter.roles
+        monetary = self.settings.get("lc_monetary", "")
+        database = replace(Source.node(self.topology, self.leader, LOADER), monetary=monetary)
         # The declared settings are applied later, once the database has its final name.
-        later = role_settings.parse([f"{name}={value}" for name, value in self.target.settings])
-        result.settings.setdefault(comparison.EVERYBODY, {}).update(later)
-        ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
-        yield from comparison.differences(
-            self.survey.inventory, result, (self._former_role, roles.owner), ours
-        )
-        yield from comparison.collation_differences(self.survey.collations, rewriter.encoding)
+        pairs = () if self.same_roles else self.target.settings
+        later = role_settings.parse([f"{name}={revealed(text)}" for name, text in pairs])
+        result = loaded.read_back(database, source.contents, rewriter.encoding, later)
+        application = self._carry.former_role, roles.owner
+        if source.complete:
+            ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
+            found = loaded.compare(source, result, application, ours, rewriter.translated)
+        else:
+            changed = comparison.setting_differences(
+                source.inventory, result.inventory, application
+            )
+            found = Verdict([*changed])
+        more = self.more()
+        found.differences += (*more.differences, *self._changes(rewriter, failures))
+        found.unchecked += more.unchecked
+        shown = result.inventory.settings_of(roles.owner).get("lc_monetary")
+        if source.money and not (self.trusted or shown or monetary in ("", "C")):
+            self.notes.append(
+                f"Les montants (money) ont été lus en {monetary}. Pour qu'ils s'affichent ainsi, "
+                "donnez cette valeur au réglage lc_monetary de la base, dans databases.yml."
+            )
+        return found
+
+    def _changes(self, rewriter: Rewriter, failures: Sequence[Failure]) -> Iterator[str]:
+        """Yield the differences that the load itself has made."""
         yield from (f"NOT VALID ici : {one.label}." for one in failures if one.unvalidated)
+        if self.trusted:
+            return
+        yield from comparison.collation_differences(self.survey.collations, rewriter.encoding)
         if tables := dict.fromkeys(one.label for one in failures if one.rows):
             yield f"Lignes absentes : {' ; '.join(tables)}."
-        if not self.trusted:
-            own = (f" TO {self._former_role};", f" TO {identifier(self._former_role)};")
-            yield from (
-                f"Non repris : {one}" for one in self.survey.decided if not one.endswith(own)
-            )
-        if 0 < self.survey.version < PUBLIC_CLOSED:
+        for text, role in self.survey.decided.items():
+            yield from [f"Non repris : {text}"] * (not role or role != self._carry.former_role)
+        if 0 < next(iter(self.survey.contents.versions), 0) < PUBLIC_CLOSED:
             yield "PUBLIC ne crée rien dans le schéma public, comme depuis PostgreSQL 15."
-
-    def _roles(self) -> Roles:
-        s, found, owner = self.topology.settings, self.survey, self.target.owner
-        there = declared.observe(self.topology, self.leader).roles
-        if is_internal_role(s, owner) or there.get(owner):
-            raise CitadelleError(f"« {owner} » est un rôle du cluster : prenez un autre nom.")
-        named = {*found.owners, *found.actors, *found.grantees} - {owner}
-        ours = {role for role in named if is_internal_role(s, role) or there.get(role)}
-        barred = ours if self.same_roles else ours | (named & there.keys()) - {*self.family}
-        merged = barred & found.owners | ours & {"postgres", s.postgres_user, "pg_database_owner"}
-        ignored = (
-            {"citadelle_audit", DBA, *self.strangers} | (set() if self.trusted else ours)
-        ) - merged
-        if given := sorted(merged & found.owners - ours):
-            self.notes.append(f"Ce qui était à {', '.join(given)} est à {owner}.")
-        if not found.script and (lost := sorted(ignored & ours - {"citadelle_audit", DBA})):
-            self.notes.append(f"Les rôles du cluster ne reçoivent rien : {', '.join(lost)}.")
-        new = {*(named - ours - ignored), owner} - there.keys()
-        if brought := sorted(new - {owner}):
-            self.notes.append(f"Rôles créés, sans connexion : {', '.join(brought)}.")
-        kept = (found.owners | found.actors) - barred - ignored - {owner}
-        # A clone's strangers are its source's accounts; a file does not say which were those.
-        former = [role for role in given if not self.strangers or role in self.strangers]
-        return replace(
-            Roles(owner, frozenset(kept), frozenset(merged), frozenset(ignored), frozenset(new)),
-            cluster={role: role if role in there else s.postgres_user for role in merged & ours},
-            former=former[0] if len(former) == 1 and owner not in found.owners else "",
-            same=self.same_roles,
-        )
 
     def _extensions(self) -> dict[str, str]:
         """Return the extensions that the superuser creates; PostgreSQL refuses the others later."""
+        if self.trusted or not (self.survey.extensions or self.inherited):
+            return self.survey.extensions
         known = {*extensions.available(self.topology, self.leader)} - extensions.BARRED.keys()
         if self.survey.script:  # it creates the others itself, wherever its search path says
             known &= {*self.sql(extensions.UNTRUSTED).split()}
@@ -488,8 +500,11 @@ class LoadJob:
         )
         asked = [Extension(name, schema) for name, schema in wanted.items()]
         made = extensions.create(self.topology, self.leader, LOADER, roles.owner, asked)
-        if moved := [name for name, schema in wanted.items() if schema not in ("", made[name])]:
+        moved = [name for name, schema in wanted.items() if schema not in ("", made[name])]
+        if moved and not self.survey.script:  # rewrite.py checks where a script wanted each
             raise CitadelleError(f"Pas dans le schéma où le dump l'attend : {', '.join(moved)}.")
+        if "timescaledb" in wanted:
+            self.sql(f"SELECT {identifier(made['timescaledb'])}.timescaledb_pre_restore();")
         servers = tuple(one for one in self.target.servers if one.name in self.survey.servers)
         if servers:
             one = replace(self.target, slots=(), servers=servers)
@@ -499,13 +514,10 @@ class LoadJob:
             others = ", ".join(map(identifier, (roles.owner, *roles.kept)))
             self.sql(f"GRANT USAGE ON FOREIGN SERVER {names} TO {others};")
         present = {("SCHEMA", name) for name in schemas} | {("EXTENSION", name) for name in made}
-        return sorted(present | {("SERVER", one.name) for one in servers})
+        return sorted(present | {("FOREIGN SERVER", one.name) for one in servers})
 
     def _apply_deferred(self, statements: Sequence[str]) -> None:
         """Run as the superuser; an extension may no longer have the function that a dump names."""
-        if self.trusted:
-            self.sql("\n".join(statements))
-            return
         sql = "".join(f"{one}\n\\echo :ERROR\n" for one in statements)
         errors = self.sql(f"\\set ON_ERROR_STOP off\n{sql}").split()
         for one, error in zip(statements, errors, strict=True):
@@ -513,6 +525,10 @@ class LoadJob:
 
     def _finish(self, rewriter: Rewriter) -> None:
         roles = rewriter.roles
+        if rewriter.extension_rows:
+            self.sql("".join(rewriter.extension_rows))
+        if ("EXTENSION", "timescaledb") in rewriter.present:
+            self.sql(f"ALTER DATABASE {LOADER} RESET timescaledb.restoring;")
         if rewriter.later:
             self._apply_deferred(rewriter.later)
         if given := rewriter.given:
@@ -521,10 +537,7 @@ class LoadJob:
             self.notes.append(
                 f"Ce qui était à un rôle du cluster est à {roles.owner} : {', '.join(shown)}{more}"
             )
-        if self.same_roles:
+        if self.trusted:
             return
         if opened := self.sql(OPEN + CLOSED).splitlines():
             self.notes.append(f"PUBLIC ne crée plus rien dans le schéma {', '.join(opened)}.")
-        if roles.kept and not self.family:  # all of them are new and own nothing elsewhere
-            owners = ", ".join(map(identifier, roles.kept))
-            self.sql(f"GRANT {owners} TO {identifier(roles.owner)};")

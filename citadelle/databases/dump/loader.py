@@ -8,10 +8,10 @@ trigger. The role logs in directly, so that no RESET leads back to the superuser
 from __future__ import annotations
 
 import json
-import re
 import secrets
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
@@ -20,12 +20,13 @@ from citadelle.clients import engine, streams
 from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import accounts
+from citadelle.databases import accounts, role_settings
 from citadelle.databases.drift.expected import DUMP_ROLE_COMMENT
-from citadelle.databases.dump import dump_survey, dump_text, obstacles, player
-from citadelle.databases.dump.dump_text import Rows, Statement
+from citadelle.databases.dump import obstacles, player, recognise
+from citadelle.databases.dump.dump_text import Rows
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Roles, Step
+from citadelle.databases.dump.statement import Statement
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
@@ -35,24 +36,32 @@ LOADER = "citadelle_load"
 CREATORS = "citadelle_load_owners"
 # The empty database that a loaded one has replaced.
 REPLACED = "citadelle_load_replaced"
+# TimescaleDB keeps the partitions of its tables in this schema, which is the superuser's.
+CHUNKS = "_timescaledb_internal"
 NOBODY = 65534
 UNLIMITED = {
     "statement_timeout": 0,
     "lock_timeout": 0,
     "transaction_timeout": 0,
     "idle_session_timeout": 0,
+    "idle_in_transaction_session_timeout": 0,
     "temp_file_limit": -1,
     "log_min_duration_statement": -1,
     "default_transaction_read_only": 0,
+    "client_min_messages": "warning",  # player.py reads the warnings
     "lc_messages": "'C'",  # obstacles.py reads them
     "synchronous_commit": "off",  # or each statement would wait for the disks and for a standby
 }
 # This last write waits for them, and so makes all the earlier ones durable.
-DURABLE = b"SET synchronous_commit = on; ALTER ROLE SESSION_USER RESET synchronous_commit;"
-# Every statement of a transaction depends on these, so their failure is never skipped.
-TRANSACTION = re.compile(
-    r"(?i)(?:BEGIN|START|COMMIT|END|ROLLBACK|ABORT|SAVEPOINT|RELEASE|(?:SET|PREPARE)\s+TRANSACTION)\b"
+DURABLE = (
+    b"SET ROLE NONE; SET synchronous_commit = on; ALTER ROLE SESSION_USER RESET synchronous_commit;"
 )
+# Selects what DROP OWNED would remove with the loader role, although a script has created it.
+ATTACHED = f"""
+SELECT pg_describe_object(classid, objid, 0) FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
+WHERE datname = current_database() AND refobjid = '{LOADER}'::regrole
+  AND classid IN ('pg_policy'::regclass, 'pg_default_acl'::regclass, 'pg_user_mapping'::regclass);
+"""  # noqa: S608  # ours
 TERMINATE_SESSIONS = f"""
 SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{LOADER}';
 """  # noqa: S608  # ours
@@ -97,18 +106,20 @@ class Run:
 
     With ``skip``, it goes on after rows that fail, and adds a violated constraint as NOT VALID.
     A ``trial`` has no rows, and always goes on. ``handwritten`` is the line from which COPY rows
-    are not counted, since they may be CSV or meet a trigger. ``start`` are our own first
-    statements. The other fields are the results.
+    are not counted, since they may be CSV or meet a trigger. The session starts with ``settings``.
+    With ``all_rows``, rows are never skipped. The other fields are the results.
     """
 
     roles: Roles
     skip: bool = False
     handwritten: int = 0
     trial: bool = False
-    start: Sequence[str] = ()
+    settings: Mapping[str, str] = field(default_factory=dict)
+    all_rows: bool = False
     rows: int = 0
     failures: list[Failure] = field(default_factory=list)
     _refused: list[Failure] = field(default_factory=list)
+    _remarks: list[str] = field(default_factory=list)
     _codec: str = "utf-8"
 
     def play(self, topology: Topology, leader: str, steps: Iterable[Step | Rows]) -> None:
@@ -117,7 +128,7 @@ class Run:
         dsn = (
             f"host=127.0.0.1 port={topology.settings.pg_port} dbname={LOADER} user={LOADER} "
             "sslmode=require channel_binding=require client_encoding=UTF8 "
-            f"password={_create_loader(topology, leader, self.roles)}\n"
+            f"password={_create_loader(topology, leader, self.roles, self.settings)}\n"
         )
 
         def feed(pipe: IO[bytes]) -> None:
@@ -155,13 +166,13 @@ class Run:
         for key in said.keys() & {"head", "message", "detail", "context"}:
             said[key] = said[key].encode("latin1").decode(self._codec, "replace")
         one = Failure(label=obstacles.label(said.pop("head")), **said)
+        if one.kind == obstacles.REMARK:
+            one.label, one.line = self._remarks[one.line], 0
         if not (self.failures and self.failures[-1].absorb(one)):
             self.failures.append(one)
         return one.stopped
 
     def _frames(self, steps: Iterable[Step | Rows]) -> Iterator[bytes]:
-        for sql in (self.roles.set_role_sql(), *self.start):
-            yield player.frame(player.STOP, sql.encode())
         rows = line = 0
         for step in steps:
             if isinstance(step, Step):
@@ -175,8 +186,8 @@ class Run:
                 yield player.frame(player.END_OF_ROWS, number=expected)
                 rows = 0
         if not self.trial:
-            yield player.frame(player.STOP, b"RESET ROLE;")
-            yield player.frame(player.GO_ON, b"ANALYZE;")
+            yield player.frame(player.STOP, b"RESET ALL; RESET ROLE;")
+            yield player.frame(player.GO_ON, b"ANALYZE;", word="vacuum")
             yield player.frame(player.STOP, DURABLE)
         yield player.frame(player.END)
 
@@ -184,36 +195,64 @@ class Run:
         one = step.statement
         if step.refusal:
             label = obstacles.label(one.text)
-            self._refused.append(Failure(step.number, one.line, label, step.refusal))
+            self._refused.append(Failure(step.number, one.line, label, step.refusal, kind=one.kind))
             return
         self._codec = one.codec
-        yield player.frame(kind := self._kind(one), one.data, step.number, one.line)
-        if self.skip and kind == player.GO_ON and one.match(obstacles.CONSTRAINT):
+        if step.remark:
+            self._remarks.append(step.remark)
+            yield player.frame(player.GO_ON, one.data, 0, len(self._remarks) - 1, obstacles.REMARK)
+            return
+        word = obstacles.kind_of(one)
+        yield player.frame(self._on_failure(one), one.data, step.number, one.line, word)
+        if self.skip and recognise.added_constraint(one):
             yield player.frame(player.FALLBACK, one.data[:-1] + b" NOT VALID;", step.number)
 
-    def _kind(self, one: Statement) -> bytes:
-        if dump_survey.INSERT.match(one.text) or one.match(dump_text.COPY):
-            return player.GO_ON_IF_INVALID if self.skip or self.trial else player.STOP
-        fatal = TRANSACTION.match(one.text) or dump_survey.LARGE_OBJECT.match(one.text)
-        return player.STOP if fatal else player.GO_ON
+    def _on_failure(self, one: Statement) -> bytes:
+        if one.kind == "insert" or one.takes_rows:
+            skipped = (self.skip or self.trial) and not self.all_rows
+            return player.GO_ON_IF_INVALID if skipped else player.STOP
+        # Every statement of a transaction depends on these, so their failure is never skipped.
+        if one.kind in ("transaction", "large_object") or one.setting[0].startswith("transaction"):
+            return player.STOP
+        # Under a savepoint, a value added to a new enum could not be used before the commit.
+        hidden = one.kind == "do" and any(
+            word in one.text.lower() for word in ("enum", "add value")
+        )
+        return player.NO_SAVEPOINT if hidden or one.kind.endswith("_enum") else player.GO_ON
 
 
-def _create_loader(topology: Topology, leader: str, roles: Roles) -> str:
-    """Create the loader role and return its password, which expires after ten minutes."""
-    password = secrets.token_hex(32)
-    owners = ", ".join(map(identifier, sorted({roles.owner, *roles.kept})))
-    settings = "".join(f"ALTER ROLE {LOADER} SET {k} = {v};\n" for k, v in UNLIMITED.items())
+def _create_loader(
+    topology: Topology, leader: str, roles: Roles, settings: Mapping[str, str]
+) -> str:
+    """Create the loader role and return its password, which expires after ten minutes.
+
+    Its sessions act as the owner, so that what they create without naming a role is the owner's.
+    An owner that stays ``apart`` could not give objects to the kept roles: the loader then does.
+    """
+    password, owner = secrets.token_hex(32), identifier(roles.owner)
+    kept = ", ".join(map(identifier, sorted(roles.kept)))
+    owners = f"{owner}, {kept}" if kept else owner
+    own = UNLIMITED if kept and roles.apart else UNLIMITED | {"role": literal(roles.owner)}
+    sql = role_settings.apply_sql(LOADER, None, settings)
+    sql += "".join(f"ALTER ROLE {LOADER} SET {name} = {value};\n" for name, value in own.items())
+    if kept:
+        sql += f"ALTER DEFAULT PRIVILEGES FOR ROLE {LOADER}, {owners} "
+        sql += f"GRANT ALL ON SCHEMAS TO {CREATORS};\n"
+    if kept and not roles.apart:  # all of them are new and own nothing elsewhere
+        sql += f"GRANT {kept} TO {owner};\n"
+    elif kept and roles.cluster:  # a superuser's materialized view reads the tables of any role
+        sql += f"ALTER DEFAULT PRIVILEGES FOR ROLE {LOADER} GRANT SELECT ON TABLES TO {CREATORS};\n"
     sql = f"""{accounts.HIDE_FROM_LOGS}
 BEGIN;
 CREATE ROLE {LOADER} LOGIN PASSWORD '{accounts.verifier(LOADER, password)}' IN ROLE {owners};
 SELECT format('ALTER ROLE {LOADER} VALID UNTIL %L', now() + interval '10 min') \\gexec
-{settings}
 CREATE ROLE {CREATORS} ROLE {owners};
+{sql}
 GRANT CONNECT ON DATABASE {LOADER} TO {LOADER};
 GRANT CREATE, TEMPORARY ON DATABASE {LOADER} TO {CREATORS};
-ALTER DEFAULT PRIVILEGES FOR ROLE {LOADER} GRANT ALL ON SCHEMAS TO {CREATORS};
 SELECT format('GRANT ALL ON SCHEMA %I TO {CREATORS}', nspname) FROM pg_namespace
-WHERE pg_get_userbyid(nspowner) = {literal(roles.owner)} \\gexec
+WHERE pg_get_userbyid(nspowner) = {literal(roles.owner)} OR nspname = '{CHUNKS}'
+  AND current_setting('timescaledb.restoring', true) = 'on' \\gexec
 COMMIT;
 """  # noqa: S608  # quoted
     run_sql(topology, leader, sql, database=LOADER)
@@ -221,11 +260,19 @@ COMMIT;
 
 
 def release(topology: Topology, leader: str, roles: Roles) -> None:
-    """Drop the loader role, and give what it created to the owner."""
-    sql = f"""{TERMINATE_SESSIONS}
-REASSIGN OWNED BY {LOADER} TO {identifier(roles.owner)};
-DROP OWNED BY {LOADER};
-DROP OWNED BY {CREATORS};
-DROP ROLE {LOADER}, {CREATORS};
-"""
-    run_sql(topology, leader, sql, database=LOADER, seconds=CHECKPOINT_SECONDS)
+    """Drop the loader role, and give what it created to the owner.
+
+    Raises:
+        CitadelleError: if something that cannot be given would go with that role.
+    """
+    ask = partial(run_sql, topology, leader, database=LOADER, seconds=CHECKPOINT_SECONDS)
+    ask(f"{TERMINATE_SESSIONS}DROP OWNED BY {CREATORS};")
+    if attached := ask(ATTACHED).splitlines():
+        raise CitadelleError(
+            f"Rien n'est chargé, car ceci disparaîtrait avec le rôle provisoire {LOADER} : "
+            f"{' ; '.join(attached)}. Dans le fichier, remplacez session_user par current_user."
+        )
+    ask(
+        f"REASSIGN OWNED BY {LOADER} TO {identifier(roles.owner)}; DROP OWNED BY {LOADER}; "
+        f"DROP ROLE {LOADER}, {CREATORS};"
+    )

@@ -1,34 +1,29 @@
-"""Create a database on the primary from a dump file, or by copying one from a server of ours.
-
-A dump file may also replace an empty database. In a copy, the source's superuser only reads, since
-pg_dump runs none of a database's code. Both are loaded by an unprivileged role (loader.py).
-"""
+"""Create a database on the primary from a dump file, or replace an empty one."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
-from itertools import chain
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import engine
 from citadelle.clients.oneoff.jobs import MEBI
-from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
-from citadelle.databases.dump import dump_survey, dump_text
+from citadelle.databases.dump import recognise
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.dump_text import Items, Rows, Statement
-from citadelle.databases.dump.load_job import LoadJob, Outcome, Report, with_progress
+from citadelle.databases.dump.dump_text import Items, Rows
+from citadelle.databases.dump.load_job import LoadJob, Outcome, Report
 from citadelle.databases.dump.loader import LOADER, REPLACED
 from citadelle.databases.dump.source import Source
+from citadelle.databases.dump.statement import Statement
 from citadelle.deploy import render
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import FILE, Database
-from citadelle.model.cluster import Cluster
+from citadelle.model.catalog.secret_settings import protected
 from citadelle.model.parsing import locales
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX
@@ -66,13 +61,6 @@ SELECT format(
     ELSE 'LOCALE_PROVIDER libc' END) || '; REVOKE ALL ON DATABASE {LOADER} FROM PUBLIC;'
 FROM pg_database WHERE datname = current_database();
 """  # noqa: S608  # ours
-# Names the owners and grantees of large objects, which a schema-only dump leaves out.
-LARGE_OBJECTS = """
-SELECT DISTINCT format(CASE deptype WHEN 'o' THEN 'ALTER LARGE OBJECT 0 OWNER TO %I;'
-  ELSE 'GRANT ALL ON LARGE OBJECT 0 TO %I;' END, pg_get_userbyid(refobjid))
-FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
-WHERE datname = current_database() AND classid = 'pg_largeobject'::regclass;
-"""
 # Selects the privileges on the database and its settings; a NULL role means every role.
 ACCESS = """
 SELECT json_build_array(
@@ -114,7 +102,9 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
     for key, value in role_settings.portable(theirs, one.encoding).items():
         with suppress(CitadelleError):  # the comparison reports it
             settings |= dict(catalog_edit.entry(name, {"settings": {key: value}}).settings)
-    return {key: getattr(one, key) for key in keys} | {"settings": settings}
+    return {key: getattr(one, key) for key in keys} | {
+        "settings": protected("base", name, settings)
+    }
 
 
 def _locale(options: Mapping[str, str]) -> dict[str, str]:
@@ -146,7 +136,9 @@ def locale_warnings(
     topology: Topology, leader: str, target: Database, survey: Survey
 ) -> Iterator[str]:
     """Yield how the encoding and the locales will differ from the source's."""
-    here = dump_survey.options(Statement(_creation_sql(topology, leader, target)))
+    here = recognise.creation_options(
+        Statement(_creation_sql(topology, leader, target).split(";")[0])
+    )
     yield from comparison.locale_differences(survey.inventory.options, here)
     yield from comparison.collation_differences(survey.collations, here["ENCODING"])
 
@@ -216,57 +208,6 @@ def _replace(job: LoadJob) -> None:
         job.sql(f"ALTER DATABASE {name} CONNECTION LIMIT -1;", "postgres")
 
 
-def copy(
-    cluster: Cluster,
-    source: Source,
-    target: Database,
-    report: Report,
-    *,
-    apart_from: Sequence[str] | None = None,
-    command: str = "",
-) -> Outcome:
-    """Copy a source, which stays in service, to the primary as the undeclared ``target.name``.
-
-    The copy has the source's encoding, locale, contents, owners, grants and settings. What a
-    superuser owned goes to ``target.owner``; foreign servers are those of ``target.servers``. The
-    caller holds the operator's lock.
-
-    With ``apart_from``, ``target.owner`` is the only existing role that owns objects or may
-    connect. The listed roles are granted nothing; the first is the source's owner, whose settings
-    are copied.
-
-    Raises:
-        CitadelleError: when anything would be missing; the database is not created then.
-    """
-    topology, leader = cluster.topology, Patroni(cluster).require_leader()
-    if target.name in declared.observe(topology, leader).databases:
-        raise CitadelleError(f"PostgreSQL a déjà une base « {target.name} ».")
-    Space.of(topology).require(int(source.ask("SELECT pg_database_size(current_database());")))
-    report("lecture des définitions")
-    others = f"{source.ask(LARGE_OBJECTS)}\n".encode()
-    survey = Survey.of(dump_text.read(chain([others], source.dump("--schema-only", "--create"))))
-    survey.owner = former = apart_from[0] if apart_from else target.owner
-    for base, setconfig in json.loads(source.ask(role_settings.OF_ROLE.format(literal(former)))):
-        if apart_from and base is None:
-            settings = survey.inventory.settings
-            settings[former] = role_settings.parse(setconfig) | settings.get(former, {})
-    same = apart_from is None
-
-    def items(report: Report) -> Items:
-        with closing(source.dump()) as sql:
-            yield from dump_text.read(with_progress(sql, report))
-
-    job = LoadJob(topology, leader, target, survey, items, same_roles=same, trusted=True)
-    job.strangers, job.command = apart_from or (), command
-    if same:
-        job.entry = lambda: access_sql(source, declared.observe(topology, leader).roles)
-    report("essai du schéma")
-    job.trial(creation := source.ask(CREATION), report)
-    with job.loaded_database(creation, report) as outcome:
-        job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
-    return outcome
-
-
 def access_sql(source: Source, roles: Collection[str]) -> str:
     """Return SQL that copies a database's grants and settings, for these roles, to ``LOADER``."""
     rights, settings = json.loads(source.ask(ACCESS))
@@ -278,8 +219,8 @@ def access_sql(source: Source, roles: Collection[str]) -> str:
     for role, setting in settings:
         name, _, value = setting.partition("=")
         if role is None or role in roles:
-            sql += f"ALTER ROLE {identifier(role) if role else 'ALL'} IN DATABASE {LOADER} "
-            sql += role_settings.assignment(name, value)
+            target = f"ROLE {identifier(role) if role else 'ALL'} IN DATABASE {LOADER}"
+            sql += role_settings.alter_sql(target, name, value)
     return sql
 
 

@@ -8,43 +8,41 @@ from dataclasses import dataclass
 
 from citadelle.base.numbers import count, quantity
 from citadelle.databases import extensions
-from citadelle.databases.dump import dump_survey, player, rewrite
-from citadelle.databases.dump.dump_text import NAME, Statement
+from citadelle.databases.dump import dump_locales, player, recognise, rewrite
+from citadelle.databases.dump.statement import INSERT, Statement
 from citadelle.model.catalog import FILE
 from citadelle.model.settings import Settings
 
 SKIP = "--skip-unsupported"
-# PostgreSQL can add these constraints without checking the rows that are already there.
-CONSTRAINT = (
-    rf"(?i)(ALTER\s+TABLE\s+(?:ONLY\s+)?{dump_survey.QUALIFIED})\s+ADD\s+CONSTRAINT\s+({NAME})\s+"
-    r"(?:FOREIGN\s+KEY|CHECK)\b(?!.*,\s*ADD\b).*;$"
-)
+# The kinds of a failure, besides those of statement.py.
+REMARK, ROWS, DROP = "remark", "rows", "drop_one"
 # These SQLSTATEs say that a relation, a type, a function, a column or a schema does not exist.
 UNDEFINED = ("42P01", "42704", "42883", "42703", "3F000")
 DENIED = ("42501", "01006", "01007")
 LABEL_WIDTH = 100
-# The remedy of a failure is the first whose patterns match its SQLSTATE and its statement.
+SUPERUSER = "seul un superutilisateur peut le faire, et un dump n'en a pas les droits"
+FIX = "à la source ou dans le SQL"
+# The remedy of a failure is the first whose patterns match its SQLSTATE, then its kind and message.
 REMEDIES = (
     (rewrite.PSQL_COMMAND, "", "c'est une commande de psql : remplacez-la par du SQL"),
     (rewrite.SYSTEM_PRIVILEGE, "", "un dump ne donne aucun droit sur les objets du système"),
     (player.MISCOUNTED, "", "des lignes se sont perdues : refaites le dump"),
     ("|".join(player.TRANSIENT), "", "la cause est dans le serveur : voyez « invoke doctor »"),
-    ("", "CREATE SERVER ", f"déclarez d'abord la base et ce serveur dans {FILE} (servers)"),
-    (
-        "",
-        "(CREATE|ALTER|DROP) (ROLE|USER|GROUP) (?!MAPPING)",
-        f"les rôles se déclarent dans {FILE}",
-    ),
-    ("", "SET DEFAULT_WITH_OIDS", "depuis PostgreSQL 12, une table n'a plus de colonne oid cachée"),
-    (
-        "|".join(DENIED),
-        "",
-        "seul un superutilisateur peut le faire, et un dump n'en a pas les droits",
-    ),
+    ("", "create_foreign_server", f"déclarez d'abord la base et ce serveur dans {FILE} (servers)"),
+    ("", "(create|alter|drop|grant)_role", f"les rôles se déclarent dans {FILE}"),
+    ("", ".*WITH OIDS", "depuis PostgreSQL 12, une table n'a plus de colonne oid cachée"),
+    ("|".join(DENIED), "", SUPERUSER),
     ("22021|22P05", "", "donnez l'encodage du fichier en tête : SET client_encoding = 'LATIN1';"),
-    ("2[23]", "", "corrigez ces données, à la source ou dans le SQL"),
+    ("22P02", ".* for type money", dump_locales.MONEY_REMEDY),
+    ("2[23]", "", f"corrigez ces données, {FIX}"),
+    (
+        "|".join(UNDEFINED),
+        "(?s).*(?:PL/pgSQL|SQL) function (?!inline_code_block)",
+        "il appelle une fonction qui nomme un objet sans son schéma, ou un objet absent : "
+        "« ALTER FUNCTION … SET search_path = … » lui donne ses schémas",
+    ),
     ("|".join(UNDEFINED), "", "créez d'abord l'objet qui manque, ou corrigez cet ordre"),
-    ("", "", "corrigez cet ordre, à la source ou dans le SQL"),
+    ("", "", f"corrigez cet ordre, {FIX}"),
 )
 
 
@@ -66,6 +64,7 @@ class Failure:
     stopped: bool = False
     unvalidated: bool = False
     repeats: int = 0
+    kind: str = ""
 
     def absorb(self, other: Failure) -> bool:
         """Count the next failure in this one if it repeats it, and tell whether it does."""
@@ -82,18 +81,17 @@ class Failure:
     @property
     def rows(self) -> bool:
         """Whether the statement brings rows."""
-        return self.label.upper().startswith(("COPY ", "INSERT "))
+        return self.kind == ROWS
 
     @property
     def nothing_to_drop(self) -> bool:
         """Whether the statement only failed to drop what is not there."""
-        drops = re.match(r"(?i)DROP |ALTER .* DROP CONSTRAINT ", self.label)
-        return bool(drops and self.code in UNDEFINED and "," not in self.label)
+        return self.kind == DROP and self.code in UNDEFINED
 
     @property
     def harmless(self) -> bool:
         """Whether the database behaves the same without this statement."""
-        cosmetic = self.label.upper().startswith(("COMMENT ON ", "ANALYZE"))
+        cosmetic = self.kind in ("comment", "vacuum", REMARK)
         return not self.stopped and (cosmetic or self.nothing_to_drop)
 
     @property
@@ -113,10 +111,18 @@ class Failure:
         return f"{where}{self.label}{more}" + (f" : {said}" if said else "")
 
 
+def kind_of(one: Statement) -> str:
+    """Return the kind that a failure of this statement has."""
+    # A trial has an EXPLAIN in place of the INSERTs of each table.
+    explained = one.kind == "explain" and one.node.query.HasField("insert_stmt")
+    if explained or one.kind == "insert" or one.takes_rows:
+        return ROWS
+    return DROP if recognise.drops_one(one) else one.kind
+
+
 def label(sql: str) -> str:
     """Return the start of a statement, up to its first literal, which may be a secret."""
-    sql = re.sub(r'^(?:SET ROLE "(?:[^"]|"")*";\n|EXPLAIN (?=INSERT ))', "", sql)
-    if insert := dump_survey.INSERT.match(sql):
+    if insert := INSERT.match(sql.removeprefix("EXPLAIN ")):
         return insert[0]
     start = re.split(r"""((?:"[^"]*"|[^'"($;])*)""", sql, maxsplit=1)[1]
     return " ".join(start.split()).removesuffix(" IS")[:LABEL_WIDTH]
@@ -138,11 +144,11 @@ def listed(s: Settings, failures: Sequence[Failure], *, lines: bool) -> Iterator
     for one in blocking(failures):
         lacked = re.search(r'(?:"([^"]*)"|(\S+)\(.*\))[^"]* does not exist', one.message)
         name = (lacked[1] or lacked[2] or "").split(".")[-1].strip('"') if lacked else ""
-        if one.code in UNDEFINED and name and name in missing:
+        if one.code in UNDEFINED and name and name in missing and not one.stopped:
             consequences += 1 + one.repeats
         else:
             causes.setdefault(_remedy(s, one), []).append(one)
-        if re.match("(?i)CREATE |ALTER .* ADD ", one.label):
+        if one.label[:6].upper() == "CREATE" or one.kind == "alter_table":
             missing.update(a or b.lower() for a, b in re.findall(r'"([^"]*)"|(\w+)', one.label))
     for remedy, found in causes.items():
         yield from (f"  {one.shown(lines=lines)}" for one in found)
@@ -154,15 +160,14 @@ def listed(s: Settings, failures: Sequence[Failure], *, lines: bool) -> Iterator
 def _remedy(s: Settings, one: Failure) -> str:
     if one.unvalidated:
         return "elle est NOT VALID : elle vaut pour les écritures, pas pour les lignes déjà là"
-    if found := (head := Statement(one.label)).match(dump_survey.EXTENSION):
-        if (name := dump_survey.folded(head, found)) in extensions.BARRED:
-            return extensions.BARRED[name]
-        if lacked := re.search('extension "(.*)" is not available', one.message):
-            return extensions.how_to_add(s, lacked[1])
+    if one.code.startswith(rewrite.BARRED_EXTENSION):
+        return extensions.BARRED[one.code.partition(":")[2]]
+    if lacked := re.search('extension "(.*)" is not available', one.message):
+        return extensions.BARRED.get(lacked[1]) or extensions.how_to_add(s, lacked[1])
     return next(
         remedy
         for code, start, remedy in REMEDIES
-        if re.match(code, one.code) and re.match(start, one.label.upper())
+        if re.match(code, one.code) and re.match(start, f"{one.kind} {one.message} {one.context}")
     )
 
 

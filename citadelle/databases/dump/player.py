@@ -5,7 +5,7 @@ This program runs in a confined container, with the Python and the psycopg of th
 SQL, and it has no meta-commands.
 
 Its input is a line with the connection string, then frames. A frame is a header line, which gives
-its kind, two integers and a size, followed by that many bytes.
+its kind, two integers, a size and a word, followed by that many bytes.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ from psycopg import pq
 from psycopg.pq import DiagnosticField, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 
-# The integers of a statement are its number and its line. The kind says what its failure does:
-# the run goes on, stops unless the fault is in the statement or its rows, or always stops.
-GO_ON, GO_ON_IF_INVALID, STOP = b"g", b"i", b"s"
+# The integers of a statement are its number and its line, and the word comes back with its failure.
+# The kind says what that failure does: the run goes on, stops unless the fault is in the statement
+# or its rows, stops inside a transaction (the statement cannot run under a savepoint), or stops.
+GO_ON, GO_ON_IF_INVALID, NO_SAVEPOINT, STOP = b"g", b"i", b"n", b"s"
 # A block of COPY data; then its end, whose first integer is the number of rows expected, or -1.
 ROWS, END_OF_ROWS = b"r", b"e"
 # A statement to try if the previous one failed because existing rows violate a constraint.
@@ -36,21 +37,21 @@ UNGRANTED = (b"01006", b"01007")
 LOST, MISCOUNTED = "08006", "rows"
 WIDTH = 400
 
-Frame = tuple[bytes, int, int, bytes]
+Frame = tuple[bytes, int, int, bytes, bytes]
 Error = dict[str, str]
 
 
-def frame(kind: bytes, data: bytes = b"", number: int = 0, line: int = 0) -> bytes:
+def frame(kind: bytes, data: bytes = b"", number: int = 0, line: int = 0, word: str = "") -> bytes:
     """Encode one frame."""
-    return b"%b %d %d %d\n%b" % (kind, number, line, len(data), data)
+    return b"%b %d %d %d %b\n%b" % (kind, number, line, len(data), word.encode(), data)
 
 
 def _frames(pipe: IO[bytes]) -> Iterator[Frame]:
     while header := pipe.readline():
-        kind, number, line, size = header.split()
+        kind, number, line, size, word = header[:-1].split(b" ")
         if len(data := pipe.read(int(size))) < int(size):
             break
-        yield kind, int(number), int(line), data
+        yield kind, int(number), int(line), data, word
     sys.exit("entrée interrompue")
 
 
@@ -90,7 +91,7 @@ class _Session:
 
     def run(self) -> None:
         error: Error = {}
-        for kind, number, line, sql in self.frames:
+        for kind, number, line, sql, word in self.frames:
             if kind == END:
                 _say(rows=self.rows, open=self.link.transaction_status != TransactionStatus.IDLE)
                 return
@@ -98,15 +99,17 @@ class _Session:
                 if error.get("code") in VIOLATIONS and not self._guarded(sql):
                     _say(unvalidated=number)
             elif kind not in (ROWS, END_OF_ROWS):  # the rows of a COPY that failed are skipped
-                error = self._execute(sql) if kind == STOP else self._guarded(sql)
+                error = self._execute(sql) if kind in (STOP, NO_SAVEPOINT) else self._guarded(sql)
                 if error:
                     stop = self._must_stop(kind, error["code"])
-                    _say(number=number, line=line, head=_text(sql), stopped=stop, **error)
+                    said = {"head": _text(sql), "kind": word.decode(), **error}
+                    _say(number=number, line=line, stopped=stop, **said)
                     if stop:
                         return
 
     def _must_stop(self, kind: bytes, code: str) -> bool:
         lost = self.link.status != pq.ConnStatus.OK or code == MISCOUNTED
+        lost |= self.link.transaction_status == TransactionStatus.INERROR
         return lost or kind == STOP or (kind == GO_ON_IF_INVALID and code.startswith(TRANSIENT))
 
     def _guarded(self, sql: bytes) -> Error:

@@ -28,11 +28,13 @@ from citadelle.clients import streams
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Tmpfs, Volume
 from citadelle.databases.dump import dump_text, dumpall, loader
-from citadelle.databases.dump.dump_text import ENCODING, Items
+from citadelle.databases.dump.dump_text import Items
 from citadelle.databases.dump.load_job import Chunks, Report, with_progress
 from citadelle.model.topology import Topology
 
 GZIP, CUSTOM, CONTENTS = b"\x1f\x8b", b"PGDMP", "toc.dat"
+# The line of a pg_dump that gives its encoding, which a file with a byte order mark no longer has.
+ENCODING = re.compile(rb"(?i)SET client_encoding (?:=|TO) '([\w-]+)';")
 HEAD_LINES = 100
 WORK = "/tmp"  # noqa: S108  # in pg_restore's container
 RESTORE = "pg_restore --create"

@@ -1,7 +1,7 @@
 """Rewrite a dump that was made for a superuser into SQL that an ordinary role can run. Pure.
 
 This module is not a security boundary: its output runs without privileges (loader.py). Only
-``Rewriter.later`` is run by the superuser; it holds names and keywords, never an expression.
+``Rewriter.later`` is run by the superuser; it holds names and constants, never an expression.
 """
 
 from __future__ import annotations
@@ -10,48 +10,32 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from citadelle.databases import extensions
-from citadelle.databases.dump import dump_survey
-from citadelle.databases.dump.dump_text import NAME, Comment, Item, Rows, Statement
-from citadelle.model.parsing import locales
-from citadelle.model.parsing.quoting import identifier, literal
+from postgast import pg_query_pb2 as pg
 
-RIGHT = (
-    r"(?P<verb>GRANT|REVOKE) (?P<rights>[A-Z,]+) ON (?P<kind>TABLE|SEQUENCE|FUNCTION|PROCEDURE|TYPE"
-    rf"|SCHEMA|LANGUAGE|FOREIGN SERVER|FOREIGN DATA WRAPPER) (?P<object>{dump_survey.QUALIFIED})"
-    r'(?P<arguments>\((?:"_*"|[\w ,.\[\]])*\))? (?P<way>TO|FROM) '
-    rf"(?P<role>{NAME})(?P<option> WITH GRANT OPTION)?;$"
-)
-ALL_TABLES = (
-    rf"CREATE PUBLICATION ({NAME}) FOR ALL TABLES WITH \(publish = ('_*')"
-    r"(, publish_via_partition_root = true)?\);$"
-)
-IN_SCHEMA = rf"ALTER PUBLICATION ({NAME}) ADD TABLES IN SCHEMA ({NAME});$"
-EXISTING = (
-    r"(?:CREATE|ALTER|COMMENT ON) (SCHEMA|EXTENSION|SERVER|PUBLICATION) "
-    rf"(?:IF NOT EXISTS )?({NAME})"
-)
-CREATION = (
-    rf"(?i)CREATE\s+(SCHEMA|EXTENSION)(\s+)(?!IF\s|AUTHORIZATION\s)({NAME})(?!.*AUTHORIZATION)"
-)
+from citadelle.databases import extensions, role_settings
+from citadelle.databases.dump import dump_locales, recognise
+from citadelle.databases.dump.dump_text import END_OF_ROWS, Item, Rows
+from citadelle.databases.dump.recognise import PUBLIC, Privilege
+from citadelle.databases.dump.statement import Mention, Statement, Use, options, relation, value
+from citadelle.model.parsing.quoting import identifier, literal, parse_list
+
 # `invoke db.dump` writes these blocks. They are skipped, because the roles are created beforehand.
 CREATED_ROLE = "DO 'BEGIN IF pg_catalog.to_regrole("
-# The statements that pg_dump --clean writes before the first CREATE.
-CLEANING = r"DROP |ALTER [^(]* DROP |SELECT pg_catalog.lo_unlink"
-# PL/pgSQL is always there, and these psql commands only change what psql prints or when it stops.
-NEEDLESS = (
-    r"CREATE (?:OR REPLACE )?PROCEDURAL LANGUAGE plpgsql;"
-    r"|\\(?:q?echo|timing|pset|set (?:ON_ERROR_STOP|ECHO|QUIET|VERBOSITY))\b"
+# These psql commands only change what psql prints, when it stops, or what it accepts.
+NEEDLESS = re.compile(
+    r"\\(?:q?echo|timing|pset|set (?:ON_ERROR_STOP|ECHO|QUIET|VERBOSITY)|(?:un)?restrict"
+    r"|encoding SQL_ASCII)\b(?:[^\\']|'(?:[^'\\]|\\.)*'|'[^\\]*$)*$"
 )
 # Only a superuser may create these objects, and that superuser must remain their owner.
-SUPERUSER_OWNED = (
-    r"ALTER (?:EVENT TRIGGER|FOREIGN DATA WRAPPER|SUBSCRIPTION|(?:PROCEDURAL )?LANGUAGE) "
-    rf"{NAME} OWNER TO "
-)
-# PostgreSQL lets a role change its own password and settings, which outlive the temporary database.
-OWN_ROLE = (
-    rf"(?i)ALTER\s+(?:ROLE|USER)\s+(?!MAPPING\b){NAME}\s+(?:((?:IN|SET|RESET)\b)|.*\bPASSWORD\b)"
-)
+SUPERUSER_OWNED = ("EVENT TRIGGER", "FOREIGN DATA WRAPPER", "SUBSCRIPTION", "LANGUAGE")
+EMPTY_PATH = "SELECT pg_catalog.set_config('search_path', '', false);"
+MISPLACED = """BEGIN
+  IF EXISTS (SELECT FROM pg_catalog.pg_extension
+    JOIN pg_catalog.pg_namespace n ON n.oid = extnamespace
+    JOIN pg_catalog.pg_available_extension_versions v ON (name, version) = (extname, extversion)
+    WHERE extname = {} AND v.schema IS NULL AND nspname <> current_schema)
+  THEN RAISE 'elle n''est pas dans le schéma %, que SCHEMA doit nommer', current_schema; END IF;
+END"""
 # These are the reasons for which a statement is not sent to PostgreSQL.
 PSQL_COMMAND, BARRED_EXTENSION, SYSTEM_PRIVILEGE = "psql", "extension", "privilege"
 SHARED_ROLE = "role"
@@ -59,11 +43,15 @@ SHARED_ROLE = "role"
 
 @dataclass(frozen=True)
 class Step:
-    """A rewritten statement; ``number`` is its rank in the file, counted from 1."""
+    """A rewritten statement; ``number`` is its rank in the file, from 1, or 0 for one of ours.
+
+    If a step with a ``remark`` fails, the load only says so, under that title.
+    """
 
     number: int
     statement: Statement
     refusal: str = ""
+    remark: str = ""
 
 
 @dataclass(frozen=True)
@@ -74,7 +62,8 @@ class Roles:
     ``owner``. The ``ignored`` roles are granted nothing, and the ``new`` ones do not exist yet.
 
     Among the merged roles, ``cluster`` maps the internal ones to their names here, and ``former``
-    is the application's role at the source. With ``same``, internal roles keep their grants.
+    is the application's role at the source. With ``same``, internal roles keep their grants. With
+    ``apart``, the owner does not become a member of the kept roles.
     """
 
     owner: str
@@ -85,26 +74,17 @@ class Roles:
     cluster: Mapping[str, str] = field(default_factory=dict)
     former: str = ""
     same: bool = False
+    apart: bool = False
 
-    def named(self, role: str) -> str:
-        """Return the quoted name of the role that replaces a role of the dump."""
-        return identifier(self.owner if role in self.merged else role)
-
-    def grantee(self, role: str) -> str:
-        """Return the quoted name of the role that receives a role's grants."""
-        return identifier(self.cluster.get(role, role)) if self.same else self.named(role)
-
-    def subject(self, role: str, *, restrictive: bool) -> str:
-        """Return the quoted role for a policy; the owner never gains another role's rows."""
-        if role not in self.cluster and (restrictive or role == self.former):
-            return self.named(role)
-        return identifier(self.cluster.get(role, role))
-
-    def set_role_sql(self, role: str = "") -> str:
-        """Return SQL that switches the session to a role, or by default to its initial role."""
-        if role in self.kept:
-            return f"SET ROLE {identifier(role)};"
-        return "RESET ROLE;" if self.kept and not role else f"SET ROLE {identifier(self.owner)};"
+    def here(self, mention: Mention, *, restrictive: bool = False) -> str:
+        """Return the role that replaces a role of the dump."""
+        use, role, _ = mention
+        if role in self.cluster and (use is Use.SUBJECT or (use is Use.GRANTEE and self.same)):
+            return self.cluster[role]
+        # The owner never gains the rows that a policy gave to another role.
+        if use is Use.SUBJECT and role and not (restrictive or role == self.former):
+            return role
+        return self.owner if role in self.merged or not role else role
 
 
 @dataclass
@@ -113,7 +93,8 @@ class Rewriter:
 
     ``present`` holds the kind and name of the objects created beforehand. ``reserved`` maps the
     superuser's objects to the privileges that a dump may grant on them. A ``trusted`` dump, taken
-    from one of our servers, may grant any privilege. A ``script`` may drop and recreate anything.
+    from one of our servers, may grant any privilege, and has the image's locales. A ``script`` may
+    drop and recreate anything, and ``database`` is the one whose settings it changes.
     """
 
     roles: Roles
@@ -122,168 +103,234 @@ class Rewriter:
     trusted: bool = False
     encoding: str = "UTF8"
     script: bool = False
+    database: str = ""
+    own_collations: Collection[str] = ()
     later: list[str] = field(default_factory=list)
+    # The SQL that fills the superuser's tables of an extension, in a trusted dump.
+    extension_rows: list[str] = field(default_factory=list)
     notes: dict[str, None] = field(default_factory=dict)
     # The objects that pass from one of the cluster's internal roles to the owner.
     given: list[str] = field(default_factory=list)
-    begun: bool = False
-    # True once an object is created; a \connect would then lead to another database.
-    filled: bool = False
+    _begun: bool = False
+    # True once the dump has emptied the search path, and while its rows have it back.
+    _emptied: bool = False
+    _lent: bool = False
+    _settings: dict[str, str] = field(default_factory=dict)
 
     def steps(self, items: Iterable[Item]) -> Iterator[Step | Rows]:
         """Yield what must be sent to PostgreSQL."""
-        number = 0
+        number, diverted = 0, ""
         for item in items:
-            if isinstance(item, Rows):
+            if isinstance(item, Rows) and diverted:
+                self.extension_rows.append((item.data + END_OF_ROWS * item.last).decode(diverted))
+            elif isinstance(item, Rows):
                 yield item
-            elif not isinstance(item, Comment):
+            elif isinstance(item, Statement):
                 number += 1
-                # A script's grant to a cluster role is played as written, with the owner's rights.
-                if item.text.startswith("INSERT ") or (self.script and self._for_ignored(item)):
-                    yield Step(number, item)
-                elif self._needless(item) or self._defer_publication(item):
+                if diverted := item.codec * self._fills_extension(item):
+                    self.extension_rows.append(f"{item.text}\n")
                     continue
-                elif refusal := self._refusal(item):
-                    yield Step(number, item, refusal)
-                elif text := self._statement(item):
-                    self.filled |= text[:6].upper() == "CREATE"
-                    yield Step(number, replace(item, text=text))
+                yield from self._search_path(item)
+                rows = item.kind in ("insert", "large_object")
+                self._begun |= rows or item.takes_rows
+                yield from [Step(number, item)] if rows else self._steps(number, item)
 
-    def _refusal(self, one: Statement) -> str:
-        if one.text.startswith("\\"):
+    def _fills_extension(self, one: Statement) -> bool:
+        if not self.trusted:
+            return False
+        if one.kind == "copy":
+            key, right = ("TABLE", *relation(one.node.relation)), "INSERT"
+        else:
+            name, arguments = one.call
+            parts = parse_list(arguments[0].replace(".", ",", 1)) if name == "setval" else ()
+            key, right = ("SEQUENCE", *parts), "UPDATE"
+        return right not in self.reserved.get(key, (right,))
+
+    def _search_path(self, one: Statement) -> Iterator[Step]:
+        """Give rows the application's search path, on which the functions that they run rely."""
+        rows = self._emptied and (one.kind == "insert" or one.takes_rows)
+        if rows != self._lent:
+            self._lent = rows
+            yield Step(0, Statement("RESET search_path;" if rows else EMPTY_PATH))
+        if not self.script and (setting := one.setting)[0] == "search_path":
+            self._emptied = setting[1] == [""]
+
+    def _steps(self, number: int, one: Statement) -> Iterator[Step]:
+        kind, name = recognise.target(one)
+        if kind == "DATABASE" or recognise.connected(one) is not None:
+            yield from self._connection(one, name) if self.script else ()
+        elif self._needless(one, kind) or self._defer(one, kind, name):
+            return
+        elif refusal := self._refusal(one, name):
+            yield Step(number, one, refusal)
+        elif (kind, name) in self.present and one.creates:
+            yield from self._existing(number, one, kind, name)
+        elif (actor := recognise.actor(one)) is not None:
+            yield Step(number, self._acting(one, actor, local=one.node.is_local))
+        elif one.kind == "create_user_mapping" and one.roles:
+            yield from self._mapping(number, one)
+        else:
+            yield Step(number, self._with_roles(self.translated(one)))
+
+    def translated(self, one: Statement) -> Statement:
+        """Return a statement with the locales that it has here."""
+        if self.trusted:
+            return one
+        return dump_locales.with_collations(one, self.encoding, self.own_collations)
+
+    def _connection(self, one: Statement, database: str) -> Iterator[Step]:
+        r"""As with psql, what a script sets on its database applies from its next \connect."""
+        if one.kind == "alter_database_set" and database == self.database:
+            _, name, text = recognise.assigned(one)
+            kept = {k: v for k, v in self._settings.items() if name not in (k, "")}
+            self._settings = kept if text is None else kept | {name: text}
+        elif one.kind == "psql":
+            yield from (Step(0, Statement(sql)) for sql in ("RESET ALL;", "RESET ROLE;"))
+            for name, text in role_settings.portable(self._settings, self.encoding).items():
+                sql = Statement(role_settings.assignment(name, text), one.codec)
+                yield Step(0, sql, remark=f"réglage {name}, pendant le script")
+
+    def _needless(self, one: Statement, kind: str) -> bool:
+        name, values = one.setting
+        if name == "default_tablespace" and any(values):
+            self.notes[f"Ce qui était dans le tablespace {values[0]} est avec le reste."] = None
+            return True
+        if not (self._begun or self.script) and recognise.cleans(one):
+            return True
+        self._begun |= one.creates
+        grantees = {found.role for found in one.roles if found.use is Use.GRANTEE}
+        return any(
+            (
+                NEEDLESS.match(one.text),
+                one.text.startswith(CREATED_ROLE),
+                recognise.is_audit_trigger(one),
+                one.kind == "alter_owner" and kind in SUPERUSER_OWNED,
+                # The application refreshes its materialized views under its own policies.
+                self.trusted and name == "row_security",
+                # A script's grant to a cluster role is played as written, with the owner's rights.
+                grantees and grantees <= self.roles.ignored and not self.script,
+            )
+        )
+
+    def _refusal(self, one: Statement, name: str) -> str:
+        if one.kind == "psql":
             return PSQL_COMMAND
-        if found := one.match(OWN_ROLE):
-            return "" if found[1] and self.roles.owner in self.roles.new else SHARED_ROLE
-        if not self.script and (found := one.match(dump_survey.EXTENSION)):
-            return BARRED_EXTENSION if dump_survey.folded(one, found) in extensions.BARRED else ""
-        found = one.match(RIGHT)
-        system = found and one.names(found, "object")[0] in ("pg_catalog", "information_schema")
-        return SYSTEM_PRIVILEGE if found and system and self._granted(one, found) == [] else ""
+        # PostgreSQL lets a role change its own password and settings, which outlive the load.
+        if one.kind == "alter_role_set":
+            return "" if self.roles.owner in self.roles.new else SHARED_ROLE
+        if one.kind == "alter_role" and "password" in options(one.node.options):
+            return SHARED_ROLE
+        if one.kind == "create_extension" and name in extensions.BARRED:
+            return "" if ("EXTENSION", name) in self.present else f"{BARRED_EXTENSION}:{name}"
+        found = Privilege.of(one)
+        return SYSTEM_PRIVILEGE if found and self._allowed(found) == () else ""
 
-    def _statement(self, one: Statement) -> str:
-        if found := one.match(rf"SET default_tablespace = ({NAME});"):
-            self.notes[f"Ce qui était dans le tablespace {one.part(found)} est avec le reste."] = (
-                None
-            )
-            return ""
-        if found := one.match(CREATION):
-            key = (found[1].upper(), dump_survey.folded(one, found, 3))
-            return (
-                one.replaced(found, 2, " IF NOT EXISTS ").text if key in self.present else one.text
-            )
-        return self._with_roles(self._with_collations(one))
+    def _existing(self, number: int, one: Statement, kind: str, name: str) -> Iterator[Step]:
+        """Yield what is left to do of the creation of an object that the superuser has created."""
+        if not (self.script or one.roles) or kind not in ("SCHEMA", "EXTENSION"):
+            return
+        keyword = one.tokens()[1]
+        clause = [] if one.node.if_not_exists else [((keyword.end, keyword.end), " IF NOT EXISTS")]
+        yield Step(number, self._with_roles(one.edited(clause)))
+        for found in one.roles:
+            sql = f"ALTER SCHEMA {identifier(name)} OWNER TO {identifier(self.roles.here(found))};"
+            yield Step(0, replace(one, text=sql))
+        if kind == "EXTENSION" and "schema" not in options(one.node.options):
+            check = f"DO {literal(MISPLACED.format(literal(name)))};"
+            yield Step(0, replace(one, text=check), remark=f"le schéma de l'extension {name}")
 
-    def _with_collations(self, one: Statement) -> Statement:
-        """Return the statement with the source's locales replaced by the image's."""
-        for found in reversed(dump_survey.collations(one)):
-            name = one.name(found, 2)
-            if not one.match(dump_survey.COLLATION):
-                one = one.replaced(found, 2, identifier(locales.collation(name, self.encoding)))
-            elif own := locales.libc(name, self.encoding):
-                one = one.replaced(found, 2, literal(own))
-            else:
-                one = one.replaced(
-                    found, 1, f"provider = icu, locale = {literal(locales.icu(name))}"
-                )
-        return one
+    def _acting(self, one: Statement, role: str, *, local: bool = False) -> Statement:
+        """Return the statement that switches the session to a role, or back to its initial one."""
+        roles = self.roles
+        if role and role not in (roles.owner, *roles.kept, *roles.merged):
+            self.notes[f"Ce qui se fait sous le rôle {role} est fait sous {roles.owner}."] = None
+        name = identifier(role if role in roles.kept else roles.owner)
+        return replace(one, text=f"SET{' LOCAL' * local} ROLE {name if role else 'TO DEFAULT'};")
 
-    def _with_roles(self, one: Statement) -> str:
-        if one.match("RESET SESSION AUTHORIZATION;|SET SESSION AUTHORIZATION DEFAULT;"):
-            return self.roles.set_role_sql()
-        if found := one.match(dump_survey.ACTOR):
-            return self.roles.set_role_sql(one.name(found))
-        if found := one.match(dump_survey.MAPPING):
-            return self._mapping(one, found)
-        if found := one.match(dump_survey.POLICY):
-            return self._policy(one, found)
-        return self._with_owners(one)
-
-    def _with_owners(self, one: Statement) -> str:
-        found = one.match(dump_survey.DEFAULTS)
-        if found and self.trusted and self.roles.same and one.name(found) in self.roles.cluster:
-            # Moved to the owner, these defaults would expose all the application's future objects.
-            self.later.append(one.text)
-            return ""
-        if (found := one.match(dump_survey.OWNER)) and one.name(found) in self.roles.cluster:
-            self.given.append(one.text[len("ALTER ") : found.start(1) - len(" OWNER TO ")])
-        for pattern, named in (
-            (dump_survey.OWNER, self.roles.named),
-            (dump_survey.DEFAULTS, self.roles.named),
-            (dump_survey.GRANTEE, self.roles.grantee),
-        ):
-            if found := one.match(pattern):
-                one = one.replaced(found, 1, named(one.name(found)))
-        return "" if self._defer_privilege(one) else one.text
-
-    def _mapping(self, one: Statement, found: re.Match[str]) -> str:
+    def _mapping(self, number: int, one: Statement) -> Iterator[Step]:
         """Have a role create its own user mapping; the owner must not get another's password."""
-        roles, role = self.roles, one.name(found)
+        roles, role = self.roles, one.roles[0].role or self.roles.owner
         if role not in (roles.owner, roles.former, *roles.kept):
             self.notes[f"Correspondance (USER MAPPING) de {role} non reprise."] = None
-            return ""
-        own = one.replaced(found, 1, roles.named(role)).text
-        return f"{roles.set_role_sql(role)}\n{own}\n{roles.set_role_sql()}"
+            return
+        yield Step(0, self._acting(one, role))
+        yield Step(number, self._with_roles(one))
+        yield Step(0, self._acting(one, ""))
 
-    def _policy(self, one: Statement, found: re.Match[str]) -> str:
-        roles, restrictive = self.roles, " AS RESTRICTIVE " in found[0]
-        subjects = {role: roles.subject(role, restrictive=restrictive) for role in one.names(found)}
-        for role in (role for role in subjects if subjects[role] != roles.named(role)):
-            self.notes[f"Les politiques (POLICY) de {role} ne passent pas à {roles.owner}."] = None
-        return one.replaced(found, 1, ", ".join(subjects.values())).text
+    def _with_roles(self, one: Statement) -> Statement:
+        roles, edits = self.roles, []
+        restrictive = one.kind == "create_policy" and not one.node.permissive
+        for found in one.roles:
+            here = roles.here(found, restrictive=restrictive)
+            if found.use is Use.SUBJECT and found.role in roles.merged and here != roles.owner:
+                note = f"Les politiques (POLICY) de {found.role} ne passent pas à {roles.owner}."
+                self.notes[note] = None
+            if found.use is Use.OWNER and found.role in roles.cluster:
+                head = one.edited([((found.span[0], len(one.text) * 4), "")]).text.split()
+                self.given.append(" ".join(head[1:]).rpartition(" OWNER TO")[0] or " ".join(head))
+            if here != found.role:
+                edits.append((found.span, identifier(here)))
+        if edits and one.kind == "create_schema" and not one.node.schemaname:
+            at = next(token.start for token in one.tokens() if token.word == "authorization")
+            edits.append(((at, at), f"{identifier(one.roles[0].role or roles.owner)} "))
+        return one.edited(edits)
 
-    def _needless(self, one: Statement) -> bool:
-        if one.match(
-            f"{dump_survey.DATABASE}|{dump_survey.RESTRICT}|{NEEDLESS}|{SUPERUSER_OWNED}"
-        ) or re.match(f"{dump_survey.AUDIT_TRIGGER}|{re.escape(CREATED_ROLE)}", one.text):
-            return True
-        self.begun |= one.text[:6].upper() == "CREATE"
-        cleaning = not (self.begun or self.script) and one.match(CLEANING)
-        if cleaning or (not self.filled and one.match(dump_survey.CONNECT)):
-            return True
-        if (found := one.match(EXISTING)) and (found[1], one.name(found, 2)) in self.present:
-            if one.text.startswith("CREATE "):
-                return not self.script or found[1] == "SERVER"
-            return found[1] != "SCHEMA" and not (self.script and one.text.startswith("ALTER EXT"))
-        return self._for_ignored(one)
-
-    def _for_ignored(self, one: Statement) -> bool:
-        """Tell whether a statement changes the privileges of a role that a dump gives nothing."""
-        found = one.match(dump_survey.GRANTEE)
-        return bool(found and one.name(found) in self.roles.ignored)
-
-    def _defer_publication(self, one: Statement) -> bool:
-        """Defer to the superuser a publication of all tables, or of a schema."""
-        if found := one.match(ALL_TABLES):
-            self.present.add(("PUBLICATION", name := one.name(found)))
-            actions = ", ".join(re.findall("insert|update|delete|truncate", one.name(found, 2)))
-            options = f"publish = '{actions}'{found[3] or ''}"
-            self.later.append(
-                f"CREATE PUBLICATION {identifier(name)} FOR ALL TABLES WITH ({options});"
+    def _defer(self, one: Statement, kind: str, name: str) -> bool:
+        """Leave to the superuser what only it can do, and tell whether that is all."""
+        node, there = one.node, (kind, name) in self.present and kind != "SCHEMA"
+        if one.kind == "create_publication" and node.for_all_tables:
+            self.present.add((kind, name))
+            pairs = options(node.options).items()
+            listed = ", ".join(
+                f"{identifier(k)} = {literal(value(v.arg) or 'on')}" for k, v in pairs
             )
-        elif found := one.match(IN_SCHEMA):
-            name, schema = (identifier(one.name(found, group)) for group in (1, 2))
-            self.later.append(f"ALTER PUBLICATION {name} ADD TABLES IN SCHEMA {schema};")
-        return bool(found)
+            clause = f" WITH ({listed})" if listed else ""
+            self.later.append(f"CREATE PUBLICATION {identifier(name)} FOR ALL TABLES{clause};")
+        elif schema := _published_schema(one):
+            clause = f"ADD TABLES IN SCHEMA {identifier(schema)}"
+            self.later.append(f"ALTER PUBLICATION {identifier(name)} {clause};")
+        elif there and one.kind == "comment":
+            what = f"{kind.removeprefix('FOREIGN ')} {identifier(name)}"
+            self.later.append(f"COMMENT ON {what} IS {literal(node.comment)};")
+        elif self.trusted and (Use.DEFAULTS, True) in (
+            (found.use, found.role in self.roles.cluster) for found in one.roles
+        ):
+            # Moved to the owner, these defaults would expose all the application's future objects.
+            self.later.append(one.text)
+        else:
+            return (there and one.kind == "alter_owner") or self._defer_privilege(one)
+        return True
 
-    def _granted(self, one: Statement, found: re.Match[str]) -> list[str] | None:
+    def _allowed(self, found: Privilege) -> tuple[tuple[str, tuple[str, ...]], ...] | None:
         """Return the privileges that may be applied, or None unless the object is reserved."""
-        kind = "FUNCTION" if found["kind"] == "PROCEDURE" else found["kind"]
-        if (allowed := self.reserved.get((kind, *one.names(found, "object")))) is None:
+        if found.default or (allowed := self.reserved.get(found.key)) is None:
             return None
-        rights = found["rights"].split(",")
-        if self.trusted or found["verb"] == "REVOKE":
-            return rights
-        return [] if found["option"] else [right for right in allowed if {right, "ALL"} & {*rights}]
+        if self.trusted or not found.grants:
+            return found.rights
+        asked = () if found.option else found.rights
+        return tuple((r, cols) for r in allowed for name, cols in asked if name in (r, "ALL"))
 
     def _defer_privilege(self, one: Statement) -> bool:
-        """Defer to the superuser a privilege on its objects, such as an extension's function."""
-        if not (found := one.match(RIGHT)) or (rights := self._granted(one, found)) is None:
+        """Defer a privilege on the superuser's objects, such as an extension's function."""
+        if not (found := Privilege.of(one)) or (rights := self._allowed(found)) is None:
+            return False
+        if not rights and found.name[0] in ("pg_catalog", "information_schema"):
             return False
         if not rights:
             self.notes[f"Non repris, car l'objet est au superutilisateur : {one.text}"] = None
             return True
-        if found["kind"] == "TABLE" and {*rights} != {*found["rights"].split(",")}:
-            what = one.part(found, "object")
-            self.notes[f"{what} est à une extension : {', '.join(rights)} au plus."] = None
-        self.later.append(one.replaced(found, "rights", ",".join(rights)).text)
+        if found.kind == "TABLE" and {*rights} != {*found.rights}:
+            most = ", ".join(right for right, _ in rights)
+            self.notes[f"{'.'.join(found.name)} est à une extension : {most} au plus."] = None
+        grantee = identifier(self.roles.here(one.roles[0])) if one.roles else PUBLIC
+        self.later.append(replace(found, rights=rights).sql(grantee))
         return True
+
+
+def _published_schema(one: Statement) -> str:
+    """Return the schema that a statement adds to a publication, or ""."""
+    if one.kind != "alter_publication" or one.node.action != pg.AP_AddObjects:
+        return ""
+    first, *others = (found.publication_obj_spec for found in one.node.pubobjects)
+    whole = first.pubobjtype == pg.PUBLICATIONOBJ_TABLES_IN_SCHEMA and not others
+    return str(first.name) if whole else ""

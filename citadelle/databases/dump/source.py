@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Generator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import IO
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
@@ -19,6 +20,8 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE application_name = '{}' AND usename = current_user AND pid <> pg_backend_pid();
 """
 SECONDS = 600
+PSQL = ("-XAtq", "--set=ON_ERROR_STOP=1", "--file=-")
+FIXED = "-ctimezone=UTC -cbytea_output=hex -cextra_float_digits=3 -cquote_all_identifiers=off"
 
 
 @dataclass(frozen=True)
@@ -37,6 +40,8 @@ class Source:
     account: str = ""
     # The application_name of the sessions. It is unique because several dumps may run at once.
     mark: str = field(default_factory=lambda: f"citadelle_copy_{secrets.token_hex(4)}")
+    # If set, values are written in this lc_monetary, and whatever the database's other settings.
+    monetary: str = ""
 
     @classmethod
     def node(cls, topology: Topology, node: str, database: str) -> Source:
@@ -46,24 +51,37 @@ class Source:
 
     def argv(self, program: str, *options: str) -> list[str]:
         """Return the command line that runs a PostgreSQL client program on this database."""
-        dsn = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}'"
+        fixed = f" -clc_monetary={self.monetary} {FIXED}" if self.monetary else ""
+        dsn = f"dbname={conninfo(self.database)} client_encoding=UTF8 options='{OPTIONS}{fixed}'"
         dsn += f" application_name={self.mark}"
         where = (f"--host={self.host}", f"--port={self.port}", f"--username={self.user}")
         return [program, *where, f"--dbname={dsn}", *options]
 
     def ask(self, sql: str) -> str:
         """Run a catalog query and return its rows."""
-        argv = self.argv("psql", "-XAtq", "--set=ON_ERROR_STOP=1", "--file=-")
+        argv = self.argv("psql", *PSQL)
         return engine.execute(
             self.container, *argv, stdin=sql.encode(), seconds=SECONDS, user=self.account
         ).strip()
 
-    def dump(self, *options: str) -> Generator[bytes, None, None]:
+    def dump(self, *options: str, stdin: bytes = b"") -> Generator[bytes, None, None]:
         """Yield pg_dump's output by blocks, in the database's own encoding."""
-        argv = self.argv("pg_dump", f"--encoding={self.ask('SHOW server_encoding;')}", *options)
+        encoding = f"--encoding={self.ask('SHOW server_encoding;')}"
+        yield from self._stream(self.argv("pg_dump", encoding, *options), stdin)
+
+    def written(self, query: str) -> Generator[bytes, None, None]:
+        """Yield the SQL that a catalog query writes, in the database's own encoding."""
+        own = "SELECT getdatabaseencoding() AS own \\gset\n\\encoding :own\n"
+        yield from self._stream(self.argv("psql", *PSQL), f"{own}{query}".encode())
+
+    def _stream(self, argv: list[str], stdin: bytes) -> Generator[bytes, None, None]:
+        def feed(pipe: IO[bytes]) -> None:
+            pipe.write(stdin)
+
+        program = argv[0]
         argv = engine.exec_command(self.container, *argv, user=self.account, stdin=True)
         try:
-            with streams.pipe_through("pg_dump", argv, lambda _: None, by_block=True) as sql:
+            with streams.pipe_through(program, argv, feed, by_block=True) as sql:
                 yield from sql
         except BaseException:
             with suppress(CitadelleError):  # the source may be what failed

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gzip
 import os
-import re
 from collections.abc import Iterable, Iterator
 from contextlib import closing, nullcontext
 from dataclasses import dataclass
@@ -12,9 +11,10 @@ from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
-from citadelle.databases.dump import dump_survey, dump_text, load_job
-from citadelle.databases.dump.dump_text import END_OF_ROWS, NAME, Comment, Rows, Statement
+from citadelle.databases.dump import carry_over, dump_text, load_job, recognise
+from citadelle.databases.dump.dump_text import END_OF_ROWS, Comment, Rows
 from citadelle.databases.dump.source import Source
+from citadelle.databases.dump.statement import Statement, Use, options, value
 from citadelle.model.catalog import GROUP_PROFILES, Database
 from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
@@ -22,13 +22,6 @@ from citadelle.model.settings import Settings
 
 ARCHIVES = (".dump", ".backup", ".tar", ".custom", ".pgdump")
 CREATED = "BEGIN IF pg_catalog.to_regrole({}) IS NULL THEN CREATE ROLE {}; END IF; END"
-NAMING = (
-    dump_survey.OWNER,
-    dump_survey.DEFAULTS,
-    dump_survey.GRANTEE,
-    dump_survey.MAPPING,
-    dump_survey.ROLE_SETTING,
-)
 
 
 def require(path: Path) -> None:
@@ -95,13 +88,13 @@ class Dump:
 
     def _statement(self, one: Statement, created: set[str]) -> str:
         """Return a statement, preceded by the creation of the roles that it is first to name."""
-        if found := one.match(f"ALTER DATABASE {NAME} OWNER TO ({NAME});"):
-            one = one.replaced(found, 1, identifier(self.database.owner))
-        roles = {one.name(found) for found in map(one.match, NAMING) if found}
-        if re.match(dump_survey.AUDIT_TRIGGER, one.text) or any(map(self._is_internal, roles)):
+        if one.kind == "alter_owner" and recognise.target(one)[0] == "DATABASE":
+            one = one.edited([(one.roles[0].span, identifier(self.database.owner))])
+        roles = {found.role for found in one.roles if found.use is not Use.SUBJECT}
+        roles.update([recognise.assigned(one)[0]] if one.kind == "alter_role_set" else [])
+        if recognise.is_audit_trigger(one) or any(map(self._is_internal, roles)):
             return ""
-        for found in filter(None, map(one.match, (dump_survey.POLICY, dump_survey.ACTOR))):
-            roles.update(one.names(found))
+        roles.update(filter(None, (recognise.actor(one), *(found.role for found in one.roles))))
         new = map(identifier, sorted(roles - created))
         created |= roles
         blocks = (f"DO {literal(CREATED.format(literal(name), name))};\n" for name in new)
@@ -117,14 +110,18 @@ class Dump:
         if any(one.name == role for one in self.settings.catalog.roles):
             return False
         return role in derived or (
-            load_job.is_internal_role(self.settings, role) and role[:3] != "pg_"
+            carry_over.is_internal_role(self.settings, role) and role[:3] != "pg_"
         )
 
     def _server(self, one: Statement) -> str:
         """Return a statement's text; a foreign server loses the relay that the pods go through."""
-        found, text = one.match(dump_survey.SERVER), one.text
-        for server in self.database.servers:
-            if found and server.name == one.name(found):
-                text = re.sub(r"\n +hostaddr '[\d.]+',", "", text)
-                text = text.replace(f" port '{server.relay_port}'", f" port '{server.port}'")
-        return text
+        servers = (v for v in self.database.servers if v.name == recognise.target(one)[1])
+        if one.kind != "create_foreign_server" or not (server := next(servers, None)):
+            return one.text
+        given = {name: value(found.arg) for name, found in options(one.node.options).items()}
+        given.pop("hostaddr", None)
+        given |= {"port": str(server.port)} if given.get("port") == str(server.relay_port) else {}
+        listed = ",\n    ".join(f"{identifier(name)} {literal(v)}" for name, v in given.items())
+        tokens = one.tokens()
+        start = next(token.end for token in tokens if token.word == "(")
+        return one.edited([((start, tokens[-2].start), f"\n    {listed}\n")]).text

@@ -79,6 +79,8 @@ TABLE = {
     "config/backup/*": "backup chaos:history",
     "docker/backup/*": "backup chaos:history",
     "citadelle/databases/dump/*": "databases backup:one_database",
+    "citadelle/databases/comparison/*": "databases backup:one_database current:import",
+    "citadelle/databases/copying.py": "databases backup:one_database",
     "citadelle/databases/imports.py": "current:import",
     "citadelle/databases/*": "databases",
     "citadelle/model/catalog*": "databases",

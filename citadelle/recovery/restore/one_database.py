@@ -24,14 +24,13 @@ from citadelle.base.progress import Steps, console, plain, wait_advancing
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import comparison, declared, extensions, kept_databases, state
-from citadelle.databases.dump import loading
+from citadelle.databases import copying, declared, extensions, kept_databases, role_settings, state
 from citadelle.databases.dump.source import Source
 from citadelle.databases.state import DATABASE
 from citadelle.deploy import render
 from citadelle.model.catalog import Database, Profile
 from citadelle.model.cluster import Cluster
-from citadelle.model.parsing.quoting import LISTS, identifier, literal, parse_list, suffixed
+from citadelle.model.parsing.quoting import identifier, literal, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX
 from citadelle.model.topology import Topology
 from citadelle.recovery.restore import side_copy
@@ -40,8 +39,9 @@ from citadelle.recovery.restore.target import Plan
 
 # No hba rule names the staging database, and it only ever holds data that the repository has.
 STAGING = "citadelle_restore"
-# These files hold the OID of the fully loaded staging database, and its pg_cron jobs.
-STAGING_OID, JOBS = f"{STATE_FOLDER}/carried", f"{STATE_FOLDER}/cron"
+# These files hold the OID of the fully loaded staging database, its pg_cron jobs, and the text that
+# names the objects that it lacks.
+STAGING_OID, JOBS, SKIPPED = (f"{STATE_FOLDER}/{name}" for name in ("carried", "cron", "skipped"))
 WRITE = 'cat > "$1.new"; sync "$1.new"; mv "$1.new" "$1"'
 HAS_CRON = "SELECT true FROM pg_extension WHERE extname = 'pg_cron';"
 READ_JOBS = "SELECT coalesce(jsonb_agg(j), '[]') FROM cron.job j;"
@@ -93,8 +93,10 @@ def swap_of(cluster: Cluster, name: str) -> Swap:
     return Swap(cluster.topology, leader, cluster.settings.catalog.database(name))
 
 
-def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> None:
+def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> str:
     """Restore ``request.base``, or finish an interrupted run; the caller then drops the copy.
+
+    Return the text that names the objects that could not be replayed, or "".
 
     Raises:
         CitadelleError: with the cause. Until the swap, the database serves unchanged.
@@ -130,17 +132,13 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> N
         swap = swap_of(cluster, request.base)
         swap.reconcile(oid)
         _restore_cron_jobs(swap, _read(copy, JOBS))
+    return _read(copy, SKIPPED)
 
 
 def _require_restorable(swap: Swap) -> None:
     name, found = swap.database.name, declared.observe(swap.topology, swap.leader)
     if (DATABASE, name) not in found.applied:
         raise CitadelleError(f"« {name} » n'est pas encore en service : d'abord « invoke up ».")
-    if "timescaledb" in (one.name for one in swap.database.extensions):
-        raise CitadelleError(
-            f"« {name} » a TimescaleDB, dont les tables ne se rechargent que sous un "
-            "superutilisateur : lisez-la par --aside, ou restaurez tout le cluster."
-        )
 
 
 def _load_staging(copy: Copy, name: str, steps: Steps) -> int:
@@ -150,15 +148,15 @@ def _load_staging(copy: Copy, name: str, steps: Steps) -> int:
     # pg_cron can only be created in the database that its setting names, so it waits for the swap.
     if copy.sql(HAS_CRON, name).strip():
         _write(copy, JOBS, copy.sql(READ_JOBS, name))
-        copy.sql("DROP EXTENSION pg_cron;", name)
     source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
     with steps.step("Base recopiée dans le cluster, et vérifiée") as report:
-        done = loading.copy(
+        done = copying.copy(
             cluster, source, replace(s.catalog.database(name), name=STAGING), report
         )
     counts = f"{quantity(done.relations, 'relation')}, {quantity(done.rows, 'ligne')}."
     console.print(plain(" ".join((counts, *done.notes))))
-    console.print(plain(comparison.verdict(done.differences or ())), soft_wrap=True)
+    console.print(plain(done.verdict), soft_wrap=True)
+    _write(copy, SKIPPED, done.skipped)
     oid = int(read_properties(swap_of(cluster, name).ask, STAGING)["oid"])
     _write(copy, STAGING_OID, str(oid))
     return oid
@@ -318,9 +316,8 @@ class Swap:
         for role, setting in (*wanted["settings"], *acting):
             key, _, value = setting.partition("=")
             if role is None or role in found.roles:
-                values = ", ".join(map(literal, parse_list(value) if key in LISTS else [value]))
-                grantee = identifier(role) if role else "ALL"
-                yield f"ALTER ROLE {grantee} IN DATABASE {name} SET {identifier(key)} = {values};\n"
+                target = f"ROLE {identifier(role) if role else 'ALL'} IN DATABASE {name}"
+                yield role_settings.alter_sql(target, key, value)
 
     def _rename(self, sql: str) -> None:
         """Run the rename transaction while terminating the sessions that it waits for."""

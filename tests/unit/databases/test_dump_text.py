@@ -9,7 +9,8 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump import dump_text
 from citadelle.databases.dump.dump_survey import Survey
-from citadelle.databases.dump.dump_text import Rows, Statement
+from citadelle.databases.dump.dump_text import Rows
+from citadelle.databases.dump.statement import Statement
 
 STATEMENTS = [
     "SELECT 'a;''\n;\\';",

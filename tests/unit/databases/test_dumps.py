@@ -67,14 +67,22 @@ def test_text_and_rows_stay_as_they_are(text):
     [
         ("ALTER TABLE t OWNER TO postgres;", 'ALTER TABLE t OWNER TO "dpi";'),
         ("GRANT ALL ON TABLE s.t TO monitoring;", ""),
-        ("CREATE POLICY p ON s.t TO postgres, b;", 'CREATE POLICY p ON s.t TO "postgres", "b";'),
-        ("CREATE POLICY p ON s.t TO avant, tiers;", 'CREATE POLICY p ON s.t TO "dpi", "tiers";'),
+        ("CREATE POLICY p ON s.t TO postgres, b;", "CREATE POLICY p ON s.t TO postgres, b;"),
+        ("CREATE POLICY p ON s.t TO avant, tiers;", 'CREATE POLICY p ON s.t TO "dpi", tiers;'),
         (
             "CREATE POLICY p ON s.t AS RESTRICTIVE TO tiers;",
             'CREATE POLICY p ON s.t AS RESTRICTIVE TO "dpi";',
         ),
         ("SET SESSION AUTHORIZATION 'chef';", 'SET ROLE "chef";'),
         ("SET SESSION AUTHORIZATION postgres;", 'SET ROLE "dpi";'),
+        ("alter table t owner to SESSION_USER;", 'alter table t owner to "dpi";'),
+        ("grant all on é to tiers, chef;", 'grant all on é to "dpi", chef;'),
+        ("CREATE SCHEMA AUTHORIZATION tiers;", 'CREATE SCHEMA "tiers" AUTHORIZATION "dpi";'),
+        ("SET LOCAL ROLE chef; RESET ROLE;", 'SET LOCAL ROLE "chef";\nSET ROLE TO DEFAULT;'),
+        (
+            "CREATE OR REPLACE VIEW v AS SELECT NULL::citext;\nALTER TABLE t ALTER a DROP DEFAULT;",
+            "",
+        ),
         ("DROP SCHEMA public;\nCREATE SCHEMA public;\n\\connect x", ""),
     ],
 )
@@ -89,7 +97,7 @@ def test_a_restore_gives_the_application_no_right_of_the_superuser():
     text = f"GRANT ALL ON TABLE s.t TO postgres;\n{defaults}\nALTER TABLE s.u OWNER TO postgres;"
     given, rewriter = _rewritten(text, replace(ROLES, same=True))
 
-    assert given == 'GRANT ALL ON TABLE s.t TO "postgres";\nALTER TABLE s.u OWNER TO "dpi";'
+    assert given == 'GRANT ALL ON TABLE s.t TO postgres;\nALTER TABLE s.u OWNER TO "dpi";'
     assert (rewriter.later, rewriter.given) == ([defaults], ["TABLE s.u"])
 
 
@@ -118,7 +126,7 @@ def test_a_file_opens_nothing_of_the_superuser():
     given, rewriter = _rewritten(text + "GRANT ALL ON TABLE public.spatial_ref_sys TO chef;")
 
     assert given == SYSTEM_PRIVILEGE
-    assert rewriter.later == ['GRANT SELECT,INSERT ON TABLE public.spatial_ref_sys TO "chef";']
+    assert rewriter.later == ['GRANT SELECT, INSERT ON TABLE "public"."spatial_ref_sys" TO "chef";']
 
 
 @pytest.mark.parametrize("text", ["", "SELECT 'a", "COPY t FROM stdin;\n1\n", END + "SELECT 1"])

@@ -14,6 +14,7 @@ import pytest
 from citadelle.databases.dump import dump_text, left_out, loader, obstacles, player
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Rewriter, Roles
+from citadelle.databases.dump.statement import Statement
 from tests.unit import factory
 
 ROLES = Roles("dpi")
@@ -61,7 +62,7 @@ def steps(text, roles=ROLES):
 
 
 def play(text, cut=None, **options):
-    """Return the run, whether it reached an end, and what the server heard after SET ROLE."""
+    """Return the run, whether it reached an end, and what the server heard."""
     run = loader.Run(ROLES, **options)
     frames = b"".join(run._frames(steps(text)))
     with (
@@ -79,7 +80,7 @@ def play(text, cut=None, **options):
             [sys.executable, player.__file__], input=given, capture_output=True, check=False
         )
     ends = [run._hear(json.loads(line)) for line in done.stdout.splitlines()]
-    return run, any(ends), heard.result()[1:]
+    return run, any(ends), heard.result()
 
 
 def test_a_load_ends_with_a_commit_that_waits():
@@ -88,7 +89,7 @@ def test_a_load_ends_with_a_commit_that_waits():
 
     assert (run.rows, run.failures, ended) == (2, [], True)
     assert heard[:2] == ["COPY t FROM stdin;", "a\nb\n"]
-    assert heard[-1].startswith("SET synchronous_commit = on;")
+    assert heard[-1].startswith("SET ROLE NONE; SET synchronous_commit = on;")
 
 
 def test_the_rows_of_a_refused_copy_go_to_the_file_and_never_run(tmp_path):
@@ -121,7 +122,7 @@ def test_lost_rows_stop_the_load(text, skip):
 
 def test_an_input_that_is_cut_completes_nothing():
     """The command that feeds the player may be killed."""
-    _, ended, heard = play("COPY t FROM stdin;\na\n\\.\n", cut=b"e 1 0 0\n")
+    _, ended, heard = play("COPY t FROM stdin;\na\n\\.\n", cut=b"e 1 0 0 \n")
 
     assert (ended, heard) == (False, ["COPY t FROM stdin;"])
 
@@ -155,7 +156,7 @@ def test_a_file_does_not_change_the_role_that_runs_it(text, new, refused):
 def test_obstacles_are_listed_by_cause_without_their_secrets():
     """What only follows from another failure is counted, and what is harmless is left out."""
     failures = [
-        Failure(number, number * 10, obstacles.label(sql), code, message)
+        Failure(number, number * 10, obstacles.label(sql), code, message, kind=Statement(sql).kind)
         for number, (sql, code, message) in enumerate(
             [
                 ("CREATE EXTENSION postgis;", "0A000", 'extension "postgis" is not available'),
@@ -177,7 +178,7 @@ def test_obstacles_are_listed_by_cause_without_their_secrets():
 @pytest.mark.parametrize(("code", "offered"), [("22P02", True), ("53100", False), ("rows", False)])
 def test_skipping_is_offered_only_where_it_works(code, offered):
     """It does not get past a full disk, or rows that were lost."""
-    failure = Failure(1, 1, "COPY t", code, stopped=True)
+    failure = Failure(1, 1, "COPY t", code, stopped=True, kind=obstacles.ROWS)
     said = "".join(obstacles.way_on([failure], lines=True, offered=True))
 
     assert (obstacles.SKIP in said) == offered

@@ -6,11 +6,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from citadelle.base.numbers import count, quantity
+from citadelle.model.catalog.secret_settings import masked, may_hold_key
 from citadelle.model.parsing import locales
 
 # A message lists at most this many names, then gives their total.
 MAX_NAMES = 20
-EVERYBODY = ""
+EVERYBODY, DEFAULT = "", "(défaut)"
 
 
 @dataclass
@@ -74,7 +75,7 @@ def differences(
     """
     yield from locale_differences(source.options, result.options)
     if absent := source.objects.keys() - result.objects.keys():
-        yield f"Absents ici : {_listed(absent)}."
+        yield f"Absents ici : {listed(absent)}."
     moved: dict[str, list[str]] = {}
     for name, owner in source.objects.items():
         if owner and (now := result.objects.get(name) or owner) != owner:
@@ -83,7 +84,7 @@ def differences(
     skipped = {application[1], *ours}
     yield from _rights("en moins", source.rights - result.rights, skipped)
     yield from _rights("en plus", result.rights - source.rights, skipped)
-    yield from _settings(source, result, application)
+    yield from setting_differences(source, result, application)
     for table, rows in source.rows.items():
         if (here := result.rows.get(table, rows)) != rows:
             yield f"Lignes de {table} : {count(here)} au lieu de {count(rows)}."
@@ -91,17 +92,25 @@ def differences(
 
 def _rights(how: str, rights: set[tuple[str, str]], skipped: set[str]) -> Iterator[str]:
     for role in sorted({role for role, _ in rights} - skipped):
-        yield f"Pour {role}, {how} : {_listed(what for who, what in rights if who == role)}."
+        yield f"Pour {role}, {how} : {listed(what for who, what in rights if who == role)}."
 
 
-def _settings(source: Inventory, result: Inventory, application: tuple[str, str]) -> Iterator[str]:
+def setting_differences(
+    source: Inventory, result: Inventory, application: tuple[str, str]
+) -> Iterator[str]:
+    """Yield the settings that a role's sessions do not have as at the source."""
     others = sorted(source.settings.keys() - {EVERYBODY, application[0]})
     for there, here in (application, *((role, role) for role in others)):
         before, after = source.settings_of(there), result.settings_of(here)
         for name in sorted(before | after if there == application[0] else source.settings[there]):
-            old, new = (found.get(name, "(défaut)") for found in (before, after))
+            old, new = (found.get(name, DEFAULT) for found in (before, after))
             if old != new:
+                old, new = _shown(name, old), _shown(name, new)
                 yield f"Réglage {name} de {here} : {new} au lieu de {old}."
+
+
+def _shown(name: str, value: str) -> str:
+    return masked(value) if value != DEFAULT and may_hold_key(name, value) else value
 
 
 def role_differences(
@@ -124,14 +133,16 @@ def roles_verdict(found: Collection[str]) -> str:
     return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found))
 
 
-def _listed(names: Iterable[str]) -> str:
+def listed(names: Iterable[str]) -> str:
+    """Return the first names, in order, with their total if some are left out."""
     found = sorted(names)
     return " ; ".join(found[:MAX_NAMES]) + (
         f"… ({len(found)} en tout)" if found[MAX_NAMES:] else ""
     )
 
 
-def verdict(found: Collection[str]) -> str:
+def verdict(found: Collection[str], compared: str = "", unchecked: Iterable[str] = ()) -> str:
     """Return the summary that is printed at the end of a transfer."""
-    head = "Comparée à sa source (objets, lignes, encodage, tri, réglages, droits)"
-    return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found))
+    head = f"Comparée à sa source ({compared or 'objets, lignes, encodage, tri, réglages, droits'})"
+    left = (f"Non comparé : {one}." for one in unchecked)
+    return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found, *left))

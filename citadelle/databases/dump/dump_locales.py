@@ -1,0 +1,172 @@
+"""Translate the locales of another server's dump: those of its collations, and of its amounts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+
+from postgast import pg_query_pb2 as pg
+
+from citadelle.base.errors import CitadelleError
+from citadelle.databases.dump.dump_text import Item, Rows
+from citadelle.databases.dump.statement import (
+    INSERT,
+    Span,
+    Statement,
+    names,
+    options,
+    relation,
+    unquoted,
+    value,
+)
+from citadelle.model.parsing import locales
+from citadelle.model.parsing.quoting import identifier, literal
+
+# How each locale of the image writes an amount. PostgreSQL skips the signs that it knows wherever
+# they stand, so that it reads « 12,50 $ » as 1250.00 in the C locale.
+AMOUNTS = {
+    **dict.fromkeys(("C", "en_US"), r"\$[\d,]+\.\d\d\b"),
+    "en_GB": r"£[\d,]+\.\d\d\b",
+    "fr_CA": r"\d,\d\d\s?\$",
+    **dict.fromkeys(("fr_FR", "fr_LU", "fr_BE"), r"\d,\d\d\s?(?:€|EUR)"),
+    "fr_CH": r"CHF",
+}
+CURRENCY = re.compile(r"[$€£]|EUR|CHF")
+MONEY_REMEDY = (
+    "ces montants (money) sont écrits pour une locale que l'image n'a pas : refaites le dump par "
+    "« PGOPTIONS='-c lc_monetary=C' pg_dump … »"
+)
+
+
+def created_collation(one: Statement) -> str:
+    """Return the name of the collation that a statement creates, or ""."""
+    creates = one.kind == "define" and one.node.kind == pg.OBJECT_COLLATION
+    return names(one.node.defnames)[-1] if creates else ""
+
+
+def used_collations(one: Statement, own: Collection[str]) -> Iterator[tuple[str, Span]]:
+    """Yield each system collation that a statement uses; the dump itself creates the ``own``."""
+    if one.kind in ("psql", "insert", "large_object") or "collat" not in one.text.lower():
+        return
+    # Besides the keyword, an option of a range or of a copied collation is followed by such a name.
+    listed = one.node.params if one.kind == "create_range" else ()
+    listed = one.node.definition if created_collation(one) else listed
+    starts = {
+        found.location for key, found in options(listed).items() if key in ("collation", "from")
+    }
+    tokens = one.tokens()
+    words = [token.word for token in tokens]
+    for rank, token in enumerate(tokens):
+        if token.start in starts or (
+            token.word == "collate" and words[rank - 1] not in ("as", ".")
+        ):
+            at = rank + (token.word in ("collate", "collation", "from"))
+            at += words[at : at + 1] == ["="]
+            qualified = words[at + 1 : at + 2] == ["."]
+            for last in tokens[at + 2 * qualified :][:1]:
+                name = unquoted(last.word)
+                # Without a schema, a plain word such as fr can only be the application's.
+                bare = name not in own and re.search("[-_.]", name)
+                if unquoted(words[at]) == "pg_catalog" if qualified else bare:
+                    yield name, (last.start, last.end)
+
+
+def with_collations(one: Statement, encoding: str, own: Collection[str]) -> Statement:
+    """Return the statement with the source's locales replaced by the image's."""
+    edits = [
+        (span, identifier(here))
+        for name, span in used_collations(one, own)
+        if (here := locales.collation(name, encoding)) != name
+    ]
+    if name := libc_locale(one):
+        tokens = one.tokens()
+        start = next(token.end for token in tokens if token.word == "(")
+        span = start, [token.start for token in tokens if token.word == ")"][-1]
+        if not locales.libc(name, encoding):
+            return one.edited([(span, f"provider = icu, locale = {literal(locales.icu(name))}")])
+        for key, found in options(one.node.definition).items():
+            if key in ("locale", "lc_collate", "lc_ctype"):
+                here = locales.libc(value(found.arg), encoding) or value(found.arg)
+                last = [token for token in tokens if token.start >= found.location][2]
+                edits.append(((last.start, last.end), literal(here)))
+    return one.edited(edits)
+
+
+def libc_locale(one: Statement) -> str:
+    """Return the sort order of the libc collation that a statement creates, or ""."""
+    listed = options(one.node.definition if created_collation(one) else ())
+    found = {key: value(option.arg) for key, option in listed.items()}
+    libc = found.get("provider", "libc").lower() == "libc"
+    return found.get("locale", found.get("lc_collate", "")) if libc else ""
+
+
+def first_amount(items: Iterable[Item]) -> str:
+    """Return the first value of type money that a dump writes with its currency, or ""."""
+    return next((one for one in _Amounts().of(items) if CURRENCY.search(one)), "")
+
+
+def monetary_locale(amount: str, likely: Iterable[str], encoding: str) -> str:
+    """Return the lc_monetary that reads this amount right, one of the ``likely`` if it can be.
+
+    Raises:
+        CitadelleError: if no locale of the image writes amounts in that way.
+    """
+    for name in (*likely, *AMOUNTS):
+        here = locales.libc(name, encoding)
+        if here and re.search(AMOUNTS[here.partition(".")[0]], amount):
+            return here
+    raise CitadelleError(f"Rien n'est chargé, car {MONEY_REMEDY}.")
+
+
+class _Amounts:
+    """Finds the values of type money, in the rows and in the constants of the definitions."""
+
+    def __init__(self) -> None:
+        self.types = {"money"}
+        # The columns of each table or composite type, and whether each holds an amount.
+        self.columns: dict[tuple[str, ...], dict[str, bool]] = {}
+
+    def of(self, items: Iterable[Item]) -> Iterator[str]:
+        ranks: list[int] = []
+        codec = ""
+        for item in items:
+            if isinstance(item, Rows):
+                for line in item.data.split(b"\n") if ranks else ():
+                    fields = line.decode(codec, "replace").split("\t")
+                    yield from (fields[rank] for rank in ranks if rank < len(fields))
+            elif isinstance(item, Statement) and item.kind == "copy":
+                ranks, codec = self._ranks(item.node.relation, names(item.node.attlist)), item.codec
+            elif isinstance(item, Statement):
+                yield from self._insert(item) if item.kind == "insert" else self._definition(item)
+
+    def _ranks(self, table: object, listed: tuple[str, ...]) -> list[int]:
+        known = self.columns.get(relation(table), {})
+        return [rank for rank, name in enumerate(listed or known) if known.get(name)]
+
+    def _insert(self, one: Statement) -> Iterator[str]:
+        if not (CURRENCY.search(one.text) and INSERT.match(one.text)):
+            return
+        if explained := replace(one, text=f"EXPLAIN {one.text}").node:
+            node = explained.query.insert_stmt
+            ranks = self._ranks(node.relation, tuple(col.res_target.name for col in node.cols))
+            for row in node.select_stmt.select_stmt.values_lists:
+                yield from (value(item) for n, item in enumerate(row.list.items) if n in ranks)
+
+    def _definition(self, one: Statement) -> Iterator[str]:
+        node = one.node
+        if one.kind == "create_domain" and names(node.type_name.names)[-1] in self.types:
+            self.types.add(names(node.domainname)[-1])
+        elif one.kind in ("create", "composite_type"):
+            table = relation(node.relation if one.kind == "create" else node.typevar)
+            found = self.columns[table] = {}
+            for parent in getattr(node, "inh_relations", ()):
+                found |= self.columns.get(relation(parent.range_var), {})
+            listed = node.table_elts if one.kind == "create" else node.coldeflist
+            for column in (each.column_def for each in listed if each.column_def.type_name.names):
+                found[column.colname] = names(column.type_name.names)[-1] in self.types
+            self.types.update(table[-1:] if any(found.values()) else ())
+        if "money" in one.text:
+            words = [token.word for token in one.tokens()]
+            triples = zip(words, words[1:], words[2:], strict=False)
+            yield from (a for a, cast, b in triples if cast == "::" and unquoted(b) == "money")

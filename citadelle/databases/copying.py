@@ -42,36 +42,46 @@ WHERE datname = current_database() AND classid = 'pg_largeobject'::regclass;
 # A CHECK that reads the clock, a setting or a table may refuse rows that it once accepted, and
 # pg_dump would lose their whole table. This writes the SQL that drops such constraints before the
 # rows, then, after an empty statement, the SQL that adds them back and validates them. PostgreSQL
-# cannot validate a domain that is inside another type, so those stay.
+# cannot validate a domain that a table holds inside another type, so those stay.
 CHECKS = r"""
-WITH unsafe AS (
+WITH RECURSIVE holding (domain, type, nested) AS (
+  SELECT oid, oid, false FROM pg_type WHERE typtype = 'd' AND oid >= 16384
+  UNION SELECT domain, coalesce(t.oid, o.reltype), nested OR t.typtype IS DISTINCT FROM 'd'
+  FROM holding JOIN pg_depend ON (refclassid, refobjid) = ('pg_type'::regclass, type)
+  LEFT JOIN pg_type t ON (t.tableoid, t.oid) = (classid, objid)
+  LEFT JOIN pg_class o ON (o.tableoid, o.oid) = (classid, objid) AND objsubid > 0
+  WHERE coalesce(t.oid, o.reltype) <> 0
+), descendant (child, depth) AS (
+  SELECT inhrelid, 1 FROM pg_inherits
+  UNION SELECT inhrelid, depth + 1 FROM descendant JOIN pg_inherits ON inhparent = child
+), depths AS (SELECT child, max(depth) AS depth FROM descendant GROUP BY 1
+), unsafe AS (
   SELECT c.oid, quote_ident(conname) AS name, obj_description(c.oid, 'pg_constraint') AS note,
-    coalesce('DOMAIN ' || t.oid::regtype, 'TABLE ' || r.oid::regclass) AS holder
+    coalesce('DOMAIN ' || t.oid::regtype, 'TABLE ' || r.oid::regclass) AS holder,
+    coalesce(depth, 0) AS depth
   FROM pg_constraint c LEFT JOIN pg_class r ON r.oid = conrelid
-  LEFT JOIN pg_type t ON t.oid = contypid
-  WHERE contype = 'c' AND convalidated AND coninhcount = 0 AND c.oid >= 16384
+  LEFT JOIN pg_type t ON t.oid = contypid LEFT JOIN depths ON child = conrelid
+  WHERE contype = 'c' AND convalidated AND conislocal AND c.oid >= 16384
     AND coalesce(relkind, 'r') IN ('r', 'p') AND coalesce(relpersistence, 'p') <> 't'
     AND NOT EXISTS (SELECT FROM pg_depend WHERE deptype = 'e'
       AND (classid, objid) IN ((r.tableoid, r.oid), (t.tableoid, t.oid)))
-    AND NOT EXISTS (SELECT FROM pg_depend
-      LEFT JOIN pg_class o ON (o.tableoid, o.oid) = (classid, objid)
-      WHERE refclassid = t.tableoid AND deptype = 'n' AND (refobjid = t.typarray
-        OR refobjid = t.oid AND (classid = t.tableoid OR o.relkind = 'c')))
+    AND contypid NOT IN (SELECT domain FROM holding JOIN pg_attribute ON atttypid = type
+      JOIN pg_class o ON o.oid = attrelid WHERE nested AND o.relkind IN ('r', 'p', 'm', 'i'))
     AND (conbin::text ~ 'SQLVALUEFUNCTION|COERCEVIAIO' OR EXISTS (
       SELECT FROM regexp_matches(conbin::text, 'funcid (\d+)', 'g') AS called
       JOIN pg_proc p ON p.oid = called[1]::oid JOIN pg_language l ON l.oid = prolang
       WHERE provolatile <> 'i' OR lanname NOT IN ('internal', 'c'))))
 SELECT statement FROM (
-  SELECT 1, format('ALTER %s DROP CONSTRAINT %s;', holder, name) FROM unsafe
-  UNION ALL SELECT 0, format('SET client_encoding = %L;', getdatabaseencoding())
-  UNION ALL SELECT 2, ';'
-  UNION ALL SELECT 3, format('ALTER %s ADD CONSTRAINT %s %s NOT VALID;', holder, name,
+  SELECT 0, 0, format('SET client_encoding = %L;', getdatabaseencoding())
+  UNION ALL SELECT 1, depth, format('ALTER %s DROP CONSTRAINT %s;', holder, name) FROM unsafe
+  UNION ALL SELECT 2, 0, ';'
+  UNION ALL SELECT 3, -depth, format('ALTER %s ADD CONSTRAINT %s %s NOT VALID;', holder, name,
     pg_get_constraintdef(oid)) FROM unsafe
-  UNION ALL SELECT 4, format('COMMENT ON CONSTRAINT %s ON %s IS %L;', name,
+  UNION ALL SELECT 4, 0, format('COMMENT ON CONSTRAINT %s ON %s IS %L;', name,
     regexp_replace(holder, '^TABLE ', ''), note) FROM unsafe WHERE note IS NOT NULL
-  UNION ALL SELECT 5, 'RESET search_path;'
-  UNION ALL SELECT 6, format('ALTER %s VALIDATE CONSTRAINT %s;', holder, name) FROM unsafe
-) AS ordered (rank, statement) ORDER BY rank, statement;
+  UNION ALL SELECT 5, 0, 'RESET search_path;'
+  UNION ALL SELECT 6, -depth, format('ALTER %s VALIDATE CONSTRAINT %s;', holder, name) FROM unsafe
+) AS ordered (rank, depth, statement) ORDER BY rank, depth, statement;
 """
 # Selects what a dump does not carry as it is.
 FACTS = """
@@ -83,6 +93,9 @@ SELECT json_build_object(
     WHERE relpersistence = 'u' AND relkind = 'r'),
   'subscriptions', ARRAY(SELECT subname FROM pg_subscription
     JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()),
+  'properties', (SELECT array_remove(ARRAY[CASE WHEN datconnlimit > 0 THEN 'CONNECTION LIMIT' END,
+      CASE WHEN shobj_description(oid, 'pg_database') <> '' THEN 'COMMENT' END], NULL)
+    FROM pg_database WHERE datname = current_database()),
   'extensions', (SELECT json_object_agg(extname, extversion) FROM pg_extension));
 """
 
@@ -131,7 +144,7 @@ def copy(
     job.strangers, job.command = apart_from or (), command
     job.more = lambda: _not_carried(source, Source.node(topology, leader, LOADER), restored=same)
     if same:
-        job.entry = lambda: loading.access_sql(source, declared.observe(topology, leader).roles)
+        job.entry = lambda: loading.access_sql(source, topology, leader)
     with job.loaded_database(source.ask(loading.CREATION), report) as outcome:
         job.sql(f"ALTER DATABASE {LOADER} RENAME TO {identifier(target.name)};", "postgres")
     return outcome
@@ -163,6 +176,7 @@ def _items(source: Source, reading: Reading, report: Report) -> Items:
             if isinstance(item, Statement) and item.takes_rows:
                 waiting = [item]
             elif isinstance(item, Statement) and item.kind in ("alter_table", "alter_domain"):
+                yield from drops if _head(item) in last else ()
                 yield last.pop(_head(item), item)
             # An empty table needs no COPY, which would fail if the table itself is left out.
             elif not (copy and item == Rows(b"", last=True)):
@@ -187,6 +201,7 @@ def _not_carried(source: Source, result: Source, *, restored: bool) -> Verdict:
         "Vues matérialisées à remplir par REFRESH": {*before["filled"]} - {*after["filled"]},
         "Abonnements (SUBSCRIPTION) non repris": before["subscriptions"],
         "Tables UNLOGGED, vides dans toute sauvegarde": before["unlogged"] * restored,
+        "Propriétés de la base non reprises": before["properties"] * (not restored),
         "Extensions à une autre version": [
             f"{name} {now} au lieu de {version}"
             for name, version in before["extensions"].items()

@@ -41,6 +41,12 @@ INSERT INTO t (a, b, d) VALUES ('x1', 'x2', 1);
 CREATE TABLE whole (n int);
 CREATE FUNCTION positive(whole) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN listed($1.n); END';
 ALTER TABLE whole ADD CHECK (positive(whole)); INSERT INTO whole VALUES (1);
+CREATE DOMAIN known AS int CHECK (listed(VALUE)); CREATE DOMAIN derived AS known;
+CREATE TABLE parent (n derived CONSTRAINT twice CHECK (listed(n)));
+CREATE TABLE child (n derived CONSTRAINT twice CHECK (listed(n))) INHERITS (parent);
+INSERT INTO child VALUES (1); CREATE VIEW gathered AS SELECT array_agg(n) FROM parent;
+CREATE DOMAIN past AS date CHECK (VALUE <= current_date); CREATE TABLE day (d past);
+CREATE TABLE history (old day, note text CHECK (note ~ '^\\d+$'));
 """
 # No role but the superuser, or nobody at all, could create these again.
 BEYOND_REPLAY = """
@@ -140,7 +146,11 @@ def test_a_key_reaches_neither_the_declaration_nor_the_trail(site, load):
 def test_a_clone_has_the_rows_that_pg_restore_would_lose(site, load):
     """What cannot be replayed is named with its remedy, and written to a file."""
     load("fragile", UNREPLAYABLE, "--script")
-    assert " : 1 différence" in site.task("db.clone", "fragile", "entiere")
+    site.sql("ALTER DATABASE fragile SET standard_conforming_strings = off;")
+    said = site.task("db.clone", "fragile", "entiere")
+    site.sql("ALTER DATABASE fragile RESET ALL;")
+    assert " : 2 différences" in said
+    assert "Réglage standard_conforming_strings" in said
     assert site.run("entiere", "entiere", "TABLE t") == [("x1", "x2", True, 1)]
     with pytest.raises(psycopg.errors.CheckViolation):
         site.run("entiere", "entiere", "INSERT INTO t (a, d) VALUES ('1', 2)")
@@ -160,6 +170,16 @@ def test_a_clone_has_the_rows_that_pg_restore_would_lose(site, load):
     site.sql(left_out, "partielle")
     assert site.sql("SELECT to_regclass('public.by_validity');", "partielle") != ""
     site.task("db.drop", "partielle", "--yes", "db.drop", "fragile", "--yes")
+
+
+def test_a_clone_without_any_row_keeps_a_circular_constraint(site, load):
+    """pg_dump writes such a constraint apart from its table."""
+    script = """CREATE TABLE t (a int);
+    CREATE FUNCTION few(int) RETURNS bool BEGIN ATOMIC SELECT count(*) < 9 FROM t; END;
+    ALTER TABLE t ADD CHECK (few(a));"""
+    load("boucle", script, "--script")
+
+    assert " : 1 différence" in site.task("db.clone", "boucle", "boucle2")
 
 
 @pytest.mark.parametrize("budget", [dumps.CHECKSUM_BYTES, 100])

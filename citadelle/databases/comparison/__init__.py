@@ -26,6 +26,8 @@ class Inventory:
     # Maps each role to its settings.
     settings: dict[str, dict[str, str]] = field(default_factory=dict)
     rows: dict[str, int] = field(default_factory=dict)
+    # The settings that are declared as secrets.
+    secret: set[str] = field(default_factory=set)
 
     def settings_of(self, role: str) -> dict[str, str]:
         """Return the settings in effect in a role's sessions."""
@@ -105,12 +107,9 @@ def setting_differences(
         for name in sorted(before | after if there == application[0] else source.settings[there]):
             old, new = (found.get(name, DEFAULT) for found in (before, after))
             if old != new:
-                old, new = _shown(name, old), _shown(name, new)
+                if name in result.secret or may_hold_key(name, old) or may_hold_key(name, new):
+                    old, new = (one if one == DEFAULT else masked(one) for one in (old, new))
                 yield f"Réglage {name} de {here} : {new} au lieu de {old}."
-
-
-def _shown(name: str, value: str) -> str:
-    return masked(value) if value != DEFAULT and may_hold_key(name, value) else value
 
 
 def role_differences(

@@ -35,8 +35,13 @@ NO_DEFINITION = (
     *("variable_set", "select", "psql", "transaction", "do", "refresh_mat_view"),
     *("grant", "alter_default_privileges", "alter_owner"),
 )
-# Once it has read its own dump, PostgreSQL moves these casts, as in « varchar IN ('a', 'b') ».
-MOVED_CASTS = re.compile(r" :: (?:text|character varying|bpchar|name)(?: \[ \])?(?= )")
+# Once it has read its own dump, PostgreSQL moves the cast of an array onto its elements, as in
+# « varchar IN ('a', 'b') ».
+CAST = re.compile(
+    r" :: \S+(?: \. \S+)?(?: varying| precision| with(?:out)? time zone)?(?: \[ \])?(?= )"
+)
+TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)?[+-][\d:]+")
+OPERATOR = re.compile(r"and|or|not|[-+*/<>=~!@#%^&|`?]+")
 
 
 @dataclass
@@ -171,17 +176,39 @@ def _meaning(one: Statement) -> str:
     words = [
         _word(token.word)
         for token in one.tokens()
-        if token.start not in roles and token.word not in ("(", ")", "," * bool(roles))
+        if token.start not in roles and not (roles and token.word == ",")
     ]
-    return MOVED_CASTS.sub("", " ".join(words)) or one.text
+    text = " ".join(_without_idle_parentheses(words))
+    return (CAST.sub("", text) if " array [ " in text else text) or one.text
+
+
+def _without_idle_parentheses(words: list[str]) -> list[str]:
+    """Drop the parentheses that hold no operator, an AND within an AND, or an OR within an OR."""
+    # Each open group has its rank, its own operators, and the groups that it holds.
+    stack: list[tuple[int, set[str], list[tuple[int, int, set[str]]]]] = [(-1, set(), [])]
+    idle: set[int] = set()
+    for rank, word in enumerate([*words, ")"]):
+        if word == "(":
+            stack.append((rank, set(), []))
+        elif word == ")" and stack:
+            start, own, inner = stack.pop()
+            for first, last, theirs in inner:
+                if not theirs or (theirs == own and theirs in ({"and"}, {"or"})):
+                    idle |= {first, last}
+            for _, _, held in stack[-1:]:
+                held.append((start, rank, own))
+        elif stack and OPERATOR.fullmatch(word):
+            stack[-1][1].add(word)
+    return [word for rank, word in enumerate(words) if rank not in idle]
 
 
 def _word(word: str) -> str:
     """Return a name without its quotes, and a date in UTC rather than in its session's zone."""
     if word.startswith("'"):
         with suppress(ValueError, OverflowError):
-            moment = datetime.fromisoformat(word[1:-1])
-            return str(moment.astimezone(UTC)) if moment.tzinfo else word
+            return TIMESTAMP.sub(
+                lambda one: str(datetime.fromisoformat(one[0]).astimezone(UTC)), word
+            )
     return unquoted(word)
 
 

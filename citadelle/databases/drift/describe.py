@@ -284,8 +284,7 @@ def _setting(one: _Changed) -> Drift:
     target = f"ROLE {identifier(role) if role else 'ALL'}"
     target += f" IN DATABASE {identifier(database)}" if database else ""
     undo = f"ALTER {target} RESET {identifier(name)};"
-    secrets = {secret.value: secret for secret in one.expected.s.catalog.secrets if "." in name}
-    if wanted := secrets.get(one.wanted, one.wanted):
+    if wanted := one.expected.s.catalog.as_declared(name, one.wanted):
         undo = role_settings.alter_sql(target, name, "" if wanted == EMPTY else wanted)
     attribute = f"réglage {name}" + (f" dans {database}" if role and database else "")
     drift = one.drift(attribute, effect := _setting_effect(one), undo, "aucun")

@@ -5,18 +5,21 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
+from itertools import takewhile
 
 from postgast import pg_query_pb2 as pg
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump.dump_text import Item, Rows
 from citadelle.databases.dump.statement import (
-    INSERT,
+    MAX_CHARACTERS,
+    Node,
     Span,
     Statement,
     names,
     options,
     relation,
+    restored,
     unquoted,
     value,
 )
@@ -145,27 +148,47 @@ class _Amounts:
         return [rank for rank, name in enumerate(listed or known) if known.get(name)]
 
     def _insert(self, one: Statement) -> Iterator[str]:
-        if not (CURRENCY.search(one.text) and INSERT.match(one.text)):
+        if not CURRENCY.search(one.text):
             return
-        if explained := replace(one, text=f"EXPLAIN {one.text}").node:
-            node = explained.query.insert_stmt
-            ranks = self._ranks(node.relation, tuple(col.res_target.name for col in node.cols))
-            for row in node.select_stmt.select_stmt.values_lists:
-                yield from (value(item) for n, item in enumerate(row.list.items) if n in ranks)
+        # A statement of many rows has one on each line, and is too long to be parsed.
+        long = len(one.text) > MAX_CHARACTERS
+        start = one.text[:MAX_CHARACTERS].rpartition(",\n\t(")[0] if long else one.text
+        tokens = replace(one, text=start).tokens()
+        head = [*takewhile(lambda token: token.word != "values", tokens)]
+        words = " ".join(restored(token.word) for token in head)
+        if not (explained := replace(one, text=f"EXPLAIN {words} VALUES (1);").node):
+            return
+        node, rank = explained.query.insert_stmt, 0
+        ranks = self._ranks(node.relation, tuple(col.res_target.name for col in node.cols))
+        for token in tokens[len(head) :]:
+            rank = 0 if token.word == "(" else rank + (token.word == ",")
+            yield from [token.word] * (rank in ranks)
+
+    def _columns(
+        self, table: tuple[str, ...], parents: Iterable[tuple[str, ...]], listed: Iterable[Node]
+    ) -> None:
+        found = self.columns[table] = {}
+        for parent in parents:
+            found |= self.columns.get(parent, {})
+        for column in (each.column_def for each in listed if each.column_def.type_name.names):
+            found[column.colname] = names(column.type_name.names)[-1] in self.types
+        self.types.update(table[-1:] if any(found.values()) else ())
 
     def _definition(self, one: Statement) -> Iterator[str]:
         node = one.node
         if one.kind == "create_domain" and names(node.type_name.names)[-1] in self.types:
             self.types.add(names(node.domainname)[-1])
-        elif one.kind in ("create", "composite_type"):
-            table = relation(node.relation if one.kind == "create" else node.typevar)
-            found = self.columns[table] = {}
-            for parent in getattr(node, "inh_relations", ()):
-                found |= self.columns.get(relation(parent.range_var), {})
-            listed = node.table_elts if one.kind == "create" else node.coldeflist
-            for column in (each.column_def for each in listed if each.column_def.type_name.names):
-                found[column.colname] = names(column.type_name.names)[-1] in self.types
-            self.types.update(table[-1:] if any(found.values()) else ())
+        elif one.kind == "create_range":
+            given = {k: value(v.arg).rpartition(".")[2] for k, v in options(node.params).items()}
+            if given.get("subtype") in self.types:
+                self.types |= {names(node.type_name)[-1], given.get("multirange_type_name", "")}
+        elif one.kind == "composite_type":
+            self._columns(relation(node.typevar), (), node.coldeflist)
+        elif one.kind == "create":
+            parents = (relation(parent.range_var) for parent in node.inh_relations)
+            self._columns(
+                relation(node.relation), (names(node.of_typename.names), *parents), node.table_elts
+            )
         if "money" in one.text:
             words = [token.word for token in one.tokens()]
             triples = zip(words, words[1:], words[2:], strict=False)

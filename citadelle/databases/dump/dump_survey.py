@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
@@ -29,7 +28,7 @@ SCRIPT = (
 )
 NO_FOOTER = TRUNCATED.format(f"il lui manque la dernière ligne d'un pg_dump, « {COMPLETE} »")
 # These commands of psql decide which statements run, so none of them can be skipped.
-CONDITION = re.compile(r"\\(?:if|elif|else|endif|q|quit)\b")
+CONDITIONS = ("if", "elif", "else", "endif", "q", "quit")
 
 
 @dataclass
@@ -163,9 +162,10 @@ class Reading:
 
     def _meta_command(self, one: Statement) -> None:
         found = self.found
-        if condition := CONDITION.search(one.text):
+        words = (command.split()[0].rstrip(";") for command in recognise.psql_commands(one))
+        if condition := next((word for word in words if word in CONDITIONS), ""):
             raise CitadelleError(
-                f"Rien n'est chargé : ligne {one.line}, « {condition[0]} » décide de ce que psql "
+                f"Rien n'est chargé : ligne {one.line}, « \\{condition} » décide de ce que psql "
                 "joue. Ne gardez dans le fichier que les ordres à jouer."
             )
         if (name := recognise.connected(one)) is None:
@@ -208,7 +208,7 @@ class Reading:
         if one.kind == "alter_owner":
             survey.owner = next((found.role for found in one.roles), "")
             return True
-        if not (found := Privilege.of(one)):
+        if survey.script or not (found := Privilege.of(one)):
             return False
         rights = {right for right, _ in found.rights}
         if rights & {"ALL", "CONNECT"} and found.role == PUBLIC:
@@ -226,14 +226,15 @@ class Reading:
 
     def _objects(self, one: Statement, name: str) -> None:
         found, (setting, values) = self.found, one.setting
-        self.created |= one.creates
+        self.created |= one.creates and one.kind not in ("create_role", "create_table_space")
         found.money |= "money" in one.text
         used = dump_locales.used_collations(one, found.own_collations)
         found.collations.update(filter(None, (*dict(used), dump_locales.libc_locale(one))))
         found.own_collations.update(filter(None, [dump_locales.created_collation(one)]))
-        if one.kind == "create_extension":
+        if one.kind == "create_extension" and name != "plpgsql":
             schema = options(one.node.options).get("schema")
-            current = next((each for each in self.path or () if each in self.schemas), "")
+            path = self.path if found.script and self.path else ()
+            current = next((each for each in path if each in self.schemas), "")
             found.extensions.setdefault(name, value(schema.arg) if schema else current)
         elif one.kind == "create_foreign_server":
             found.servers.append(name)

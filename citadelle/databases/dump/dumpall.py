@@ -261,7 +261,8 @@ class Server:
             self._account(role).settings |= {} if text is None else {name: text}
         elif one.kind == "grant_role" and node.is_grant:
             given = {name.upper(): found.arg for name, found in options(node.opt).items()}
-            words = [f"{name} {str(arg.boolean.boolval).upper()}" for name, arg in given.items()]
+            known = (name for name in ("ADMIN", "INHERIT", "SET") if name in given)
+            words = [f"{name} {str(given[name].boolean.boolval).upper()}" for name in known]
             groups = {restored(group.access_priv.priv_name): words for group in node.granted_roles}
             for member in node.grantee_roles:
                 self._account(member.role_spec.rolename).groups |= groups

@@ -13,6 +13,7 @@ from citadelle.databases.dump.dump_text import END_OF_ROWS, Rows
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Step
 from citadelle.databases.dump.statement import Statement, relation
+from citadelle.model.catalog.secret_settings import may_hold_key
 from citadelle.model.parsing.quoting import identifier
 
 HEAD = """\
@@ -85,7 +86,7 @@ def _sql(steps: Iterable[Step | Rows], failures: Sequence[Failure], owner: str) 
             )
         elif not (name := _setting(step.statement)):
             yield step.statement.data + b"\n"
-        elif name != "role":
+        elif name != "role" and not may_hold_key(name, "".join(step.statement.setting[1])):
             settings.pop(name, None)
             settings[name] = step.statement.data + b"\n"
 

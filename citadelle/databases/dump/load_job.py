@@ -36,7 +36,7 @@ from citadelle.databases.dump.rewrite import Rewriter, Roles, Step
 from citadelle.databases.dump.source import Source
 from citadelle.deploy import render
 from citadelle.model.catalog import DBA, Database, Extension
-from citadelle.model.catalog.secret_settings import revealed
+from citadelle.model.catalog.secret_settings import may_hold_key, revealed
 from citadelle.model.parsing.quoting import identifier
 from citadelle.model.topology import Topology
 
@@ -442,6 +442,7 @@ class LoadJob:
         pairs = () if self.same_roles else self.target.settings
         later = role_settings.parse([f"{name}={revealed(text)}" for name, text in pairs])
         result = loaded.read_back(database, source.contents, rewriter.encoding, later)
+        result.inventory.secret = {name for name, text in pairs if may_hold_key(name, text)}
         application = self._carry.former_role, roles.owner
         if source.complete:
             ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
@@ -471,7 +472,9 @@ class LoadJob:
         if tables := dict.fromkeys(one.label for one in failures if one.rows):
             yield f"Lignes absentes : {' ; '.join(tables)}."
         for text, role in self.survey.decided.items():
-            yield from [f"Non repris : {text}"] * (not role or role != self._carry.former_role)
+            yield from [f"Non repris : {text}"] * (
+                role not in {self._carry.former_role, self.target.owner} - {""}
+            )
         if 0 < next(iter(self.survey.contents.versions), 0) < PUBLIC_CLOSED:
             yield "PUBLIC ne crée rien dans le schéma public, comme depuis PostgreSQL 15."
 

@@ -62,6 +62,13 @@ SELECT pg_describe_object(classid, objid, 0) FROM pg_shdepend JOIN pg_database d
 WHERE datname = current_database() AND refobjid = '{LOADER}'::regrole
   AND classid IN ('pg_policy'::regclass, 'pg_default_acl'::regclass, 'pg_user_mapping'::regclass);
 """  # noqa: S608  # ours
+# Lets a copy fill the extensions' tables in the owner's schemas, which it could replace anyway.
+EXTENSION_TABLES = rf"""
+SELECT format('GRANT %s ON %s TO {CREATORS}', CASE relkind WHEN 'S' THEN 'UPDATE' ELSE 'INSERT' END,
+  c.oid::regclass)
+FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig)
+JOIN pg_namespace n ON n.oid = relnamespace WHERE pg_get_userbyid(nspowner) = {{}} \gexec
+"""  # noqa: S608  # ours
 TERMINATE_SESSIONS = f"""
 SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{LOADER}';
 """  # noqa: S608  # ours
@@ -128,7 +135,7 @@ class Run:
         dsn = (
             f"host=127.0.0.1 port={topology.settings.pg_port} dbname={LOADER} user={LOADER} "
             "sslmode=require channel_binding=require client_encoding=UTF8 "
-            f"password={_create_loader(topology, leader, self.roles, self.settings)}\n"
+            f"password={_create_loader(topology, leader, self)}\n"
         )
 
         def feed(pipe: IO[bytes]) -> None:
@@ -221,20 +228,20 @@ class Run:
         return player.NO_SAVEPOINT if hidden or one.kind.endswith("_enum") else player.GO_ON
 
 
-def _create_loader(
-    topology: Topology, leader: str, roles: Roles, settings: Mapping[str, str]
-) -> str:
+def _create_loader(topology: Topology, leader: str, run: Run) -> str:
     """Create the loader role and return its password, which expires after ten minutes.
 
     Its sessions act as the owner, so that what they create without naming a role is the owner's.
     An owner that stays ``apart`` could not give objects to the kept roles: the loader then does.
     """
+    roles, settings = run.roles, run.settings
     password, owner = secrets.token_hex(32), identifier(roles.owner)
     kept = ", ".join(map(identifier, sorted(roles.kept)))
     owners = f"{owner}, {kept}" if kept else owner
     own = UNLIMITED if kept and roles.apart else UNLIMITED | {"role": literal(roles.owner)}
     sql = role_settings.apply_sql(LOADER, None, settings)
     sql += "".join(f"ALTER ROLE {LOADER} SET {name} = {value};\n" for name, value in own.items())
+    sql += EXTENSION_TABLES.format(literal(roles.owner)) * run.all_rows
     if kept:
         sql += f"ALTER DEFAULT PRIVILEGES FOR ROLE {LOADER}, {owners} "
         sql += f"GRANT ALL ON SCHEMAS TO {CREATORS};\n"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
@@ -153,7 +153,7 @@ def _prepared(job: LoadJob) -> bool:
     there = extensions.installed(topology, leader, target.name)
     job.inherited = {name: schema for name, schema in there.items() if name not in later}
     empty = Source.node(topology, leader, target.name)
-    job.entry = lambda: access_sql(empty, declared.observe(topology, leader).roles)
+    job.entry = lambda: access_sql(empty, topology, leader)
     return True
 
 
@@ -208,8 +208,9 @@ def _replace(job: LoadJob) -> None:
         job.sql(f"ALTER DATABASE {name} CONNECTION LIMIT -1;", "postgres")
 
 
-def access_sql(source: Source, roles: Collection[str]) -> str:
-    """Return SQL that copies a database's grants and settings, for these roles, to ``LOADER``."""
+def access_sql(source: Source, topology: Topology, leader: str) -> str:
+    """Return SQL that copies to ``LOADER`` a database's grants and settings, for existing roles."""
+    roles, catalog = declared.observe(topology, leader).roles, topology.settings.catalog
     rights, settings = json.loads(source.ask(ACCESS))
     sql = "".join(
         f"GRANT {right} ON DATABASE {LOADER} TO {identifier(role)};\n"
@@ -220,7 +221,7 @@ def access_sql(source: Source, roles: Collection[str]) -> str:
         name, _, value = setting.partition("=")
         if role is None or role in roles:
             target = f"ROLE {identifier(role) if role else 'ALL'} IN DATABASE {LOADER}"
-            sql += role_settings.alter_sql(target, name, value)
+            sql += role_settings.alter_sql(target, name, catalog.as_declared(name, value))
     return sql
 
 

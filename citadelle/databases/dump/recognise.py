@@ -26,6 +26,10 @@ PUBLIC = "PUBLIC"
 AUDIT_TRIGGER = "citadelle_audit"
 # The words of SQL for the kinds of object whose name in the tree is another.
 KINDS = {"FDW": "FOREIGN DATA WRAPPER", "LARGEOBJECT": "LARGE OBJECT"}
+HARMLESS_COMMAND = re.compile(
+    r"(?:q?echo|timing|pset|set (?:ON_ERROR_STOP|ECHO|QUIET|VERBOSITY)|(?:un)?restrict"
+    r"|encoding SQL_ASCII)\b"
+)
 DROPS = (pg.AT_DropConstraint, pg.AT_DropIdentity, pg.AT_ColumnDefault)
 
 
@@ -80,6 +84,23 @@ def drops_one(one: Statement) -> bool:
     if one.kind == "alter_domain":
         return bool(one.node.subtype == "X")
     return one.kind == "drop_user_mapping" or (one.kind == "drop" and len(one.node.objects) == 1)
+
+
+def dropped(one: Statement) -> tuple[str, str]:
+    """Return the kind and the name of the first object of a DROP, if it has no schema."""
+    return kind_of(one.node.remove_type), value(one.node.objects[0])
+
+
+def psql_commands(one: Statement) -> list[str]:
+    """Return the commands on a line of psql, each with its unquoted arguments."""
+    bare = re.sub(r"""'(?:[^'\\]|\\.)*'|"[^"]*\"""", "", one.text) if one.kind == "psql" else ""
+    return [command.strip() for command in bare.split("\\") if command.strip()]
+
+
+def prints_only(one: Statement) -> bool:
+    """Tell whether a line of psql only changes what it prints, when it stops or what it accepts."""
+    commands = psql_commands(one)
+    return bool(commands) and all(map(HARMLESS_COMMAND.match, commands))
 
 
 def cleans(one: Statement) -> bool:

@@ -6,7 +6,6 @@ This module is not a security boundary: its output runs without privileges (load
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -21,11 +20,6 @@ from citadelle.model.parsing.quoting import identifier, literal, parse_list
 
 # `invoke db.dump` writes these blocks. They are skipped, because the roles are created beforehand.
 CREATED_ROLE = "DO 'BEGIN IF pg_catalog.to_regrole("
-# These psql commands only change what psql prints, when it stops, or what it accepts.
-NEEDLESS = re.compile(
-    r"\\(?:q?echo|timing|pset|set (?:ON_ERROR_STOP|ECHO|QUIET|VERBOSITY)|(?:un)?restrict"
-    r"|encoding SQL_ASCII)\b(?:[^\\']|'(?:[^'\\]|\\.)*'|'[^\\]*$)*$"
-)
 # Only a superuser may create these objects, and that superuser must remain their owner.
 SUPERUSER_OWNED = ("EVENT TRIGGER", "FOREIGN DATA WRAPPER", "SUBSCRIPTION", "LANGUAGE")
 EMPTY_PATH = "SELECT pg_catalog.set_config('search_path', '', false);"
@@ -34,7 +28,7 @@ MISPLACED = """BEGIN
     JOIN pg_catalog.pg_namespace n ON n.oid = extnamespace
     JOIN pg_catalog.pg_available_extension_versions v ON (name, version) = (extname, extversion)
     WHERE extname = {} AND v.schema IS NULL AND nspname <> current_schema)
-  THEN RAISE 'elle n''est pas dans le schéma %, que SCHEMA doit nommer', current_schema; END IF;
+  THEN RAISE 'elle est ailleurs que dans %, que SCHEMA doit nommer', current_schema; END IF;
 END"""
 # These are the reasons for which a statement is not sent to PostgreSQL.
 PSQL_COMMAND, BARRED_EXTENSION, SYSTEM_PRIVILEGE = "psql", "extension", "privilege"
@@ -106,7 +100,7 @@ class Rewriter:
     database: str = ""
     own_collations: Collection[str] = ()
     later: list[str] = field(default_factory=list)
-    # The SQL that fills the superuser's tables of an extension, in a trusted dump.
+    # The SQL that fills an extension's tables in the superuser's schemas, in a trusted dump.
     extension_rows: list[str] = field(default_factory=list)
     notes: dict[str, None] = field(default_factory=dict)
     # The objects that pass from one of the cluster's internal roles to the owner.
@@ -144,7 +138,10 @@ class Rewriter:
             name, arguments = one.call
             parts = parse_list(arguments[0].replace(".", ",", 1)) if name == "setval" else ()
             key, right = ("SEQUENCE", *parts), "UPDATE"
-        return right not in self.reserved.get(key, (right,))
+        # In another schema, the application's code could put a table of its own under that name.
+        return ("SCHEMA", *key[1:2]) in self.reserved and right not in self.reserved.get(
+            key, [right]
+        )
 
     def _search_path(self, one: Statement) -> Iterator[Step]:
         """Give rows the application's search path, on which the functions that they run rely."""
@@ -201,7 +198,8 @@ class Rewriter:
         grantees = {found.role for found in one.roles if found.use is Use.GRANTEE}
         return any(
             (
-                NEEDLESS.match(one.text),
+                recognise.prints_only(one),
+                one.kind == "create_extension" and one.node.extname == "plpgsql",
                 one.text.startswith(CREATED_ROLE),
                 recognise.is_audit_trigger(one),
                 one.kind == "alter_owner" and kind in SUPERUSER_OWNED,
@@ -278,27 +276,46 @@ class Rewriter:
     def _defer(self, one: Statement, kind: str, name: str) -> bool:
         """Leave to the superuser what only it can do, and tell whether that is all."""
         node, there = one.node, (kind, name) in self.present and kind != "SCHEMA"
-        if one.kind == "create_publication" and node.for_all_tables:
-            self.present.add((kind, name))
-            pairs = options(node.options).items()
-            listed = ", ".join(
-                f"{identifier(k)} = {literal(value(v.arg) or 'on')}" for k, v in pairs
-            )
-            clause = f" WITH ({listed})" if listed else ""
-            self.later.append(f"CREATE PUBLICATION {identifier(name)} FOR ALL TABLES{clause};")
-        elif schema := _published_schema(one):
-            clause = f"ADD TABLES IN SCHEMA {identifier(schema)}"
-            self.later.append(f"ALTER PUBLICATION {identifier(name)} {clause};")
-        elif there and one.kind == "comment":
+        grantees = [found for found in one.roles if found.use is Use.GRANTEE]
+        if self._defer_publication(one, name):
+            return True
+        if there and one.kind == "comment":
             what = f"{kind.removeprefix('FOREIGN ')} {identifier(name)}"
             self.later.append(f"COMMENT ON {what} IS {literal(node.comment)};")
         elif self.trusted and (Use.DEFAULTS, True) in (
             (found.use, found.role in self.roles.cluster) for found in one.roles
         ):
             # Moved to the owner, these defaults would expose all the application's future objects.
-            self.later.append(one.text)
+            mapped = ((found.span, identifier(self.roles.here(found))) for found in grantees)
+            self.later.append(one.edited(mapped).text)
+        elif any(found.role in self.roles.ignored for found in grantees):
+            return False
         else:
             return (there and one.kind == "alter_owner") or self._defer_privilege(one)
+        return True
+
+    def _defer_publication(self, one: Statement, name: str) -> bool:
+        """Defer a publication of all tables or of a schema, and a script's DROP of the former."""
+        node = one.node
+        if one.kind == "create_publication" and node.for_all_tables:
+            self.present.add(("PUBLICATION", name))
+            pairs = options(node.options).items()
+            listed = ", ".join(
+                f"{identifier(k)} = {literal(value(v.arg) if v.HasField('arg') else 'on')}"
+                for k, v in pairs
+            )
+            clause = f" WITH ({listed})" if listed else ""
+            self.later.append(f"CREATE PUBLICATION {identifier(name)} FOR ALL TABLES{clause};")
+        elif schema := _published_schema(one):
+            clause = f"ADD TABLES IN SCHEMA {identifier(schema)}"
+            self.later.append(f"ALTER PUBLICATION {identifier(name)} {clause};")
+        elif one.kind == "drop" and (key := recognise.dropped(one)) in self.present:
+            if key[0] != "PUBLICATION":
+                return False
+            self.present.remove(key)
+            self.later.append(f"DROP PUBLICATION {identifier(key[1])};")
+        else:
+            return False
         return True
 
     def _allowed(self, found: Privilege) -> tuple[tuple[str, tuple[str, ...]], ...] | None:

@@ -21,7 +21,10 @@ WHERE application_name = '{}' AND usename = current_user AND pid <> pg_backend_p
 """
 SECONDS = 600
 PSQL = ("-XAtq", "--set=ON_ERROR_STOP=1", "--file=-")
-FIXED = "-ctimezone=UTC -cbytea_output=hex -cextra_float_digits=3 -cquote_all_identifiers=off"
+FIXED = (
+    "-ctimezone=UTC -cbytea_output=hex -cextra_float_digits=3 -cquote_all_identifiers=off "
+    "-cstandard_conforming_strings=on"
+)
 
 
 @dataclass(frozen=True)

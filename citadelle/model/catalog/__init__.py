@@ -190,6 +190,10 @@ class Catalog:
         every = (*(one.settings for one in self.databases), *(one.settings for one in self.roles))
         return [value for pairs in every for _, value in pairs if isinstance(value, SecretSetting)]
 
+    def as_declared(self, name: str, value: str) -> str:
+        """Return a value that was read from PostgreSQL as a secret, if it is declared as one."""
+        return next((one for one in self.secrets if "." in name and one.value == value), value)
+
     @property
     def slots(self) -> tuple[Slot, ...]:
         """The logical slots of all databases."""

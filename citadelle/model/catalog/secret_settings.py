@@ -47,7 +47,9 @@ def revealed(value: str) -> str:
 
 def may_hold_key(name: str, value: str) -> bool:
     """Tell whether a setting may be a secret; PostgreSQL's own settings have no dot in the name."""
-    suspect = "." in name and value and (KEY_NAME.search(name) or KEY_VALUE.fullmatch(value))
+    suspect = (
+        "." in name and value and (KEY_NAME.search(name.lower()) or KEY_VALUE.fullmatch(value))
+    )
     return isinstance(value, SecretSetting) or bool(suspect)
 
 

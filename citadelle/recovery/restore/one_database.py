@@ -317,6 +317,7 @@ class Swap:
             key, _, value = setting.partition("=")
             if role is None or role in found.roles:
                 target = f"ROLE {identifier(role) if role else 'ALL'} IN DATABASE {name}"
+                value = self.topology.settings.catalog.as_declared(key, value)
                 yield role_settings.alter_sql(target, key, value)
 
     def _rename(self, sql: str) -> None:

@@ -93,7 +93,7 @@ def test_roles_are_those_of_this_cluster(text, given):
 
 def test_a_restore_gives_the_application_no_right_of_the_superuser():
     """And names what changes owner."""
-    defaults = "ALTER DEFAULT PRIVILEGES FOR ROLE postgres GRANT SELECT ON TABLES TO chef;"
+    defaults = 'ALTER DEFAULT PRIVILEGES FOR ROLE postgres GRANT SELECT ON TABLES TO "chef";'
     text = f"GRANT ALL ON TABLE s.t TO postgres;\n{defaults}\nALTER TABLE s.u OWNER TO postgres;"
     given, rewriter = _rewritten(text, replace(ROLES, same=True))
 

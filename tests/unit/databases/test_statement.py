@@ -4,7 +4,7 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import dumps
-from citadelle.databases.dump import dump_locales, dump_text
+from citadelle.databases.dump import dump_locales, dump_text, dumpall
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.rewrite import Rewriter, Roles
 from citadelle.databases.dump.statement import Statement
@@ -107,6 +107,13 @@ def test_a_command_that_chooses_what_runs_is_never_skipped(command):
         survey(f"CREATE TABLE t ();\n{command}\nDELETE FROM t;")
 
 
+def test_an_initialisation_script_may_create_its_role_before_it_connects():
+    """Nor does quoted text count as a command of psql."""
+    head = "CREATE USER app;\nCREATE DATABASE app;\n\\echo 'use \\q' \"C:\\if\"\n\\c app\n"
+
+    assert sent(f"{head}CREATE LANGUAGE plpgsql;") == b"CREATE USER app;\nRESET ALL;\nRESET ROLE;"
+
+
 def test_a_script_ends_where_psql_quits():
     """What follows is not played."""
     assert sent("SELECT 1;\n\\q\nDELETE FROM t;") == b"SELECT 1;"
@@ -128,9 +135,16 @@ def test_a_script_ends_where_psql_quits():
             'CREATE TABLE t () INHERITS (p);\nCOPY t (m) FROM stdin;\n\\N\n("1,00 $")\n\\.\n',
             "fr_CA",
         ),
+        (
+            "CREATE TYPE r AS RANGE (subtype = money); CREATE TYPE c AS (n int, m r);"
+            "CREATE TABLE t OF c; INSERT INTO t VALUES\n\t(-1, NULL)"
+            + ",\n\t(1, '[\"1,00 $\",)')"
+            * 99_999,
+            "fr_CA",
+        ),
         ("CREATE TABLE t (m money DEFAULT '-$1,000.00'::money);", "C"),
     ],
-    ids=range(4),
+    ids=range(5),
 )
 def test_the_locale_of_amounts_is_read_from_a_value_of_that_type(text, locale):
     """A text column that looks like an amount does not count."""
@@ -148,6 +162,10 @@ def test_the_locale_of_amounts_is_read_from_a_value_of_that_type(text, locale):
             True,
         ),
         ("((a > 0) AND (a < 9)) AND b", "(a > 0) AND (a < 9) AND b", True),
+        ("n = ANY ((ARRAY[1, 2])::numeric[])", "n = ANY (ARRAY[(1)::numeric, (2)::numeric])", True),
+        ("a <@ '[\"2026-01-01 00:00:00+01\",)'", "a <@ '[\"2025-12-31 23:00:00+00\",)'", True),
+        ("((a + b) * c) > 0", "(a + (b * c)) > 0", False),
+        ("(a OR b) AND c", "a OR (b AND c)", False),
         ("\"a\" > '2026-01-01 00:00:00+01'", "a > '2025-12-31 23:00:00+00'", True),
         ("a > '2026-01-01 00:00:00+01'", "a > '2026-01-01 00:00:00+00'", False),
         ("a = 'X'", "a = 'x'", False),
@@ -173,4 +191,36 @@ def test_what_the_superuser_runs_is_built_from_names_alone():
     assert [*rewriter.steps([Statement(text)])] == []
     assert rewriter.later == [
         'GRANT EXECUTE ON FUNCTION "s"."f"("x""; --", "pg_catalog"."int4"[]) TO "a""b";'
+    ]
+
+
+def test_a_role_option_of_a_dumpall_is_never_sql():
+    """The superuser runs that GRANT."""
+    text = f'GRANT g TO m WITH "admin true; select 1; --" TRUE, SET FALSE;\n{dumpall.LAST}'
+
+    assert dumpall.Server.of(items(text)).roles["m"].groups == {"g": ["SET FALSE"]}
+
+
+@pytest.mark.parametrize(("schema", "diverted"), [("catalogue", True), ("public", False)])
+def test_the_superuser_fills_only_tables_that_the_application_cannot_replace(schema, diverted):
+    """Its code has run by then, and could put a table with a trigger under the same name."""
+    reserved = {("SCHEMA", "catalogue"): (), ("TABLE", schema, "t"): ("SELECT",)}
+    rewriter = Rewriter(ROLES, set(), reserved, trusted=True)
+    steps = [*rewriter.steps(items(f"COPY {schema}.t FROM stdin;\n1\n\\.\n"))]
+
+    assert (bool(rewriter.extension_rows), bool(steps)) == (diverted, not diverted)
+
+
+def test_what_is_deferred_keeps_its_order_and_its_roles():
+    """A clone's source gets nothing in it."""
+    roles = Roles("dpi", merged=frozenset({"avant", "postgres"}), cluster={"postgres": "postgres"})
+    rewriter = Rewriter(roles, set(), {}, trusted=True, script=True)
+    defaults = "ALTER DEFAULT PRIVILEGES FOR ROLE postgres GRANT ALL ON TABLES TO {};"
+    text = "CREATE PUBLICATION p FOR ALL TABLES WITH (publish = ''); DROP PUBLICATION p;"
+
+    assert [*rewriter.steps(items(text + defaults.format("avant")))] == []
+    assert rewriter.later == [
+        """CREATE PUBLICATION "p" FOR ALL TABLES WITH ("publish" = '');""",
+        'DROP PUBLICATION "p";',
+        defaults.format('"dpi"'),
     ]

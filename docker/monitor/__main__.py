@@ -11,6 +11,7 @@ from failover.others import FAILURES, Etcd
 
 from monitor import slots
 from monitor.archive import Archive
+from monitor.counters import Counters
 from monitor.health import Health
 from monitor.history import History
 from monitor.locks import Locks
@@ -50,7 +51,7 @@ def main() -> None:
     health = Health(Etcd(etcd).call, probe, readers, repair)
     archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
     jobs = (
-        *(probe.turn, readers.turn, readers.locks.turn, health.turn),
+        *(probe.turn, readers.turn, readers.locks.turn, health.turn, Counters(node).turn),
         lambda: archive.turn(health.keys),
         lambda: history.turn(health.keys),
     )

@@ -55,13 +55,13 @@ class Node:
         self._accounts = postgresql["authentication"]
         self._files = ctl["cacert"], ctl["certfile"], ctl["keyfile"]
 
-    def connect(self, seconds: int = ANSWER_SECONDS) -> Connection:
+    def connect(self, seconds: int = ANSWER_SECONDS, database: str = "postgres") -> Connection:
         """Log in to the local PostgreSQL."""
         return Connection.connect(
             host="/run/postgresql",
             port=self._port,
             user=self._accounts["superuser"]["username"],
-            dbname="postgres",
+            dbname=database,
             application_name=NAME,
             options=OPTIONS,
             connect_timeout=seconds,

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import declared, slots
-from citadelle.databases.drift.expected import DUMP_ROLE_COMMENT
+from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import loader
 from citadelle.databases.state import DATABASE, ROLE, SLOT
 from citadelle.model.catalog import GROUP_PROFILES, Database, Profile

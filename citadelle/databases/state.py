@@ -25,7 +25,7 @@ REMOVED: Spec = {"removed": True}
 # The spec of a slot that is being created and that nobody has read yet.
 CREATING: Spec = {"creating": True}
 # The keys of a spec that a plan does not show.
-INTERNAL = ("sql", "oid", "accounts")
+INTERNAL = ("sql", "oid", "accounts", "inherits")
 # Prints one line, or two once citadelle.declared is there.
 QUERY = r"""
 SELECT json_build_object(
@@ -37,6 +37,10 @@ SELECT json_build_object(
         WHERE privilege_type = 'CREATE' AND grantee NOT IN (0, datdba))))
     FROM pg_database),
   'roles', (SELECT json_object_agg(rolname, rolsuper) FROM pg_roles),
+  'inheritance', ARRAY(SELECT json_build_array(rolname, '', false)
+    FROM pg_roles WHERE NOT rolinherit
+    UNION ALL SELECT json_build_array(pg_get_userbyid(member), pg_get_userbyid(roleid),
+      bool_or(inherit_option)) FROM pg_auth_members GROUP BY member, roleid),
   'slots', (SELECT coalesce(json_object_agg(slot_name, json_build_object('database', database,
       'plugin', plugin, 'failover', failover, 'lost', invalidation_reason IS NOT NULL)), '{}')
     FROM pg_replication_slots WHERE slot_type = 'logical'),
@@ -57,13 +61,29 @@ class State:
     # True if a logical slot can be created and a synchronous standby would copy it.
     logical: bool = False
     applied: Mapping[Key, Spec] = field(default_factory=dict)
+    # Whether a role inherits from a group; with an empty group, from those that it will be given.
+    inheritance: Mapping[tuple[str, str], bool] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, output: str) -> State:
         """Parse the output of :data:`QUERY`."""
         first, _, second = output.strip().partition("\n")
         rows = json.loads(second or "[]")
-        return cls(**json.loads(first), applied={(kind, name): spec for kind, name, spec in rows})
+        found = json.loads(first)
+        found["inheritance"] = {(role, group): on for role, group, on in found["inheritance"]}
+        return cls(**found, applied={(kind, name): spec for kind, name, spec in rows})
+
+    def inherits(self, role: str, group: str) -> bool:
+        """Tell whether a declared membership is to be inherited.
+
+        That belongs to each grant, and databases.yml does not say: it stays as it was first seen,
+        whatever ALTER ROLE … INHERIT does later.
+        """
+        first = self.inheritance.get((role, group), self.inheritance.get((role, ""), True))
+        recorded = (
+            self.applied.get((ROLE, role), {}).get("inherits", {}) if role in self.roles else {}
+        )
+        return group.endswith(f":{Profile.CONNECT}") or bool(recorded.get(group, first))
 
     def vanished(self, key: Key) -> bool:
         """Tell whether a database or a slot was created and no longer exists."""
@@ -192,10 +212,12 @@ def _role_spec(s: Settings, role: Role, state: State) -> Spec:
     group_names |= {DBA} if role.dba else set()
     owned = (known[n] for n, p in s.catalog.profiles(role).items() if p is Profile.OWNER)
     owned = (one for one in owned if not state.vanished((DATABASE, one.name)))
+    groups = sorted({*group_names, *role.groups} - {role.name})
     return {
         "group": role.group,
         "locked": not (role.group or role.login),
-        "member_of": sorted({*group_names, *role.groups} - {role.name}),
+        "member_of": groups,
+        "inherits": {group: state.inherits(role.name, group) for group in groups},
         "acts_as": [(d.name, d.owner) for d in owned if d.owner != role.name and not role.group],
         "connection_limit": str(role.connection_limit) if role.connection_limit >= 0 else "",
         "expires": _end_of_day(role.expires, s.time_zone) if role.expires else "",

@@ -11,7 +11,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import drift
-from citadelle.databases.drift.expected import DUMP_ROLE_COMMENT
+from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Effect, Repair
 from tests.operator import invoke
@@ -34,17 +34,21 @@ ODD = '"l\'été ""24"""'
 DATABASES = ("dpi", ODD, "archives", "postgres")
 ACCOUNTS = ("dpi", "paie", '"marie.dupont"', "stat", "migration", "parti", "chef")
 GROUPS = ("medecins", "dpi", "paie", "citadelle_dba", "pg_read_all_data", "pg_monitor")
+# This role came with a dump and owns a table in `dpi`, whose owner is a member of it.
+DUMP_ROLE = "venu"
 OBJECTS = (
     ("EXECUTE", "FUNCTION citadelle.pgbouncer_lookup(text)"),
     ("EXECUTE", "FUNCTION pg_read_file(text)"),
     ("EXECUTE", "FUNCTION pg_switch_wal()"),
     ("USAGE", "SCHEMA citadelle"),
     ("SELECT", "pg_authid"),
+    ("SELECT (rolname, rolpassword)", "pg_authid"),
+    ("UPDATE (spec)", "citadelle.declared"),
     ("UPDATE", "citadelle.declared"),
     ("SET", "PARAMETER session_replication_role"),
 )
 POWERS = ("LOGIN", "SUPERUSER", "CREATEDB", "CREATEROLE", "REPLICATION", "BYPASSRLS")
-SEED, ROUNDS = 20_261_230, 60
+SEED, ROUNDS = 20_261_230, 80
 # This asks PostgreSQL what each role may do, by other functions than those that find drift.
 ACCESS = """
 SELECT r.rolname, rolcanlogin, rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls,
@@ -59,7 +63,9 @@ SELECT r.rolname, rolcanlogin, rolsuper, rolcreatedb, rolcreaterole, rolreplicat
     'pg_read_file(text)', 'citadelle.pgbouncer_lookup(text)']) AS f),
   has_schema_privilege(r.oid, 'citadelle', 'USAGE'),
   has_table_privilege(r.oid, 'pg_authid', 'SELECT'),
+  has_column_privilege(r.oid, 'pg_authid', 'rolpassword', 'SELECT'),
   has_table_privilege(r.oid, 'citadelle.declared', 'UPDATE'),
+  has_column_privilege(r.oid, 'citadelle.declared', 'spec', 'UPDATE'),
   has_parameter_privilege(r.oid, 'session_replication_role', 'SET')
 FROM pg_roles r ORDER BY 1;
 SELECT datname, datallowconn, datconnlimit, datdba::regrole FROM pg_database ORDER BY 1;
@@ -75,6 +81,11 @@ def applied(site):
     for role in ("paie", "marie.dupont", "stat", "migration", "chef", "archives"):
         site.parameters("dpi", role)
     site.run("dpi", "dpi", "CREATE TABLE patients (n int)")
+    site.sql(
+        f"CREATE ROLE {DUMP_ROLE} ROLE dpi; COMMENT ON ROLE {DUMP_ROLE} IS '{DUMP_ROLE_COMMENT}';"
+        f"CREATE TABLE public.anciens (); ALTER TABLE public.anciens OWNER TO {DUMP_ROLE};",
+        "dpi",
+    )
 
 
 @pytest.fixture(autouse=True)
@@ -96,7 +107,8 @@ def statement(draw, internal):
     right = draw.choice(["CONNECT", "CREATE", "TEMPORARY", "ALL"])
     privilege, name = draw.choice(OBJECTS)
     application = draw.choice(DATABASES[:-1])
-    option = draw.choice(["", " WITH ADMIN OPTION", " WITH INHERIT FALSE", " WITH SET FALSE"])
+    options = ("ADMIN OPTION", "INHERIT FALSE", "INHERIT TRUE", "SET FALSE")
+    option = draw.choice(["", *(f" WITH {one}" for one in options)])
     switch, date = draw.choice(["on", "off"]), draw.choice(["2001-01-01", "2200-01-01", "infinity"])
     return draw.choice(
         [
@@ -108,6 +120,9 @@ def statement(draw, internal):
             f"ALTER ROLE ALL SET default_transaction_read_only = {switch}",
             f"GRANT {group} TO {anyone}{option}",
             f"REVOKE {group} FROM {anyone}",
+            f"GRANT {DUMP_ROLE} TO {draw.choice(ACCOUNTS[1:])}{option}",
+            f'GRANT medecins TO "marie.dupont"{option}',
+            f"ALTER ROLE {role} {draw.choice(['', 'NO'])}INHERIT",
             f"GRANT {right} ON DATABASE {base} TO {grantee}",
             f"GRANT {right} ON DATABASE {base} TO {role} WITH GRANT OPTION",
             f"REVOKE {right} ON DATABASE {base} FROM {grantee}",
@@ -149,6 +164,34 @@ def test_random_statements_are_reported_and_undone(site):
         drift.undo(topology, leader, [Repair.UP, Repair.ON_REQUEST])
         assert site.sql(ACCESS).splitlines() == before.splitlines(), orders
     assert changed > ROUNDS / 2
+
+
+def test_inheritance_is_that_of_each_grant(site):
+    """A role that was made NOINHERIT before it was declared must ask for its group's rights."""
+    inherits = "SELECT pg_has_role('interne', 'medecins', 'USAGE');"
+    site.sql("CREATE ROLE interne LOGIN NOINHERIT;")
+    try:
+        site.apply(f"{FILE}  interne: {{groups: [medecins], databases: {{dpi: connect}}}}\n")
+        assert (site.sql(inherits), found(site)) == ("f", [])
+        for order in ("GRANT medecins TO interne WITH INHERIT TRUE", "ALTER ROLE interne INHERIT"):
+            site.sql(f"{order};")
+            widened = site.sql(inherits) == "t"
+            assert [one["effect"] for one in found(site)] == ["widens"] * widened
+            site.task("up", "--revert-drift")
+            assert site.sql(inherits) == "f"
+    finally:
+        site.apply(FILE)
+
+
+def test_doctor_names_a_serializable_role(site):
+    """A standby refuses every query of such a role."""
+    site.sql("ALTER ROLE stat SET default_transaction_isolation = serializable;")
+    try:
+        with pytest.raises(psycopg.errors.FeatureNotSupported):
+            site.run("dpi", "stat", "SELECT 1", "ro")
+        assert "Rôle stat : default_transaction_isolation vaut serializable" in site.task("doctor")
+    finally:
+        site.sql("ALTER ROLE stat RESET default_transaction_isolation;")
 
 
 def test_wider_access_fails_the_audit_and_survives_up(site):
@@ -260,13 +303,19 @@ def test_system_grant_fails_the_audit_only_if_it_widens(site):
             site.cluster.topology, site.leader, roles.SYSTEM_GRANTS, database="dpi"
         ).splitlines()
 
-    on = "SELECT ON pg_stat_activity, pg_statistic"
-    postgres.run_sql(site.cluster.topology, site.leader, f"GRANT {on} TO stat;", database="dpi")
+    rights = (
+        "SELECT ON pg_stat_activity, pg_statistic",
+        "SELECT (rolpassword) ON pg_authid",
+        "SELECT (relname) ON pg_class",
+    )
+    site.sql("".join(f"GRANT {right} TO stat;" for right in rights), "dpi")
     try:
-        assert faults() == ["pg_statistic : SELECT à stat"]
+        assert sorted(faults()) == [
+            "pg_authid (rolpassword) : SELECT à stat",
+            "pg_statistic : SELECT à stat",
+        ]
     finally:
-        order = f"REVOKE {on} FROM stat;"
-        postgres.run_sql(site.cluster.topology, site.leader, order, database="dpi")
+        site.sql("".join(f"REVOKE {right} FROM stat;" for right in rights), "dpi")
 
 
 def test_another_change_reopens_nothing(site):

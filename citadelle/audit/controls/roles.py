@@ -134,19 +134,25 @@ WHERE d.rolname = '{DBA}' AND NOT r.rolsuper AND pg_has_role(r.oid, d.oid, 'MEMB
 """  # noqa: S608  # a constant
 
 
-# This lists the privileges on PostgreSQL's own functions and tables that initdb gave neither to
-# that role nor to PUBLIC (0). PG-44 reads those of `postgres`. pgAudit's role is given some, which
-# only make their use audited.
+# This lists the privileges on PostgreSQL's own functions, tables and columns that initdb gave
+# neither to that role nor to PUBLIC (0). PG-44 reads those of `postgres`. pgAudit's role is given
+# some, which only make their use audited.
 SYSTEM_GRANTS = """
 SELECT name || ' : ' || privilege_type || ' à '
     || coalesce(pg_get_userbyid(nullif(grantee, 0)), 'PUBLIC')
-FROM (SELECT oid::regprocedure::text, tableoid, oid, proacl, acldefault('f', proowner) FROM pg_proc
-        WHERE pronamespace = 'pg_catalog'::regnamespace AND oid < 16384 AND proacl IS NOT NULL
-    UNION ALL SELECT oid::regclass::text, tableoid, oid, relacl, NULL FROM pg_class
-        WHERE relnamespace = 'pg_catalog'::regnamespace) AS o (name, class, oid, acl, usual)
-    LEFT JOIN pg_init_privs ON (classoid, objoid, objsubid) = (class, oid, 0), aclexplode(acl) a
+FROM (SELECT oid::regprocedure::text, tableoid, oid, 0, proacl, acldefault('f', proowner)
+        FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace AND oid < 16384
+        AND proacl IS NOT NULL
+    UNION ALL SELECT oid::regclass::text, tableoid, oid, 0, relacl, NULL FROM pg_class
+        WHERE relnamespace = 'pg_catalog'::regnamespace
+    UNION ALL SELECT format('%s (%I)', c.oid::regclass, attname), c.tableoid, c.oid, attnum, attacl,
+        NULL FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
+        WHERE relnamespace = 'pg_catalog'::regnamespace AND attacl IS NOT NULL
+    ) AS o (name, class, oid, number, acl, usual), aclexplode(acl) a
 WHERE current_database() <> 'postgres' AND grantee NOT IN (10, 'citadelle_audit'::regrole::oid)
-AND NOT EXISTS (SELECT FROM aclexplode(coalesce(initprivs, usual)) i
+AND NOT EXISTS (SELECT FROM (SELECT) AS one LEFT JOIN pg_init_privs
+    ON (classoid, objoid) = (class, o.oid) AND objsubid IN (0, number),
+    aclexplode(coalesce(initprivs, usual)) i
     WHERE i.grantee IN (0, a.grantee) AND i.privilege_type = a.privilege_type);
 """
 

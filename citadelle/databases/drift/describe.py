@@ -218,8 +218,9 @@ def _membership(one: _Changed) -> Drift:
     _, role, _, group = one.fact
     undo = _revoke_membership(role, group)
     if one.wanted:
-        inherit = " WITH INHERIT TRUE" if group.endswith(f":{Profile.CONNECT}") else ""
-        undo = f"GRANT {identifier(group)} TO {one.role}{inherit};"
+        option = Fact(Topic.MEMBERSHIP_OPTION, role, group, "INHERIT")
+        inherit = one.expected.facts.get(option, "TRUE")
+        undo = f"GRANT {identifier(group)} TO {one.role} WITH INHERIT {inherit};"
     drift = one.drift(f"membre de {group}", _presence(one), undo)
     return replace(drift, declare=_membership_declaration(one, group))
 
@@ -248,6 +249,9 @@ def _membership_option(one: _Changed) -> Drift:
     if option == "ADMIN":
         undo = _revoke_membership(role, group, "ADMIN OPTION FOR ")
         return one.drift(attribute, Effect.WIDENS, undo, "FALSE")
+    if one.wanted:
+        undo = _revoke_membership(role, group, "INHERIT OPTION FOR ")
+        return one.drift(attribute, Effect.WIDENS, undo, "TRUE")
     undo = f"GRANT {identifier(group)} TO {one.role} WITH {option} TRUE;"
     effect = Effect.CLOSES if option == "INHERIT" else Effect.NARROWS
     return one.drift(attribute, effect, undo, "TRUE")

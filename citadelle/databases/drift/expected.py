@@ -8,6 +8,7 @@ from datetime import datetime
 
 from citadelle.databases.drift import internal
 from citadelle.databases.drift.live import (
+    DUMP_ROLE_COMMENT,
     EMPTY,
     LAST_EXPIRY,
     YES,
@@ -39,8 +40,6 @@ PRIVILEGES = {
 }
 # `db.load` and `db.clone` make roles with this prefix for as long as they run.
 TEMPORARY_PREFIX = "citadelle_load"
-# The comment of a role that `db.load` made for a dump's objects; the owner is a member of it.
-DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
 # The comment of the account that `db.password --reader` made.
 READER_COMMENT = "Citadelle : compte de lecture"
 
@@ -100,7 +99,8 @@ class Expected:
 
     def _membership_counts(self, fact: Fact) -> bool:
         if fact.topic is Topic.MEMBERSHIP_OPTION:  # an undeclared membership is reported whole
-            return Fact(Topic.MEMBERSHIP, fact.role, detail=fact.place) in self.facts
+            whole = Fact(Topic.MEMBERSHIP, fact.role, detail=fact.place)
+            return whole in self.facts and whole in self.live.facts
         group = fact.detail
         if group not in self.live.roles or group.startswith(TEMPORARY_PREFIX):
             return False
@@ -110,17 +110,19 @@ class Expected:
             return False
         if group in self.roles or group.startswith("pg_"):
             return True
-        if from_dump:
-            return False
         # A membership between undeclared roles matters only to one that can log in.
         return fact.role in self.roles or Fact(Topic.LOGIN, fact.role) in self.live.facts
 
     def _stays_within(self, group: str, owner: str) -> bool:
-        """Tell whether a role owns no database, and has profiles only in those of this owner."""
+        """Tell whether a role owns no database, and belongs to those of this owner."""
         owned = {name for name, profile in self.opens.get(owner, ()) if profile is Profile.OWNER}
         inside = {role for role, opened in self.opens.items() if {*dict(opened)} <= owned}
         profiles = {*self.specs.get((ROLE, group), {}).get("member_of", ())}
-        return bool(owned) and group not in self.opens and profiles <= inside
+        uses = [(base, owns) for role, base, owns in self.live.uses if role == group]
+        # A clone keeps the role's privileges, but its objects stay in one database.
+        homes = {base for base, owns in uses if owns} or {base for base, _ in uses}
+        own = bool(owned) and homes & self.databases <= owned
+        return own and group not in self.opens and profiles <= inside
 
     def _grant(self, role: str, database: str, profile: Profile, *, required: bool) -> None:
         for privilege in PRIVILEGES[profile]:
@@ -175,8 +177,7 @@ class Expected:
         self.facts[Fact(Topic.EXPIRY, name)] = _expiry(spec.get("expires"))
         self.facts[Fact(Topic.ROLE_LIMIT, name)] = spec.get("connection_limit", "")
         self.facts |= self._settings(name, "", spec)
-        for group in spec.get("member_of", ()):
-            self.facts[Fact(Topic.MEMBERSHIP, name, detail=group)] = YES
+        self._memberships(name, spec)
         for database, owner in spec.get("acts_as", ()):
             self.facts[Fact(Topic.SETTING, name, database, "role")] = owner
         if spec.get("replication"):
@@ -186,6 +187,15 @@ class Expected:
         if spec.get("list_databases"):
             self._grant(name, LISTING_DATABASE, Profile.READ, required=True)
         self._tolerate_direct_grants(name)
+
+    def _memberships(self, name: str, spec: Spec) -> None:
+        for group in spec.get("member_of", ()):
+            self.facts[Fact(Topic.MEMBERSHIP, name, detail=group)] = YES
+            option = Fact(Topic.MEMBERSHIP_OPTION, name, group, "INHERIT")
+            if "inherits" not in spec:  # `up` has not recorded it yet
+                self.tolerated.add((option, "FALSE"))
+            elif not spec["inherits"].get(group, True):
+                self.facts[option] = "FALSE"
 
     def _tolerate_direct_grants(self, name: str) -> None:
         """Accept a direct grant of a privilege that the role already has through its profiles."""

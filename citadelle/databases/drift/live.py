@@ -16,6 +16,8 @@ from citadelle.model.parsing.quoting import LISTS, format_list, parse_list
 YES, GRANTABLE, EMPTY = "oui", "oui, WITH GRANT OPTION", "''"
 # As the subject of a grant, this is PUBLIC; as that of a setting, every role.
 EVERYONE = ""
+# The comment of a role that `db.load` made for a dump's objects; the owner is a member of it.
+DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
 
 
 class Topic(StrEnum):
@@ -55,7 +57,7 @@ Facts = dict[Fact, str]
 LAST_EXPIRY = 250_000_000_000
 
 # The superuser's own grants are left out. An object of pg_catalog is compared with the privileges
-# that initdb gave it. A role that is NOINHERIT gets its memberships without inheritance by default.
+# that initdb gave it, and so is each of its columns.
 QUERY = f"""
 WITH object (name, owner, acl, initial) AS (
   SELECT 'SCHEMA citadelle', nspowner, nspacl, NULL::aclitem[]
@@ -75,12 +77,19 @@ WITH object (name, owner, acl, initial) AS (
   SELECT 'grant', name, grantee, privilege_type, is_grantable FROM object, aclexplode(acl) a
   WHERE NOT EXISTS (SELECT FROM aclexplode(initial) i
     WHERE i.grantee IN (0, a.grantee) AND i.privilege_type = a.privilege_type)
+  UNION ALL SELECT 'grant', 'TABLE ' || c.oid::regclass, grantee,
+    format('%s (%I)', privilege_type, attname), is_grantable
+  FROM pg_attribute JOIN pg_class c ON c.oid = attrelid, aclexplode(attacl) a
+  WHERE relnamespace IN ('pg_catalog'::regnamespace, to_regnamespace('citadelle'))
+    AND NOT EXISTS (SELECT FROM pg_init_privs, aclexplode(initprivs) i
+      WHERE (classoid, objoid) = (c.tableoid, c.oid) AND objsubid IN (0, attnum)
+      AND i.grantee IN (0, a.grantee) AND i.privilege_type = a.privilege_type)
   UNION ALL SELECT 'database_grant', datname::text, grantee, privilege_type, is_grantable
   FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba)))
 ), membership AS (
-  SELECT rolname::text, rolinherit, pg_get_userbyid(roleid)::text AS parent,
+  SELECT rolname::text, pg_get_userbyid(roleid)::text AS parent,
     bool_or(admin_option) AS admin, bool_or(inherit_option) AS inherits, bool_or(set_option) AS sets
-  FROM pg_auth_members JOIN pg_authid a ON a.oid = member GROUP BY 1, 2, 3
+  FROM pg_auth_members JOIN pg_authid a ON a.oid = member GROUP BY 1, 2
 ), fact (topic, role, place, detail, value) AS (
   SELECT topic, rolname::text, '', detail, value FROM pg_authid, LATERAL (VALUES
     ('login', '', CASE WHEN rolcanlogin THEN '{YES}' END),
@@ -96,7 +105,7 @@ WITH object (name, owner, acl, initial) AS (
   UNION ALL SELECT 'membership_option', rolname, parent, option, value
   FROM membership, LATERAL (VALUES
     ('ADMIN', CASE WHEN admin THEN 'TRUE' END), ('SET', CASE WHEN NOT sets THEN 'FALSE' END),
-    ('INHERIT', CASE WHEN NOT inherits AND (rolinherit OR parent LIKE '%:connect') THEN 'FALSE' END)
+    ('INHERIT', CASE WHEN NOT inherits THEN 'FALSE' END)
   ) AS v (option, value)
   UNION ALL SELECT topic, '', datname::text, detail, value FROM pg_database, LATERAL (VALUES
     ('database_limit', '', nullif(datconnlimit, -1)::text),
@@ -125,7 +134,10 @@ SELECT jsonb_build_array(
   (SELECT jsonb_object_agg(rolname, jsonb_build_array(rolpassword IS NOT NULL,
     coalesce(description, ''))) FROM pg_authid a
     LEFT JOIN pg_shdescription ON (classoid, objoid) = (a.tableoid, a.oid)),
-  ARRAY(SELECT lower(name) FROM pg_settings WHERE context <> 'user'));
+  ARRAY(SELECT lower(name) FROM pg_settings WHERE context <> 'user'),
+  ARRAY(SELECT DISTINCT jsonb_build_array(pg_get_userbyid(refobjid), datname, deptype = 'o')
+    FROM pg_shdescription JOIN pg_shdepend ON (refclassid, refobjid) = (classoid, objoid)
+    JOIN pg_database d ON d.oid = dbid WHERE description = '{DUMP_ROLE_COMMENT}'));
 """  # noqa: S608  # constants
 
 
@@ -139,11 +151,13 @@ class Live:
     with_password: Collection[str]
     # The settings that a role cannot change for itself.
     privileged: Collection[str]
+    # Each is a role that came with a dump, a database that uses it, and whether as an owner.
+    uses: Collection[tuple[str, str, bool]] = ()
 
     @classmethod
     def parse(cls, output: str) -> Live:
         """Parse the output of :data:`QUERY`."""
-        rows, roles, privileged = json.loads(output)
+        rows, roles, privileged, uses = json.loads(output)
         facts = {
             Fact(Topic(topic), role, place, detail): (
                 setting_value(detail, value) if topic == Topic.SETTING else value
@@ -152,7 +166,8 @@ class Live:
         }
         facts |= {Fact(Topic.ROLE, name): YES for name in roles}
         with_password = {name for name, (present, _) in roles.items() if present}
-        return cls(facts, {n: text for n, (_, text) in roles.items()}, with_password, {*privileged})
+        comments = {name: text for name, (_, text) in roles.items()}
+        return cls(facts, comments, with_password, {*privileged}, [*map(tuple, uses)])
 
 
 def setting_value(name: str, value: str) -> str:

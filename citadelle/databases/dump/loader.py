@@ -21,7 +21,7 @@ from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import Confined, Mount
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import accounts, role_settings
-from citadelle.databases.drift.expected import DUMP_ROLE_COMMENT
+from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import obstacles, player, recognise
 from citadelle.databases.dump.dump_text import Rows
 from citadelle.databases.dump.obstacles import Failure

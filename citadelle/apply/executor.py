@@ -24,7 +24,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.databases import access, collations, declared, extensions
-from citadelle.deploy import compose, images, reloadable, validate
+from citadelle.deploy import compose, images, reloadable, site_authorities, validate
 from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.deploy.images import freshness, image_build
 from citadelle.machines import dns, pooled_path, preflight
@@ -98,6 +98,7 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
     elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):
         raise CitadelleError(problem)
     _check_declared(cluster, plan)
+    _check_authorities(cluster, plan)
     libraries.check_settings(cluster, plan.observed.record)
     warnings = wal_room.check(cluster, plan.observed)
     if ldap_check.settings_changed(plan):
@@ -108,6 +109,14 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
     explained = planner.with_unlogged(cluster, planner.with_causes(cluster, plan, scope))
     return replace(explained, warnings=warnings)
+
+
+def _check_authorities(cluster: Cluster, plan: Plan) -> None:
+    """Refuse a new CA file that cannot work; `status` reports one that is already in service."""
+    for variable, problem in site_authorities.problems(cluster).items():
+        new = any(site_authorities.FILES[variable][0] in one.files for one in plan.of(Kind.DELIVER))
+        if new if plan.observed.record else not preflight.nodes_with_data(cluster):
+            raise CitadelleError(problem)
 
 
 def _check_declared(cluster: Cluster, plan: Plan) -> None:

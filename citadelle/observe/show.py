@@ -178,6 +178,11 @@ def _remarks(status: Status) -> list[str]:
     if day := status.packages:
         days = (freshness.today() - day).days
         found.append(f"Images : corrections de Debian jusqu'au {day:%d/%m/%Y} ({days} j).")
+        if status.testing and status.testing < day:
+            found.append(
+                "Debian testing (etcd, PgBouncer, pgBackRest) : jusqu'au "
+                f"{status.testing:%d/%m/%Y} seulement, car son index avait expiré."
+            )
     if status.saved and status.saved.backups:
         found.append(backups.summary(status.saved))
     if status.saved and status.saved.branches and (strays := status.saved.branches.strays):

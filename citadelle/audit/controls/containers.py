@@ -160,7 +160,7 @@ def _bases(cluster: Cluster) -> Finding:
 def _security_updates(cluster: Cluster) -> Finding:
     """Check that the images in use include Debian's recent security updates."""
     found = {one.container.image_id for one in confinement.inspected(cluster).values()}
-    day = freshness.as_of(cluster.home, found)
+    day = freshness.dates(cluster.home, found, cluster.settings)[0]
     if day is None:
         raise CitadelleError("date des paquets inconnue : une image en marche a disparu")
     late = (freshness.today() - day).days

@@ -16,6 +16,7 @@ from citadelle.deploy import images
 from citadelle.deploy.images import indexes
 from citadelle.deploy.images.indexes import Index
 from citadelle.deploy.images.packages import Package
+from citadelle.model.settings import Settings
 
 # These packages follow Debian testing or PGDG, so they change even when Citadelle does not. Each
 # has its usual name, its oldest accepted version and the last series that was tested.
@@ -44,11 +45,27 @@ def confirm_up_to_date(home: Home, images: Iterable[str], seen: Iterable[Index] 
 def cache_dates(home: Home, images: Iterable[str]) -> None:
     """Cache the date of each image's packages; an image ID always names the same layers."""
     days = {image: str(day) for image, day in _package_dates(home, images).items() if day}
+    days |= {f"{image} {indexes.TESTING}": _built_testing(home, image) for image in days}
     files.replace(home.image_days, json.dumps(days, indent=1, sort_keys=True).encode())
 
 
+def _cached(home: Home) -> dict[str, str]:
+    return dict(json.loads(home.image_days.read_bytes())) if home.image_days.is_file() else {}
+
+
+def _built_testing(home: Home, image: str) -> str:
+    noted = _cached(home).get(f"{image} {indexes.TESTING}")
+    return _expired_testing(built_from(image)) if noted is None else noted
+
+
+def _expired_testing(seen: Iterable[Index]) -> str:
+    """Return the day of Debian testing's index if it had expired, and else an empty text."""
+    days = (str(one.date.date()) for one in seen if one.expired and one.suite == indexes.TESTING)
+    return min(days, default="")
+
+
 def _package_dates(home: Home, images: Iterable[str]) -> dict[str, date | None]:
-    noted = json.loads(home.image_days.read_bytes()) if home.image_days.is_file() else {}
+    noted = _cached(home)
     return {one: date.fromisoformat(noted[one]) if one in noted else _fixed(one) for one in images}
 
 
@@ -82,6 +99,22 @@ def as_of(home: Home, images: set[str]) -> date | None:
     oldest = min(day for day in made if day)
     confirmed = _confirmed(home, images)
     return max(oldest, _at_most(*confirmed)) if confirmed else oldest
+
+
+def dates(home: Home, running: set[str], s: Settings) -> tuple[date | None, date | None]:
+    """Return the date of the images' fixes, and that of Debian testing's index if it had expired.
+
+    The second bounds the first when PostgreSQL itself comes from Debian testing.
+    """
+    day, confirmed = as_of(home, running), _confirmed(home, running)
+    if confirmed and confirmed[1]:
+        written = _expired_testing(confirmed[1])
+    else:
+        written = min(filter(None, (_built_testing(home, one) for one in running)), default="")
+    testing = date.fromisoformat(written) if written else None
+    if day and testing and s.pg_packages == "debian" and s.pg_major != images.DEBIAN_MAJOR:
+        day = min(day, testing)
+    return day, testing
 
 
 def indexes_of(home: Home, images: set[str]) -> list[Index]:

@@ -13,6 +13,7 @@ from psycopg.pq import ExecStatus
 from citadelle import pki
 from citadelle.base.progress import wait_until
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Endpoint
 
 # A new connection through two proxies takes milliseconds; during a failover, seconds.
 CONNECT_SECONDS = 5
@@ -84,10 +85,17 @@ def pooler_refusal(cluster: Cluster, pooler: str) -> str | None:
     return None
 
 
-def attempt(cluster: Cluster, service: str) -> Failure | None:
-    """Log in, then write (or read, on a replica's endpoint), within a few seconds."""
+def attempt(
+    cluster: Cluster, service: str, *, at: Endpoint | None = None, query: str | None = None
+) -> Failure | None:
+    """Log in, then write (or read, on a replica's endpoint), within a few seconds.
+
+    ``at`` is one of the service's endpoints, to try it alone. An empty ``query`` only logs in.
+    """
+    place = {"host": at.host, "port": at.port} if at else {}
+    query = ("SELECT 1" if service.endswith("ro") else TRUE_WRITE) if query is None else query
     try:
-        link = connection(cluster, service)
+        link = psycopg.connect(**parameters(cluster, service) | place, autocommit=True)
     except psycopg.Error as error:
         reason = str(error).rpartition("FATAL:")[2] if "FATAL:" in str(error) else ""
         first = (reason or str(error).rpartition("failed: ")[2]).strip().partition("\n")[0]
@@ -95,7 +103,8 @@ def attempt(cluster: Cluster, service: str) -> Failure | None:
     # A paused pooler would keep the query waiting, and only the asynchronous calls can give up.
     raw, deadline = link.pgconn, time.monotonic() + CONNECT_SECONDS
     try:
-        raw.send_query(b"SELECT 1" if service.endswith("ro") else TRUE_WRITE.encode())
+        if query:
+            raw.send_query(query.encode())
         while raw.is_busy():
             if not select.select([raw.socket], [], [], max(deadline - time.monotonic(), 0))[0]:
                 return Failure(f"pas de réponse en {CONNECT_SECONDS} s")
@@ -103,7 +112,7 @@ def attempt(cluster: Cluster, service: str) -> Failure | None:
         if (result := raw.get_result()) and result.status == ExecStatus.FATAL_ERROR:
             text = result.get_error_message().partition("\n")[0].partition(":  ")[2]
             return Failure(text or "connexion coupée", from_server=bool(text))
-        if result and not result.ntuples:
+        if result and not result.ntuples and query == TRUE_WRITE:
             return Failure("session en lecture seule", from_server=True)
     except psycopg.Error:
         return Failure("connexion coupée")

@@ -324,6 +324,22 @@ def _session_needs(facts: Facts) -> Iterator[Advice]:
         )
 
 
+def _serializable(facts: Facts) -> Iterator[Advice]:
+    for row in facts["serializable"]:
+        role, base = row["role"], row["base"]
+        who = (f"Rôle {role}" if role else "Tous les rôles") + f", base {base}" * bool(base)
+        target = f"ROLE {identifier(role) if role else 'ALL'}"
+        target += f" IN DATABASE {identifier(base)}" if base else ""
+        yield Advice(
+            Urgency.SOON,
+            f"{who} : default_transaction_isolation vaut serializable",
+            "Un réplica refuse ce niveau : toute lecture par le port des lectures, ou par une base "
+            "_ro de PgBouncer, échoue.",
+            "lisez-y par un autre compte, ou après BEGIN ISOLATION LEVEL REPEATABLE READ ; sinon, "
+            f"ALTER {target} RESET default_transaction_isolation",
+        )
+
+
 def _temporary_files(facts: Facts) -> Iterator[Advice]:
     for row in facts["spills"]:
         if row["bytes"] * DAY > SPILLED_BYTES_PER_DAY * max(row["seconds"], DAY):
@@ -431,6 +447,7 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _frequent_logins,
     _tunnelled,
     _session_needs,
+    _serializable,
     _tables,
     _indexes,
     _sequences,

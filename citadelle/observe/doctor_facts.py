@@ -74,6 +74,11 @@ SERVER = {
         SELECT datname AS name, temp_bytes AS bytes, extract(epoch FROM
             now() - coalesce(stats_reset, pg_postmaster_start_time()))::bigint AS seconds
         FROM pg_stat_database WHERE datname IS NOT NULL""",
+    "serializable": """
+        SELECT rolname AS role, datname AS base FROM pg_db_role_setting
+            LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase
+        WHERE EXISTS (SELECT FROM unnest(setconfig) AS one
+            WHERE lower(one) = 'default_transaction_isolation=serializable') ORDER BY 1, 2""",
     "collations": """
         SELECT datname AS name FROM pg_database
         WHERE datcollversion <> pg_database_collation_actual_version(oid)""",

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
@@ -12,9 +14,12 @@ from citadelle.clients import connect, postgres
 from citadelle.databases import access, accounts
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import ENTRIES, entry
+from citadelle.model.topology import Endpoint
 from citadelle.observe import drift
 
 QUERY_SECONDS = 6
+TLS = re.compile("SSL|certificate")
+RENEW = "« invoke certs.check », puis « invoke certs.renew »"
 # PostgreSQL gives these errors to every application alike, or because of the cluster's files.
 GENERAL = re.compile(
     "the database system|too many clients|remaining connection slots|pg_hba|password authentication"
@@ -40,6 +45,34 @@ def application_trouble(cluster: Cluster, leader: str) -> str:
         if error and error.from_server and not GENERAL.search(error.text):
             return printable(f"PostgreSQL refuse {s.app_user} dans « {s.app_database} » : {error}")
     return ""
+
+
+def closed_entries(cluster: Cluster, leader: str, paused: Collection[str]) -> list[str]:
+    """Enter by each endpoint with verify-full, and return in French why some let no client in.
+
+    A refusal that concerns APP_USER alone does not count. The ``paused`` poolers get no query.
+    """
+    points = [one for one in cluster.topology.endpoints if one.service in ("rw", "ro", "pooled")]
+
+    def attempt(point: Endpoint) -> connect.Failure | None:
+        # Only a query shows that a pooler still reaches PostgreSQL.
+        query = "SELECT 1" * (point.service == "pooled" and point.node not in paused)
+        once = partial(connect.attempt, cluster, point.service, at=point, query=query)
+        return once() and once()
+
+    with ThreadPoolExecutor(len(points)) as pool:
+        failed = {at: why for at, why in zip(points, pool.map(attempt, points), strict=True) if why}
+    # The operator may keep the application, or this workstation, off the direct endpoints.
+    failed = {
+        at: why for at, why in failed.items() if at.service == "pooled" or "pg_hba" not in why.text
+    }
+    if failed and application_trouble(cluster, leader):
+        failed = {at: why for at, why in failed.items() if TLS.search(why.text)}
+    return [
+        printable(f"{at.node} : un client n'entre pas par {at.host}:{at.port} ({why}) : ")
+        + (RENEW if "certificate" in why.text else f"« invoke logs --node {at.node} »")
+        for at, why in failed.items()
+    ]
 
 
 def what_clients_get(cluster: Cluster) -> str:

@@ -49,6 +49,8 @@ class Status:
     application_trouble: str = ""
     # The declared databases that refuse logins or writes; None if the primary did not say.
     closed_databases: Mapping[str, access.Refusal] | None = field(default_factory=dict)
+    # The endpoints by which a client does not get in, although the cluster has no other problem.
+    closed_entries: list[str] = field(default_factory=list)
     # What was changed through the proxies' sockets and the poolers' consoles.
     runtime_drift: list[Drift] = field(default_factory=list)
     # What was changed by SQL; only `invoke status` reads it, with the pending changes.
@@ -62,6 +64,8 @@ class Status:
     running: set[str] = field(default_factory=set)
     # The day up to which the images are known to include Debian's security updates.
     packages: date | None = None
+    # The day of Debian testing's index, if it had expired when the images took packages from it.
+    testing: date | None = None
     # The primary that each standby's failover agent monitors (docs/succession.md).
     watched: dict[str, str] = field(default_factory=dict)
     # The unreachable machines, each with its message; their containers' state is unknown.
@@ -159,7 +163,7 @@ class Status:
         return found + replication_problems(self.topology, self.members, self.paused)
 
     def access_problems(self) -> list[str]:
-        """Return, in French, what was closed to clients by hand; the cluster itself may be well."""
+        """Return, in French, what is closed to clients; the cluster itself may be well."""
         found = [*access.messages(self.closed_databases or {})]
         if self.closed_databases is None and not self.problems():
             found.append(
@@ -170,7 +174,7 @@ class Status:
         if self.application_trouble.startswith("PostgreSQL") and not found:
             found.append(f"{self.application_trouble} (« invoke plan »)")
         closing = (one for one in self.runtime_drift if one.effect is Effect.CLOSES)
-        return found + [f"{one} : {one.remedy}" for one in closing]
+        return found + ([f"{one} : {one.remedy}" for one in closing] or self.closed_entries)
 
     @property
     def healthy(self) -> bool:

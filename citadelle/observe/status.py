@@ -16,7 +16,7 @@ from citadelle.clients import connect, engine, etcd, pgbouncer, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers
+from citadelle.deploy import containers, site_authorities
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
@@ -89,10 +89,10 @@ def observe(
     with ThreadPoolExecutor(READERS) as pool:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
         seconds = pool.submit(postgres.replica_lag, cluster.topology, seen.leader)
-        packages = pool.submit(freshness.as_of, cluster.home, seen.running)
+        packages = pool.submit(freshness.dates, cluster.home, seen.running, cluster.settings)
         changed = changed or pool.submit(drift.runtime, cluster.topology, running)
-        asked = [seen.leader] if seen.leader else []
-        files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in asked]
+        nodes = [seen.leader] if seen.leader else []
+        files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in nodes]
         accounts = pool.submit(diagnosis.accounts, cluster.topology, seen.leader)
         crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
@@ -106,7 +106,7 @@ def observe(
     # A known cause, such as a locked catalog, is reported at once: the answer would wait for it.
     if refused is None and not causes:
         refused, expiring = diagnosis.accounts(cluster.topology, seen.leader, BUSY_PRIMARY_SECONDS)
-    return replace(
+    found = replace(
         seen,
         seconds=seconds.result(),
         crowded=crowded,
@@ -114,13 +114,14 @@ def observe(
         runtime_drift=runtime.drift,
         closed_databases=refused,
         expiry=pki.expiry(cluster),
-        packages=packages.result(),
+        packages=packages.result()[0],
+        testing=packages.result()[1],
         watched=keys.below("succession/"),
         # During an etcd alarm no key is updated, so the causes read from the keys are stale.
         causes=[
             *_failures(seen),
             *seen.causes,
-            *(line for found in files for line in found.result()),
+            *(line for asked in files for line in asked.result()),
             *backups.damaged_nodes(cluster.topology, saved),
             *([] if any(member.alarm for member in seen.etcd) else causes),
             *filter(None, [vip.problem(cluster.topology, holders)]),
@@ -143,8 +144,13 @@ def observe(
             *ca_rotation.unfinished(cluster.home),
             *activation.unfinished(cluster.home),
             *pki.renewal_warnings(cluster),
+            *site_authorities.problems(cluster).values(),
         ],
     )
+    if found.problems() or not seen.leader:  # a closed endpoint would only be their symptom
+        return found
+    paused = [pooler.name for pooler in runtime.poolers if pooler.paused]
+    return replace(found, closed_entries=probe.closed_entries(cluster, seen.leader, paused))
 
 
 def _failures(seen: Status) -> Iterator[str]:

@@ -43,7 +43,7 @@ TABLE = {
     "scripts/server/*": "machines",
     "citadelle/clients/engine/podman.py": "engine machines",
     "citadelle/clients/engine/*": "lifecycle engine",
-    "citadelle/clients/ssh/*": "machines",
+    "citadelle/clients/ssh/*": "machines chaos:two_operators",
     "citadelle/machines/*": "lifecycle machines",
     "citadelle/apply/maintenance/*": "machines",
     "config/keepalived/*": "machines",
@@ -70,7 +70,7 @@ TABLE = {
     "citadelle/databases/access.py": "e2e watch databases",
     "citadelle/observe/drift/*": "e2e security databases:drift chaos:diagnoses chaos:switchover",
     "citadelle/observe/routes.py": "chaos:diagnoses chaos:switchover chaos:roll machines",
-    "citadelle/observe/probe.py": "e2e databases:drift chaos:diagnoses",
+    "citadelle/observe/probe.py": "e2e databases:drift chaos:diagnoses chaos:entries",
     "citadelle/apply/revert.py": "e2e databases chaos:routing chaos:switchover",
     # Backups and databases.
     "citadelle/databases/kept_databases.py": "e2e:doctor backup:one_database",

@@ -66,7 +66,7 @@ REFUSED_VALUES = {
     "wal_level": ("minimal", "ni réplica ni sauvegarde continue avec ce niveau"),
     "default_transaction_isolation": (
         "serializable",
-        "un réplica refuserait toute requête ; donnez-le au rôle (ALTER ROLE … SET)",
+        "un réplica refuserait toute requête ; donnez-le à un rôle qui ne lit que le primaire",
     ),
     "datestyle": (
         ".*(sql|postgres|german).*",

@@ -23,6 +23,7 @@ QUIET: Facts = {
     "lost": [],
     "logins": [],
     "needs": [],
+    "serializable": [],
     "tunnelled": [],
     "shortage": [],
     "unseen": [],

@@ -1,4 +1,4 @@
-"""Define the exception that is shown to the operator as a message, without a traceback."""
+"""Define the exceptions that are shown to the operator as a message, without a traceback."""
 
 
 class CitadelleError(Exception):
@@ -7,3 +7,11 @@ class CitadelleError(Exception):
     The message is French, one or two lines, and ends with what to do next; the tasks
     print it on standard error and exit with code 2, without traceback.
     """
+
+
+class BusyError(CitadelleError):
+    """A lock is held; ``holder`` is its record, which begins with « invoke TASK »."""
+
+    def __init__(self, what: str, holder: str) -> None:
+        super().__init__(f"{what} : {holder}. Attendez sa fin.")
+        self.task = holder.partition(" »")[0].removeprefix("« invoke ")

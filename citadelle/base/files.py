@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 
-from citadelle.base.errors import CitadelleError
+from citadelle.base.errors import BusyError, CitadelleError
 
 
 def replace(path: Path, data: bytes, mode: int = 0o644) -> None:
@@ -89,9 +89,7 @@ def locked(path: Path, what: str, *, wait: bool = False) -> Iterator[None]:
             fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
         except BlockingIOError:
             file.seek(0)
-            raise CitadelleError(
-                f"Une autre commande travaille déjà ici : {file.read().strip()}. Attendez sa fin."
-            ) from None
+            raise BusyError("Une autre commande travaille déjà ici", file.read().strip()) from None
         now = datetime.now().astimezone()
         who = f"« {what} », processus {os.getpid()}, depuis {now:%H:%M:%S}\n"
         # Recording the owner is optional: a command that frees a full disk must not fail here.

@@ -15,8 +15,8 @@ from zoneinfo import ZoneInfo
 
 from invoke.exceptions import Exit
 
-from citadelle.base import files, program
-from citadelle.base.errors import CitadelleError
+from citadelle.base import files, program, terminal
+from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import INSTALLED, home
@@ -70,34 +70,68 @@ def handle_errors(resume: str = "« invoke up » reprend où il en était") -> I
 
 # These tasks only change this machine's files and images.
 LOCAL_TASKS = ("env", "certs", "build", "vault.export", "vault.import", "secrets")
-# An older Citadelle may run these tasks: they back up, restart what exists, or end an outage.
-ANY_VERSION_TASKS = (*LOCAL_TASKS, "start", "backup", "backup.export", "failover", "dr.promote")
+# These tasks only run SQL on the primary.
+SQL_TASKS = ("db.password", "db.extension", "db.slot", "db.import")
+# An older Citadelle may also run these tasks: they back up, restart what exists, or end an outage.
+ANY_VERSION_TASKS = (
+    *(*LOCAL_TASKS, *SQL_TASKS),
+    *("start", "backup", "backup.export", "failover", "dr.promote"),
+)
 # These tasks may run in an empty folder.
 CREATING_TASKS = ("env", "certs", "vault.import")
+# These tasks neither restart a node nor replace a database or a role.
+HARMLESS_TASKS = (
+    *LOCAL_TASKS,
+    *("backup", "backup.export", "backup.fetch", "drill.restore", "certs.renew"),
+    *("db.add", "db.clone", *SQL_TASKS),
+)
 
 
 @contextlib.contextmanager
 def cluster_lock(task: str) -> Iterator[None]:
-    """Lock the cluster and its files against other commands, local or on another workstation."""
-    from citadelle.clients.ssh import operator_lock
+    """Lock the cluster and its files against other commands, from this folder or any other."""
     from citadelle.model.env import keyring, repository
-    from citadelle.model.topology import inventory
 
     if keyring.is_expected(home()):
         repository.refuse_foreign(home())  # the lock itself may be a link
     if INSTALLED and task not in CREATING_TASKS and not home().env_file.exists():
         current_cluster()  # fail before the lock creates build/ in an unrelated folder
-    with files.locked(home().lock, f"invoke {task}"), _shared_home(task):
-        known = task not in LOCAL_TASKS and home().machines.is_file()
-        machines = inventory.load(home().machines).machines if known else ()
-        with (
-            operator_lock.acquire(machines, task) if len(machines) > 1 else contextlib.nullcontext()
-        ):
-            if task not in ANY_VERSION_TASKS:
-                from citadelle.apply import applied
+    with files.locked(home().lock, f"invoke {task}"), _shared_home(task), _operator_lock(task):
+        if task not in ANY_VERSION_TASKS:
+            from citadelle.apply import applied
 
-                applied.refuse_older_tool(home())
-            yield
+            applied.refuse_older_tool(home())
+        yield
+
+
+def _operator_lock(task: str) -> contextlib.AbstractContextManager[None]:
+    """Lock all the machines of a cluster that has several, and else that cluster alone."""
+    from citadelle import pki
+    from citadelle.clients.ssh import operator_lock
+    from citadelle.model.topology import inventory
+
+    if task in LOCAL_TASKS:
+        return contextlib.nullcontext()
+    machines = inventory.load(home().machines).machines if home().machines.is_file() else ()
+    if len(machines) > 1:
+        return operator_lock.acquire(machines, task)
+    try:
+        identity = pki.fingerprint(home())[:16]
+    except CitadelleError:  # without certificates, this folder cannot reach a cluster
+        return contextlib.nullcontext()
+    return operator_lock.acquire(machines or [inventory.HERE], task, identity)
+
+
+@contextlib.contextmanager
+def sql_lock(task: str, *, beside_load: bool = True) -> Iterator[None]:
+    """Do as `cluster_lock`, but run beside a command that cannot undo a change made by SQL."""
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(cluster_lock(task))
+        except BusyError as busy:
+            if busy.task not in (*HARMLESS_TASKS, *["db.load"] * beside_load):
+                raise
+        yield
 
 
 @contextlib.contextmanager
@@ -203,7 +237,7 @@ def warn(warnings: Iterable[str]) -> None:
 def write_json(content: object) -> None:
     """Print JSON on standard output, with timestamps in ISO 8601."""
     text = json.dumps(content, ensure_ascii=False, indent=2, default=datetime.isoformat)
-    sys.stdout.write(f"{text}\n")
+    sys.stdout.write(f"{terminal.exact_json(text)}\n")
 
 
 def confirm(question: str, expected: str, refusal: str) -> None:

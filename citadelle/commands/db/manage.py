@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import ExitStack, nullcontext
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -10,7 +11,14 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import ask_secret, cluster_lock, current_cluster, handle_errors, warn
+from citadelle.commands.shared import (
+    ask_secret,
+    cluster_lock,
+    current_cluster,
+    handle_errors,
+    sql_lock,
+    warn,
+)
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -128,7 +136,7 @@ def db_password(_c: Context, name: str, second: bool = False, reader: bool = Fal
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import accounts, declared
 
-    with handle_errors():
+    with handle_errors(), sql_lock("db.password", beside_load=not reader):
         cluster = current_cluster()
         if second and reader:
             raise CitadelleError("--second ou --reader : un compte à la fois.")
@@ -206,7 +214,7 @@ def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> No
     from citadelle.databases import extensions
     from citadelle.model.catalog import FILE, Extension
 
-    with handle_errors():
+    with handle_errors(), sql_lock("db.extension", beside_load=False) if base else nullcontext():
         cluster = current_cluster()
         leader, s = Patroni(cluster).require_leader(), cluster.settings
         known = extensions.available(cluster.topology, leader)
@@ -241,7 +249,7 @@ def db_slot(_c: Context, name: str, drop: bool = False) -> None:
     from citadelle.clients.postgres import run_sql
     from citadelle.databases import declared, slots, state
 
-    with handle_errors():
+    with handle_errors(), sql_lock("db.slot") if drop else nullcontext():
         cluster = current_cluster()
         leader = Patroni(cluster).require_leader()
         found = declared.observe(cluster.topology, leader)
@@ -274,7 +282,11 @@ def db_import(
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import comparison, imports
 
-    with handle_errors("une copie commencée continue, et la même commande la suit"):
+    with (
+        handle_errors("une copie commencée continue, et la même commande la suit"),
+        ExitStack() as lock,
+    ):
+        lock.enter_context(sql_lock("db.import"))
         cluster = current_cluster()
         if name not in cluster.settings.databases:
             known = ", ".join(cluster.settings.databases)
@@ -294,6 +306,8 @@ def db_import(
             found.leave()
             console.print(f"« {name} » ne suit plus l'autre serveur ; ses tables restent.")
             return
+        # The copy takes hours, and goes on by itself through a switchover.
+        lock.close()
         steps = Steps()
         with steps.step(f"Copie de « {name} »") as report:
             found.follow(report)
@@ -305,7 +319,8 @@ def db_import(
                 soft_wrap=True,
             )
             return
-        with steps.step("Dernières écritures et séquences") as report:
+        with sql_lock("db.import"), steps.step("Dernières écritures et séquences") as report:
+            found = imports.Import(cluster, Patroni(cluster).require_leader(), name)
             differences = found.finish(report)
         console.print(plain(comparison.verdict(differences)), soft_wrap=True)
         console.print(f"« {name} » est ici : son application peut y écrire.")

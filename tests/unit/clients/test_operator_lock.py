@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.base.errors import CitadelleError
+from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.clients.ssh import operator_lock
 from citadelle.model.topology.inventory import Machine
 
@@ -39,3 +39,14 @@ def test_his_turn(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         operator_lock.acquire(here, "roll"),
     ):
         pytest.fail("two at once")
+
+
+def test_two_clusters_of_one_machine_have_their_own_locks(monkeypatch, tmp_path):
+    hold = operator_lock.HOLD.replace("place=/tmp", f"place={tmp_path}")
+    monkeypatch.setattr(operator_lock, "HOLD", hold)
+    here = [Machine("srv1")]
+    with operator_lock.acquire(here, "up", "a"), operator_lock.acquire(here, "roll", "b"):
+        with pytest.raises(BusyError) as refused, operator_lock.acquire(here, "stop", "b"):
+            pytest.fail("two at once")
+        assert refused.value.task == "roll"
+    assert not [*tmp_path.iterdir()]

@@ -2,6 +2,7 @@
 
 from invoke.collection import Collection
 
+from citadelle.base import terminal
 from citadelle.commands import (
     airgap,
     backups,
@@ -94,3 +95,4 @@ GROUPS = {
 for _name, _tasks in GROUPS.items():
     namespace.add_collection(Collection(_name, *_tasks))
 options.add_aliases(namespace)
+terminal.replace_unprintable()

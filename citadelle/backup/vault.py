@@ -136,7 +136,10 @@ def _with_operator(home: Home, source: Path, data_keys: bytes) -> Keyring | None
     keyring.refuse_replaced(home, ring)
     if ring.holder(own := identity.current()):
         return None
-    new = replace(next(iter(own.keys)), name=f"coffre-{today()}")
+    new = next(iter(own.keys))
+    # A replacement key often has the comment of the lost one, which must keep a name of its own.
+    if not new.name or new.name in (one.name for one in ring.recipients):
+        new = replace(new, name=f"{new.name or 'coffre'}-{today()}")
     return replace(ring, recipients=(*ring.recipients, new))
 
 

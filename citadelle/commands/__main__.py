@@ -16,7 +16,7 @@ from invoke.exceptions import Exit, ParseError
 from invoke.loader import FilesystemLoader
 from invoke.program import Program
 
-from citadelle.base import program, release
+from citadelle.base import program, release, terminal
 from citadelle.base.workspace import INSTALLED, ROOT
 from citadelle.commands import usage
 
@@ -51,6 +51,7 @@ class InvokeProgram(Program):
 
     def parse_core(self, argv: list[str] | None) -> None:
         """Read the options that come before any task."""
+        terminal.replace_unprintable()
         program.set_name(self.typed, self._known_words())
         uncached = sys.dont_write_bytecode
         with self._translate_errors(code=1):

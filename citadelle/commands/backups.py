@@ -213,7 +213,13 @@ def _exit_on_problems(problems: list[str]) -> None:
         raise Exit("", code=1)
 
 
-@task(name="export", help={"to": "Fichier à écrire ; dans dist/ sinon."})
+LOST_KEY = (
+    "Si l'une de ces clés est perdue ou volée, retirez-la : « invoke secrets.remove --recipient "
+    "NOM »."
+)
+
+
+@task(name="export", help={"to": "Fichier à écrire, ou son dossier ; dist/ sinon."})
 def vault_export(_c: Context, to: str = "") -> None:
     """Garder .env, machines.yml et les autorités dans un fichier chiffré.
 
@@ -225,7 +231,8 @@ def vault_export(_c: Context, to: str = "") -> None:
 
     with handle_errors(), cluster_lock("vault.export"):
         name = f"citadelle-{current_cluster().name}-{today()}.age"
-        target = Path(to) if to else home().path / "dist" / name
+        target = Path(to).expanduser() if to else home().path / "dist"
+        target = target / name if not to or to.endswith("/") or target.is_dir() else target
         kept = vault.export(home(), _passphrase(new=True), target)
         console.print(f"{quantity(len(kept), 'fichier')} dans {target}, relu.")
         console.print("Copiez-le hors de cette machine, et gardez la phrase de passe ailleurs.")
@@ -250,6 +257,8 @@ def vault_import(_c: Context, file: str) -> None:
         if ring := keyring.load(home()):
             names = ", ".join(map(str, ring.recipients))
             console.print(f"Les secrets restent chiffrés, pour {names}.", markup=False)
+            if len(ring.recipients) > 1:
+                console.print(LOST_KEY, soft_wrap=True)
         console.print(
             f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up » ; si les "
             "données sont perdues aussi, d'abord docs/sauvegardes.md, « Perte totale »."

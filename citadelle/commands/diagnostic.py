@@ -12,7 +12,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.base import files
+from citadelle.base import files, terminal
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
@@ -78,7 +78,7 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
 @task(
     name="pgbadger",
     help={
-        "since": "Depuis quand : 24h, 7j, 2026-01-31, 2026-01-31T08:00.",
+        "since": "Depuis quand : 30min, 24h, 7j, 2026-01-31, hier 18 h.",
         "base": "Une seule base.",
     },
 )
@@ -145,7 +145,7 @@ def _head(counts: pgbadger.Counts, start: datetime, base: str, silent: list[str]
     help={
         "node": "Conteneur (pg1, haproxy1...) ; tous sinon.",
         "follow": "Suivre (Ctrl-C).",
-        "since": "Depuis quand, conteneurs remplacés compris : 24h, 7j, 2026-01-31T08:00.",
+        "since": "Depuis quand, conteneurs remplacés compris : 30min, 24h, 7j, hier 18 h.",
     }
 )
 def logs(_c: Context, node: str = "", follow: bool = False, since: str = "") -> None:
@@ -216,7 +216,7 @@ def _readable(cluster: Cluster, keepers: Sequence[str]) -> tuple[list[str], list
 @task(
     help={
         "user": "Un seul rôle de PostgreSQL.",
-        "since": "Depuis quand : 24h, 7j, 2026-01-31, 2026-01-31T08:00.",
+        "since": "Depuis quand : 30min, 24h, 7j, 2026-01-31, hier 18 h.",
         "about": "Table, identifiant, adresse, ou tout texte de l'ordre et de ses paramètres.",
         "kind": f"Une seule sorte : {', '.join((*KINDS.values(), REFUSAL, LOGIN))}.",
         "json": "Écrire chaque ligne du journal en entier, en JSON.",
@@ -254,6 +254,6 @@ def trace(
             chosen &= by in ("", act.operator, act.operator.rpartition("@")[0])
             chosen &= about in f"{act.target} {act.text}" or about == act.entry.get("remote_host")
             if chosen:
-                sys.stdout.write((act.json if json else str(act)) + "\n")
+                sys.stdout.write((terminal.exact_json(act.json) if json else str(act)) + "\n")
         if silent:
             raise Exit(f"Trace incomplète : {', '.join(silent)} ne répond pas.", code=1)

@@ -202,7 +202,8 @@ def read_env(path: Path) -> dict[str, str]:
     """Parse a ``build/compose.env``; return an empty mapping if it does not exist."""
     if not path.is_file():
         return {}
-    return dict(line.split("=", 1) for line in path.read_text().splitlines() if "=" in line)
+    lines = path.read_text(encoding="utf-8").splitlines()
+    return dict(line.split("=", 1) for line in lines if "=" in line)
 
 
 def env_file(content: Mapping[str, str]) -> str:

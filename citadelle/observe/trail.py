@@ -15,7 +15,7 @@ import socket
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Any
 
@@ -26,6 +26,7 @@ from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Confined, Volume
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing import timestamps
 from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import SECOND_SUFFIX
 from citadelle.model.topology.roles import UID, Role
@@ -43,7 +44,6 @@ OUTCOMES = {"denied": REFUSAL, "rejected": REFUSAL} | dict.fromkeys(
     ("attempted", "accepted"), trail_kinds.LOGIN
 )
 SEARCH = jobs.program_command("log/log_files.py")
-AGO = re.compile(r"(\d{1,4})([hj])")
 # An operator's superuser session has an application_name with this prefix. The name is taken from
 # the login entry, which a later SET cannot change.
 OPERATOR = "exploitant:"
@@ -103,16 +103,14 @@ def operator_application_name() -> str:
 
 
 def parse_since(text: str) -> datetime:
-    """Parse a start time: ``24h``, ``7j``, or a date in this machine's time zone."""
-    if found := AGO.fullmatch(text):
-        number = int(found[1])
-        return datetime.now(UTC) - timedelta(**{"hours" if found[2] == "h" else "days": number})
-    try:
+    """Parse a start time: a duration, or a point in time in this machine's time zone."""
+    with suppress(ValueError):
         return datetime.fromisoformat(text).astimezone(UTC)
-    except ValueError:
-        raise CitadelleError(
-            f"« {text} » : attendu 24h, 7j, 2026-01-31 ou 2026-01-31T08:00."
-        ) from None
+    now = datetime.now(UTC).astimezone()
+    for words in (f"il y a {text}", text, f"{text} 0 h"):
+        with suppress(ValueError):
+            return timestamps.parse(words, now)
+    raise CitadelleError(f"« {text} » : attendu 30min, 24h, 7j, 2026-01-31 ou « hier 18 h ».")
 
 
 def search(

@@ -28,7 +28,7 @@ RUN_PROGRAM = (
 def reports(command: Sequence[str]) -> Iterator[Iterator[Row]]:
     """Yield the JSON lines that a command prints. On exit, kill the command but not the job."""
     with subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+        command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, encoding="utf-8"
     ) as client:
         try:
             yield (json.loads(line) for line in client.stdout or () if line.endswith("}\n"))

@@ -14,7 +14,8 @@ import shlex
 import subprocess
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -240,7 +241,25 @@ def _ssh_key(source: str, content: bytes, ask: Callable[[str], str]) -> dict[Rec
         raise UnsupportedAlgorithm("age has no use for this kind of key")
     public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     bare = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, serialization.NoEncryption())
-    return {Recipient(public.decode()): pyrage.ssh.Identity.from_buffer(bare)}
+    one = Recipient(public.decode())
+    return {
+        replace(one, name=_comment(source, content, one)): pyrage.ssh.Identity.from_buffer(bare)
+    }
+
+
+def _comment(source: str, content: bytes, public: Recipient) -> str:
+    """Return an SSH key's comment: that of its .pub file, or else its own if it is in clear."""
+    with suppress(OSError, ValueError, CitadelleError):
+        if (beside := recipient(f"{source}.pub")) == public:
+            return beside.name
+    with suppress(ValueError, IndexError):
+        # The comment is the last string, before a padding of the bytes 1, 2, 3… (PROTOCOL.key).
+        data = base64.b64decode(b"".join(content.strip().splitlines()[1:-1]))
+        data = data.removesuffix(bytes(range(1, data[-1] + 1)))
+        sizes = (n for n in range(1, 200) if data[-n - 4 : -n] == n.to_bytes(4, "big"))
+        found = data[len(data) - next(sizes, 0) :].decode()
+        return found if found.isprintable() else ""
+    return ""
 
 
 def _wrong_passphrase(source: str) -> CitadelleError:

@@ -120,7 +120,7 @@ def test_a_name_that_is_no_text_hides_nothing(monkeypatch: pytest.MonkeyPatch) -
     assert [a.kind for a in found] == ["refus"] * 3
 
 
-@pytest.mark.parametrize(("text", "hours"), [("24h", 24), ("7j", 168)])
+@pytest.mark.parametrize(("text", "hours"), [("24h", 24), ("7j", 168), ("30min", 0.5)])
 def test_since_so_long_ago(text: str, hours: int) -> None:
     """In French letters."""
     found = datetime.now(UTC) - trail.parse_since(text)
@@ -135,8 +135,8 @@ def test_since_a_date() -> None:
 
 def test_since_is_explained() -> None:
     """Rather than guessed."""
-    with pytest.raises(CitadelleError, match="attendu 24h, 7j"):
-        trail.parse_since("hier")
+    with pytest.raises(CitadelleError, match="attendu 30min, 24h, 7j"):
+        trail.parse_since("tantôt")
 
 
 @pytest.mark.usefixtures("image")

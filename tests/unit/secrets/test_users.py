@@ -105,6 +105,7 @@ def test_vault_outlives_every_identity(home, model, carole, tmp_path, monkeypatc
     vault.restore(new, PHRASE, file)
     vault.restore(new, PHRASE, file)
     assert (opened(new), keyring.operator(new)) == (expected, carole.recipient)
+    assert keyring.operator(new).name == carole.recipient.name != ""
     assert team.leaks(new.path, secret_scan.of_settings(expected[0])) == []
 
 

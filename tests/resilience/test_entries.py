@@ -32,7 +32,7 @@ def send(stack, scene, service, query):
 def test_backend_ends_when_its_client_has_gone(scene, service):
     """Clients that give up and reconnect would take the connections of every application."""
     nodes = [scene.standby, scene.remote] if service.endswith("ro") else [scene.primary]
-    locked = "SELECT count(*) FROM pg_locks WHERE relation = to_regclass('kept') AND granted"
+    locked = "SELECT count(*) FROM pg_locks WHERE relation = 'public.kept'::regclass AND granted"
 
     def blocked():
         return sum(int(scene.sql(node, BLOCKED)) for node in nodes)
@@ -52,7 +52,7 @@ def test_backend_ends_when_its_client_has_gone(scene, service):
 @pytest.mark.parametrize("service", ["rw", "pooled"])
 def test_commit_waits_for_its_standby_after_its_client_has_gone(scene, service):
     """Other sessions would otherwise read a row that a failover can lose."""
-    state = "SELECT count(*), (SELECT count(*) FROM kept) FROM pg_stat_activity "
+    state = "SELECT count(*), (SELECT count(*) FROM public.kept) FROM pg_stat_activity "
     state += "WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT INTO kept%'"
     senders = scene.container(scene.primary), "^postgres: .* walsender", "kill"
     processes.each(*senders, "-STOP")
@@ -119,7 +119,7 @@ def test_status_reports_a_pooler_whose_certificate_has_expired(scene):
 
 def test_new_primary_knows_its_dead_rows(scene):
     """PostgreSQL does not replicate the counters on which autovacuum and `doctor` rely."""
-    dead = "SELECT pg_stat_get_dead_tuples('bloated'::regclass)"
+    dead = "SELECT pg_stat_get_dead_tuples('public.bloated'::regclass)"
     scene.write(
         "CREATE TABLE bloated WITH (autovacuum_enabled = off) AS "
         "SELECT generate_series(1, 200000) AS n"

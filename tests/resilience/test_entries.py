@@ -127,7 +127,7 @@ def test_new_primary_knows_its_dead_rows(scene):
     try:
         scene.write("DELETE FROM bloated WHERE n % 4 <> 0")
 
-        scene.task("switchover", "--to", scene.standby, "--yes")
+        scene.task("switchover", "--to", scene.standby)
 
         until(lambda: int(scene.sql(scene.standby, dead)) == 150_000, "Lignes mortes")
         assert "public.bloated" in scene.task("doctor")

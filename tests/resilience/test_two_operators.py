@@ -23,7 +23,7 @@ def colleague(scene, tmp_path):
 def test_second_operator_is_refused_until_the_first_is_killed(scene, colleague):
     user = scene.cluster.settings.app_user
     with started(scene.cluster.home, "roll") as first:
-        first.until("1/")
+        first.until(" : redémarrage")
         first.process.send_signal(signal.SIGSTOP)
         for words in (["up"], ["db.password", user, "--second"]):
             refused = invoke(colleague, *words)

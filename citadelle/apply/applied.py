@@ -78,8 +78,7 @@ def inputs(cluster: Cluster) -> dict[str, str]:
     for name in FIELDS.keys() - LOCAL:
         value = getattr(settings, name.lower())
         if isinstance(value, Secret):
-            key = settings.backup_key.reveal().encode()
-            found[name] = HIDDEN + hmac.digest(key, value.reveal().encode(), "sha256").hex()[:16]
+            found[name] = _hidden(value, settings.backup_key)
         else:
             found[name] = typed.get(name, "")
     for node in inventory.nodes:
@@ -106,6 +105,21 @@ def inputs(cluster: Cluster) -> dict[str, str]:
             b"".join(templates) + images.tag(cluster.topology, "").encode()
         ),
     }
+
+
+def _hidden(value: Secret, key: Secret) -> str:
+    return HIDDEN + hmac.digest(key.reveal().encode(), value.reveal().encode(), "sha256").hex()[:16]
+
+
+def _rekeyed(cluster: Cluster, before: Mapping[str, str]) -> dict[str, str]:
+    """Return earlier inputs in which a new backup key does not make every secret look changed."""
+    s, found = cluster.settings, dict(before)
+    for name in FIELDS:
+        value = getattr(s, name.lower())
+        keys = s.backup_keys.values() if isinstance(value, Secret) else ()
+        if any(before.get(name) == _hidden(value, key) for key in keys):
+            found[name] = _hidden(value, s.backup_key)
+    return found
 
 
 def _declared(one: object) -> str:
@@ -161,7 +175,8 @@ def record(cluster: Cluster, only: str = "") -> None:
     if before is None or (before.inputs, before.environment, before.version) != wanted:
         history = [*before.history] if before else []
         if before is None or before.inputs != now:
-            history.append(_entry(cluster.home, changes(before.inputs, now) if before else []))
+            changed = changes(_rekeyed(cluster, before.inputs), now) if before else []
+            history.append(_entry(cluster.home, changed))
         # Remember both the old and the new inputs, in case this command dies before etcd is
         # updated.
         _remember(cluster.home, *_remembered(cluster.home), _identity(now))

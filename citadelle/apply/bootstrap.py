@@ -18,7 +18,7 @@ from citadelle import pki
 from citadelle.apply import applied, readiness, reload, teardown, version_check
 from citadelle.apply.nodes import disk_moves, election, etcd_member
 from citadelle.apply.plan import diff, planner
-from citadelle.backup import backups
+from citadelle.backup import backups, keys
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, etcd, etcd_users, pgbouncer
@@ -221,6 +221,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
         preflight.check(cluster)
         applied.refuse_older(cluster)
     ensure_images(cluster, steps)
+    keys.refuse_dropped(cluster, images.name(cluster.topology, "pod"))
     dns.check(cluster)
     if MAJOR not in compose.read_env(cluster.home.compose_env):
         # This is another operator's workstation, or an earlier release wrote the file.

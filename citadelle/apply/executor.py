@@ -9,7 +9,15 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle import pki
-from citadelle.apply import applied, bootstrap, dispatch, ldap_check, libraries, readiness
+from citadelle.apply import (
+    applied,
+    backup_key,
+    bootstrap,
+    dispatch,
+    ldap_check,
+    libraries,
+    readiness,
+)
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves, etcd_member, join
@@ -86,6 +94,7 @@ def _in_maintenance(cluster: Cluster, plan: Plan) -> bool:
 def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan:
     if not strays:
         preflight.refuse_undeclared_nodes(cluster)
+    backup_key.check_plan(cluster, plan)
     if not plan.online:
         preflight.check(cluster)
         dns.check(cluster)

@@ -6,7 +6,7 @@ same command resumes from the state on disk.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -20,7 +20,6 @@ from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, wait_until
-from citadelle.base.workspace import Home
 from citadelle.clients import etcd_users, pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
@@ -41,8 +40,8 @@ EXTERNAL_PLANES = {
     "admin": "ce qui lit les pages de HAProxy et de la supervision",
     "syslog": "votre collecteur et vos relais d'alertes, s'ils ont nos certificats",
 }
-# The passwords that only the cluster's components know. BACKUP_KEY is never rotated, because the
-# existing backups could no longer be decrypted.
+INTERNAL_PLANES = tuple(plane for plane in PLANES if plane not in EXTERNAL_PLANES)
+# The passwords that only the cluster's components know; backup_key.py rotates BACKUP_KEY.
 PASSWORDS = tuple(
     c.secret
     for c in credentials.CREDENTIALS
@@ -57,38 +56,6 @@ ADVANCE = {
     Stage.ANNOUNCED: ca_rotation.hand_over,
     Stage.ISSUING: ca_rotation.retire,
 }
-
-
-def known_to_operators(cluster: Cluster) -> Iterator[tuple[str, str]]:
-    """Yield, in French, everything that an operator could read, and how to replace it."""
-    home, secrets = cluster.home, cluster.settings.secrets()
-    inner = ", ".join(plane for plane in PLANES if plane not in EXTERNAL_PLANES)
-    yield (
-        f"{', '.join(PASSWORDS)}, les clés des certificats, et les autorités {inner}",
-        "invoke rotate --all",
-    )
-    for plane in EXTERNAL_PLANES:
-        yield f"L'autorité {plane}", f"invoke rotate --authority {plane} (trois fois)"
-    for name in (one.secret for one in credentials.CREDENTIALS if one.rolling):
-        yield name, f"invoke secrets.set {name} --random up"
-    for name in (name for name in credentials.EXTERNAL_SECRETS if name in secrets):
-        yield name, f"changez-le sur son serveur, puis : invoke secrets.set {name} up"
-    if "@" in cluster.settings.debian_mirror:
-        yield "DEBIAN_MIRROR", "changez son mot de passe, puis : invoke secrets.set DEBIAN_MIRROR"
-    yield from _known_files(home)
-
-
-def _known_files(home: Home) -> Iterator[tuple[str, str]]:
-    if any(home.pki.glob("site-*/wanted.crt")):
-        yield "Les clés que le site a signées", "docs/autorite.md, puis faites-les révoquer"
-    for path in private_files.every(home):
-        name = str(path.relative_to(home.path))
-        if path.parent == home.mirror:
-            yield name, f"changez l'accès au second dépôt, puis : invoke secrets.set {name} up"
-        elif path.parent == home.secret_settings:
-            yield name, f"changez cette clé de l'application, puis : invoke secrets.set {name} up"
-        elif path == home.signing_key:
-            yield "La clé des bundles", f"supprimez {name}, puis : invoke airgap.export"
 
 
 def rotate_authorities(
@@ -134,13 +101,12 @@ def rotate_everything(cluster: Cluster, operation: OperationContext) -> None:
     The first pass brings the new passwords, certificates and CAs at once: nodes that have them work
     with nodes that do not.
     """
-    _change_passwords(cluster, operation)
+    change_passwords(cluster, operation)
     cluster = Cluster.load(cluster.home)
-    planes = [plane for plane in PLANES if plane not in EXTERNAL_PLANES]
-    for plane in planes:
+    for plane in INTERNAL_PLANES:
         ca_rotation.finish(cluster, plane)
     pki.renew(cluster)
-    _advance(cluster, planes, operation)
+    _advance(cluster, INTERNAL_PLANES, operation)
 
 
 def rotate_certificates(cluster: Cluster, operation: OperationContext) -> None:
@@ -153,12 +119,12 @@ def rotate_certificates(cluster: Cluster, operation: OperationContext) -> None:
 
 def rotate_passwords(cluster: Cluster, operation: OperationContext) -> None:
     """Rotate every internal password; pooled clients wait for a second or two."""
-    _change_passwords(cluster, operation)
+    change_passwords(cluster, operation)
     # The other processes of Patroni's container only read the passwords when they start.
     _apply(Cluster.load(cluster.home), operation)
 
 
-def _change_passwords(cluster: Cluster, operation: OperationContext) -> None:
+def change_passwords(cluster: Cluster, operation: OperationContext) -> None:
     """Switch every component to new passwords; some processes keep the old file until a restart.
 
     From the etcd step on, .env has the new passwords, so `up` could also finish, with an outage.

@@ -20,6 +20,7 @@ from citadelle.clients.oneoff import jobs
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.backup_keys import FIRST
 from citadelle.model.parsing.schedule import BACKUP_TYPES
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -100,7 +101,17 @@ def warnings(
         yield f"dernière sauvegarde il y a {int(age // DAY)} jours : « invoke backup.check »"
 
 
+def locked_warnings(repository: Repository) -> Iterator[str]:
+    """Yield, in French, the stanzas that no key of .env opens."""
+    for name in repository.locked:
+        yield (
+            f"le dépôt {name} ne s'ouvre avec aucune clé de .env, et sa période ne se restaure "
+            "pas : prenez le coffre écrit après « invoke rotate --backup-key »"
+        )
+
+
 def _failures(repository: Repository) -> Iterator[str]:
+    yield from locked_warnings(repository)
     if repository.full:
         yield "le dépôt est plein : agrandissez son disque, ou baissez BACKUP_KEEP (« invoke up »)"
     if repository.failure:
@@ -190,9 +201,14 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
     if not cluster.topology.backup:
         return
     known = pgbackrest.state(cluster.topology)
-    order = "stanza-create" if known["archived"] is None else "stanza-upgrade"
-    if order == "stanza-create" or known["version"] != cluster.settings.pg_major:
-        with steps.step("Dépôt des sauvegardes"):
+    s = cluster.settings
+    if s.backup_stanza in known.get("stanzas", [FIRST]) and known["version"] == s.pg_major:
+        return
+    with steps.step("Dépôt des sauvegardes"):
+        if "stanzas" in known:
+            pgbackrest.new_stanza(cluster.topology, "create", s.backup_stanza)
+        else:  # the repository still has the image of an earlier release
+            order = "stanza-upgrade" if known["version"] else "stanza-create"
             pgbackrest.run(cluster.topology, order, seconds=OPEN_SECONDS)
 
 
@@ -217,10 +233,10 @@ def take(
     return _job(cluster, "Sauvegarde", report, kind, *(["attach"] if attach else []))
 
 
-def verify(cluster: Cluster, report: Callable[[str], None]) -> None:
+def verify(cluster: Cluster, report: Callable[[str], None], *, only_current: bool = False) -> None:
     """Verify every backup and WAL segment. The repository's state then lists the damage."""
     pgbackrest.require_current(cluster.topology)
-    _job(cluster, "Vérification", report, "verify", "attach")
+    _job(cluster, "Vérification", report, "verify-current" if only_current else "verify", "attach")
 
 
 def _job(cluster: Cluster, what: str, report: Callable[[str], None], *words: str) -> jobs.Row:
@@ -277,7 +293,7 @@ def _archiving_error(topology: Topology, leader: str) -> str:
 def dropped_segment_warnings(topology: Topology, segment: str) -> Iterator[str]:
     """Yield a warning, in French, if the repository lacks a segment that counts as archived."""
     # Its folder may not exist: nothing printed means that the segment is absent.
-    script = 'find /var/lib/pgbackrest/archive/main/*/"$1" -name "$2-*" || true'
+    script = 'find /var/lib/pgbackrest/archive/main*/*/"$1" -name "$2-*" || true'
     if not engine.execute(
         pgbackrest.jobs_container(topology), "sh", "-c", script, "sh", segment[:16], segment
     ):
@@ -304,6 +320,10 @@ def as_table(repository: Repository, settings: Settings) -> Table:
         f"Restaurable : du {format_time(one.start, settings)} au {format_time(one.end, settings)}."
         for one in repository.spans()
     ]
+    if former := [one for one in repository.backups if one.stanza < repository.stanza]:
+        lines.append(
+            f"Sous une ancienne clé : jusqu'à celle du {format_time(former[-1].stop, settings)}."
+        )
     if repository.verified:
         lines.append(f"Relues (pgbackrest verify) le {format_time(repository.verified, settings)}.")
     grid.caption, grid.caption_justify = "\n".join([*lines, f"({settings.time_zone})"]), "left"

@@ -12,7 +12,7 @@ import subprocess
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -46,7 +46,8 @@ MANIFEST, SIGNATURE = "manifeste.jsonl", "manifeste.hmac"
 REPOSITORY, IMAGES, PARTIAL = "depot/", "images.tar", ".partiel"
 # File names are validated because they come from the repository's host, which may be compromised.
 NAME = re.compile(
-    rf"{re.escape(IMAGES)}|{REPOSITORY}(archive|backup)/main(/(?!\.\.?(/|$))[^/\0]+)+"
+    rf"{re.escape(IMAGES)}|{REPOSITORY}((archive|backup)/main[-0-9]*|backup/archives)"
+    r"(/(?!\.\.?(/|$))[^/\0]+)+"
 )
 CHUNK_BYTES = 2**20
 
@@ -90,7 +91,7 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
     (work.folder / "LISEZMOI.txt").write_text(notice, encoding="utf-8")
     with steps.step("Chaque fichier relu sur le disque") as report:
         total = sum(file.size for file in work.files.values())
-        work.seal(cluster.settings.backup_key, _counter(total, report))
+        work.seal(cluster.settings.backup_keys.values(), _counter(total, report))
     done = work.folder.rename(path / f"{cluster.name}-{datetime.now(UTC):%Y%m%d-%H%M%S}")
     os.sync()
     images.record_export(cluster, done)
@@ -132,7 +133,7 @@ def load(source: Source, path: Path, steps: Steps) -> None:
     """
     cluster = source.cluster
     backups.require(cluster.topology)
-    found = ExportSet.opened(path, cluster.settings.backup_key)
+    found = _opened(cluster, path)
     load_images(cluster, path, steps)
     source.prepare(steps)
     for part, volume in source.volumes.items() if source.temporary else ():
@@ -149,11 +150,23 @@ def load(source: Source, path: Path, steps: Steps) -> None:
     fetch.show_restorable(source)
 
 
+def _opened(cluster: Cluster, path: Path) -> ExportSet:
+    """Open an export, with a warning if only a former key vouches for it."""
+    with suppress(CitadelleError):
+        return ExportSet.opened(path, cluster.settings.backup_key)
+    found = ExportSet.opened(path, *cluster.settings.backup_keys.values())
+    console.print(
+        "[yellow]⚠[/] Cet export n'est signé que par une ancienne clé : quiconque l'a connue a pu "
+        "le modifier, images comprises."
+    )
+    return found
+
+
 def load_images(cluster: Cluster, path: Path, steps: Steps) -> None:
     """Load the images of an export, unless the engine already has the cluster's."""
     if images.ready(cluster.topology):
         return
-    found = ExportSet.opened(path, cluster.settings.backup_key)
+    found = _opened(cluster, path)
     cluster.home.build.mkdir(exist_ok=True)
     # Load from a copy, so that the engine gets the verified bytes even if the disk is faulty.
     with (
@@ -185,6 +198,8 @@ def _load_repository(source: Source, found: ExportSet, report: Callable[[str], N
     count = _counter(total, report)
     script = f"umask 027; exec tar --extract --directory={REPOSITORY_PATH}"
     with _piped(*source.writer().command("sh", "-c", script, stdin=True)) as (stream, _):
+        # The newest stanza comes first: without it, the repository would seem to end earlier.
+        files.sort(key=lambda one: one.name.split("/")[2], reverse=True)
         for file in sorted(files, key=lambda one: one.name.endswith("/backup.info")):
             member = tarfile.TarInfo(file.name.removeprefix(REPOSITORY))
             member.size, member.mtime, member.mode = file.size, file.date, 0o640
@@ -235,7 +250,7 @@ class File(NamedTuple):
 
 @dataclass
 class ExportSet:
-    """A complete or partial export: a folder of files, and a manifest signed with BACKUP_KEY."""
+    """A complete or partial export: a folder of files, and a manifest signed with each key."""
 
     folder: Path
     files: dict[str, File] = field(default_factory=dict)
@@ -254,7 +269,7 @@ class ExportSet:
         return found
 
     @classmethod
-    def opened(cls, parent: Path, key: Secret) -> ExportSet:
+    def opened(cls, parent: Path, *keys: Secret) -> ExportSet:
         """Open the export at a path, or the only one under it, and verify its signature."""
         found = [*parent.glob(SIGNATURE)] or sorted(parent.glob(f"*/{SIGNATURE}"))
         if len(found) != 1:
@@ -265,10 +280,12 @@ class ExportSet:
                 else f"{parent} : aucun export terminé (« invoke backup.export --to DOSSIER »)."
             )
         text = (found[0].parent / MANIFEST).read_bytes()
-        if not hmac.compare_digest(_signature(text, key), found[0].read_bytes().strip()):
+        ours, signed = [_signature(text, key) for key in keys], found[0].read_bytes().split()
+        if not any(hmac.compare_digest(one, other) for one in ours for other in signed):
             raise CitadelleError(
                 f"{found[0].parent} : manifeste modifié, ou export d'un cluster qui a une autre "
-                "BACKUP_KEY (« invoke vault.import »). Rien n'a été touché."
+                "BACKUP_KEY. Si elle a été remplacée, prenez le coffre de l'époque de cet export "
+                "(« invoke vault.import »). Rien n'a été touché."
             )
         rows = (File(*json.loads(line)) for line in text.splitlines())
         return cls(found[0].parent, {file.name: file for file in rows})
@@ -306,7 +323,7 @@ class ExportSet:
             raise CitadelleError(f"{self.path(name)} est abîmé : disque défaillant ?")
         yield last
 
-    def seal(self, key: Secret, count: Callable[[int], None]) -> None:
+    def seal(self, keys: Iterable[Secret], count: Callable[[int], None]) -> None:
         """Verify every file, then sign the manifest. A corrupt file is deleted, to be rewritten."""
         os.sync()
         for name in self.files:
@@ -318,7 +335,7 @@ class ExportSet:
                 raise
         text = "".join(json.dumps(file) + "\n" for file in self.files.values()).encode()
         (self.folder / MANIFEST).write_bytes(text)
-        (self.folder / SIGNATURE).write_bytes(_signature(text, key) + b"\n")
+        (self.folder / SIGNATURE).write_bytes(b"".join(_signature(text, k) + b"\n" for k in keys))
 
 
 def _signature(text: bytes, key: Secret) -> bytes:

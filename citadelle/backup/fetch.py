@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from citadelle.backup import backups, repository
-from citadelle.backup.restore_source import REPOSITORY_PATH, Source
+from citadelle.backup.restore_source import REPOSITORY_PATH, Source, UnusableError
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
@@ -20,10 +20,6 @@ from citadelle.model.topology.roles import Role
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
 PROGRAM = (*jobs.program_command("backup/mirror.py"), "fetch")
-
-
-class UnusableError(CitadelleError):
-    """Nothing can be restored from the fetched copy."""
 
 
 def run(
@@ -116,12 +112,11 @@ def refuse_filled(source: Source) -> None:
 
 def show_restorable(source: Source) -> None:
     """Print what can be restored, or raise CitadelleError if nothing can."""
-    try:
-        found = source.survey()
-    except CitadelleError as error:
-        raise (UnusableError if "BACKUP_KEY" in str(error) else CitadelleError)(error) from None
+    found = source.survey()
     if "refusal" in found and not found.get("reached"):
         raise UnusableError(f"Rien ne se restaure de cette copie : {found['refusal']}.")
     console.print(backups.as_table(repository.read(found), source.cluster.settings))
+    if found["stanza"] not in found["stanzas"]:
+        console.print("[yellow]⚠[/] Cette copie date d'avant la dernière clé des sauvegardes.")
     for problem in found["plan"]["skipped"] if "plan" in found else [found["refusal"]]:
         console.print(f"[yellow]⚠[/] {plain(problem)}")

@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbackrest, postgres
+from citadelle.model.parsing.backup_keys import FIRST
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
@@ -20,7 +21,7 @@ SET statement_timeout = '2s';
 SELECT extract(epoch FROM last_failed_time) FROM pg_stat_archiver
 WHERE last_failed_time IS NOT NULL;
 """
-FIELDS = ("size", "stored", "first", "last", "error", "version", "damage", "abandoned")
+FIELDS = ("size", "stored", "first", "last", "error", "version", "damage", "abandoned", "stanza")
 
 
 @dataclass(frozen=True)
@@ -42,6 +43,7 @@ class Backup:
     damage: str = ""
     # An abandoned backup is on a timeline outside the cluster's history.
     abandoned: bool = False
+    stanza: str = FIRST
 
 
 @dataclass(frozen=True)
@@ -89,6 +91,12 @@ class Repository:
     # These tell why the last backup failed, and whether the repository's disk is full.
     failure: str = ""
     full: bool = False
+    # These are the stanza of the current key, then those that no key opens, those whose rotation
+    # is unfinished, and those that the retention has removed (docker/backup/stanzas.py).
+    stanza: str = FIRST
+    locked: tuple[str, ...] = ()
+    rotating: tuple[str, ...] = ()
+    expired: tuple[str, ...] = ()
 
     def spans(self) -> list[Span]:
         """Return the restorable periods, oldest first, merging those that overlap."""
@@ -136,7 +144,8 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
             *(row[name] for name in FIELDS),
         )
         for row in (
-            {"version": "", "damage": "", "abandoned": False} | one for one in found["backups"]
+            {"version": "", "damage": "", "abandoned": False, "stanza": FIRST} | one
+            for one in found["backups"]
         )
     )
     archived = _moment(found["archived"]) if found["archived"] else None
@@ -159,6 +168,10 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
         damaged_nodes=found.get("damaged_nodes", {}),
         failure=found.get("failure", ""),
         full=found.get("full", False),
+        stanza=found.get("stanza", FIRST),
+        locked=tuple(found.get("locked", ())),
+        rotating=tuple(found.get("rotating", ())),
+        expired=tuple(found.get("expired", ())),
     )
 
 
@@ -182,6 +195,7 @@ def as_json(repository: Repository | None) -> dict[str, Any] | None:
             *repository.damaged_wal,
         ],
         "stray_timelines": [*repository.branches.strays] if repository.branches else [],
+        "stanza": repository.stanza,
         "restorable": [
             {"from": span.start.isoformat(), "to": span.end.isoformat()}
             for span in repository.spans()

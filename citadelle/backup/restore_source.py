@@ -9,6 +9,7 @@ from typing import Any
 
 from citadelle import pki
 from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import pgbackrest
 from citadelle.clients.oneoff.confined import Confined, Mount, Tmpfs, Volume
@@ -19,6 +20,10 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import COPY, UID, Container, Role
 
 REPOSITORY_PATH = "/var/lib/pgbackrest"
+
+
+class UnusableError(CitadelleError):
+    """Nothing can be restored from a repository with the keys of .env."""
 
 
 @dataclass(frozen=True)
@@ -88,7 +93,10 @@ class Source:
         wanted = {"target": to.timestamp() if to else None, "fallback": fallback}
         wanted |= {"timeline": timeline, "leader": self.leader()}
         argv = (*pgbackrest.program("restore_plan"), json.dumps(wanted))
-        return dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
+        found = dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
+        if "other_key" in found:
+            raise UnusableError(found["other_key"])
+        return found
 
     def leader(self) -> int:
         """Return the timeline of the leader that archives to this repository, or 0 if none does."""

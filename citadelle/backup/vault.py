@@ -12,6 +12,7 @@ import io
 import json
 import tarfile
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from datetime import date
 from pathlib import Path
@@ -22,8 +23,10 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import PGDG_KEYS, Home
 from citadelle.deploy.images.freshness import today
-from citadelle.model.env import encryption, identity, keyring, private_files, repository
+from citadelle.model.env import encryption, identity, keyring, one_secret, private_files, repository
 from citadelle.model.env.keyring import Keyring
+from citadelle.model.parsing import backup_keys
+from citadelle.model.parsing.variables import Secret
 
 COMMAND = "« invoke vault.export »"
 # Four dictionary words reach this length, and age's scrypt makes each guess cost a second.
@@ -164,6 +167,11 @@ def advice(home: Home) -> str | None:
     return f"Le coffre du {day:%d/%m/%Y} est dépassé : {changed[0]}{more} ({COMMAND})."
 
 
+def backup_stanza(home: Home) -> str:
+    """Return the stanza of the BACKUP_KEY that the last vault holds, if it is known."""
+    return json.loads(home.vault.read_bytes()).get("stanza", "") if home.vault.is_file() else ""
+
+
 def _archive(kept: Mapping[str, bytes]) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
@@ -212,6 +220,9 @@ def _put(home: Home, name: str, data: bytes) -> None:
 
 def _remember(home: Home, kept: Mapping[str, bytes]) -> None:
     found = {"date": str(today()), "files": _digests(kept)}
+    with suppress(CitadelleError):  # the oldest vaults have no such key
+        key = one_secret.show(home, backup_keys.CURRENT).decode().strip()
+        found["stanza"] = backup_keys.stanza(Secret(key))
     files.replace(home.vault, json.dumps(found, indent=1).encode())
 
 

@@ -151,6 +151,11 @@ class Home:
         return self.build / "rotation.env"
 
     @property
+    def departure(self) -> Path:
+        """The progress of `rotate --departure`, while it is under way; it holds no secret."""
+        return self.build / "depart.json"
+
+    @property
     def upgrade(self) -> Path:
         """The state of a major upgrade of PostgreSQL, until it is confirmed or rolled back."""
         return self.build / "version.json"

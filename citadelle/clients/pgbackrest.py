@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+import subprocess
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime
 from typing import Any
 
@@ -21,6 +23,8 @@ STOP_FILES = f"cd /tmp/pgbackrest 2> /dev/null && ls -d all.stop {STANZA}.stop 2
 PROBE_SECONDS = 10
 # A four-week repository has hundreds of thousands of segments, and may be busy.
 READ_SECONDS = 600
+# Archiving resumes after this time if the workstation that holds it is cut off.
+HELD_SECONDS = 120
 
 
 def jobs_container(topology: Topology) -> str:
@@ -91,6 +95,33 @@ def record_rebuild(topology: Topology, node: str) -> None:
 def run(topology: Topology, *words: str, seconds: float = 60) -> str:
     """Run a pgBackRest command and return its output."""
     return engine.execute(jobs_container(topology), *COMMAND, *words, seconds=seconds)
+
+
+def new_stanza(topology: Topology, order: str, name: str) -> None:
+    """Give an order to docker/backup/new_stanza.py."""
+    argv = (*program("new_stanza"), order, name)
+    engine.execute(jobs_container(topology), *argv, seconds=READ_SECONDS)
+
+
+def backups_held(topology: Topology) -> AbstractContextManager[None]:
+    """Wait for the backup under way, and let no other start during the block."""
+    return _held(jobs_container(topology), "backup.lock", 2 * READ_SECONDS)
+
+
+def archiving_held(topology: Topology) -> AbstractContextManager[None]:
+    """Wait for the WAL being sent, and have the senders try again later during the block."""
+    server = topology.container(topology.backup[0])
+    return _held(server, f"pgbackrest/{STANZA}-archive-1.lock", HELD_SECONDS)
+
+
+@contextmanager
+def _held(container: str, lock: str, seconds: int) -> Iterator[None]:
+    words = (*program("new_stanza"), "hold", f"/tmp/{lock}", str(seconds))  # noqa: S108  # its tmpfs
+    argv, pipe = engine.exec_command(container, *words, stdin=True), subprocess.PIPE
+    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL) as holder:
+        if not holder.stdout or holder.stdout.readline() != b"held\n":
+            raise CitadelleError(f"{container} ne répond pas : voir « invoke status ».")
+        yield
 
 
 def running_backup(topology: Topology) -> dict[str, Any]:

@@ -126,7 +126,7 @@ def up(
     annoncée, et confirmée sur un terminal. « invoke plan » le montre d'avance.
     """
     from citadelle import pki
-    from citadelle.apply import applied, bootstrap, executor, revert
+    from citadelle.apply import applied, backup_key, bootstrap, executor, revert
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.backup import vault
@@ -146,6 +146,7 @@ def up(
 
     with handle_errors(), cluster_lock("up"):
         cluster = current_cluster()
+        cluster = backup_key.forget_expired(cluster)
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn([*inventory_rules.warnings(cluster.topology), *ends])

@@ -9,12 +9,13 @@ from invoke.tasks import task
 
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, table
+from citadelle.base.progress import Steps, console, plain, table
 from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors, warn
 
 if TYPE_CHECKING:
+    from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.model.cluster import Cluster
 
 
@@ -24,12 +25,14 @@ if TYPE_CHECKING:
         "passwords": "Les mots de passe que seuls connaissent les composants.",
         "certificates": "Tous les certificats, avec de nouvelles clés.",
         "all": "Tout ce que seul le cluster connaît : mots de passe, certificats, autorités.",
+        "backup_key": "La clé des sauvegardes ; les anciennes restent restaurables.",
+        "departure": "Après un départ : tout ce qui ne demande personne hors de l'équipe.",
         "authority": "Une autorité, à répéter ; « internes » : toutes celles du cluster.",
         **DRAIN_HELP,
         **WAIT_HELP,
     },
 )
-def rotate(
+def rotate(  # noqa: C901  # one branch for each option
     _c: Context,
     authority: list[str],
     passwords: bool = False,
@@ -38,12 +41,15 @@ def rotate(
     drain: int = IntOption(int(DRAIN_SECONDS)),
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
+    backup_key: bool = False,
+    departure: bool = False,
 ) -> None:
     """Remplacer les secrets et les autorités d'un cluster en service.
 
     Sans option : où en est chaque autorité. Exemple : invoke rotate --authority server
     """
     from citadelle.apply import rotation
+    from citadelle.apply.backup_key import rotate as rotate_backup_key
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.rotation import EXTERNAL_PLANES
     from citadelle.observe import operations
@@ -53,32 +59,56 @@ def rotate(
         operations.check(cluster, operations.Step.ROTATE)
         planes = _planes(authority)
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
+        others = bool(all or passwords or certificates or planes)
+        if departure and (others or backup_key):
+            raise CitadelleError("--departure fait déjà les autres rotations : donnez-la seule.")
+        if departure:
+            _depart(cluster, work)
+            return
         if all:
             rotation.rotate_everything(cluster, work)
-            passwords = certificates = False
             planes = [plane for plane in planes if plane in EXTERNAL_PLANES]
-            cluster = current_cluster()
-        if passwords:
+        elif passwords:
             rotation.rotate_passwords(cluster, work)
-            cluster = current_cluster()
-        if certificates:
+        cluster = current_cluster()
+        if certificates and not all:
             rotation.rotate_certificates(cluster, work)
         if planes:
             rotation.rotate_authorities(cluster, planes, work)
+        if backup_key:
+            rotate_backup_key(cluster, work.steps)
         warn(dict.fromkeys(work.notes))
-        _show(cluster)
+        if others or not backup_key:
+            _show(cluster)
+
+
+def _depart(cluster: Cluster, work: OperationContext) -> None:
+    """Replace what needs nobody outside, then print what is left to people."""
+    from citadelle.apply import departure
+
+    departure.run(cluster, work)
+    console.print(
+        f"Les secrets internes sont remplacés, ainsi que {', '.join(departure.TEAM_PASSWORDS)} : "
+        "donnez ces derniers à vos outils de supervision (« invoke secrets.show »)."
+    )
+    console.print("Ceci reste valable, et se remplace avec ceux qui s'en servent :")
+    for what, how in departure.needs_people(current_cluster()):
+        console.print(plain(f"  {what}"))
+        console.print(plain(f"      {how}"), soft_wrap=True)
+    warn([*dict.fromkeys(work.notes), "Refaites le coffre, avec une autre phrase de passe."])
 
 
 def _planes(named: list[str]) -> list[str]:
     """Expand --authority into planes (trust domains); raise CitadelleError for an unknown one."""
-    from citadelle.apply.rotation import EXTERNAL_PLANES
+    from citadelle.apply.rotation import INTERNAL_PLANES
     from citadelle.model.topology.certificate_specs import PLANES
 
-    inner = [plane for plane in PLANES if plane not in EXTERNAL_PLANES]
     if unknown := [name for name in named if name not in (*PLANES, "internes")]:
         known = ", ".join(("internes", *PLANES))
         raise CitadelleError(f"Autorité inconnue : {unknown[0]} (connues : {known}).")
-    found = [plane for name in named for plane in (inner if name == "internes" else [name])]
+    found = [
+        plane for name in named for plane in (INTERNAL_PLANES if name == "internes" else [name])
+    ]
     return list(dict.fromkeys(found))
 
 

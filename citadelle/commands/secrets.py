@@ -186,24 +186,19 @@ def secrets_add(_c: Context, recipient: list[str]) -> None:
 def secrets_remove(_c: Context, recipient: str) -> None:
     """Retirer un exploitant, et tout chiffrer avec une nouvelle clé.
 
-    Les valeurs ne changent pas : la commande liste celles qu'il a pu lire, et ce qui les remplace.
+    Les valeurs ne changent pas : « invoke rotate --departure » les remplace ensuite.
     """
-    from citadelle.apply import rotation
+    from citadelle.apply import departure
     from citadelle.model.env import encryption
 
     with handle_errors(RESUME), cluster_lock("secrets"):
-        cluster = current_cluster()
+        current_cluster()
         gone = encryption.remove(home(), recipient)
+        home().departure.unlink(missing_ok=True)  # this person knows what it has replaced so far
         console.print(plain(f"Retiré : {gone}. Tout est chiffré avec une nouvelle clé, et relu."))
-        console.print("Cette personne a pu lire ceci, qui reste valable jusqu'à son remplacement :")
-        for what, how in rotation.known_to_operators(cluster):
-            console.print(plain(f"  {what}"))
-            console.print(plain(f"      {how}"), soft_wrap=True)
-        warn(
-            [
-                "BACKUP_KEY ne peut pas être remplacée : cette personne pourra toujours déchiffrer "
-                "les sauvegardes, même futures, dont elle obtient une copie.",
-                "Retirez-lui l'accès au dépôt git, aux serveurs (SSH) et aux sauvegardes, puis "
-                "refaites le coffre avec une autre phrase de passe.",
-            ]
+        console.print(
+            "Cette personne a pu lire tous les secrets, dont BACKUP_KEY, et ils restent valables. "
+            "Retirez-lui l'accès au dépôt git, aux serveurs (SSH) et aux sauvegardes, puis lancez :"
         )
+        console.print("  invoke rotate --departure")
+        console.print(departure.DURATION)

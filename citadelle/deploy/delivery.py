@@ -80,6 +80,7 @@ class Delivered(NamedTuple):
 def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
     """Return everything the container reads, by path below ``/etc/citadelle``."""
     texts = render.files(cluster.topology, container, pki.fingerprint(cluster.home))
+    texts = {**texts, **render.stanza_files(cluster.topology, container)}
     found = {path: text.encode() for path, text in texts.items()}
     for plane in TRUSTED[container.role]:
         found[f"tls/ca-{plane}.crt"] = folder.trusted_by(cluster.home, plane, container.role)

@@ -55,10 +55,17 @@ def is_leaf(path: str) -> bool:
     return path.startswith("tls/") and not path.startswith("tls/ca-")
 
 
+def is_pgbackrest(path: str) -> bool:
+    """Tell whether a delivered file is a configuration of pgBackRest."""
+    return path.startswith("pgbackrest")
+
+
 def effect(role: Role, path: str) -> Effect:
     """Return how a change to this file takes effect, apart from its `at_start` part."""
     if is_leaf(path):
         return Effect.RELOAD if role in CACHES_CERTIFICATES else Effect.NEXT_USE
+    if is_pgbackrest(path) and role in (Role.BACKUP, Role.JOBS, Role.COPY):
+        return Effect.NEXT_USE
     return FILES.get(role, {}).get(path, Effect.RESTART)
 
 
@@ -66,6 +73,9 @@ def at_start(role: Role, path: str, content: bytes) -> bytes:
     """Return the part of a file that only a restart applies."""
     if path == "pgbouncer.ini":
         return b"\n".join(POOLER_AT_START.findall(content))
+    if role is Role.BACKUP and is_pgbackrest(path):
+        # Its server reads the rest again for each connection.
+        return b"\n".join(line for line in content.splitlines() if line.startswith(b"tls-"))
     if path == "patroni.yml":
         local = yaml.load(content, LOADER)  # noqa: S506  # a safe loader
         # Names and types stay: they filter what is read from etcd (docker/overrides/etcd3.py).

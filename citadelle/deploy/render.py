@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cache
 
 import bcrypt
@@ -140,6 +141,19 @@ def files(topology: Topology, container: Container, ca_fingerprint: str) -> Mapp
     if container.role is Role.WATCH:
         values["page_hash"] = page_hash(topology, ca_fingerprint)
     return {path: template(name, **values) for path, name in TEMPLATES[container.role].items()}
+
+
+@cache
+def stanza_files(topology: Topology, container: Container) -> Mapping[str, str]:
+    """Return a reader's pgbackrest.conf once for each backup key (docker/backup/stanzas.py)."""
+    if container.role not in (Role.JOBS, Role.COPY):
+        return {}
+    s, values = topology.settings, context.variables(topology, container)
+    name = TEMPLATES[container.role]["pgbackrest.conf"]
+    return {
+        f"pgbackrest-{stanza}.conf": template(name, **values | {"s": replace(s, backup_key=key)})
+        for stanza, key in s.backup_keys.items()
+    }
 
 
 def ldap_configuration(topology: Topology) -> str:

@@ -157,7 +157,8 @@ def _frozen(cluster: Cluster) -> Iterator[str]:
         return
     for name, consequence in credentials.IRREPLACEABLE.items():
         digest = credentials.digest(cluster.settings, name)
-        if before.get(name, digest) != digest:
+        rotated = name == "BACKUP_KEY" and credentials.recorded_stanza(cluster.settings, before)
+        if before.get(name, digest) != digest and not rotated:
             yield (
                 f"{name} a changé (un .env refait ?) : {consequence}. Remettez l'ancien .env, ou "
                 "repartez de rien (« invoke destroy »). « invoke rotate --passwords » était en "

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from citadelle import pki
 from citadelle.backup import backups, mirror, repository, vault
+from citadelle.backup import keys as backup_keys
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
@@ -141,6 +142,7 @@ def observe(
             *expiring,
             *backups.drill_warnings(saved),
             *mirror.warnings(cluster.topology, saved),
+            *backup_keys.warnings(cluster, saved),
             *ca_rotation.unfinished(cluster.home),
             *activation.unfinished(cluster.home),
             *pki.renewal_warnings(cluster),

@@ -15,13 +15,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from backup import timelines, wal_index
+from backup import stanzas, timelines, wal_index
 from backup.timelines import HISTORY, Branch, Timeline, Tree
 from backup.wal_index import Range, number
 
-ARCHIVE = Path("/var/lib/pgbackrest/archive/main")
 # State is kept with the backups, because a compromised PostgreSQL can write to the archive.
-BACKUPS = Path("/var/lib/pgbackrest/backup/main")
+BACKUPS = stanzas.backups(stanzas.FIRST)
 # This records the repository's creation time, since each backup rewrites pgBackRest's own files.
 MADE = BACKUPS / "made"
 # The last drill's result is kept here so that monitoring and every operator can read it.
@@ -33,8 +32,6 @@ PAGES = BACKUPS / "pages.json"
 # What mirror.py says of its copies.
 COPIES = Path("/var/lib/copies")
 STORED_LETTERS = 2**24
-CONFIGURATION = "/etc/citadelle/pgbackrest.conf"
-PGBACKREST = ["pgbackrest", f"--config={CONFIGURATION}", "--stanza=main"]
 LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
 # Each is a connection, and the packet filters count them (citadelle/deploy/context.py).
 MOST_PROCESSES = 8
@@ -49,27 +46,42 @@ HISTORIES = BACKUPS / "timelines.json"
 # are numbered from the next multiple of RETURN. VERSION does the same for a new major version,
 # which cannot replay earlier WAL.
 RETURN, VERSION = 1 << 48, 1 << 64
-# pgBackRest could not read its own repository: another key, or another account.
-UNREADABLE = 99
-GARBLED = ("[FormatError]", "[CryptoError]")
-OTHER_KEY = (
-    "le dépôt ne s'ouvre pas avec la BACKUP_KEY de .env : remettez celle qui l'a chiffré (coffre, "
-    "ancien .env)."
-)
 
 
 def info() -> dict[str, Any]:
-    """Return what pgBackRest says: the backups, oldest first, and the versions of PostgreSQL."""
-    said = subprocess.run(
-        [*PGBACKREST, "info", "--output=json"], stdout=subprocess.PIPE, check=True
-    )
-    # With another key, its reason quotes what it read: bytes that are no text.
-    told = json.loads(said.stdout.decode(errors="replace"), strict=False)
-    found: dict[str, Any] = next(iter(told), {"backup": [], "db": []})
-    if found.get("status", {}).get("code") == UNREADABLE:
-        reason = found["repo"][0]["status"]["message"]
-        raise OSError(OTHER_KEY if reason.startswith(GARBLED) else f"pgBackRest : {reason}")
+    """Return the backups of every stanza, oldest first, and the versions of PostgreSQL.
+
+    Each stanza numbers its versions from 1: ``stanzas`` gives what is added to its numbers to make
+    one sequence. ``locked`` lists the other stanzas than the current one that do not open.
+    """
+    current = stanzas.current()
+    found: dict[str, Any] = {"backup": [], "db": [], "stanzas": {}, "locked": []}
+    for name in sorted({*stanzas.having(), current}):
+        if name > current and not any(stanzas.archive(name).glob("*/*/*")):
+            continue  # a rotation has prepared it, and nothing was written to it
+        try:
+            own = stanzas.info(name)
+        except OSError:
+            if name == current:
+                raise
+            found["locked"].append(name)
+            continue
+        if own["db"]:
+            _append(found, name, own)
+    found["backup"].sort(key=lambda backup: backup["label"].rpartition("_")[2])
     return found
+
+
+def _append(found: dict[str, Any], name: str, own: dict[str, Any]) -> None:
+    offset = 0
+    for last in found["db"][-1:]:
+        shared = (one["id"] for one in own["db"] if stanzas.same_database(one, last))
+        offset = last["id"] - next(shared, 0)
+    for row in (*own["db"], *(backup["database"] for backup in own["backup"])):
+        row["id"] += offset
+    found["stanzas"][name] = offset
+    found["db"] += own["db"]
+    found["backup"] += [backup | {"stanza": name} for backup in own["backup"]]
 
 
 def transferred(group: int) -> int:
@@ -89,7 +101,7 @@ def processes() -> str:
 
 def copied(command: str) -> dict[str, int]:
     """Return the bytes that a backup or a restore has done, and their total, from its lock."""
-    found = next(map(stored, LOCKS.glob(f"main-{command}*.lock")), {})
+    found = next(map(stored, LOCKS.glob(f"main*-{command}*.lock")), {})
     return {"done": found.get("szCplt", 0), "total": found.get("sz", 0)}
 
 
@@ -103,34 +115,42 @@ def stored(path: Path) -> dict[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def trees(backups: Iterable[tuple[int, str, float]] = ()) -> dict[int, Tree]:
-    """Return the timelines of each version; a backup is its version, last segment and date."""
-    histories, segments, saved = _histories(), wal_index.ranges(ARCHIVE), [*backups]
+def trees(
+    offsets: Mapping[str, int], backups: Iterable[tuple[int, str, float]] = ()
+) -> dict[int, Tree]:
+    """Return the timelines of each version, over the ``stanzas`` of `info`.
+
+    A backup is its version, last segment and date.
+    """
+    segments = wal_index.ranges({stanzas.archive(name): n for name, n in offsets.items()})
+    histories, saved, records = _histories(offsets), [*backups], [*arrived(offsets, "*/*.leader")]
     versions = {*histories, *(one.version for one in segments), *(one[0] for one in saved)}
     return {
         version: Tree(
             histories.get(version, {}),
             [one for one in segments if one.version == version],
-            timelines.records(path.name for path in ARCHIVE.glob(f"*-{version}/*.leader")),
+            timelines.records({path.name for own, path, _ in records if own == version}),
             [(int(wal[:8], 16), at) for own, wal, at in saved if own == version],
         )
         for version in versions
     }
 
 
-def _histories() -> dict[int, dict[int, Timeline]]:
+def _histories(offsets: Mapping[str, int]) -> dict[int, dict[int, Timeline]]:
     found: dict[int, dict[int, Timeline]] = {}
     cached, told = stored(HISTORIES), {}
-    for path, at in (row for row in arrived("*/*.history") if HISTORY.fullmatch(row[0].name)):
-        name = str(path.relative_to(ARCHIVE))
-        if (key := f"{name} {at}") in cached:
+    for version, path, at in arrived(offsets, "*/*.history"):
+        if not HISTORY.fullmatch(path.name):
+            continue
+        if (key := f"{path.parent.name}/{path.name} {at}") in cached:
             told[key] = cached[key]
-        elif (text := history(name)) is not None:
+        elif (text := history(path)) is not None:
             chosen = RESTORED.search(text.rstrip().rpartition("\n")[2])
             told[key] = [[*timelines.forks(text).items()], bool(chosen)]
         ends, restored = told.get(key, ((), False))
-        of_version = found.setdefault(wal_index.version(path.parent.name), {})
-        of_version[int(path.stem, 16)] = Timeline(dict(ends), at, restored)
+        of_version, timeline = found.setdefault(version, {}), int(path.stem, 16)
+        if timeline not in of_version or not of_version[timeline].ends:
+            of_version[timeline] = Timeline(dict(ends), at, restored)
     if told.keys() != cached.keys():
         with contextlib.suppress(OSError):  # a restore only reads the repository
             replace(HISTORIES, json.dumps(told))
@@ -157,23 +177,30 @@ def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
     return ours
 
 
-def arrived(pattern: str) -> Iterator[tuple[Path, float]]:
-    """Yield files of the archive and when each came.
+def arrived(offsets: Mapping[str, int], pattern: str) -> Iterator[tuple[int, Path, float]]:
+    """Yield files of these stanzas' archives, each with its version and when it came.
 
     pgBackRest removes old ones meanwhile; a stolen PostgreSQL may leave links to nowhere.
     """
-    for path in ARCHIVE.glob(pattern):
-        with contextlib.suppress(OSError):
-            yield path, path.stat().st_mtime
+    for name, offset in offsets.items():
+        for path in (archive := stanzas.archive(name)).glob(pattern):
+            version = wal_index.version(path.relative_to(archive).parts[0])
+            with contextlib.suppress(OSError):
+                yield version and version + offset, path, path.stat().st_mtime
 
 
-def history(name: str) -> str | None:
+def read_command(path: Path) -> list[str]:
+    """Return the command that prints a file of the repository, decrypted."""
+    inner = path.relative_to(stanzas.ROOT)
+    return [*stanzas.command(inner.parts[1]), "repo-get", str(inner)]
+
+
+def history(path: Path) -> str | None:
     """Return a history file; None when it cannot be read: a stolen PostgreSQL may have sent it."""
-    if not (ARCHIVE / name).is_file() or (ARCHIVE / name).stat().st_size > HISTORY_BYTES:
+    if not path.is_file() or path.stat().st_size > HISTORY_BYTES:
         return None
-    file = f"{ARCHIVE.relative_to(ARCHIVE.parents[1])}/{name}"
     # No error of ours: one bad file must not end what takes the backups.
-    said = subprocess.run([*PGBACKREST, "repo-get", file], stdout=subprocess.PIPE, check=False)
+    said = subprocess.run(read_command(path), stdout=subprocess.PIPE, check=False)
     return None if said.returncode else said.stdout.decode(errors="replace")
 
 
@@ -199,16 +226,17 @@ def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
 def state(leader: int = 0) -> dict[str, Any]:
     """Return what `invoke status` and `invoke backup.list` show; ``leader`` as for `choose`."""
     known = info()
+    offsets = known["stanzas"]
     saved = [
         (one["database"]["id"], one["archive"]["stop"], one["timestamp"]["stop"])
         for one in known["backup"]
     ]
-    current, forest = known["db"][-1]["id"] if known["db"] else 0, trees(saved)
+    current, forest = known["db"][-1]["id"] if known["db"] else 0, trees(offsets, saved)
     branches, found, returned = followed(forest, {current: leader})
     holes = [*gaps(found, returned)]
     if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
         time.sleep(IN_FLIGHT_SECONDS)
-        again = gaps(followed(trees(saved), {current: leader}).segments, returned)
+        again = gaps(followed(trees(offsets, saved), {current: leader}).segments, returned)
         holes = [gap for gap in again if gap["last"] < holes[-1]["next"]]
     versions = {one["id"]: one["version"] for one in known["db"]}
     rows = [_row(backup, versions, returned) for backup in known["backup"]]
@@ -217,9 +245,9 @@ def state(leader: int = 0) -> dict[str, Any]:
         row["abandoned"] = not any(branch.holds(*end) for branch in branches[row["database"]])
     verified = stored(VERIFIED)
     damaged = verified.get("backups", {}) | stored(CHECKED).get("backups", {})
-    unreadable = [found for name in verified.get("wal", ()) for found in arrived(name)]
-    for path, at in unreadable:
-        where = place(number(path.name), at, returned, wal_index.version(path.parents[1].name))
+    unreadable = [found for name in verified.get("wal", ()) for found in arrived(offsets, name)]
+    for version, path, at in unreadable:
+        where = place(number(path.name), at, returned, version)
         gap = {"last": where - 1, "next": where + 1, "since": at, "until": at}
         holes.append(gap | {"segment": path.name[:24]})
     return {
@@ -236,9 +264,19 @@ def state(leader: int = 0) -> dict[str, Any]:
         "drill": json.loads(DRILL.read_text()) if DRILL.exists() else None,
         "verified": verified.get("date"),
         "unexplained": verified.get("unexplained", False),
-        "damaged_wal": [path.name[:24] for path, _ in unreadable],
+        "damaged_wal": [path.name[:24] for _, path, _ in unreadable],
+        "stanza": stanzas.current(),
+        "stanzas": offsets,
+        "locked": {name: _last_arrival(name) for name in known["locked"]},
+        "rotating": stanzas.having(stanzas.ROTATING),
+        "expired": stanzas.expired(),
         "copies": {kind: _copy(stored(COPIES / f"{kind}.json")) for kind in ("sftp", "s3")},
     }
+
+
+def _last_arrival(name: str) -> float:
+    """Return when a stanza last received WAL, which needs no key."""
+    return max((one.until for one in wal_index.ranges({stanzas.archive(name): 0})), default=0)
 
 
 def _described(tree: Tree, leader: int) -> dict[str, Any]:
@@ -276,6 +314,7 @@ def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]
     database = backup["database"]["id"]
     return {
         "label": backup["label"],
+        "stanza": backup["stanza"],
         "type": backup["type"],
         "start": backup["timestamp"]["start"],
         "stop": stop,

@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterable, Iterator
 from subprocess import PIPE, STDOUT
 from typing import Any
 
+from backup import stanzas
 from backup.archives import (
-    ARCHIVE,
-    BACKUPS,
     CHECKED,
-    PGBACKREST,
     VERIFIED,
     info,
     processes,
+    read_command,
     replace,
+    stored,
     transferred,
 )
 
@@ -49,13 +49,14 @@ def expected(manifest: Iterable[str]) -> Iterator[tuple[str, int]]:
 
 def missing(label: str) -> str | None:
     """Return, in French, the first file that a backup lacks; only its manifest is read."""
-    argv = [*PGBACKREST, "repo-get", f"backup/main/{label}/backup.manifest"]
+    folder = stanzas.backups(stanzas.of_backup(label)) / label
+    argv = read_command(folder / "backup.manifest")
     with subprocess.Popen(
         argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, errors="replace"
     ) as manifest:
         try:
             for name, size in expected(manifest.stdout or ()):
-                path = BACKUPS / label / name
+                path = folder / name
                 if not path.is_file():
                     return f"{name} manque"
                 if path.stat().st_size < size:
@@ -72,14 +73,32 @@ def check() -> None:
     replace(CHECKED, json.dumps({"date": time.time(), "backups": found}))
 
 
-def verify(tell: Callable[..., None]) -> None:
-    """Have pgBackRest read every backup and every segment, and record what is wrong."""
+def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
+    """Have pgBackRest read every backup and every segment, and record what is wrong.
+
+    With ``only_current``, the former stanzas keep the result of the last complete verification.
+    """
     tell(phase="verify")
     check()
+    names = [] if only_current else [*info()["stanzas"]]
+    found = [_verify(name, tell) for name in names or [stanzas.current()]]
+    before = stored(VERIFIED) if only_current else {"date": time.time()}
+    found.append(before)
+    record = {
+        "date": before.get("date"),
+        "backups": {label: why for one in found for label, why in one.get("backups", {}).items()},
+        "wal": sorted({segment for one in found for segment in one.get("wal", ())}),
+        "unexplained": any(one.get("unexplained") for one in found),
+    }
+    replace(VERIFIED, json.dumps(record))
+
+
+def _verify(name: str, tell: Callable[..., None]) -> dict[str, Any]:
+    folders = stanzas.archive(name), stanzas.backups(name)
     options = ("--output=text", "--verbose", "--log-level-console=info", processes())
     # It fails for a file that expires meanwhile, and still gives the total.
-    sizes = subprocess.run(["du", "-sbc", ARCHIVE, BACKUPS], capture_output=True, check=False)
-    total, argv = int(sizes.stdout.split()[-2]), [*PGBACKREST, *options, "verify"]
+    sizes = subprocess.run(["du", "-sbc", *folders], capture_output=True, check=False)
+    total, argv = int(sizes.stdout.split()[-2]), [*stanzas.command(name), *options, "verify"]
     with subprocess.Popen(argv, stdout=PIPE, stderr=STDOUT, process_group=0) as work:
         while True:
             try:
@@ -89,7 +108,7 @@ def verify(tell: Callable[..., None]) -> None:
                 tell(phase="verify", done=min(transferred(work.pid), total), total=total)
     if work.returncode or not STATUS.search(said):
         raise OSError(said)
-    replace(VERIFIED, json.dumps({"date": time.time(), **findings(said)}))
+    return findings(said)
 
 
 def findings(said: str) -> dict[str, Any]:

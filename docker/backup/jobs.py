@@ -19,14 +19,15 @@ from typing import IO, Any
 from backup import integrity, retention, take
 from backup.archives import replace
 
-VERIFY = "verify"
+# The second only reads the stanza of the current key.
+VERIFY, VERIFY_CURRENT = "verify", "verify-current"
 LOOK_SECONDS = 0.1
 ERROR_LETTERS = 4000
 
 
 def _file(kind: str) -> Path:
     """Return where progress is written: one backup at a time, and one verification beside it."""
-    return Path(tempfile.gettempdir()) / (VERIFY if kind == VERIFY else "backup")
+    return Path(tempfile.gettempdir()) / (VERIFY if kind.startswith(VERIFY) else "backup")
 
 
 def _lock(kind: str) -> IO[str] | None:
@@ -80,7 +81,10 @@ def run(kind: str) -> None:
         replace(_file(kind), json.dumps({"kind": kind, "at": time.time(), **progress}))
 
     try:
-        integrity.verify(tell) if kind == VERIFY else take.backup(kind, tell)
+        if kind.startswith(VERIFY):
+            integrity.verify(tell, only_current=kind == VERIFY_CURRENT)
+        else:
+            take.backup(kind, tell)
     except (OSError, subprocess.SubprocessError) as error:
         tell(error=str(error)[-ERROR_LETTERS:] or "aucune explication")
     else:

@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from backup import integrity, jobs, retention, take
-from backup.archives import ARCHIVE, BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
+from backup import integrity, jobs, retention, stanzas, take
+from backup.archives import BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
 # The metrics exporter reads this file under an account that cannot read the backups.
@@ -78,6 +78,8 @@ def due(known: dict[str, Any], appointments: list[str], now: datetime) -> str | 
     last = rows[-1]
     if last["version"] != known["version"]:
         return None  # `invoke upgrade` takes the first backup of a version
+    if last["stanza"] < known["stanza"]:
+        return "full"  # the first one under a new key, even if `invoke rotate` was killed
     # What came after a gap can only be replayed from a backup of that time.
     late = (g["next"] > last["first"] and g["until"] > last["start"] for g in known["gaps"])
     return "incr" if any(late) or last["abandoned"] else None
@@ -216,8 +218,9 @@ def verification_due(known: dict[str, Any], appointment: str, now: datetime) -> 
 
 def look(copies: list[str]) -> dict[str, Any] | None:
     """Return the repository's state with the configured copies; None before it is initialised."""
-    if not (BACKUPS / "backup.info").exists():
+    if not stanzas.having():
         return None
+    stanzas.link(stanzas.current())  # a copy of the repository has no links
     for folder in (BACKUPS.parent, BACKUPS):  # the exporter reads MEASURES
         folder.chmod(0o755)
     jobs.make_room()
@@ -233,7 +236,7 @@ def look(copies: list[str]) -> dict[str, Any] | None:
 
 def troubles() -> dict[str, Any]:
     """Return why the last backup failed, and whether the repository is full."""
-    full = BACKUPS.exists() and ARCHIVE.exists() and retention.full()
+    full = retention.full()
     return {"failure": jobs.status("full").get("error", ""), "full": full}
 
 

@@ -15,25 +15,23 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from backup import object_lock, repository_files
+from backup import object_lock, repository_files, stanzas
 from backup.archives import COPIES, MADE, replace, stored
 from backup.object_lock import AUTHORITY, CONFIGURATION, DAY
-from backup.repository_files import REPOSITORY
+from backup.repository_files import DUMPS, REPOSITORY
 
-# A repository that lacks these files is unusable, and is not copied.
-WHOLE = tuple(REPOSITORY / part / "main" / f"{part}.info" for part in ("archive", "backup"))
 # rclone.conf names it (docs/sauvegardes.md).
 TARGET = "copie:"
 RCLONE = ["rclone", f"--config={CONFIGURATION}", "--cache-dir=/tmp", "--log-level=ERROR"]
-LISTS, DATED = "--include=/*/main/*.info*", "--format=tp"
+LISTS, DATED = "--include=/*/main*/*.info*", "--format=tp"
 # On SFTP, beside a repository's folder: uploads under way; what each pass deleted or replaced.
 INCOMING, DELETED = ".en-cours", ".supprimes"
-CONTENTS = ("--filter=- *.tmp", "--filter=+ /{archive,backup}/main/*/**", "--filter=- **")
 STAMP = re.compile(r"^(\d{8}-\d{6})/$", re.MULTILINE)
 # These are the delays after a pass, after a failed one, and while the repository is not yet ready.
 COPY_SECONDS, RETRY_SECONDS, NEW_SECONDS = 600, 60, 5
@@ -49,6 +47,17 @@ ENCRYPTED = b"Salted__"
 def stamp(moment: float) -> str:
     """Return a folder's name for a moment."""
     return f"{datetime.fromtimestamp(moment, UTC):%Y%m%d-%H%M%S}"
+
+
+def contents(stanza_names: Iterable[str]) -> list[str]:
+    """Return rclone's filters for the files of these stanzas, but for their lists."""
+    wanted = (f"+ /{one}/*/**" for one in (*repository_files.folders(stanza_names), DUMPS))
+    return [f"--filter={rule}" for rule in ("- *.tmp", *wanted, "- **")]
+
+
+def essential(root: Path, name: str) -> list[Path]:
+    """Return the lists without which a stanza is unusable."""
+    return [root / part / name / f"{part}.info" for part in ("archive", "backup")]
 
 
 def carry(*words: str) -> str:
@@ -93,6 +102,12 @@ class Pass:
     target: str
     lists: str
     contents: tuple[str, ...]
+    expired: list[str]
+
+    def _expired_lists(self) -> set[str]:
+        """Return the lists that the copy still has of the stanzas that have expired."""
+        found = names(listing(self.target, LISTS)) if self.expired else ()
+        return {name for name in found if name.split("/")[1] in self.expired}
 
     def sftp(self, keep_days: int) -> dict[str, object]:
         """Upload under another name first; move aside what is deleted or replaced."""
@@ -104,6 +119,7 @@ class Pass:
         for source, rows in ((str(REPOSITORY), ours - theirs), (self.lists, lists)):
             carry_only(names(rows), "copy", "--skip-links", source, incoming)
             carry_only(names(rows), "move", f"--backup-dir={aside}", incoming, self.target)
+        carry_only(self._expired_lists(), "move", self.target, aside)
         carry_only(names(theirs) - names(ours), "move", self.target, aside)
         carry("mkdir", incoming)
         carry("purge", incoming)
@@ -118,6 +134,7 @@ class Pass:
         quick = ("--skip-links", "--size-only", *self.contents, str(REPOSITORY), self.target)
         carry("copy", *quick)
         carry("copy", self.lists, self.target)
+        carry_only(self._expired_lists(), "delete", self.target)
         carry("sync", *quick)
         # The probe gets a new name each day, because servers limit the versions of one object.
         probe = f"{self.target}/verrou/{stamp(time.time())[:8]}"
@@ -136,13 +153,19 @@ class Pass:
 
 def copy(kind: str, keep_days: int) -> dict[str, object]:
     """Bring the copy up to date; a repository that is made anew has a folder of its own."""
+    # A stanza that has lost its lists is left as it is in the copy: only an expired one is deleted.
+    whole = [n for n in stanzas.having() if all(path.exists() for path in essential(REPOSITORY, n))]
+    if stanzas.having()[-1:] != whole[-1:]:
+        raise OSError("archive.info manque au dépôt")
+    expired = stanzas.expired()
     with tempfile.TemporaryDirectory() as lists:
         for name, content in repository_files.lists().items():
             Path(lists, name).parent.mkdir(parents=True, exist_ok=True)
             Path(lists, name).write_bytes(content)
             shutil.copystat(REPOSITORY / name, Path(lists, name))
         skipped = (f"--filter=- /{folder}/**" for folder in repository_files.unfinished())
-        work = Pass(TARGET + stamp(float(MADE.read_text())), lists, (*skipped, *CONTENTS))
+        filters = (*skipped, *contents([*whole, *expired]))
+        work = Pass(TARGET + stamp(float(MADE.read_text())), lists, filters, expired)
         return work.s3(stored(COPIES / "s3.json")) if kind == "s3" else work.sftp(keep_days)
 
 
@@ -162,15 +185,25 @@ def fetch(kind: str, name: str, at: float | None) -> None:
     with tempfile.TemporaryDirectory() as lists:
         for place in (source, *aside):
             carry("copy", "--ignore-times", LISTS, place, lists)
-        found = (lists / path.relative_to(REPOSITORY) for path in WHOLE)
-        if not all(path.exists() and path.read_bytes().startswith(ENCRYPTED) for path in found):
-            raise OSError("elle a été effacée ou altérée ; --at MOMENT la rend comme elle était")
+        wanted = contents(_fetched_stanzas(Path(lists), at))
         for place in (source, *aside):
             age = time.time() - at if at else 0
             chosen = "--checksum" if kind == "s3" else f"--min-age={max(age - 1, 0):.0f}s"
-            _download("copy", chosen, *CONTENTS, place)
+            _download("copy", chosen, *wanted, place)
         # The info files come last, so an interrupted download is not mistaken for a repository.
         carry("copy", "--ignore-times", lists, str(REPOSITORY))
+
+
+def _fetched_stanzas(lists: Path, at: float | None) -> set[str]:
+    """Return the stanzas of the downloaded lists, once those of a later time are removed."""
+    for folder in [*lists.glob("*/*")]:
+        if not stanzas.NAME.fullmatch(folder.name) or (at and folder.name > f"main-{stamp(at)}"):
+            shutil.rmtree(folder)
+    found = {folder.name for folder in lists.glob("*/*")}
+    paths = (path for name in found or [stanzas.FIRST] for path in essential(lists, name))
+    if not all(path.exists() and path.read_bytes().startswith(ENCRYPTED) for path in paths):
+        raise OSError("elle a été effacée ou altérée ; --at MOMENT la rend comme elle était")
+    return found
 
 
 def _download(*words: str) -> None:
@@ -195,7 +228,7 @@ def keep(kind: str, keep_days: int) -> None:
     """Copy every few minutes, for ever; keeper.py reads how the last pass ended."""
     told = COPIES / f"{kind}.json"
     while True:
-        if not all(path.exists() for path in (MADE, *WHOLE)):
+        if not (MADE.exists() and stanzas.having()):
             time.sleep(NEW_SECONDS)
             continue
         try:

@@ -11,30 +11,40 @@ import json
 import os
 import sys
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from backup import stanzas
 from backup.wal_index import SEGMENT, number
 
-REPOSITORY = Path("/var/lib/pgbackrest")
+REPOSITORY = stanzas.ROOT
+# The monthly and yearly archives travel with the stanzas.
+DUMPS = "backup/archives"
+
+
+def folders(names: Iterable[str]) -> list[str]:
+    """Return the two folders of each of these stanzas."""
+    return [f"{part}/{name}" for name in names for part in ("archive", "backup")]
 
 
 def lists() -> dict[str, bytes]:
     """Return the info files. A copy reads them first and writes them last, to stay consistent."""
-    found = (*REPOSITORY.glob("*/main/*.info"), *REPOSITORY.glob("*/main/*.info.copy"))
+    patterns = (f"{one}/*.info{end}" for one in folders(stanzas.having()) for end in ("", ".copy"))
+    found = (path for pattern in patterns for path in REPOSITORY.glob(pattern))
     return {str(p.relative_to(REPOSITORY)): p.read_bytes() for p in found if not p.is_symlink()}
 
 
 def unfinished() -> list[str]:
     """Return the folders of backups that are being taken, or were interrupted."""
-    folders = REPOSITORY.glob("backup/main/[0-9]*")
-    return [str(f.relative_to(REPOSITORY)) for f in folders if not (f / "backup.manifest").exists()]
+    found = REPOSITORY.glob("backup/main*/[0-9]*")
+    return [str(f.relative_to(REPOSITORY)) for f in found if not (f / "backup.manifest").exists()]
 
 
 def contents() -> Iterator[Path]:
     """Yield the files of finished backups and of the WAL archive; they never change."""
     skipped = {REPOSITORY / folder for folder in unfinished()}
-    for top in sorted({*REPOSITORY.glob("*/main/*")} - skipped):
+    parents = (REPOSITORY / one for one in (*folders(stanzas.having()), DUMPS))
+    for top in sorted({path for one in parents for path in one.glob("*")} - skipped):
         for folder, _, names in () if top.is_symlink() else os.walk(top):
             paths = (Path(folder, name) for name in sorted(names) if not name.endswith(".tmp"))
             yield from (path for path in paths if path.is_file() and not path.is_symlink())

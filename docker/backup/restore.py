@@ -23,8 +23,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from backup import restore_command
-from backup.archives import PGBACKREST, copied, processes, replace
+from backup import restore_command, stanzas
+from backup.archives import copied, processes, replace
 from backup.restore_command import END, FAILED, OUTAGE, PLAN, OutageError
 from backup.timelines import MOST_SKIPPED
 from backup.wal_index import SEGMENT_BYTES, number
@@ -133,14 +133,17 @@ class Restore:
         replace(done, json.dumps(self.plan))
 
     def _copy(self) -> None:
+        stanza, timeline = stanzas.of_backup(self.plan["label"]), self.plan["timeline"]
+        if stanza != stanzas.current():
+            timeline = "current"  # pgBackRest would look for a later history in this stanza only
         argv = [
-            *PGBACKREST,
+            *stanzas.command(stanza),
             f"--pg1-path={self.data}",
             "--archive-mode=off",
             "--delta",
             processes(),
         ]
-        argv += [f"--set={self.plan['label']}", f"--target-timeline={self.plan['timeline']}"]
+        argv += [f"--set={self.plan['label']}", f"--target-timeline={timeline}"]
         with (
             tempfile.TemporaryFile("w+", errors="replace") as output,
             subprocess.Popen([*argv, "restore"], stdout=output, stderr=output) as work,
@@ -183,7 +186,8 @@ class Restore:
     @contextlib.contextmanager
     def _replayed(self, *options: str) -> Iterator[Server]:
         command = f"{sys.executable} {restore_command.__file__} {self.folder} %f %p"
-        own = (f"--restore-command={command}", "--recovery-target-action=promote")
+        own = [f"--restore-command={command}", "--recovery-target-action=promote"]
+        own.append(f"--recovery-target-timeline={self.plan['timeline']}")
         server, first = Server(self.data, [*own, *options]), self.plan["consistent"]
         try:
             while True:

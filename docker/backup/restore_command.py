@@ -2,6 +2,7 @@
 
 PostgreSQL takes any ordinary failure for the end of the WAL. So failures are retried, and FOLDER
 is told why the replay ended: `END` past the plan's last segment, `FAILED` or `OUTAGE` before.
+Without FOLDER, it tries once to get a file for the data in the current directory.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from backup.archives import PGBACKREST
+from backup import stanzas
+from backup.archives import read_command
 from backup.wal_index import SEGMENT_BYTES, number
 
 PLAN, END, FAILED, OUTAGE = "plan.json", "end", "failed", "outage"
@@ -30,9 +32,29 @@ class OutageError(OSError):
     """The repository does not answer."""
 
 
+def _with_key() -> list[str]:
+    found = [name for name in stanzas.having() if stanzas.configuration(name).exists()]
+    return found or [stanzas.current()]
+
+
 def _answers() -> bool:
-    argv = [*PGBACKREST, "repo-get", "archive/main/archive.info"]
+    argv = read_command(stanzas.archive(_with_key()[-1]) / "archive.info")
     return subprocess.run(argv, capture_output=True, check=False).returncode == 0
+
+
+def get(name: str, place: Path) -> int:
+    """Get a file from the stanza that has it, and return pgBackRest's exit code."""
+    if (names := _with_key())[1:]:
+        folder = Path("PG_VERSION").read_text().strip() + "-*"
+        file = name if name.endswith(".history") else f"{name[:16]}/{name}-*"
+        # If none has the file, one that knows this version says whether it is really absent.
+        for pattern in (folder, f"{folder}/{file}"):
+            names = [one for one in names if any(stanzas.archive(one).glob(pattern))] or names[-1:]
+    for one in names:
+        argv = [*stanzas.command(one), f"--pg1-path={Path.cwd()}", "archive-get", name, str(place)]
+        if (code := subprocess.run(argv, stdout=sys.stderr, check=False).returncode) == FOUND:
+            break
+    return code
 
 
 def patiently(read: Callable[[], T]) -> T:
@@ -58,8 +80,7 @@ def fetch(folder: Path, name: str, place: Path) -> int:
     history = name.endswith(".history")
 
     def read() -> int:
-        argv = [*PGBACKREST, f"--pg1-path={Path.cwd()}", "archive-get", name, str(place)]
-        code = subprocess.run(argv, stdout=sys.stderr, check=False).returncode
+        code = get(name, place)
         # An absent history file is how PostgreSQL finds a free timeline.
         if history and code in (FOUND, ABSENT):
             return code
@@ -94,4 +115,5 @@ def main(folder: Path, name: str, place: Path) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1]), sys.argv[2], Path(sys.argv[3])))
+    *told, wanted, target = sys.argv[1:]
+    sys.exit(main(Path(*told), wanted, Path(target)) if told else get(wanted, Path(target)))

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from backup import archives, integrity, timelines, wal_index
+from backup import archives, integrity, stanzas, timelines, wal_index
 from backup.restore import RestoreError
 from backup.timelines import Branch, Choice, Tree
 
@@ -26,6 +26,10 @@ COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
 SOUGHT_SEGMENTS = 64
 # A segment may arrive this long after the next one: the replay waits for it.
 IN_FLIGHT_SECONDS = 20
+NO_KEY = (
+    "le dépôt {} ne s'ouvre avec aucune clé de .env, qui date sans doute d'avant « invoke rotate "
+    "--backup-key » : prenez un coffre plus récent, ou faites « git pull »"
+)
 
 
 def plan(
@@ -43,9 +47,11 @@ def plan(
     """
     before = [b for b in known["backups"] if target is None or b["stop"] <= target]
     if not before:
-        raise RestoreError("aucune sauvegarde : « invoke backup » en prend une")
+        empty = "aucune sauvegarde : « invoke backup » en prend une"
+        raise RestoreError(NO_KEY.format(max(known["locked"])) if known["locked"] else empty)
     version = before[-1]["database"]
-    tree = archives.trees((b["database"], b["wal"], b["stop"]) for b in known["backups"])[version]
+    saved = ((b["database"], b["wal"], b["stop"]) for b in known["backups"])
+    tree = archives.trees(known["stanzas"], saved)[version]
     choice = _choice(tree, target, leader if version == known.get("database") else 0, timeline)
     branch = choice.branch
     # Without its history, a timeline is out of reach; the moments before it are not.
@@ -59,7 +65,10 @@ def plan(
     found = _best(usable if fallback else usable[-1:], partial(_from, known, tree, branch, target))
     if not found:
         raise RestoreError(f"aucune sauvegarde ne mène à la timeline {branch.tip}")
-    return found | {"target": target, "free": choice.free}
+    # The timelines of a stanza that does not open keep their numbers.
+    locked = archives.arrived(dict.fromkeys(known["locked"], 0), f"{found['version']}-*/*.history")
+    taken = (int(path.stem, 16) for _, path, _ in locked if timelines.HISTORY.fullmatch(path.name))
+    return found | {"target": target, "free": max(choice.free, 1 + max(taken, default=0))}
 
 
 def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Choice:
@@ -125,11 +134,16 @@ def _from(
     restored = timelines.restores(tree, branch.tip).items()
     # Otherwise a gap may be in what a restore gave up: the replay decides.
     if not any(branch.holds(began, 0) and at > backup["stop"] for began, at in restored):
-        _refuse_gap(known["gaps"], backup, branch, target)
+        _refuse_gap(known, backup, branch, target)
+    for name, until in known["locked"].items():
+        if until > (known["archived"] or 0):
+            _refuse_past(known, backup, branch, last, target, NO_KEY.format(name))
+            if target is None:
+                raise RestoreError(NO_KEY.format(name))
     if target is not None and target <= (known["archived"] or 0):
         end = wal_index.name(timeline, last)
         reason = f"aucun commit lisible ne suit ce moment, jusqu'au dernier segment ({end})"
-        _refuse_past(backup, branch, last, target, reason)
+        _refuse_past(known, backup, branch, last, target, reason)
     return {
         **{name: backup[name] for name in ("label", "stop", "size", "version")},
         "damaged_pages": backup["error"],
@@ -141,54 +155,64 @@ def _from(
 
 
 def _refuse_gap(
-    gaps: list[dict[str, Any]], backup: dict[str, Any], branch: Branch, target: float | None
+    known: dict[str, Any], backup: dict[str, Any], branch: Branch, target: float | None
 ) -> None:
     """Raise RestoreError, before hours of work, for a gap between a backup and the target."""
     epoch = backup["last"] // archives.RETURN
-    ahead = (g for g in gaps if g["segment"] and g["next"] > backup["last"] + 1)
+    ahead = (g for g in known["gaps"] if g["segment"] and g["next"] > backup["last"] + 1)
     gap = next((g for g in ahead if g["last"] // archives.RETURN == epoch), None)
     if gap is None or int(gap["segment"][:8], 16) > branch.tip:
         return
     if time.time() - gap["until"] < IN_FLIGHT_SECONDS:
         return
     reason = f"le segment de WAL {gap['segment']} manque au dépôt, ou est illisible"
-    _refuse_past(backup, branch, gap["last"] % archives.RETURN, target, reason)
+    _refuse_past(known, backup, branch, gap["last"] % archives.RETURN, target, reason)
 
 
 def _refuse_past(
-    backup: dict[str, Any], branch: Branch, last: int, target: float | None, reason: str
+    known: dict[str, Any],
+    backup: dict[str, Any],
+    branch: Branch,
+    last: int,
+    target: float | None,
+    reason: str,
 ) -> None:
     """Raise RestoreError when the target is past the last commit up to a segment."""
     segments = range(last, wal_index.number(backup["wal"]), -1)
-    commits = (_last_commit(backup, branch, one) for one in segments[:SOUGHT_SEGMENTS])
+    commits = (_last_commit(known, backup, branch, one) for one in segments[:SOUGHT_SEGMENTS])
     commit = next(filter(None, commits), 0)
     reached = max(commit, backup["stop"])
     if (commit or len(segments) <= SOUGHT_SEGMENTS) and (target is None or target > reached):
         raise RestoreError(reason, reached)
 
 
-def _last_commit(backup: dict[str, Any], branch: Branch, segment: int) -> float | None:
+def _last_commit(
+    known: dict[str, Any], backup: dict[str, Any], branch: Branch, segment: int
+) -> float | None:
     """Return when the last transaction of a segment was committed."""
-    folder = archives.ARCHIVE / f"{backup['version']}-{backup['database']}"
     name = wal_index.name(branch.timeline_of(segment), segment)
-    file = next(folder.glob(f"{name[:16]}/{name}-*.zst"), None)
+    found = archives.arrived(known["stanzas"], f"{backup['version']}-*/{name[:16]}/{name}-*.zst")
+    file = next((path for version, path, _ in found if version == backup["database"]), None)
     if file is None:
         return None
-    get = [*archives.PGBACKREST, "repo-get", str(file.relative_to(archives.ARCHIVE.parents[1]))]
+    get = archives.read_command(file)
     with tempfile.TemporaryDirectory() as scratch:
         wal = str(Path(scratch, file.name[:24]))
         packed = subprocess.run(get, capture_output=True, check=False).stdout
         subprocess.run(["zstd", "-dqo", wal], input=packed, capture_output=True, check=False)
         dump = [f"/usr/lib/postgresql/{backup['version']}/bin/pg_waldump", "-rTransaction", wal]
         said = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
-    found = COMMIT.findall(said.decode(errors="replace"))
-    return datetime.fromisoformat(f"{found[-1]}Z").timestamp() if found else None
+    commits = COMMIT.findall(said.decode(errors="replace"))
+    return datetime.fromisoformat(f"{commits[-1]}Z").timestamp() if commits else None
 
 
 def main(options: dict[str, Any]) -> None:
     """Print the state, with the plan or why there is none."""
     try:
         known = archives.state(options.get("timeline") or options.get("leader", 0))
+    except stanzas.OtherKeyError as error:
+        print(json.dumps({"other_key": str(error)}))
+        return
     except OSError as error:
         sys.exit(str(error))
     try:

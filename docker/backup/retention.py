@@ -9,8 +9,8 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from backup import repository_files
-from backup.archives import ARCHIVE, BACKUPS, CONFIGURATION, PGBACKREST, state
+from backup import repository_files, stanzas
+from backup.archives import state
 
 DAY_SECONDS = 86400
 FULL_BYTES = 256 * 2**20
@@ -31,34 +31,51 @@ def expired(backups: Sequence[dict[str, Any]], since: float) -> int:
 
 def full() -> bool:
     """Tell whether a disk of the repository has no room left."""
-    return any(shutil.disk_usage(folder).free < FULL_BYTES for folder in (ARCHIVE, BACKUPS))
+    disks = (stanzas.ROOT / part for part in ("archive", "backup"))
+    return any(shutil.disk_usage(disk).free < FULL_BYTES for disk in disks)
 
 
 def expire() -> None:
     """Delete what is beyond BACKUP_KEEP; no backup may be under way."""
     settings = configparser.ConfigParser(interpolation=None)
-    settings.read(CONFIGURATION)
-    days, backups = settings.getint("global", "repo1-retention-full"), state()["backups"]
-    count = expired(backups, time.time() - days * DAY_SECONDS)
+    settings.read(stanzas.CONFIGURATION)
+    days, known = settings.getint("global", "repo1-retention-full"), state()
+    count = expired(known["backups"], time.time() - days * DAY_SECONDS)
+    old, kept = known["backups"][:count], known["backups"][count:]
     if full():
         # pgBackRest writes its list before it deletes anything.
-        listed = {backup["label"] for backup in backups}
-        partial = {folder.rpartition("/")[2] for folder in repository_files.unfinished()} - listed
-        for label in (*partial, *(backup["label"] for backup in reversed(backups[:count]))):
-            shutil.rmtree(BACKUPS / label, ignore_errors=True)
-    if count:
-        kept = sum(backup["type"] == "full" for backup in backups[count:])
-        _expire(kept)
+        listed = [f"backup/{one['stanza']}/{one['label']}" for one in known["backups"]]
+        partial = {*repository_files.unfinished()} - {*listed}
+        for folder in (*partial, *reversed(listed[:count])):
+            shutil.rmtree(stanzas.ROOT / folder, ignore_errors=True)
+    # A stanza after that of the oldest kept backup holds its WAL, even without a backup of its own.
+    needed = min([known["stanza"], *(one["stanza"] for one in kept)])
+    for name in (name for name in known["stanzas"] if old and name < needed):
+        (stanzas.backups(name) / "backup.info").replace(stanzas.backups(name) / stanzas.EXPIRED)
+    for name in stanzas.expired():
+        _erase(name)
+    # In any other stanza, pgBackRest would delete the WAL that precedes its first backup.
+    if old and (name := kept[0]["stanza"]) in (one["stanza"] for one in old):
+        _expire(name, sum((one["stanza"], one["type"]) == (name, "full") for one in kept))
+
+
+def _erase(name: str) -> None:
+    """Delete what is left of an expired stanza, but for its marker and the repository's state."""
+    folder = stanzas.backups(name)
+    (folder / stanzas.EXPIRED).write_bytes(b"")
+    (folder / "backup.info.copy").unlink(missing_ok=True)
+    for path in (stanzas.archive(name), *folder.glob("[0-9]*"), folder / "backup.history"):
+        shutil.rmtree(path, ignore_errors=True)
 
 
 def forget(label: str) -> None:
     """Delete one backup, and those that depend on it."""
-    _expire(1 + len(state()["backups"]), f"--set={label}")
+    _expire(stanzas.of_backup(label), 1 + len(state()["backups"]), f"--set={label}")
 
 
-def _expire(kept: int, *options: str) -> None:
+def _expire(name: str, kept: int, *options: str) -> None:
     rule = ("--repo1-retention-full-type=count", f"--repo1-retention-full={kept}")
-    argv = [*PGBACKREST, *rule, *options, "expire"]
+    argv = [*stanzas.command(name), *rule, *options, "expire"]
     done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode:
         raise OSError(done.stdout + done.stderr)

@@ -15,13 +15,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from backup import integrity, retention, wal_index
+from backup import integrity, retention, stanzas, wal_index
 from backup.archives import (
-    ARCHIVE,
-    CONFIGURATION,
     PAGES,
-    PGBACKREST,
     copied,
+    info,
     processes,
     replace,
     state,
@@ -54,7 +52,7 @@ class AttemptError(OSError):
 def hosts() -> list[str]:
     """Return the PostgreSQL nodes, the nearest first."""
     settings = configparser.ConfigParser(interpolation=None)
-    settings.read(CONFIGURATION)
+    settings.read(stanzas.CONFIGURATION)
     return [value for key, value in settings["main"].items() if re.fullmatch(r"pg\d+-host", key)]
 
 
@@ -76,7 +74,7 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
             retention.expire()
         integrity.check()
         try:
-            log = _attempt([f"--type={_kind(kind)}", *options], tell)
+            log = _attempt([f"--type={_kind(kind)}", *_annotation(), *options], tell)
         except AttemptError as error:
             failure = error
             continue
@@ -89,6 +87,14 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
     if failure:
         raise failure
     retention.expire()
+
+
+def _annotation() -> list[str]:
+    """Tell the nodes which WAL the backups of former keys need (docker/monitor/repository.py)."""
+    known, current = info(), stanzas.current()
+    former = (one for one in known["backup"] if one["stanza"] != current)
+    starts = [b["archive"]["start"] for b in former if b["database"]["id"] == known["db"][-1]["id"]]
+    return [f"--annotation=oldest-wal={min(starts)}"] if starts else []
 
 
 def _judged(log: str) -> dict[str, Any]:
@@ -119,7 +125,13 @@ def _kind(wanted: str) -> str:
 
 def _attempt(options: list[str], tell: Callable[..., None]) -> str:
     """Run one supervised backup and return pgBackRest's log."""
-    argv = [*PGBACKREST, *OPTIONS, processes(), *options, "backup"]
+    argv = [
+        *stanzas.command_with_nodes(stanzas.current()),
+        *OPTIONS,
+        processes(),
+        *options,
+        "backup",
+    ]
     with tempfile.NamedTemporaryFile() as output:
         log = Path(output.name)
         with subprocess.Popen(argv, stdout=output, stderr=output, process_group=0) as work:
@@ -170,7 +182,7 @@ def refuse_stalled(step: str, seconds: float, *, failover: bool) -> None:
 
 
 def _timelines() -> set[Path]:
-    return {*ARCHIVE.glob("*/*.history")}
+    return {*stanzas.archive(stanzas.current()).glob("*/*.history")}
 
 
 def _position(step: str, pid: int) -> object:
@@ -180,6 +192,6 @@ def _position(step: str, pid: int) -> object:
     activity = transferred(pid) // ACTIVITY_BYTES, copied("backup")
     if step.startswith("check archive") and (awaited := SEGMENT.search(step)):
         last = wal_index.number(awaited[0])
-        found = wal_index.ranges(ARCHIVE)
+        found = wal_index.ranges({stanzas.archive(stanzas.current()): 0})
         return activity, sum(max(0, min(one.last, last) - one.first + 1) for one in found)
     return activity

@@ -11,7 +11,7 @@ import os
 import re
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -53,10 +53,23 @@ def version(folder: str) -> int:
     return int(found[1]) if found else 0
 
 
-def ranges(archive: Path) -> list[Range]:
-    """Return all that the archive holds."""
+def ranges(archives: Mapping[Path, int]) -> list[Range]:
+    """Return all that the archives hold; each comes with what is added to its versions.
+
+    A segment that a replica has sent again after a key rotation counts in the first archive only.
+    """
+    found: list[Range] = []
+    for archive, offset in archives.items():
+        earlier = [one._replace(version=one.version - offset) for one in found]
+        own = _ranges(archive, earlier)
+        found += [one._replace(version=one.version and one.version + offset) for one in own]
+    return found
+
+
+def _ranges(archive: Path, earlier: list[Range]) -> list[Range]:
+    cache = CACHE.with_stem(f"{CACHE.stem}-{archive.name}-{bool(earlier):d}")
     try:
-        cached = json.loads(CACHE.read_bytes())
+        cached = json.loads(cache.read_bytes())
     except (OSError, ValueError):
         cached = {}
     settled: dict[str, Any] = {}
@@ -67,14 +80,14 @@ def ranges(archive: Path) -> list[Range]:
                 changed = folder.stat().st_mtime
                 seen, rows = cached.get(folder.path, (None, []))
                 if seen != changed:
-                    rows = [*_listed(Path(folder.path), version(parent.name))]
+                    rows = [*_listed(Path(folder.path), version(parent.name), earlier)]
                 if changed < time.time() - SETTLED_SECONDS:
                     settled[folder.path] = [changed, rows]
                 found += map(Range._make, rows)
     if settled != cached:
-        new = CACHE.with_suffix(f".{os.getpid()}")
+        new = cache.with_suffix(f".{os.getpid()}")
         new.write_text(json.dumps(settled))
-        new.replace(CACHE)
+        new.replace(cache)
     return found
 
 
@@ -86,14 +99,20 @@ def _folders(path: str) -> list[os.DirEntry[str]]:
         return []
 
 
-def _listed(folder: Path, of_version: int) -> Iterator[Range]:
+def _listed(folder: Path, of_version: int, earlier: list[Range]) -> Iterator[Range]:
     with os.scandir(folder) as entries:
         files = {
             (int(entry.name[:8], 16), number(entry.name)): entry
             for entry in entries
             if SEGMENT.fullmatch(entry.name) and entry.is_file(follow_symlinks=False)
         }
-    ranked = enumerate(sorted(files))
+    known = {
+        (one.timeline, segment)
+        for one in earlier
+        if one.version == of_version and name(one.timeline, one.first).startswith(folder.name)
+        for segment in range(one.first, one.last + 1)
+    }
+    ranked = enumerate(sorted(files.keys() - known))
     for (timeline, _), group in groupby(ranked, lambda row: (row[1][0], row[1][1] - row[0])):
         keys = [key for _, key in group]
         since, until = (files[key].stat().st_mtime for key in (keys[0], keys[-1]))

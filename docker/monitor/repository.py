@@ -60,8 +60,10 @@ def archived() -> Archived:
     """Return the current version's archive folder and the oldest segment that a backup needs."""
     found = _info()
     current = found["archive"][-1]
-    saved = [b["archive"]["start"] for b in found["backup"] if b["database"] == current["database"]]
-    return Archived(current["id"], min(saved, default=""))
+    saved = [one for one in found["backup"] if one["database"] == current["database"]]
+    # The annotation stands for the backups under a former key, which a node cannot see.
+    starts = (one.get("annotation", {}).get("oldest-wal", one["archive"]["start"]) for one in saved)
+    return Archived(current["id"], min(starts, default=""))
 
 
 def push(file: Path) -> None:

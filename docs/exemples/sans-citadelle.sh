@@ -6,7 +6,9 @@ set -eu
 export PGDATA="$2" PGBACKREST_REPO1_PATH="$1" PGBACKREST_REPO1_CIPHER_TYPE=aes-256-cbc
 PGBACKREST_REPO1_CIPHER_PASS=$(cat)
 export PGBACKREST_REPO1_CIPHER_PASS
-pgbackrest --stanza=main --pg1-path="$PGDATA" --log-level-file=off \
+# Chaque clé a sa stanza : c'est le dossier qui contient la sauvegarde.
+stanza=$(basename "$(dirname "$1"/backup/main*/"$3")")
+pgbackrest --stanza="$stanza" --pg1-path="$PGDATA" --log-level-file=off \
   --set="$3" --target-timeline="$4" restore
 # Les réglages sauvegardés nomment les fichiers et le module de Citadelle. Avec ceux-ci, seul le
 # compte qui lance ce script entre, une fois le rejeu fini.

@@ -101,6 +101,7 @@ VALUES = {
     "BACKUP_DRILL": "le lundi à 5 h",
     "BACKUP_VERIFY": "le samedi à 5 h",
     "BACKUP_KEEP": "4 semaines",
+    "BACKUP_OTHER_KEYS": "",
     "BACKUP_ARCHIVE_SECONDS": "60",
     "BACKUP_MIN_FREE_MB": "0",
     "BACKUP_QUEUE_MB": "1024",

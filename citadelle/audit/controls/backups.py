@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import (
@@ -13,9 +14,12 @@ from citadelle.audit.reads import (
     parameters,
     parameters_command,
 )
-from citadelle.backup import backups, repository
+from citadelle.backup import backups, keys, repository
 from citadelle.clients import pgbackrest
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing import backup_keys
+
+KEY_DAYS = 730
 
 
 def _archiving(cluster: Cluster) -> Finding:
@@ -47,6 +51,18 @@ def _restore_drill(cluster: Cluster) -> Finding:
     )
 
 
+def _key_age(cluster: Cluster) -> Finding:
+    found, command = repository.observe(cluster.topology), "invoke backup.list --json"
+    if found is None:
+        return conclude(["le dépôt ne dit pas quelle clé il emploie"], "", command)
+    # The first key carries no date. It is at least as old as the repository and its backups.
+    now, drawn = datetime.now(UTC), backup_keys.created(found.stanza)
+    days = (now - (drawn or min([found.since or now, *(b.start for b in found.backups)]))).days
+    age = f"la clé du dépôt {found.stanza} a {days} j{'' if drawn else ' au moins'}"
+    faults = [f"{age} : {keys.ROTATE}"] if days > KEY_DAYS else []
+    return conclude([*faults, *keys.warnings(cluster, found)], age, command)
+
+
 CONTROLS = (
     Control("SA-01", "WAL archivés en continu", ("CIS PostgreSQL 17 v1.1.0, 7.4",), _archiving),
     Control(
@@ -58,4 +74,5 @@ CONTROLS = (
     Control(
         "SA-03", "Une sauvegarde restaurée pour voir, il y a moins d'un mois", (), _restore_drill
     ),
+    Control("SA-04", "Une clé des sauvegardes de moins de deux ans", (), _key_age),
 )

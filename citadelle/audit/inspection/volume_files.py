@@ -195,7 +195,7 @@ def secret_faults(
     hits = secret_scan.search(content, canaries).hits
     allowed = held_by(container.role)
     for hit in hits:
-        if hit.name not in allowed:
+        if hit.name.split()[0] not in allowed:
             yield f"{hit.name} en clair dans {container.name}:{hit.place}"
     # The secret of an external server is only delivered while .env has that server's address.
     for name in sorted(allowed - EXTERNAL_SECRETS.keys() - {hit.name for hit in hits}):

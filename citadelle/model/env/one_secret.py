@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
+
+from dotenv import dotenv_values
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -12,8 +15,11 @@ from citadelle.model import env
 from citadelle.model.env import encrypted_values, env_file, keyring, migration, private_files
 from citadelle.model.env.env_file import Lines
 from citadelle.model.env.keyring import Form
+from citadelle.model.parsing import backup_keys
+from citadelle.model.parsing.backup_keys import CURRENT, OTHERS
+from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS
-from citadelle.model.topology.credentials import IRREPLACEABLE
+from citadelle.model.topology.credentials import IRREPLACEABLE, salted
 
 VARIABLES = (*encrypted_values.VARIABLES, encrypted_values.MIRROR)
 
@@ -88,7 +94,39 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
     values = readable | {name: value}
     if values.keys() >= {*found.values, *env_file.NO_DEFAULT}:
         env_file.parse(env_file.with_defaults(values), found.numbers)
-    env.store(home, ring, {name: value})
+    env.store(home, ring, {name: value} | _kept_backup_keys(home, readable, name, value, force))
+
+
+def _kept_backup_keys(
+    home: Home, before: Mapping[str, str], name: str, value: str, force: bool
+) -> dict[str, str]:
+    """Return what else to write so that no backup key in use is lost, or raise CitadelleError."""
+    others = backup_keys.split(Secret(before.get(OTHERS, "")))
+    if name == OTHERS:
+        new = backup_keys.split(Secret(value))
+        if lost := [n for n in others if n not in new or (new[n] != others[n] and not force)]:
+            raise CitadelleError(
+                f"{OTHERS} perdrait la clé de {lost[0]} : rien n'a été écrit. « invoke up » retire "
+                "une clé quand son dépôt a expiré ; --force ne sert qu'à en corriger une."
+            )
+    if name != CURRENT:
+        return {}
+    try:
+        old, key = (FIELDS[name].metadata["parse"](one) for one in (before.get(name, ""), value))
+    except ValueError:  # the line is being repaired
+        return {}
+    was, stanza = backup_keys.stanza(old), backup_keys.stanza(key)
+    recorded = dotenv_values(home.compose_env)
+    in_use = recorded.get(name) == salted(old.reveal(), recorded.get("CLUSTER_NAME") or "")
+    if key != old and ((in_use and stanza <= was) or others.get(stanza, key) != key):
+        raise CitadelleError(
+            f"Cette valeur effacerait une clé que le cluster emploie : rien n'a été écrit. Pour "
+            f"changer {name}, lancez « invoke rotate --backup-key ». Si ce cluster n'existe plus, "
+            "supprimez d'abord build/compose.env."
+        )
+    return (
+        backup_keys.as_variables(others | {was: old, stanza: key}, stanza) if stanza != was else {}
+    )
 
 
 def set_file(home: Home, path: Path, content: bytes) -> None:

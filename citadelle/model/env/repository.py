@@ -17,7 +17,7 @@ from citadelle.base.workspace import PGDG_KEYS, ROOT, Home
 # way. compose.yaml is left out: it has digests of files that may hold a short external password.
 SHARED_BUILD = (
     *("applique", "version-appliquee", "compose.env", "coffre.json"),
-    *("remplacement", "rotation.env", "secours.json", "version.json"),
+    *("remplacement", "rotation.env", "depart.json", "secours.json", "version.json"),
 )
 BEGIN, END = "# Début des lignes de Citadelle\n", "# Fin des lignes de Citadelle\n"
 ENCRYPTED = "# Les secrets sont chiffrés : git ne prend que les fichiers nommés ici."
@@ -100,6 +100,13 @@ def refuse_foreign(home: Home) -> None:
 def has_content(home: Home, name: str, content: bytes) -> bool:
     """Tell whether git has this very content for a file: it was pulled, committed or staged."""
     return _git(home, "cat-file", "blob", f":./{name}") == content
+
+
+def is_pushed(home: Home, text: str) -> bool:
+    """Tell whether ``.env`` has this text on a remote's branch, as git last saw that branch."""
+    refs = _git(home, "for-each-ref", "--format=%(objectname)", "refs/remotes") or b""
+    contents = (_git(home, "cat-file", "blob", f"{ref}:./.env") for ref in refs.decode().split())
+    return any(text.encode() in (content or b"") for content in contents)
 
 
 def has_history(home: Home) -> bool:

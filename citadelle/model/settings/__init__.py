@@ -12,7 +12,7 @@ from functools import cached_property
 from ipaddress import IPv4Interface, IPv4Network
 
 from citadelle.model.catalog import SESSION_STATES, Catalog, Database
-from citadelle.model.parsing import network_variables, variables
+from citadelle.model.parsing import backup_keys, network_variables, variables
 from citadelle.model.parsing.schedule import ScheduledJob
 from citadelle.model.parsing.variables import DAYS, MB, MINUTES, SECONDS, Secret
 
@@ -103,6 +103,7 @@ class Settings:
     etcd_root_password: Secret = variables.secret(bcrypt=True)
     etcd_patroni_password: Secret = variables.secret(bcrypt=True)
     backup_key: Secret = variables.secret()
+    backup_other_keys: Secret | None = backup_keys.other_keys()
 
     cert_days: int = variables.integer(2, 397, DAYS)
     cert_renew_days: int = variables.integer(1, 200, DAYS)
@@ -276,6 +277,16 @@ class Settings:
         return address if network_variables.is_host_name(address) else default
 
     @property
+    def backup_stanza(self) -> str:
+        """The stanza of BACKUP_KEY, which receives the new WAL and backups."""
+        return backup_keys.stanza(self.backup_key)
+
+    @property
+    def backup_keys(self) -> dict[str, Secret]:
+        """Every backup key, by the stanza that it opens."""
+        return backup_keys.split(self.backup_other_keys) | {self.backup_stanza: self.backup_key}
+
+    @property
     def backup_copies(self) -> dict[str, tuple[str, int]]:
         """The address and port of each server that gets a copy of the repository, by kind."""
         rows = {
@@ -292,12 +303,16 @@ class Settings:
         return tuple(row for row in rows if row[0] != variables.ALL_TABLES)
 
     def secrets(self) -> dict[str, Secret]:
-        """Return every secret by variable name; a short webhook path does not count as one."""
+        """Return every secret by variable name; a short webhook path does not count as one.
+
+        Each key of BACKUP_OTHER_KEYS stands alone, as « BACKUP_KEY de STANZA ».
+        """
+        others = backup_keys.split(self.backup_other_keys).items()
         return {
             name: secret
             for name, secret in self._secret_fields().items()
-            if len(secret.reveal()) >= variables.PASSWORD_MIN_LENGTH
-        }
+            if len(secret.reveal()) >= variables.PASSWORD_MIN_LENGTH and name != backup_keys.OTHERS
+        } | {f"{backup_keys.CURRENT} de {stanza}": key for stanza, key in others}
 
     def _secret_fields(self) -> dict[str, Secret]:
         return {

@@ -109,14 +109,25 @@ def held_by(role: Role) -> frozenset[str]:
 # These secrets cannot be changed without the old value; each has what a new one would break.
 IRREPLACEABLE = {
     "ETCD_ROOT_PASSWORD": "etcd refuserait tout",
-    "BACKUP_KEY": "le dépôt des sauvegardes ne s'ouvrirait plus",
+    "BACKUP_KEY": "le dépôt des sauvegardes ne s'ouvrirait plus (« invoke rotate --backup-key »)",
 }
 
 
-@cache
 def digest(settings: Settings, name: str) -> str:
     """Return a scrypt digest that detects a change of a secret without revealing it."""
-    secret, salt = settings.secrets()[name].reveal(), settings.cluster_name
+    return salted(settings.secrets()[name].reveal(), settings.cluster_name)
+
+
+def recorded_stanza(settings: Settings, recorded: Mapping[str, str]) -> str | None:
+    """Return the stanza of the backup key that a compose.env records, if .env has that key."""
+    keys = settings.backup_keys.items()
+    stanzas = {salted(key.reveal(), settings.cluster_name): name for name, key in keys}
+    return stanzas.get(recorded.get("BACKUP_KEY", ""))
+
+
+@cache
+def salted(secret: str, salt: str) -> str:
+    """Return the digest of a secret for the cluster named ``salt``."""
     # hashlib's scrypt is avoided because the system's OpenSSL lacks it in FIPS mode.
     return Scrypt(salt.encode(), length=16, n=2**14, r=8, p=1).derive(secret.encode()).hex()
 

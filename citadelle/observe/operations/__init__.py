@@ -197,6 +197,10 @@ def _upgrade(cluster: Cluster, *, only_between_versions: bool = False) -> Operat
 
 
 def _rotation(cluster: Cluster) -> Operation | None:
+    if cluster.home.departure.exists():
+        command = "invoke rotate --departure"
+        message = f"Le remplacement des secrets est inachevé : « {command} » le termine."
+        return Operation(Kind.ROTATION, command, message)
     if not cluster.home.rotation.exists():
         return None
     command = "invoke rotate --passwords"

@@ -85,6 +85,8 @@ def plan(
     known = repository.read(found)
     if "refusal" in found and (not to or any(one.stop <= to for one in known.backups)):
         raise CitadelleError(failure_message(found["refusal"], found.get("reached"), settings))
+    for line in backups.locked_warnings(known):
+        console.print(f"[yellow]⚠[/] {line}.")
     if to and not any(span.start <= to <= span.end + SLACK for span in known.spans()):
         repository.refuse_unreachable(known, to, settings)
     for reason in found["plan"]["skipped"]:

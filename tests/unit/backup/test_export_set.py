@@ -23,7 +23,7 @@ def test_only_a_sealed_export_of_this_key_opens(work, tmp_path):
     """By its folder or by the disk's."""
     with pytest.raises(CitadelleError, match="aucun export terminé"):
         ExportSet.opened(tmp_path, KEY)
-    work.seal(KEY, print)
+    work.seal([KEY], print)
 
     for place in (tmp_path, work.folder):
         assert [*ExportSet.opened(place, KEY).read(NAME)] == [b"abc"]
@@ -39,7 +39,7 @@ def test_what_the_disk_spoilt_is_written_again(work):
     assert ExportSet.resumed(work.folder).files == work.files
     work.path(NAME).write_bytes(b"abd")
     with pytest.raises(CitadelleError, match="abîmé"):
-        work.seal(KEY, print)
+        work.seal([KEY], print)
 
     assert ExportSet.resumed(work.folder).files == {}
 

@@ -2,11 +2,14 @@
 
 import os
 import random
+import time
 
 import pytest
-from backup import archives, integrity, restore_plan, retention, wal_index
+from backup import archives, integrity, restore_plan, retention, stanzas, wal_index
 from backup.restore import RestoreError
 
+STATE = {"archived": 0, "stanzas": {"main": 0}, "locked": {}}
+SECOND, THIRD = "main-20260101-000000", "main-20270101-000000"
 HISTORIES = {
     "17-1/00000002.history": "1\t0/3000100\tbefore 2026-12-17 10:41:00+00\n",
     "17-1/00000003.history": "1\t0/3000100\tbefore 2026\n\n2\t0/6000100\tno recovery target\n",
@@ -16,27 +19,27 @@ HISTORIES = {
 @pytest.fixture(autouse=True)
 def empty(monkeypatch, tmp_path):
     """An archive without any file."""
-    monkeypatch.setattr(archives, "ARCHIVE", tmp_path / "archive" / "main")
+    monkeypatch.setattr(stanzas, "ROOT", tmp_path)
     monkeypatch.setattr(archives, "HISTORIES", tmp_path / "histories.json")
-    monkeypatch.setattr(archives, "history", HISTORIES.get)
+    monkeypatch.setattr(archives, "history", lambda p: HISTORIES.get(f"{p.parent.name}/{p.name}"))
     monkeypatch.setattr(wal_index, "CACHE", tmp_path / "cache.json")
     monkeypatch.setattr(integrity, "missing", lambda _: None)
 
 
-def arrive(timeline, segment, at, folder="17-1"):
+def arrive(timeline, segment, at, folder="17-1", stanza="main"):
     """Archive a segment; without one, the timeline's history."""
     name = wal_index.name(timeline, segment or 0)
     file = f"{timeline:08X}.history" if segment is None else f"{name[:16]}/{name}-a.zst"
-    path = archives.ARCHIVE / folder / file
+    path = stanzas.archive(stanza) / folder / file
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch()
     os.utime(path, (at, at))
     return path
 
 
-def gaps():
+def gaps(offsets=None):
     """Return those of the archive."""
-    return [*archives.gaps(*archives.followed(archives.trees(), {})[1:])]
+    return [*archives.gaps(*archives.followed(archives.trees(offsets or STATE["stanzas"]), {})[1:])]
 
 
 @pytest.fixture
@@ -52,7 +55,7 @@ def test_gaps_are_exactly_the_missing_segments():
     dice = random.Random(28)  # noqa: S311
     files = {n: arrive(1 + n // 300, n, n) for n in range(200, 700)}
     for _ in range(5):
-        for folder in archives.ARCHIVE.glob("*/*"):
+        for folder in stanzas.archive("main").glob("*/*"):
             os.utime(folder, (0, dice.random()))
         gaps()
         for lost in dice.sample(sorted(files)[1:-1], 20):
@@ -103,7 +106,7 @@ EARLY, GIVEN_UP = backup("early", 1, 1, 100), backup("given up", 1, 5, 104)
 )
 def test_plan(archive, target, expected):
     """A moment is restored as it was lived."""
-    plan = restore_plan.plan({"archived": 0, "backups": [EARLY, GIVEN_UP], "gaps": gaps()}, target)
+    plan = restore_plan.plan({**STATE, "backups": [EARLY, GIVEN_UP], "gaps": gaps()}, target)
 
     assert (plan["label"], plan["timeline"], plan["last"]) == expected
 
@@ -111,7 +114,7 @@ def test_plan(archive, target, expected):
 def test_damaged_backup_gives_way_but_not_in_a_drill(archive):
     """And is named either way."""
     known = {
-        "archived": 0,
+        **STATE,
         "backups": [EARLY, backup("bad", 1, 2, 101, "bundle/1 manque")],
         "gaps": [],
     }
@@ -126,7 +129,7 @@ def test_damaged_pages_are_a_last_resort(archive):
     """Most of the data are better than none."""
     flawed = backup("flawed", 1, 2, 101) | {"error": True}
     for backups, expected in (([EARLY, flawed], ("early", False)), ([flawed], ("flawed", True))):
-        plan = restore_plan.plan({"archived": 0, "backups": backups, "gaps": []}, 103)
+        plan = restore_plan.plan({**STATE, "backups": backups, "gaps": []}, 103)
         assert (plan["label"], plan["damaged_pages"]) == expected
 
 
@@ -135,7 +138,7 @@ def test_branches_of_an_earlier_release(monkeypatch):
     monkeypatch.setattr(archives, "history", lambda _: "1\t0/2000100\tno recovery target\n")
     for at, file in enumerate([(1, 1), (2, None), (2, 2), (1, 2), (1, 3)], 100):
         arrive(*file, at)
-    known = {"archived": 0, "backups": [EARLY], "gaps": [], "database": 1}
+    known = {**STATE, "backups": [EARLY], "gaps": [], "database": 1}
 
     with pytest.raises(RestoreError, match=r"1 \(dernier WAL.*, 2 \(.*--timeline"):
         restore_plan.plan(known, None)
@@ -162,10 +165,59 @@ def test_last_sound_backup_never_expires(flaw, kinds, gone):
 def test_gap_is_refused_before_any_work(archive, monkeypatch):
     """Up to the last commit before it, all can be had."""
     monkeypatch.setattr(restore_plan, "_last_commit", lambda *_: 107.9)
-    known = {"archived": 0, "backups": [backup("new", 2, 3, 107)], "gaps": gaps()}
+    known = {**STATE, "backups": [backup("new", 2, 3, 107)], "gaps": gaps()}
 
     assert restore_plan.plan(known, 107.9)["label"] == "new"
     for target in (108, None):
         with pytest.raises(RestoreError, match="000000020000000000000005") as refused:
             restore_plan.plan(known, target)
         assert refused.value.reached == 107.9
+
+
+def test_stanzas_make_one_history_after_a_major_upgrade():
+    """Version 2 of the first stanza is version 1 of the next; a replica sent segment 3 twice."""
+    found = {"backup": [], "db": [], "stanzas": {}}
+    for name, versions in (("main", ("17", "18")), (SECOND, ("18",))):
+        rows = [{"id": n, "version": v, "system-id": v} for n, v in enumerate(versions, 1)]
+        archives._append(found, name, {"db": rows, "backup": []})
+    for segment in (1, 2, 3):
+        arrive(1, segment, segment, "18-2")
+    files = {n: arrive(1, n, at, "18-1", SECOND) for n, at in ((3, 99), (4, 4), (5, 5))}
+
+    (tree,) = archives.trees(found["stanzas"]).values()
+    assert [(one.first, one.last, one.since) for one in tree.segments] == [(1, 3, 1), (4, 5, 4)]
+    assert gaps(found["stanzas"]) == []
+    files[4].unlink()
+    assert [gap["segment"] for gap in gaps(found["stanzas"])] == [wal_index.name(1, 4)]
+
+
+@pytest.mark.parametrize(
+    ("days", "left", "trimmed"),
+    [
+        (35, ["main", SECOND, THIRD], []),
+        (25, ["main", SECOND, THIRD], [("main", 1)]),
+        (15, [THIRD], []),
+        (5, [THIRD], [(THIRD, 1)]),
+    ],
+)
+def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, days, left, trimmed):
+    """The second stanza has no backup, but the WAL that follows those of the first."""
+    sound = dict.fromkeys(("damage", "error", "abandoned"), False) | {"type": "full"}
+    ages = {40: "main", 30: "main", 20: THIRD, 10: THIRD}
+    rows = [sound | {"stanza": s, "stop": time.time() - age * 86400} for age, s in ages.items()]
+    known = {"backups": rows, "stanza": THIRD, "stanzas": dict.fromkeys(("main", SECOND, THIRD), 0)}
+    for name in known["stanzas"]:
+        arrive(1, 1, 1, stanza=name)
+        stanzas.backups(name).mkdir(parents=True)
+        (stanzas.backups(name) / "backup.info").touch()
+    monkeypatch.setattr(stanzas, "CONFIGURATION", tmp_path / "conf")
+    stanzas.CONFIGURATION.write_text(f"[global]\nrepo1-retention-full={days}\n")
+    calls = []
+    monkeypatch.setattr(retention, "state", lambda: known)
+    monkeypatch.setattr(retention, "full", lambda: False)
+    monkeypatch.setattr(retention, "_expire", lambda *call: calls.append(call))
+
+    retention.expire()
+
+    assert stanzas.having() == sorted(path.name for path in tmp_path.glob("archive/*")) == left
+    assert (calls, {*stanzas.expired()}) == (trimmed, known["stanzas"].keys() - left)

@@ -22,7 +22,14 @@ APPOINTMENTS = ["full 6 02:00", "diff * 02:00"]
 def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]:
     """Return a backup of December."""
     start = datetime(2026, 12, day, hour, 1, tzinfo=PARIS).timestamp()
-    return {"type": kind, "start": start, "first": first, "version": "17", "abandoned": False}
+    return {
+        "type": kind,
+        "start": start,
+        "first": first,
+        "version": "17",
+        "stanza": "main",
+        "abandoned": False,
+    }
 
 
 @pytest.mark.parametrize(
@@ -41,7 +48,7 @@ def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]
 )
 def test_missed_backup_is_due(backups: list[dict[str, Any]], expected: str | None) -> None:
     """Whatever the reason: a night without power is made up for."""
-    known = {"backups": backups, "gaps": [], "since": 0, "version": "17"}
+    known = {"backups": backups, "gaps": [], "since": 0, "stanza": "main", "version": "17"}
 
     assert keeper.due(known, APPOINTMENTS, NOW) == expected
 
@@ -63,7 +70,7 @@ def test_gap_is_closed_by_a_backup(
     """Nothing can be replayed across it: only one of after it restores what came since."""
     backup = taken("full", 17)
     gap = {"next": following, "until": backup["start"] + 3600 * hours}
-    known = {"backups": [backup], "gaps": [gap], "since": 0, "version": version}
+    known = {"backups": [backup], "gaps": [gap], "since": 0, "stanza": "main", "version": version}
 
     assert keeper.due(known, APPOINTMENTS, NOW) == expected
 

@@ -49,7 +49,7 @@ def test_queue_is_bounded_only_on_a_disk_in_danger(
 def test_failure_is_never_the_end_of_the_wal(tmp_path, monkeypatch, answers, code, mark):
     """Only a segment past the plan's last one is."""
     monkeypatch.setattr(restore_command, "time", Mock(monotonic=count(1, 5).__next__))
-    monkeypatch.setattr(restore_command, "PGBACKREST", ["false"])
+    monkeypatch.setattr(restore_command.stanzas, "command", lambda _: ["false"])
     monkeypatch.setattr(restore_command, "_answers", lambda: answers)
     (tmp_path / "plan.json").write_text(json.dumps({"consistent": 1, "last": 5}))
 

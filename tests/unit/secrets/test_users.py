@@ -9,7 +9,7 @@ import pytest
 
 from citadelle import pki
 from citadelle.airgap import export, minisign
-from citadelle.apply import rotation
+from citadelle.apply import departure, rotation
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.inspection import volume_files
 from citadelle.backup import vault
@@ -177,6 +177,8 @@ def test_commands(clear, alice, bob, monkeypatch, capfd):
     )
     assert shown == f"{after.app_password.reveal()}\n" != f"{before.app_password.reveal()}\n"
     assert after.backup_key == before.backup_key
-    assert "BACKUP_KEY ne peut pas être remplacée" in removal
-    assert [name for name in (*after.secrets(), "rclone.conf") if name not in removal] == []
+    assert "invoke rotate --departure" in removal
+    left = str([*departure.needs_people(Cluster.load(clear))])
+    unlisted = {name for name in (*after.secrets(), "rclone.conf") if name not in left}
+    assert unlisted == {*rotation.PASSWORDS, *departure.TEAM_PASSWORDS, "BACKUP_KEY"}
     assert [n for n, one in after.secrets().items() if one.reveal() in said + removal] == []

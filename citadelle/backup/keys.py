@@ -1,0 +1,69 @@
+"""Keep the backup keys from being lost: refuse files that lack one, and warn of an unsaved one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from citadelle.backup import vault
+from citadelle.backup.repository import Repository
+from citadelle.base.errors import CitadelleError
+from citadelle.clients.oneoff.confined import Confined, Volume, owned
+from citadelle.deploy import delivery
+from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file, keyring, repository
+from citadelle.model.parsing import backup_keys
+from citadelle.model.settings import Settings
+
+ROTATE = "« invoke rotate --backup-key »"
+# This prints the stanzas that exist and whose key was delivered, as far as the current one.
+IN_USE = """
+cd /conf; current=$(grep -s '^repo1-path=' pgbackrest.conf | grep -o 'main-.*' || echo main)
+for name in $(LC_ALL=C ls /backup); do
+  if [ -e "pgbackrest-$name.conf" ] && [ -e "/backup/$name/backup.info" ]; then echo "$name"; fi
+  [ "$name" != "$current" ] || break
+done
+"""
+
+
+def refuse_dropped(cluster: Cluster, image: str) -> None:
+    """Raise CitadelleError if .env lacks a key that the repository uses, or goes back to one.
+
+    This reads the repository's volumes, so it holds with --force, and while the cluster is down.
+    """
+    topology, s = cluster.topology, cluster.settings
+    for node in topology.backup:
+        conf, data = (delivery.volume(topology, v) for v in (f"conf-{node}-jobs", f"backup-{node}"))
+        if not {conf, data} <= {*owned(cluster, "volume", [conf.machine])}:
+            continue
+        mounts = [Volume(conf, "/conf", read_only=True), Volume(data, "/backup", read_only=True)]
+        there = topology.there(image, node)
+        reader = Confined(there, user=0, rights=["DAC_OVERRIDE"], mounts=mounts)
+        for name in reader.run("sh", "-c", IN_USE).split():
+            if name not in s.backup_keys or name > s.backup_stanza:
+                raise CitadelleError(
+                    f"Le dépôt des sauvegardes emploie la clé de {name}, que ces fichiers lui "
+                    f"retireraient : ils datent sans doute d'avant {ROTATE}. Faites « git pull », "
+                    "ou prenez un coffre plus récent (docs/sauvegardes.md). Rien n'a été touché."
+                )
+
+
+def unfinished(s: Settings, found: Repository) -> bool:
+    """Tell whether a rotation has drawn its key, and has not verified its first backup yet."""
+    newest = max(s.backup_keys)
+    return newest > min(s.backup_stanza, found.stanza) or newest in found.rotating
+
+
+def warnings(cluster: Cluster, found: Repository | None) -> Iterator[str]:
+    """Yield, in French, an unfinished rotation, and a new key that only this workstation has."""
+    if found and unfinished(cluster.settings, found):
+        yield f"Le remplacement de la clé des sauvegardes est inachevé : {ROTATE} le termine."
+    home, stanza = cluster.home, cluster.settings.backup_stanza
+    if stanza in (backup_keys.FIRST, vault.backup_stanza(home)):
+        return
+    stored = env_file.read(home.env_file).values[backup_keys.CURRENT]
+    if not repository.is_pushed(home, stored):
+        push = ", ou « git commit » et « git push »" if keyring.exists(home) else ""
+        yield (
+            "La nouvelle clé des sauvegardes n'est dans aucun coffre : si elle est perdue, rien de "
+            f"récent ne se restaure. Lancez {vault.COMMAND}{push}."
+        )

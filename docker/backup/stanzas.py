@@ -1,0 +1,115 @@
+"""Locate the repository's stanzas: each backup key has its own, which no other key opens.
+
+The first is `main`, and each rotation adds `main-DATE-TIME`. New WAL and backups go to the current
+one. Readers take them all as one history, so a restore may replay the WAL of several.
+"""
+
+from __future__ import annotations
+
+import configparser
+import json
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+ROOT = Path("/var/lib/pgbackrest")
+CONFIGURATION = Path("/etc/citadelle/pgbackrest.conf")
+FIRST = "main"
+NAME = re.compile(r"main(-\d{8}-\d{6})?")
+# These files, in a stanza's backup folder, mark an unfinished rotation and a removed stanza.
+ROTATING, EXPIRED = "rotating", "expired"
+# pgBackRest could not read its own repository: another key, or another account.
+UNREADABLE = 99
+GARBLED = ("[FormatError]", "[CryptoError]")
+
+
+class OtherKeyError(OSError):
+    """A stanza does not open with the key that .env has for it."""
+
+
+def archive(name: str) -> Path:
+    """Return the folder of a stanza's WAL."""
+    return ROOT / "archive" / name
+
+
+def backups(name: str) -> Path:
+    """Return the folder of a stanza's backups."""
+    return ROOT / "backup" / name
+
+
+def having(file: str = "backup.info") -> list[str]:
+    """Return the stanzas whose backup folder has a file, oldest first; by default, all of them."""
+    names = (path.parent.name for path in ROOT.glob(f"backup/*/{file}"))
+    return sorted(filter(NAME.fullmatch, names))
+
+
+def expired() -> list[str]:
+    """Return the stanzas that the retention has removed."""
+    return sorted({*having(EXPIRED)} - {*having()})
+
+
+def of_backup(label: str) -> str:
+    """Return the stanza of a backup, or the current one if its folder is gone."""
+    return next(iter(having(label)), "") or current()
+
+
+def configuration(name: str) -> Path:
+    """Return the file with a stanza's key; it is absent if .env lacks that key."""
+    return CONFIGURATION.with_stem(f"pgbackrest-{name}")
+
+
+def current() -> str:
+    """Return the stanza of BACKUP_KEY. A rotation changes it without restarting anything."""
+    settings = configparser.ConfigParser(interpolation=None)
+    settings.read(CONFIGURATION)
+    name = Path(settings.get("global", "repo1-path", fallback="")).name
+    return name if NAME.fullmatch(name) else FIRST
+
+
+def command(name: str) -> list[str]:
+    """Return pgBackRest's command line for work on a stanza that needs no PostgreSQL node."""
+    options = (f"--config={configuration(name)}", f"--repo1-path={ROOT}", f"--stanza={name}")
+    return ["pgbackrest", *options]
+
+
+def command_with_nodes(name: str) -> list[str]:
+    """Return it for work with the nodes, which only know the name `main`: see `link`."""
+    return ["pgbackrest", f"--config={configuration(name)}", f"--stanza={FIRST}"]
+
+
+def link(name: str) -> None:
+    """Make the repo1-path under which a stanza is named `main` (config/backup/place.conf.j2)."""
+    backups(FIRST).mkdir(exist_ok=True)  # it keeps the state files of the whole repository
+    for folder in (archive(name), backups(name)) if name != FIRST else ():
+        folder.mkdir(0o750, exist_ok=True)
+        path = ROOT / "backup/links" / name / folder.parent.name / FIRST
+        if not path.is_symlink():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.symlink_to(folder)
+
+
+def info(name: str) -> dict[str, Any]:
+    """Return what pgBackRest says of a stanza: its backups and its versions of PostgreSQL."""
+    if not configuration(name).exists():
+        raise OtherKeyError(name)
+    said = subprocess.run(
+        [*command(name), "info", "--output=json"], stdout=subprocess.PIPE, check=True
+    )
+    # With another key, its reason quotes what it read: bytes that are no text.
+    told = json.loads(said.stdout.decode(errors="replace"), strict=False)
+    found: dict[str, Any] = next(iter(told), {"backup": [], "db": []})
+    if found.get("status", {}).get("code") == UNREADABLE:
+        reason = found["repo"][0]["status"]["message"]
+        if not reason.startswith(GARBLED):
+            raise OSError(f"pgBackRest : {reason}")
+        raise OtherKeyError(
+            "le dépôt ne s'ouvre pas avec la BACKUP_KEY de .env : remettez celle qui l'a chiffré "
+            "(coffre, ancien .env)."
+        )
+    return found
+
+
+def same_database(one: dict[str, Any], other: dict[str, Any]) -> bool:
+    """Tell whether two rows of `info`'s ``db`` are the same cluster at the same major version."""
+    return all(one[key] == other[key] for key in ("version", "system-id"))

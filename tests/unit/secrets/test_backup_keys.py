@@ -1,0 +1,98 @@
+"""Test that no backup key is lost on its way through .env, `secrets.set`, a vault or git."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from citadelle.audit.controls import backups as controls
+from citadelle.backup import keys, repository, vault
+from citadelle.base.errors import CitadelleError
+from citadelle.model import env
+from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file, keyring, one_secret
+from citadelle.model.parsing import backup_keys
+from citadelle.model.parsing.variables import Secret
+from citadelle.model.topology import credentials
+from tests import team
+
+STANZA = "main-20261231-180000"
+KEYS = {
+    "main": Secret("""typed, by; hand %41 #'"$HOME\\ end"""),
+    STANZA: Secret(f"{STANZA}.{env.ALPHABET[:32]}"),
+}
+
+
+def rotate(home):
+    env.store(home, keyring.load(home), backup_keys.as_variables(KEYS, STANZA))
+    s = env_file.load(home.env_file)
+    digest = credentials.digest(s, "BACKUP_KEY")
+    home.compose_env.write_text(f"CLUSTER_NAME={s.cluster_name}\nBACKUP_KEY={digest}\n")
+    return s
+
+
+@pytest.mark.parametrize("kind", ["clear", "home"])
+def test_typed_first_key_comes_back_whole(request, kind):
+    s = rotate(request.getfixturevalue(kind))
+
+    assert (s.backup_keys, s.backup_stanza) == (KEYS, STANZA)
+    assert {*KEYS.values()} <= {*s.secrets().values()}
+
+
+def test_next_stanza_sorts_last_when_the_clock_is_behind():
+    assert backup_keys.next_stanza(["main", "main-29991231-235959"]) == "main-30000101-000000"
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("BACKUP_KEY", env.ALPHABET),
+        ("BACKUP_KEY", KEYS["main"].reveal()),
+        ("BACKUP_KEY", f"{STANZA}.{env.ALPHABET[-32:]}"),
+        ("BACKUP_OTHER_KEYS", ""),
+        ("BACKUP_OTHER_KEYS", KEYS[STANZA].reveal()),
+    ],
+)
+def test_force_drops_no_key_in_use(home, name, value):
+    rotate(home)
+
+    with pytest.raises(CitadelleError, match="rien n'a été écrit"):
+        one_secret.set_value(home, name, value, force=True)
+    assert env_file.load(home.env_file).backup_keys == KEYS
+
+
+def test_later_key_joins_those_of_an_old_vault(home):
+    rotate(home)
+    later = Secret(f"main-20271231-180000.{env.ALPHABET[-32:]}")
+
+    one_secret.set_value(home, "BACKUP_KEY", later.reveal(), force=True)
+
+    s = env_file.load(home.env_file)
+    assert (s.backup_key, {*s.backup_keys.values()}) == (later, {later, *KEYS.values()})
+
+
+@pytest.mark.parametrize("kept_by", ["vault", "git"])
+def test_new_key_is_reported_until_it_has_left_the_workstation(home, tmp_path, kept_by):
+    team.publish(home, tmp_path / "origine")
+    rotate(home)
+    team.commit(home)
+    assert "aucun coffre" in next(keys.warnings(Cluster.load(home), None))
+
+    if kept_by == "git":
+        team.push(home)
+    else:
+        vault.export(home, "une phrase assez longue", tmp_path / "coffre")
+
+    assert [*keys.warnings(Cluster.load(home), None)] == []
+
+
+@pytest.mark.parametrize(("days", "ok"), [(700, True), (740, False)])
+@pytest.mark.parametrize("rotated", [False, True])
+def test_audit_reads_the_age_of_the_repositorys_key(clear, monkeypatch, days, ok, rotated):
+    then = datetime.now(UTC) - timedelta(days=days)
+    told = {"stanza": then.strftime(backup_keys.NAME)} if rotated else {"since": then}
+    found = repository.Repository((), (), None, **told)
+    monkeypatch.setattr(repository, "observe", lambda _: found)
+
+    finding = controls._key_age(Cluster.load(clear))
+
+    assert (finding.ok, f"a {days} j" in finding.seen) == (ok, True)

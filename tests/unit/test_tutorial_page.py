@@ -1,4 +1,4 @@
-"""Check docs/tutoriel.md as far as possible without a cluster; tests/lifecycle runs it."""
+"""Check the tutorial as far as possible without a cluster; tests/lifecycle runs it."""
 
 from __future__ import annotations
 
@@ -21,6 +21,16 @@ TASKS = [step for step in STEPS if not tutorial.ASSIGNMENT.fullmatch(step.line)]
 def test_command_line_is_understood(step: tutorial.Step) -> None:
     """Its tasks and their options exist."""
     assert Parser(namespace.to_contexts()).parse_argv(step.task())
+
+
+def test_english_page_has_the_same_commands_and_output() -> None:
+    """One run on a cluster therefore executes both pages."""
+    french, english = (
+        tutorial.BLOCK.findall(page.read_text(encoding="utf-8"))
+        for page in (tutorial.PAGE, tutorial.PAGE.with_name("tutorial.md"))
+    )
+
+    assert english == french
 
 
 def test_noted_time_is_one_that_restore_reads() -> None:

@@ -127,6 +127,15 @@ def test_quoted_commands_exist(page: Path) -> None:
     assert set(quoted.split()) - sessions == set()
 
 
+def test_recipes_name_files_that_exist() -> None:
+    """A recipe is followed path by path, so a moved file must be renamed there too."""
+    recipes = text(TOUR).partition("\n## Recipes\n")[2].partition("\n## ")[0]
+    paths = re.findall(r"`(\w+/[\w./]+)`", recipes)
+
+    assert paths
+    assert [path for path in paths if not (ROOT / path).exists()] == []
+
+
 def test_index_lists_every_page() -> None:
     """The READMEs link to it."""
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
@@ -163,7 +172,7 @@ def test_rooms_are_told_in_their_order() -> None:
     project = tomllib.loads(text(ROOT / "pyproject.toml"))
     contract = project["tool"]["importlinter"]["contracts"][0]
     rooms = [room for layer in contract["layers"] for room in layer.split(" | ")]
-    told = [row[0] for row in table(TOUR, "Les paquets de `citadelle/`")]
+    told = [row[0] for row in table(TOUR, "The packages of `citadelle/`")]
 
     assert told == [f"`{room}/`" for room in rooms]
 

@@ -24,7 +24,7 @@ from tests.unit import factory
 TEST_INDEX = ROOT / "tests" / "security" / "README.md"
 PAGES = sorted([TEST_INDEX, *ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 SECURITY = ROOT / "docs" / "securite.md"
-TOUR = ROOT / "CONTRIBUTING.md"
+CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 ALERTS = ROOT / "config" / "watch" / "alertes.yml.j2"
 NOT_COVERED = "Ce qui n'est PAS couvert"
 # `SDE-NT-35` is a document of ANSSI, not a control.
@@ -59,7 +59,7 @@ every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 
 
 def text(page: Path) -> str:
-    """Return a page as people read it."""
+    """Return the Markdown source of a page."""
     return page.read_text(encoding="utf-8")
 
 
@@ -94,7 +94,6 @@ def identifiers(words: str) -> Iterator[str]:
 
 @every_page
 def test_links_resolve(page: Path) -> None:
-    """To a file of the project, and to a heading of it."""
     for link in LINK.findall(text(page)):
         if not link.startswith("http"):
             name, _, anchor = link.partition("#")
@@ -112,13 +111,11 @@ def test_quoted_tests_exist(page: Path) -> None:
 
 @every_page
 def test_quoted_controls_exist(page: Path) -> None:
-    """An auditor looks them up in the report."""
     assert set(identifiers(text(page))) - KNOWN == set()
 
 
 @pytest.mark.parametrize("page", [*PAGES, ALERTS], ids=lambda page: page.name)
 def test_quoted_commands_exist(page: Path) -> None:
-    """Tasks of Invoke and sessions of Nox."""
     tasks = {name for row in namespace.task_names.items() for name in (row[0], *row[1])}
     sessions = set(SESSION.findall(text(ROOT / "noxfile.py")))
     quoted = " ".join(re.findall(r"\bnox -s ([a-z0-9_]+(?: [a-z0-9_]+)*)", text(page)))
@@ -129,7 +126,7 @@ def test_quoted_commands_exist(page: Path) -> None:
 
 def test_recipes_name_files_that_exist() -> None:
     """A recipe is followed path by path, so a moved file must be renamed there too."""
-    recipes = text(TOUR).partition("\n## Recipes\n")[2].partition("\n## ")[0]
+    recipes = text(CONTRIBUTING).partition("\n## Recipes\n")[2].partition("\n## ")[0]
     paths = re.findall(r"`(\w+/[\w./]+)`", recipes)
 
     assert paths
@@ -137,7 +134,6 @@ def test_recipes_name_files_that_exist() -> None:
 
 
 def test_index_lists_every_page() -> None:
-    """The READMEs link to it."""
     pages = {page.name for page in (ROOT / "docs").glob("*.md")}
 
     assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md", *MERGED}
@@ -167,48 +163,42 @@ def test_pages_named_by_the_product_exist() -> None:
     assert {name for name in named if not (ROOT / name).is_file()} == set()
 
 
-def test_rooms_are_told_in_their_order() -> None:
-    """The contract has all that exist, and no others."""
+def test_packages_are_listed_in_import_order() -> None:
     project = tomllib.loads(text(ROOT / "pyproject.toml"))
     contract = project["tool"]["importlinter"]["contracts"][0]
-    rooms = [room for layer in contract["layers"] for room in layer.split(" | ")]
-    told = [row[0] for row in table(TOUR, "The packages of `citadelle/`")]
+    packages = [package for layer in contract["layers"] for package in layer.split(" | ")]
+    told = [row[0] for row in table(CONTRIBUTING, "The packages of `citadelle/`")]
 
-    assert told == [f"`{room}/`" for room in rooms]
+    assert told == [f"`{package}/`" for package in packages]
 
 
 @pytest.mark.parametrize("name", ["README.md", "README.fr.md", "docs/securite.md"])
-def test_number_of_controls(name: str) -> None:
-    """As many as the report has."""
+def test_quoted_number_of_controls_is_current(name: str) -> None:
     quoted = re.findall(r"(\d+) (?:contrôles|controls)", text(ROOT / name))
 
     assert set(quoted) == {str(len(CONTROLS))}
 
 
-def test_every_control_stands_by_its_rule() -> None:
-    """No control without a promise that it checks."""
+def test_every_control_is_listed_beside_a_security_rule() -> None:
     rules = table(TEST_INDEX, "Les règles, et ce qui les vérifie")
     quoted = set(identifiers("\n".join(row[1] for row in rules)))
 
     assert quoted == KNOWN - LIMITS
 
 
-def test_every_known_limit_is_told() -> None:
-    """What fails on purpose is where a reader looks for it, one by one."""
+def test_every_known_limit_is_documented() -> None:
     quoted = set(re.findall(IDENTIFIER, text(SECURITY).partition(f"# {NOT_COVERED}\n")[2]))
 
     assert quoted == LIMITS
 
 
-def test_every_security_test_is_named() -> None:
-    """Each shows something that the page claims."""
+def test_every_security_test_is_in_the_index() -> None:
     tests = {path.name for path in (ROOT / "tests" / "security").glob("test_*.py")}
 
     assert {name for name in tests if f"`{name}`" not in text(TEST_INDEX)} == set()
 
 
-def test_credentials() -> None:
-    """Each password, its user, what it opens, who holds it in clear."""
+def test_table_of_passwords_matches_the_model() -> None:
     expected = [
         (
             f"`{row.secret}`",
@@ -222,8 +212,7 @@ def test_credentials() -> None:
     assert table(SECURITY, "Les secrets") == expected
 
 
-def test_capabilities() -> None:
-    """What each kind of container is given, by the table that the audit goes by."""
+def test_table_of_capabilities_matches_the_audit() -> None:
     written = {
         name: set(re.findall(r"`(\w+)`", capabilities))
         for names, _, capabilities in table(SECURITY, "Les conteneurs")
@@ -238,7 +227,7 @@ def test_capabilities() -> None:
 
 
 def test_every_alert_has_its_runbook() -> None:
-    """Under its name, with how urgent it is and how long it waits."""
+    """Runbooks follow the order of the rules, and begin with the severity and the delay."""
     rule = r"alert: (\w+)\n.*?for: (\d+)(\w)\n.*?gravite: (\w+)"
     found = re.findall(rule, text(ALERTS), re.DOTALL)
     units = {"s": "s", "m": "min"}
@@ -278,16 +267,14 @@ def _listener(listener: Listener) -> tuple[str, ...]:
     )
 
 
-def test_doors() -> None:
-    """What each shows, what it asks for, whose log has the refusals."""
+def test_table_of_listening_ports_matches_the_model() -> None:
     rows = table(ROOT / "docs" / "flux.md", "Ports en écoute")
     written = [(port, *row[1:3], row[4]) for row in rows for port in row[0].split(", ")]
 
     assert sorted(written) == sorted(map(_listener, LISTENERS))
 
 
-def test_frozen_variables_are_told() -> None:
-    """Those that `up` refuses to change, and the cluster's name."""
+def test_frozen_variables_are_documented() -> None:
     told = section(ROOT / "docs" / "parametres.md", "Valeurs figées").partition("se choisissent")[0]
 
     assert {*re.findall(r"`([A-Z_]+)`", told)} == {"CLUSTER_NAME", *FROZEN}
@@ -295,14 +282,13 @@ def test_frozen_variables_are_told() -> None:
 
 @every_page
 def test_nobody_is_told_to_enter_an_unverified_bundle(page: Path) -> None:
-    """Its two programs are called by their whole path, and by an isolated Python if any."""
+    """Examples use absolute paths, so that a file added to a bundle cannot be executed."""
     called = re.findall(r"^\s*[$#] (.*airgap-(?:verify|install)\b.*)$", text(page), re.M)
 
     assert [line for line in called if not re.match(r"(python3\S* -I |sha256sum )?/", line)] == []
 
 
 def test_differences_name_all_that_runs_inside_a_component():
-    """And only files that exist."""
     page, docker = (ROOT / "docs/differences.md").read_text(), ROOT / "docker"
     named = {*re.findall(r"`(\w+/(?:preload/)?[\w.-]+)`", page)} - {"dcs/etcd3.py"}
     patterns = ("**/*.c", "overrides/[a-z]*.py", "postgres/*.py", "pgbouncer/*.py")

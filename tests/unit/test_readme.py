@@ -18,7 +18,6 @@ def commands(name: str) -> list[str]:
 
 
 def test_readmes_give_the_same_commands() -> None:
-    """Two languages, one way to start."""
     assert commands("README.md") == commands("README.fr.md")
 
 
@@ -29,17 +28,15 @@ def terms(name: str) -> list[list[str]]:
 
 
 def test_readmes_have_the_same_tables() -> None:
-    """Ports and commands are the same cluster's."""
     assert terms("README.md") == terms("README.fr.md")
 
 
 def test_readme_gives_commands() -> None:
-    """Else the comparison above would prove nothing."""
+    """Two empty lists would pass the comparison of the READMEs."""
     assert commands("README.md") != []
 
 
 def test_readme_gives_the_command_of_ci() -> None:
-    """What a reader is told to run is what CI runs."""
     last = (ROOT / ".ci" / "run").read_text(encoding="utf-8").splitlines()[-1]
 
     assert f"$ {last}" in commands("README.md")

@@ -18,8 +18,7 @@ TASKS = [step for step in STEPS if not tutorial.ASSIGNMENT.fullmatch(step.line)]
 
 
 @pytest.mark.parametrize("step", TASKS, ids=lambda step: step.line)
-def test_command_line_is_understood(step: tutorial.Step) -> None:
-    """Its tasks and their options exist."""
+def test_tasks_and_options_exist(step: tutorial.Step) -> None:
     assert Parser(namespace.to_contexts()).parse_argv(step.task())
 
 
@@ -34,7 +33,7 @@ def test_english_page_has_the_same_commands_and_output() -> None:
 
 
 def test_noted_time_is_one_that_restore_reads() -> None:
-    """Whatever the time zone of the reader's machine."""
+    """The reader's machine may be in any time zone."""
     (noted,) = filter(None, (tutorial.ASSIGNMENT.fullmatch(step.line) for step in STEPS))
     text = subprocess.check_output(["env", "TZ=EST5", *shlex.split(noted[2])], text=True)
     now = datetime.now(UTC)
@@ -43,7 +42,7 @@ def test_noted_time_is_one_that_restore_reads() -> None:
 
 
 def test_page_shows_the_restored_rows() -> None:
-    """Else the run on a cluster would not prove that they came back."""
+    """The run on a cluster checks only the output that the page shows."""
     last = [step for step in STEPS if step.typed][-1]
 
     assert last.typed[0].startswith("SELECT")

@@ -12,11 +12,11 @@ from tests.unit.bundles import Bundle
 
 @pytest.fixture
 def bundle(tmp_path: Path) -> Bundle:
-    """A sound bundle."""
+    """Return a valid signed bundle."""
     return bundles.make(tmp_path / "bundle")
 
 
 @pytest.fixture
 def docker(tmp_path: Path) -> Path:
-    """A `docker` that notes what it is asked."""
+    """Return a fake `docker` that logs its arguments."""
     return bundles.fake_docker(tmp_path)

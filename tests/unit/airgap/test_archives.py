@@ -23,7 +23,7 @@ IMAGES = {"base:1": [BASE], "role:1": [BASE, TOP]}
 def saved(
     path: Path, order: list[str], mtime: int, owner: str, stored: Callable[[bytes], bytes] = bytes
 ) -> Path:
-    """Write what an old engine saves: a layer once, links to it, any order, any date.
+    """Write an archive as an old engine does, with a shared layer stored once and linked to.
 
     ``owner`` is the image whose folder holds the shared layer itself.
     """
@@ -61,7 +61,7 @@ def rewritten(folder: Path, *, order: list[str], mtime: int, owner: str) -> byte
 
 
 def test_same_images_give_the_same_bytes(tmp_path: Path) -> None:
-    """Whatever the order, the dates, and the image that the shared layer was saved with."""
+    """The order, the dates and the image that holds the shared layer make no difference."""
     first = rewritten(tmp_path, order=["base:1", "role:1"], mtime=1, owner="base:1")
     second = rewritten(tmp_path, order=["role:1", "base:1"], mtime=2, owner="role:1")
 
@@ -69,7 +69,7 @@ def test_same_images_give_the_same_bytes(tmp_path: Path) -> None:
 
 
 def test_compressed_layers_give_the_same_bytes(tmp_path: Path) -> None:
-    """Containerd's store saves a layer as it has built it."""
+    """The containerd image store may save layers compressed."""
     plain = rewritten(tmp_path, order=[*IMAGES], mtime=1, owner="base:1")
     compressed = saved(tmp_path / "brut", [*IMAGES], 1, "base:1", gzip.compress)
     archives.rewrite_images(compressed, tmp_path / "net")
@@ -79,7 +79,7 @@ def test_compressed_layers_give_the_same_bytes(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("start", [b"\x28\xb5\x2f\xfd", b"\x1f\x8b"], ids=["zstd", "broken gzip"])
 def test_unreadable_layer_is_refused(tmp_path: Path, start: bytes) -> None:
-    """It could not be searched for secrets."""
+    """Such a layer could not be scanned for secrets."""
     saved(tmp_path / "brut", [*IMAGES], 1, "base:1", lambda layer: start + layer)
 
     with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
@@ -87,7 +87,7 @@ def test_unreadable_layer_is_refused(tmp_path: Path, start: bytes) -> None:
 
 
 def test_images_are_identified_by_their_configuration(tmp_path: Path) -> None:
-    """That is what airgap-install finds in the archive, whatever the two engines."""
+    """airgap-install can find this digest in the archive, whichever engines are used."""
     found = archives.rewrite_images(
         saved(tmp_path / "brut", [*IMAGES], 1, "base:1"), tmp_path / "net"
     )
@@ -99,7 +99,7 @@ def test_images_are_identified_by_their_configuration(tmp_path: Path) -> None:
 
 
 def test_nothing_is_lost(tmp_path: Path) -> None:
-    """Each image finds its layers, from the bottom up, through the paths of the index."""
+    """The rewritten index still leads to every layer of each image, in order."""
     rewritten(tmp_path, order=["role:1", "base:1"], mtime=2, owner="role:1")
     with tarfile.open(tmp_path / "net") as archive:
         read = {m.name: f.read() for m in archive if (f := archive.extractfile(m))}
@@ -111,7 +111,7 @@ def test_nothing_is_lost(tmp_path: Path) -> None:
 
 
 def test_shared_layer_is_kept_once(tmp_path: Path) -> None:
-    """The base lies below every role."""
+    """The images of all roles share the base layer."""
     rewritten(tmp_path, order=["role:1", "base:1"], mtime=2, owner="role:1")
     with tarfile.open(tmp_path / "net") as archive:
         layers = [name for name in archive.getnames() if name.startswith("layers/")]
@@ -120,7 +120,7 @@ def test_shared_layer_is_kept_once(tmp_path: Path) -> None:
 
 
 def test_other_archive_is_refused(tmp_path: Path) -> None:
-    """Without an index there is nothing to load."""
+    """An archive without an index cannot be loaded."""
     with tarfile.open(tmp_path / "brut", "w"):
         pass
 
@@ -129,7 +129,7 @@ def test_other_archive_is_refused(tmp_path: Path) -> None:
 
 
 def test_link_elsewhere_is_refused(tmp_path: Path) -> None:
-    """Only another layer of the same archive is followed."""
+    """A link may only point to another layer of the same archive."""
     saved(tmp_path / "brut", ["base:1", "role:1"], 1, "absente/..:1")
 
     with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
@@ -137,7 +137,6 @@ def test_link_elsewhere_is_refused(tmp_path: Path) -> None:
 
 
 def test_packed_folder_depends_on_content(tmp_path: Path) -> None:
-    """Neither on dates nor on the order of creation."""
     packed = []
     for names in (("un", "deux"), ("deux", "un")):
         folder = tmp_path / names[0]

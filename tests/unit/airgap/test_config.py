@@ -16,7 +16,7 @@ ROLES = ("postgresql", "patroni", "etcd", "haproxy", "pgbouncer", "sauvegarde", 
 
 
 def depots(target: Target, distribution: str, folder: Path) -> RepositorySet:
-    """Load depots.yml as an operator would who chose a distribution."""
+    """Load depots.yml with another distribution selected."""
     text = config.REPOSITORIES_FILE.read_text(encoding="utf-8")
     path = folder / "depots.yml"
     path.write_text(text.replace("distribution: rocky\n", f"distribution: {distribution}\n", 1))
@@ -28,7 +28,6 @@ def depots(target: Target, distribution: str, folder: Path) -> RepositorySet:
 def test_each_target_has_its_repositories(
     tmp_path: Path, target: Target, distribution: str
 ) -> None:
-    """Base, applications, rare libraries; PostgreSQL, its common and extra parts; EPEL."""
     found = [one.name for one in depots(target, distribution, tmp_path).repositories]
 
     assert found == [
@@ -40,7 +39,7 @@ def test_each_target_has_its_repositories(
 @pytest.mark.parametrize("distribution", DISTRIBUTIONS)
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_each_repository_is_proven(tmp_path: Path, target: Target, distribution: str) -> None:
-    """https, signed packages, a pinned key read over https: none may be left out by mistake."""
+    """Each repository uses HTTPS, signed packages and a pinned key that is fetched over HTTPS."""
     for one in depots(target, distribution, tmp_path).repositories:
         assert (one.gpgcheck, one.url[:8], one.key and one.key.source[:8]) == (
             *(True, "https://", "https://"),
@@ -48,7 +47,7 @@ def test_each_repository_is_proven(tmp_path: Path, target: Target, distribution:
 
 
 def test_every_key_serves(tmp_path: Path) -> None:
-    """A pinned key that nothing uses is one too many to trust."""
+    """A pinned key that no repository uses would be trusted needlessly."""
     pinned = yaml.safe_load(config.REPOSITORIES_FILE.read_text(encoding="utf-8"))["cles"]
     used = {
         key.name
@@ -61,7 +60,7 @@ def test_every_key_serves(tmp_path: Path) -> None:
 
 
 def test_a_mirror_takes_one_line_each(tmp_path: Path) -> None:
-    """Every address starts with a variable: nothing else is to be changed."""
+    """Every URL starts with a variable, so that using a mirror changes only that variable."""
     content = yaml.safe_load(config.REPOSITORIES_FILE.read_text(encoding="utf-8"))
     addresses = [one["url"] for one in content["depots"].values()]
     addresses += [one["source"] for one in content["cles"].values()]
@@ -71,7 +70,7 @@ def test_a_mirror_takes_one_line_each(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_each_target_gets_each_role(target: Target) -> None:
-    """No role is emptied by its conditions."""
+    """The conditions on packages must leave at least one package in each role."""
     found = {one.role for one in config.load_packages(config.PACKAGES_FILE, target)}
 
     assert set(ROLES) <= found
@@ -79,7 +78,7 @@ def test_each_target_gets_each_role(target: Target) -> None:
 
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
 def test_only_diagnostics_are_optional(target: Target) -> None:
-    """A cluster without one of its components is no cluster."""
+    """A cluster cannot run if one of its components is missing."""
     found = config.load_packages(config.PACKAGES_FILE, target)
 
     assert {one.role for one in found if one.optional} <= {"diagnostic"}
@@ -89,7 +88,6 @@ def test_only_diagnostics_are_optional(target: Target) -> None:
     "path", [config.REPOSITORIES_FILE, config.PACKAGES_FILE], ids=lambda path: path.name
 )
 def test_every_paragraph_is_explained(path: Path) -> None:
-    """An operator who reads a paragraph finds in it what it is for."""
     paragraphs = path.read_text(encoding="utf-8").strip().split("\n\n")
     bare = [one for one in paragraphs if "#" not in one]
 

@@ -14,24 +14,24 @@ BOOTSTRAP = (ROOT / "bootstrap").read_text(encoding="utf-8")
 
 
 def asked() -> set[str]:
-    """Return what the script may ask apt for on Debian, on the way to an engine."""
+    """Return the Debian packages that the script may install to get an engine."""
     plan = SCRIPT.partition("plan_engine_apt() {")[2].partition("\n}")[0]
-    return set(re.findall(r"PACKAGES\+=\(([\w.-]+)\)", plan)) - {"docker-compose-v2"}  # Ubuntu's
+    return set(re.findall(r"PACKAGES\+=\(([\w.-]+)\)", plan)) - {"docker-compose-v2"}  # Ubuntu only
 
 
 def test_debian_13_has_all_that_the_script_asks_for() -> None:
-    """Without it, the other side would need a network."""
+    """A missing package would make the offline machine need a network."""
     assert asked() <= set(debs.WANTED["trixie"])
 
 
 def test_debian_12_has_all_but_what_is_debian_13_s() -> None:
-    """The separate client, and Compose v2, which lies apart."""
+    """Debian 12 has no separate client package, and Compose v2 is bundled separately."""
     assert asked() - set(debs.WANTED["bookworm"]) == {"docker-cli", debs.COMPOSE[1]}
 
 
 @pytest.mark.parametrize("suite", debs.WANTED)
 def test_python_of_the_bootstrap(suite: str) -> None:
-    """What it installs when there is no Python."""
+    """The bundle holds the packages that bootstrap installs when Python is missing."""
     (line,) = re.findall(r"apt-get -qq install .*no-install-recommends (python3.*) >", BOOTSTRAP)
 
     assert set(line.split()) <= set(debs.WANTED[suite])

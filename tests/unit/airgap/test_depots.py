@@ -24,34 +24,34 @@ def load(tmp_path: Path, repository: object, **top: object) -> config.Repository
     return config.load_repositories(path, TARGET)
 
 
-def good(**options: object) -> dict[str, object]:
-    """Return a repository that is right, but for ``options``."""
+def valid_repository(**options: object) -> dict[str, object]:
+    """Return a valid repository entry, with ``options`` applied."""
     return {"url": "https://m.invalid/r", "cle": "k", **options}
 
 
 WRONG_REPOSITORIES = {
-    "clé inconnue « prioritee » (voulez-vous dire « priorite » ?)": good(prioritee=1),
+    "clé inconnue « prioritee » (voulez-vous dire « priorite » ?)": valid_repository(prioritee=1),
     "« url » manque": {"cle": "k"},
     "« cle » manque": {"url": "https://m.invalid/r"},
-    "clé « autre » absente": good(cle="autre"),
-    "« gpgcheck » vaut true ou false, pas « non »": good(gpgcheck="non"),
-    "« priorite » est un nombre": good(priorite="haute"),
-    "« exclure » est une liste": good(exclure="a"),
-    "variable inconnue « {archi} » (voulez-vous dire « arch » ?)": good(
+    "clé « autre » absente": valid_repository(cle="autre"),
+    "« gpgcheck » vaut true ou false, pas « non »": valid_repository(gpgcheck="non"),
+    "« priorite » est un nombre": valid_repository(priorite="haute"),
+    "« exclure » est une liste": valid_repository(exclure="a"),
+    "variable inconnue « {archi} » (voulez-vous dire « arch » ?)": valid_repository(
         url="https://m.invalid/{archi}"
     ),
-    "https://, http:// ou file:// attendu": good(url="ftp://m.invalid/r"),
-    "pas d'identifiants dans l'adresse": good(url="https://moi:secret@m.invalid/r"),
+    "https://, http:// ou file:// attendu": valid_repository(url="ftp://m.invalid/r"),
+    "pas d'identifiants dans l'adresse": valid_repository(url="https://moi:secret@m.invalid/r"),
     "http:// sans gpgcheck": {"url": "http://m.invalid/r", "gpgcheck": False},
-    "un chemin local s'écrit file:///chemin": good(url="file://srv/r"),
-    "aucun dépôt pour el9-x86_64": good(el=[8]),
+    "un chemin local s'écrit file:///chemin": valid_repository(url="file://srv/r"),
+    "aucun dépôt pour el9-x86_64": valid_repository(el=[8]),
     "un groupe « clé: valeur » est attendu": "https://m.invalid/r",
 }
 
 
 @pytest.mark.parametrize(("reason", "repository"), WRONG_REPOSITORIES.items())
 def test_wrong_repository_is_told(tmp_path: Path, reason: str, repository: object) -> None:
-    """What is wrong, and the name that was probably meant."""
+    """The message names the mistake and, for a typo, the name that was probably meant."""
     with pytest.raises(CitadelleError, match=re.escape(reason)):
         load(tmp_path, repository)
 
@@ -67,13 +67,13 @@ def test_wrong_repository_is_told(tmp_path: Path, reason: str, repository: objec
 def test_wrong_key_is_told(tmp_path: Path, reason: str, key: object) -> None:
     """A short key identifier can be forged: only a whole fingerprint pins a key."""
     with pytest.raises(CitadelleError, match=reason):
-        load(tmp_path, good(), cles={"k": key})
+        load(tmp_path, valid_repository(), cles={"k": key})
 
 
 def test_password_in_an_address_is_not_repeated(tmp_path: Path) -> None:
-    """Not even in the message that refuses it."""
+    """The message that refuses the URL must not leak its password."""
     with pytest.raises(CitadelleError) as error:
-        load(tmp_path, good(url="https://moi:secret@m.invalid/r"))
+        load(tmp_path, valid_repository(url="https://moi:secret@m.invalid/r"))
     assert "secret" not in str(error.value)
 
 
@@ -81,32 +81,32 @@ def test_password_in_an_address_is_not_repeated(tmp_path: Path) -> None:
     "url", ["https://m.invalid/r", "http://m.invalid/r", "file:///srv/r", "https://m.invalid/r///"]
 )
 def test_address_ends_with_one_slash(tmp_path: Path, url: str) -> None:
-    """Paths of the metadata are put behind it."""
-    (found,) = load(tmp_path, good(url=url)).repositories
+    """The paths of the metadata are appended to the URL."""
+    (found,) = load(tmp_path, valid_repository(url=url)).repositories
 
     assert found.url == url.rstrip("/") + "/"
 
 
 def test_variables_may_differ_by_release(tmp_path: Path) -> None:
-    """A minor version, the name of a repository."""
+    """A minor version or a repository's name may depend on the release."""
     variables = {"racine": "https://m.invalid/", "version": {"8": "8.10", "9": "9.6"}}
-    repository = good(url="{racine}/{version}/{arch}/{pg}")
+    repository = valid_repository(url="{racine}/{version}/{arch}/{pg}")
     (found,) = load(tmp_path, repository, variables=variables).repositories
 
     assert found.url == "https://m.invalid/9.6/x86_64/17/"
 
 
 def test_key_file_lies_beside_the_yaml(tmp_path: Path) -> None:
-    """A key that came by another way than the network."""
-    (key,) = load(tmp_path, good()).signers()
+    """An operator may supply a key that was obtained offline."""
+    (key,) = load(tmp_path, valid_repository()).signers()
 
     assert key.source == (tmp_path / "cle.asc").as_uri()
 
 
 def test_fingerprint_may_be_written_in_groups(tmp_path: Path) -> None:
-    """As publishers print it."""
+    """Publishers print fingerprints in groups of four digits."""
     spaced = {"k": {"source": "cle.asc", "empreintes": ["aaaa " * 10]}}
-    (key,) = load(tmp_path, good(), cles=spaced).signers()
+    (key,) = load(tmp_path, valid_repository(), cles=spaced).signers()
 
     assert key.fingerprints == (FINGERPRINT,)
 
@@ -114,7 +114,7 @@ def test_fingerprint_may_be_written_in_groups(tmp_path: Path) -> None:
 def test_other_distributions_are_left_out(tmp_path: Path) -> None:
     """Rocky's and Alma's repositories are not mixed."""
     with pytest.raises(CitadelleError, match=r"aucun dépôt .* la distribution « rocky »"):
-        load(tmp_path, good(distribution="alma"), distribution="rocky")
+        load(tmp_path, valid_repository(distribution="alma"), distribution="rocky")
 
 
 @pytest.mark.parametrize(
@@ -128,7 +128,6 @@ def test_other_distributions_are_left_out(tmp_path: Path) -> None:
     ],
 )
 def test_wrong_package_is_told(tmp_path: Path, entries: object, reason: str) -> None:
-    """In paquets.yml too."""
     path = tmp_path / "paquets.yml"
     path.write_text(yaml.safe_dump({"roles": {"test": entries}}))
 
@@ -140,7 +139,6 @@ def test_wrong_package_is_told(tmp_path: Path, entries: object, reason: str) -> 
     ("text", "reason"), [("a: [", "YAML incorrect"), (None, "illisible"), ("- a", "clé: valeur")]
 )
 def test_unreadable_file_is_told(tmp_path: Path, text: str | None, reason: str) -> None:
-    """Missing, or not YAML."""
     path = tmp_path / "depots.yml"
     if text is not None:
         path.write_text(text)
@@ -158,6 +156,5 @@ def test_unreadable_file_is_told(tmp_path: Path, text: str | None, reason: str) 
     ],
 )
 def test_unknown_target_is_told(values: tuple[str, str, str], reason: str) -> None:
-    """The options of the command."""
     with pytest.raises(CitadelleError, match=reason):
         Target(*values)

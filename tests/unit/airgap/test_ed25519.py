@@ -43,7 +43,7 @@ VECTORS = {
         "fdfbc7c66431e0303dca179c138ac17ad9bef1177331a704",
     ),
 }
-# The eight points whose order divides 8, and how else some of them can be spelt.
+# This is the y coordinate of a point of order 8.
 _Y8 = 2707385501144840649318225287225658788936804267575313519463743609750303021022
 
 
@@ -53,8 +53,8 @@ def encodings_of_small_order() -> list[bytes]:
     return [(y | sign << 255).to_bytes(32, "little") for y in ys for sign in (0, 1)]
 
 
-def library(public: bytes, message: bytes, signature: bytes) -> bool:
-    """Return what `cryptography` says."""
+def library_accepts(public: bytes, message: bytes, signature: bytes) -> bool:
+    """Tell whether `cryptography` accepts the signature."""
     try:
         Ed25519PublicKey.from_public_bytes(public).verify(signature, message)
     except InvalidSignature:
@@ -64,7 +64,7 @@ def library(public: bytes, message: bytes, signature: bytes) -> bool:
 
 @pytest.mark.parametrize("name", VECTORS)
 def test_rfc_vectors(name: str) -> None:
-    """Accepted, and no other message with them."""
+    """Each signature is accepted for its message, and refused for a changed one."""
     secret, *rest = VECTORS[name]
     public, message, signature = map(bytes.fromhex, rest)
 
@@ -75,7 +75,7 @@ def test_rfc_vectors(name: str) -> None:
 
 @pytest.mark.parametrize("round_", range(8))
 def test_same_verdict_as_the_library(round_: int) -> None:
-    """On a signature, and on any one of its bits changed: the key's, R's, S's."""
+    """Both refuse a signature once a bit of the key, of R or of S is flipped."""
     key = Ed25519PrivateKey.generate()
     public, message = key.public_key().public_bytes_raw(), os.urandom(round_ * 40)
     signature = key.sign(message)
@@ -85,24 +85,24 @@ def test_same_verdict_as_the_library(round_: int) -> None:
         other = bytearray(whole)
         other[bit // 8] ^= 1 << bit % 8
         changed = bytes(other[:32]), message, bytes(other[32:])
-        assert VERIFY.signed(*changed) is library(*changed) is False, bit
+        assert VERIFY.signed(*changed) is library_accepts(*changed) is False, bit
 
 
 @pytest.mark.parametrize("times", [1, 2, 7])
 def test_second_spelling_of_s(times: int) -> None:
-    """S + L proves the same equation: a signature must have one form only (RFC 8032, 5.1.7)."""
+    """S + L satisfies the same equation, but RFC 8032, 5.1.7 allows only one encoding."""
     key = Ed25519PrivateKey.generate()
     signature = key.sign(b"x")
     s = int.from_bytes(signature[32:], "little") + times * ORDER
     forged = signature[:32] + s.to_bytes(32, "little")
 
     assert not VERIFY.signed(key.public_key().public_bytes_raw(), b"x", forged)
-    assert not library(key.public_key().public_bytes_raw(), b"x", forged)
+    assert not library_accepts(key.public_key().public_bytes_raw(), b"x", forged)
 
 
 @pytest.mark.parametrize("public", encodings_of_small_order(), ids=bytes.hex)
 def test_key_of_small_order(public: bytes) -> None:
-    """R neutral and S zero would be such a key's signature of one message in eight, or of all."""
+    """With such a key, a neutral R and S = 0 would sign at least one message in eight."""
     neutral = VERIFY.encode((0, 1, 1, 0))
     forged = neutral + bytes(32)
 
@@ -111,14 +111,14 @@ def test_key_of_small_order(public: bytes) -> None:
 
 
 def test_the_library_accepts_a_key_of_small_order() -> None:
-    """Why the check above is not the library's business: it has none."""
+    """The library has no such check, so it cannot be the reference for the test above."""
     neutral = VERIFY.encode((0, 1, 1, 0))
 
-    assert library(neutral, b"anything", neutral + bytes(32))
+    assert library_accepts(neutral, b"anything", neutral + bytes(32))
 
 
 def test_r_of_small_order() -> None:
-    """Nobody who signs as the RFC says draws it; libsodium refuses it too."""
+    """A signer that follows the RFC does not produce such an R, and libsodium refuses it too."""
     key = Ed25519PrivateKey.generate()
     public = key.public_key().public_bytes_raw()
     digest = bytearray(hashlib.sha512(key.private_bytes_raw()).digest()[:32])
@@ -129,11 +129,11 @@ def test_r_of_small_order() -> None:
     s = k * int.from_bytes(digest, "little") % ORDER
     signature = neutral + s.to_bytes(32, "little")
 
-    assert library(public, b"x", signature)
+    assert library_accepts(public, b"x", signature)
     assert not VERIFY.signed(public, b"x", signature)
 
 
 @pytest.mark.parametrize("y", [2, 7, P + 3, 2**255 - 1])
 def test_not_a_point(y: int) -> None:
-    """No x for this y, or y beyond the field."""
+    """Either no x exists for this y, or y is outside the field."""
     assert VERIFY.decode(y.to_bytes(32, "little")) is None

@@ -44,7 +44,7 @@ def test_started_without_isolation(bundle: Bundle, trap: Trap, program: str) -> 
 
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_older_python_is_told(program: str) -> None:
-    """RHEL 8's own python3 is 3.6: it must get as far as the line that says so."""
+    """RHEL 8 has Python 3.6, which must parse the script to reach its version check."""
     ast.parse((bundles.SCRIPTS / program).read_text(), feature_version=(3, 6))
 
 
@@ -55,7 +55,7 @@ def test_older_python_is_told(program: str) -> None:
 def test_what_the_environment_names(
     bundle: Bundle, trap: Trap, docker: Path, tmp_path: Path, variable: str, place: str
 ) -> None:
-    """An operator may carry such a variable without thinking of it."""
+    """An operator may have one of these variables set without knowing it."""
     trap.lay(trap.folder / place)
     done = bundle.install(tmp_path / "opt", docker=docker, **{variable: str(trap.folder)})
 
@@ -66,7 +66,7 @@ def test_what_the_environment_names(
 def test_current_folder(
     bundle: Bundle, trap: Trap, docker: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Others may write there: neither modules nor programs are looked for in it."""
+    """Others may write to the current folder, so no module or program is loaded from it."""
     monkeypatch.chdir(trap.lay(trap.folder))
     done = bundle.install(tmp_path / "opt", docker=docker)
 
@@ -75,7 +75,7 @@ def test_current_folder(
 
 
 def test_link_to_a_sound_bundle(bundle: Bundle, tmp_path: Path) -> None:
-    """What is verified is the folder that was named, not the one where the program really lies."""
+    """The script verifies the folder that it was called from, not the target of the link."""
     (tmp_path / "autre").mkdir()
     bundle.folder.rename(tmp_path / "autre" / ".sain")
     (tmp_path / "autre" / "airgap-verify").symlink_to(".sain/airgap-verify")
@@ -97,7 +97,7 @@ EXPOSED = {
 
 @pytest.mark.parametrize("who", EXPOSED)
 def test_who_could_change_it(who: str) -> None:
-    """As OpenSSH looks at the folders of authorized_keys."""
+    """The check is modelled on the one that OpenSSH applies to authorized_keys."""
     mode, owner, group, expected = EXPOSED[who]
     found = os.stat_result((mode, 0, 0, 1, owner, group, 0, 0, 0, 0))
 
@@ -108,7 +108,7 @@ def test_who_could_change_it(who: str) -> None:
 def test_bundle_that_others_can_replace(
     bundle: Bundle, place: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """What is verified there could be something else a moment later."""
+    """Another account could replace the files just after they are verified."""
     (bundle.folder / place).chmod(0o777)
     code = bundle.verify()
     (bundle.folder / place).chmod(0o755)
@@ -120,7 +120,7 @@ def test_bundle_that_others_can_replace(
 def test_folder_of_the_bundle_that_others_can_change(
     bundle: Bundle, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Named, like any other difference."""
+    """A writable subfolder is reported like any other difference."""
     (bundle.folder / "wheels").chmod(0o777)
 
     assert bundle.verify() == 1
@@ -128,7 +128,7 @@ def test_folder_of_the_bundle_that_others_can_change(
 
 
 def test_destination_that_others_can_change(bundle: Bundle, docker: Path, tmp_path: Path) -> None:
-    """Links that they put there would lead root's writes elsewhere."""
+    """Another account could plant links there to redirect root's writes."""
     (tmp_path / "commun").mkdir()
     (tmp_path / "commun").chmod(0o777)
     done = bundle.install(tmp_path / "commun" / "citadelle", docker=docker)
@@ -141,7 +141,7 @@ def test_destination_that_others_can_change(bundle: Bundle, docker: Path, tmp_pa
 def test_trusted_key_that_others_can_change(
     bundle: Bundle, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Whoever can replace it chooses whom to trust."""
+    """Whoever can replace the key decides which signer is trusted."""
     key = tmp_path / "ancienne.pub"
     key.write_text(bundle.signer.public_file())
     key.chmod(0o666)

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.lengthy
 
 @pytest.fixture
 def target(tmp_path: Path) -> Path:
-    """Where to install."""
+    """Return the installation folder."""
     return tmp_path / "opt" / "citadelle"
 
 
@@ -30,7 +30,7 @@ def log(docker: Path) -> str:
 
 
 def project(target: Path) -> dict[str, bytes]:
-    """Return the files of the destination, what describes the installation aside."""
+    """Return the installed files, without the installer's own metadata."""
     return {
         path.relative_to(target).as_posix(): path.read_bytes()
         for path in target.rglob("*")
@@ -39,7 +39,7 @@ def project(target: Path) -> dict[str, bytes]:
 
 
 def test_install(bundle: Bundle, target: Path, docker: Path) -> None:
-    """The project, executable where it must be, and this Python's wheels."""
+    """The project is installed with its file modes, and with the wheels for this Python."""
     done = bundle.install(target, docker=docker)
 
     assert done.returncode == 0, done.stderr
@@ -54,7 +54,7 @@ def test_install(bundle: Bundle, target: Path, docker: Path) -> None:
 
 
 def test_images_that_are_there_are_not_loaded(bundle: Bundle, target: Path, docker: Path) -> None:
-    """A second run takes no time."""
+    """This keeps a second installation fast."""
     bundle.install(target, docker=docker)
 
     assert "image inspect citadelle-airgap/pod:0123456789ab" in log(docker)
@@ -62,7 +62,7 @@ def test_images_that_are_there_are_not_loaded(bundle: Bundle, target: Path, dock
 
 
 def test_another_image_than_signed(bundle: Bundle, target: Path, docker: Path) -> None:
-    """Loaded, compared, refused: its name goes."""
+    """An image whose layers are not the signed ones is refused after loading, and untagged."""
     bundles.has_image(docker, f"sha256:{'2' * 64}", [*bundles.LAYERS, f"sha256:{'c' * 64}"])
     done = bundle.install(target, docker=docker)
 
@@ -73,7 +73,7 @@ def test_another_image_than_signed(bundle: Bundle, target: Path, docker: Path) -
 
 
 def test_store_that_gives_other_identifiers(bundle: Bundle, target: Path, docker: Path) -> None:
-    """Containerd's names an image by its manifest: the layers are what was signed."""
+    """The containerd store identifies an image by its manifest, so the layers are compared."""
     bundles.has_image(docker, f"sha256:{'2' * 64}", bundles.LAYERS)
 
     assert bundle.install(target, docker=docker).returncode == 0
@@ -83,7 +83,7 @@ def test_store_that_gives_other_identifiers(bundle: Bundle, target: Path, docker
     "name", ["repository/citadelle.tar", "images/images.tar", "airgap-install", manifest.NAME]
 )
 def test_tampered_bundle(bundle: Bundle, target: Path, docker: Path, name: str) -> None:
-    """Refused before the destination exists, and before `docker` is asked anything."""
+    """The bundle is refused before the destination is created or `docker` is called."""
     path = bundle.folder / name
     path.write_bytes(path.read_bytes() + b"\n")
     done = bundle.install(target, docker=docker)
@@ -96,7 +96,7 @@ def test_tampered_bundle(bundle: Bundle, target: Path, docker: Path, name: str) 
 
 
 def test_wrong_fingerprint(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> None:
-    """Someone else's bundle, sound in itself."""
+    """The bundle is valid, but signed by another key."""
     other = bundles.make(tmp_path / "autre")
     done = Bundle(other.folder, bundle.signer).install(target, docker=docker)
 
@@ -106,7 +106,7 @@ def test_wrong_fingerprint(bundle: Bundle, target: Path, docker: Path, tmp_path:
 
 
 def test_change_after_verification(bundle: Bundle) -> None:
-    """A file is read again to be installed: what changed meanwhile is not."""
+    """The installer reads each file again, and refuses one that changed in the meantime."""
     program = runpy.run_path(str(bundle.folder / "airgap-install"), run_name="install")
     verified = program["Bundle"](json.loads((bundle.folder / manifest.NAME).read_bytes()))
     bundle.put("repository/citadelle.tar", b"other")
@@ -118,7 +118,7 @@ def test_change_after_verification(bundle: Bundle) -> None:
 def test_images_changed_after_verification(
     bundle: Bundle, docker: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Compared before the engine reads a byte of them."""
+    """The archive is checked again before the engine reads any of it."""
     program = runpy.run_path(str(bundle.folder / "airgap-install"), run_name="install")
     verified = program["Bundle"](json.loads((bundle.folder / manifest.NAME).read_bytes()))
     bundle.put("images/images.tar", b"other")
@@ -131,7 +131,7 @@ def test_images_changed_after_verification(
 
 
 def test_images_that_the_cluster_may_take(bundle: Bundle, target: Path, docker: Path) -> None:
-    """As the engine identifies them, for `invoke up` to know them again."""
+    """The local engine's image IDs are recorded, so that `invoke up` can recognise them."""
     mine = f"sha256:{'2' * 64}"
     bundles.has_image(docker, mine, bundles.LAYERS)
     bundle.install(target, docker=docker)
@@ -141,7 +141,7 @@ def test_images_that_the_cluster_may_take(bundle: Bundle, target: Path, docker: 
 
 
 def test_nothing_is_written_in_the_bundle(bundle: Bundle, target: Path, docker: Path) -> None:
-    """It may lie on a disk that cannot be written."""
+    """The bundle may be on a read-only disk."""
     before = sorted(bundle.folder.rglob("*"))
     bundle.install(target, docker=docker)
 
@@ -149,7 +149,7 @@ def test_nothing_is_written_in_the_bundle(bundle: Bundle, target: Path, docker: 
 
 
 def test_other_checkout(bundle: Bundle, target: Path, docker: Path) -> None:
-    """Work that lies there is not this program's to replace."""
+    """The installer must not overwrite files that it did not install."""
     target.mkdir(parents=True)
     (target / "tasks.py").write_text("mine\n")
     done = bundle.install(target, docker=docker)
@@ -160,14 +160,14 @@ def test_other_checkout(bundle: Bundle, target: Path, docker: Path) -> None:
 
 
 def test_into_the_bundle(bundle: Bundle, docker: Path) -> None:
-    """The next verification would refuse it."""
+    """Installing there would make the next verification of the bundle fail."""
     done = bundle.install(bundle.folder / "ici", docker=docker)
 
     assert done.returncode == 2
     assert not (bundle.folder / "ici").exists()
 
 
-# In the order that they are written.
+# The files are listed in the order in which they are written.
 NEWER = {
     "bootstrap": b"#!/bin/bash\n",
     "scripts/new": b"new\n",
@@ -178,7 +178,7 @@ NEWER = {
 
 @pytest.fixture
 def updated(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> Bundle:
-    """A newer bundle over an installation that has lived; another file, one less."""
+    """Install a bundle, make local changes to the installation, and return a newer bundle."""
     bundle.install(target, docker=docker)
     for name in (".env", "build/pki/ca.key", "dist/rpms/a.rpm"):
         (target / name).parent.mkdir(parents=True, exist_ok=True)
@@ -192,7 +192,7 @@ def updated(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> Bundl
 
 
 def test_update(updated: Bundle, target: Path, docker: Path) -> None:
-    """The newer project, without what it no longer has; the operator's files stay."""
+    """An update removes the project's obsolete files and keeps the operator's."""
     done = updated.install(target, docker=docker)
 
     assert done.returncode == 0, done.stderr
@@ -205,7 +205,7 @@ def test_update(updated: Bundle, target: Path, docker: Path) -> None:
 
 
 def test_update_keeps_what_was_changed_here(updated: Bundle, target: Path, docker: Path) -> None:
-    """A copy of it, and it alone, is set aside."""
+    """Only the locally modified file is backed up."""
     done = updated.install(target, docker=docker)
 
     assert "tasks.py avait été modifié ici" in done.stdout
@@ -215,7 +215,7 @@ def test_update_keeps_what_was_changed_here(updated: Bundle, target: Path, docke
 
 
 def test_interrupted_update(updated: Bundle, target: Path, docker: Path) -> None:
-    """Run again, it ends as if nothing had happened: what is still old is ours, not a change."""
+    """A second run completes it, and does not mistake files not yet updated for local edits."""
     (target / "scripts/new").mkdir(parents=True)
     assert updated.install(target, docker=docker).returncode == 2
     found = project(target)
@@ -230,7 +230,7 @@ def test_interrupted_update(updated: Bundle, target: Path, docker: Path) -> None
 
 
 def test_older_bundle(updated: Bundle, bundle: Bundle, target: Path, docker: Path) -> None:
-    """A signature proves who, not when: going back is asked for."""
+    """An old bundle still has a valid signature, so a downgrade needs an explicit option."""
     updated.install(target, docker=docker)
     done = bundle.install(target, docker=docker)
 
@@ -242,7 +242,7 @@ def test_older_bundle(updated: Bundle, bundle: Bundle, target: Path, docker: Pat
 
 
 def test_partial_bundle(updated: Bundle, target: Path, docker: Path) -> None:
-    """Only what changed travels: the rest stays as it was."""
+    """The parts that a bundle omits are left as they were installed."""
     for folder in ("repository", "wheels"):
         shutil.rmtree(updated.folder / folder)
     updated.sign()
@@ -254,7 +254,7 @@ def test_partial_bundle(updated: Bundle, target: Path, docker: Path) -> None:
 
 
 def test_partial_bundle_first(bundle: Bundle, target: Path, docker: Path) -> None:
-    """Nothing can come of it."""
+    """A first installation needs a complete bundle."""
     shutil.rmtree(bundle.folder / "wheels")
     bundle.sign()
     done = bundle.install(target, docker=docker)
@@ -265,7 +265,7 @@ def test_partial_bundle_first(bundle: Bundle, target: Path, docker: Path) -> Non
 
 
 def test_no_wheels_for_this_python(bundle: Bundle, target: Path, docker: Path) -> None:
-    """Said before the project is unpacked, with those that there are."""
+    """The error comes before anything is unpacked, and lists the available versions."""
     (bundle.folder / "wheels" / bundles.PYTHON).rename(bundle.folder / "wheels" / "py3.99")
     bundle.sign()
     done = bundle.install(target, docker=docker)

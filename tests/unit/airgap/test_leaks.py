@@ -26,19 +26,19 @@ VALUE = SECRET.reveal().encode()
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory: pytest.TempPathFactory) -> Home:
-    """A cluster's private keys."""
+    """Return a home that holds a cluster's private keys."""
     return pki_home.issue(tmp_path_factory.mktemp("home"))
 
 
 @pytest.fixture(scope="module")
 def signer(tmp_path_factory: pytest.TempPathFactory) -> Signer:
-    """The operator's key."""
+    """Return the operator's signing key."""
     return minisign.load_or_create(tmp_path_factory.mktemp("key") / "citadelle.key")[0]
 
 
 @pytest.fixture
 def bundle(tmp_path: Path) -> Path:
-    """A bundle without any secret."""
+    """Return a bundle that holds no secret."""
     (tmp_path / "images").mkdir()
     (tmp_path / "MANIFEST.json").write_text("{}")
     (tmp_path / "images" / "images.tar").write_bytes(tarred(b"rien"))
@@ -63,12 +63,11 @@ def tarred(content: bytes, name: str = "etc/conf") -> bytes:
 
 
 def pem(signer: Signer) -> bytes:
-    """Return a private key as a file has it."""
+    """Return the signer's private key in PEM format."""
     return signer.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def test_clean_bundle_passes(search: Callable[[], secret_scan.Result]) -> None:
-    """And how much was read is told."""
     assert search().places == 2
 
 
@@ -85,7 +84,6 @@ def test_clean_bundle_passes(search: Callable[[], secret_scan.Result]) -> None:
 def test_secret_is_found(
     bundle: Path, search: Callable[[], secret_scan.Result], name: str, planted: bytes
 ) -> None:
-    """As it is, encoded, in an image's layer, compressed."""
     (bundle / "images" / "autre.tar").write_bytes(tarred(planted, name))
 
     with pytest.raises(CitadelleError, match=f"Rien n'est livré : {NAME} trouvé dans images/autre"):
@@ -93,7 +91,7 @@ def test_secret_is_found(
 
 
 def test_value_is_not_told(bundle: Path, search: Callable[[], secret_scan.Result]) -> None:
-    """The variable and the place are enough."""
+    """The error must not leak the secret that it reports."""
     (bundle / "fuite.txt").write_bytes(VALUE)
 
     with pytest.raises(CitadelleError) as caught:
@@ -108,7 +106,7 @@ def test_signing_key_is_found(
     search: Callable[[], secret_scan.Result],
     written: Callable[[Signer], bytes],
 ) -> None:
-    """Whoever had it could sign another bundle."""
+    """Anyone who obtained this key could sign another bundle."""
     (bundle / "fuite.txt").write_bytes(written(signer))
 
     with pytest.raises(CitadelleError, match="clé de signature trouvé"):
@@ -118,7 +116,6 @@ def test_signing_key_is_found(
 def test_cluster_s_key_is_found(
     bundle: Path, home: Home, search: Callable[[], secret_scan.Result]
 ) -> None:
-    """An authority's, copied below a folder of the bundle."""
     (bundle / "ca.key").write_bytes((home.pki / "server" / "ca.key").read_bytes())
 
     with pytest.raises(CitadelleError, match=r"clé server/ca trouvé dans ca\.key"):
@@ -128,7 +125,7 @@ def test_cluster_s_key_is_found(
 def test_anyone_s_key_is_found(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
-    """A private key that this cluster knows nothing of."""
+    """A private key is reported even if it does not belong to this cluster."""
     stranger = pem(minisign.load_or_create(bundle / "cle")[0])
     (bundle / "cle").unlink()
     (bundle / "cle.pub").unlink()
@@ -160,7 +157,6 @@ def layer(name: str, content: bytes) -> bytes:
 def test_key_in_a_layer_is_found(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
-    """The file of the image is named."""
     stranger = pem(minisign.load_or_create(bundle.parent / "cle" / "autre.key")[0])
     (bundle / "images" / "images.tar").write_bytes(layer("etc/ssl/private/x.key", stranger))
 
@@ -171,7 +167,7 @@ def test_key_in_a_layer_is_found(
 def test_public_private_key_passes(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
-    """GnuTLS's own test keys, which everyone has."""
+    """GnuTLS embeds its own test keys, which are public."""
     stranger = pem(minisign.load_or_create(bundle.parent / "cle" / "autre.key")[0])
     (bundle / "images" / "images.tar").write_bytes(layer(GNUTLS, stranger))
 
@@ -181,7 +177,7 @@ def test_public_private_key_passes(
 def test_secret_beside_a_public_key_is_found(
     bundle: Path, search: Callable[[], secret_scan.Result]
 ) -> None:
-    """What is allowed there is others' keys, not ours."""
+    """The exception for GnuTLS does not cover the cluster's own secrets."""
     (bundle / "images" / "images.tar").write_bytes(layer(GNUTLS, VALUE))
 
     with pytest.raises(CitadelleError, match=f"{NAME} trouvé dans images"):
@@ -191,7 +187,7 @@ def test_secret_beside_a_public_key_is_found(
 def test_program_that_reads_keys_passes(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
-    """It holds the first and the last line of every PEM key, and no key."""
+    """Such a program contains the PEM header and footer, but no key."""
     first, _, last = pem(signer).splitlines()
     (bundle / "programme").write_bytes(b'"' + first + b'"\0"' + last + b'"')
 

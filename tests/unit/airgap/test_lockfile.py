@@ -26,7 +26,7 @@ Zope.Interface==7.0 --hash=sha256:{A}
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """A lock."""
+    """Write the sample lock file and return its path."""
     (tmp_path / "requirements.lock").write_text(LOCK)
     return tmp_path / "requirements.lock"
 
@@ -40,7 +40,7 @@ def path(tmp_path: Path) -> Path:
     ],
 )
 def test_markers(path: Path, python: str, machine: str, expected: list[str]) -> None:
-    """What applies to the target, whatever Python reads the lock."""
+    """Markers are evaluated for the target, not for the Python that reads the lock file."""
     assert [one.name for one in lockfile.read(path, python, machine)] == expected
 
 
@@ -53,7 +53,7 @@ def test_every_hash_is_kept(path: Path) -> None:
 
 @pytest.mark.parametrize("line", ["nox>=1 --hash=sha256:" + A, "nox==1", "-r autre.txt"])
 def test_line_without_version_or_hash_is_refused(tmp_path: Path, line: str) -> None:
-    """Nothing would prove what was fetched."""
+    """The downloaded file could not be verified."""
     (tmp_path / "lock").write_text(f"{line}\n")
 
     with pytest.raises(CitadelleError, match="verrou illisible"):
@@ -62,12 +62,11 @@ def test_line_without_version_or_hash_is_refused(tmp_path: Path, line: str) -> N
 
 @pytest.mark.parametrize("one", wheels.sets(), ids=lambda one: one.place)
 def test_project_s_locks_are_read(one: wheels.WheelSet) -> None:
-    """Both locks, for every Python of the bundle."""
     assert len(lockfile.read(one.lock, one.python, "x86_64")) > 15
 
 
 def test_patroni_has_a_set_for_every_python_of_rhel() -> None:
-    """3.11 and 3.12; the images have their own."""
+    """The images have their own wheels, so no set is needed for their Python."""
     assert {one.python for one in wheels.sets() if one.lock == images.LOCK} == {"3.11", "3.12"}
 
 

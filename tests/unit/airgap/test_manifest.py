@@ -21,13 +21,13 @@ FILES = {"airgap-verify": b"v", "images/images.tar": b"im", "licences/LICENSE": 
 
 @pytest.fixture
 def signer(tmp_path: Path) -> Signer:
-    """The operator's key."""
+    """Return the operator's signing key."""
     return minisign.load_or_create(tmp_path / "key" / "citadelle.key")[0]
 
 
 @pytest.fixture
 def bundle(tmp_path: Path) -> Path:
-    """A small bundle, not yet signed."""
+    """Return a small bundle that is not signed yet."""
     folder = tmp_path / "bundle"
     for name, content in FILES.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -44,14 +44,13 @@ def written(bundle: Path, signer: Signer, *wanted: str) -> dict[str, Any]:
 
 
 def test_every_file_is_there(bundle: Path, signer: Signer) -> None:
-    """But for the manifest and its signature, sorted by path."""
+    """Files are sorted by path; the manifest and its signature are not listed."""
     paths = [row["path"] for row in written(bundle, signer)["files"]]
 
     assert paths == sorted([*FILES, manifest.PUBLIC])
 
 
 def test_rows(bundle: Path, signer: Signer) -> None:
-    """Size, digest, mode."""
     (row,) = (r for r in written(bundle, signer)["files"] if r["path"] == "airgap-verify")
 
     assert row["size"] == 1
@@ -60,7 +59,7 @@ def test_rows(bundle: Path, signer: Signer) -> None:
 
 
 def test_parts(bundle: Path, signer: Signer) -> None:
-    """Licences go with the inventory; a part that is wanted and empty says so."""
+    """Licences count in the SBOM part, and a requested part is listed even when empty."""
     parts = written(bundle, signer, "images", "rpms", "sbom")["parts"]
 
     assert parts["images"] == {"files": 1, "bytes": 2}
@@ -70,7 +69,7 @@ def test_parts(bundle: Path, signer: Signer) -> None:
 
 
 def test_moment(bundle: Path, signer: Signer) -> None:
-    """The only timestamp, in UTC."""
+    """The manifest's timestamp is written in UTC."""
     assert written(bundle, signer)["created"] == "2026-01-02T03:04:05Z"
 
 
@@ -84,7 +83,7 @@ def test_second_writing_is_the_same(bundle: Path, signer: Signer) -> None:
 
 
 def test_link_is_refused(bundle: Path, signer: Signer) -> None:
-    """It would lead the other side anywhere."""
+    """A link could point to any file of the receiving machine."""
     (bundle / "lien").symlink_to("/etc/passwd")
 
     with pytest.raises(CitadelleError, match="ni fichier ordinaire"):
@@ -92,7 +91,7 @@ def test_link_is_refused(bundle: Path, signer: Signer) -> None:
 
 
 def test_empty_folder_is_refused(bundle: Path, signer: Signer) -> None:
-    """No manifest lists it: an archive would have it and a copy might not."""
+    """The manifest lists only files, and a copy of the bundle might drop an empty folder."""
     (bundle / "vide").mkdir()
 
     with pytest.raises(CitadelleError, match="ni fichier ordinaire"):
@@ -100,14 +99,12 @@ def test_empty_folder_is_refused(bundle: Path, signer: Signer) -> None:
 
 
 def test_source_date_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The moment that reproducible builds ask for."""
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "0")
 
     assert manifest.now() == datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def test_wrong_epoch_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A date instead of seconds."""
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "2026-01-01")
 
     with pytest.raises(CitadelleError, match="SOURCE_DATE_EPOCH"):

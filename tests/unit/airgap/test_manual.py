@@ -19,7 +19,7 @@ REFERENCE = re.compile(r'<(\w+)[^<>]* (?:href|src)="([^"]*)"')
 
 @pytest.fixture(scope="module")
 def pages(tmp_path_factory) -> dict[Path, str]:
-    """The text files of the real manual; the build is strict."""
+    """Build the real manual in strict mode, and return its text files."""
     site = tmp_path_factory.mktemp("manual").resolve() / "site"
     manual.build(site)
     texts = (path for path in site.rglob("*") if path.suffix in (".html", ".css", ".js"))
@@ -28,7 +28,7 @@ def pages(tmp_path_factory) -> dict[Path, str]:
 
 @pytest.fixture(scope="module")
 def site(pages) -> Path:
-    """Their folder."""
+    """Return the folder of the built manual."""
     return min(path.parent for path in pages)
 
 
@@ -62,12 +62,12 @@ def test_links_and_resources_are_local(pages):
 
 @pytest.mark.parametrize("name", ["manual.css", "search.js"])
 def test_theme_fetches_nothing(pages, site, name):
-    """No font or CDN, and nothing that file:// forbids."""
+    """The theme uses no web font, no CDN and no feature that file:// forbids."""
     assert not re.findall(r"https?:|url\(|import|fetch\(|XMLHttp|Worker", pages[site / name])
 
 
 def test_every_page_is_searched(pages, site):
-    """And .env.example, which explains the variables; each result leads to its heading."""
+    """The index also covers .env.example, and each of its results leads to a heading."""
     script = pages[site / "search/search_index.js"].removeprefix("const SEARCH_INDEX = ")
     found = {entry["location"] for entry in json.loads(script.removesuffix(";\n"))["docs"]}
 
@@ -86,7 +86,7 @@ def test_no_markdown_is_left_unrendered(pages):
 
 
 def test_same_pages_give_the_same_bytes(tmp_path, monkeypatch):
-    """On any day: a bundle is reproducible."""
+    """A bundle must be reproducible whatever the date of the build."""
     root, built = project(tmp_path, "Texte"), []
     for epoch in ("1600000000", "1700000000"):
         monkeypatch.setenv("SOURCE_DATE_EPOCH", epoch)
@@ -98,7 +98,7 @@ def test_same_pages_give_the_same_bytes(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("link", ["absente.md", "index.md#absent", "../absent.yml"])
 def test_broken_link_is_refused(tmp_path, link):
-    """Nobody could repair it on the other side."""
+    """Nobody could repair the link on the offline machine."""
     with pytest.raises(CitadelleError, match="absent"):
         manual.build(tmp_path / "site", project(tmp_path, f"[lien]({link})"))
 

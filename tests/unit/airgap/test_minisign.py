@@ -23,13 +23,13 @@ needs_minisign = pytest.mark.skipif(
 
 @pytest.fixture
 def key(tmp_path: Path) -> Path:
-    """Where the operator's key is drawn."""
+    """Return the path at which the signing key is generated."""
     return tmp_path / "airgap" / "citadelle.key"
 
 
 @pytest.fixture
 def signer(key: Path) -> Signer:
-    """The operator's key."""
+    """Return the operator's signing key."""
     return minisign.load_or_create(key)[0]
 
 
@@ -44,7 +44,7 @@ def minisign_says(folder: Path, signature: str, content: bytes, public: str) -> 
 
 @needs_minisign
 def test_minisign_accepts(signer: Signer, tmp_path: Path) -> None:
-    """The other side may verify with it instead of our program."""
+    """The recipient may verify the bundle with minisign instead of our script."""
     signature = signer.sign(CONTENT, COMMENT)
 
     assert minisign_says(tmp_path, signature, CONTENT, signer.public_file()) == 0
@@ -53,7 +53,6 @@ def test_minisign_accepts(signer: Signer, tmp_path: Path) -> None:
 @needs_minisign
 @pytest.mark.parametrize("changed", ["content", "comment", "key"])
 def test_minisign_refuses(signer: Signer, tmp_path: Path, changed: str) -> None:
-    """Another content, another trusted comment, another key."""
     signature = signer.sign(CONTENT, COMMENT)
     content, public = CONTENT, signer.public_file()
     if changed == "content":
@@ -67,7 +66,7 @@ def test_minisign_refuses(signer: Signer, tmp_path: Path, changed: str) -> None:
 
 
 def test_key_is_drawn_once(key: Path) -> None:
-    """The other side compares one fingerprint for years."""
+    """The recipient relies on the same fingerprint for years."""
     first, drawn = minisign.load_or_create(key)
     second, again = minisign.load_or_create(key)
 
@@ -75,12 +74,12 @@ def test_key_is_drawn_once(key: Path) -> None:
 
 
 def test_key_is_its_owner_s(signer: Signer, key: Path) -> None:
-    """Whoever reads it can sign in his name."""
+    """Anyone who can read the key can sign as its owner."""
     assert key.stat().st_mode & 0o777 == 0o600
 
 
 def test_key_that_others_read_is_refused(signer: Signer, key: Path) -> None:
-    """They may have signed with it."""
+    """Another account may already have signed with it."""
     key.chmod(0o640)
 
     with pytest.raises(CitadelleError, match="chmod 600"):
@@ -88,7 +87,7 @@ def test_key_that_others_read_is_refused(signer: Signer, key: Path) -> None:
 
 
 def test_key_of_another_kind_is_refused(tmp_path: Path) -> None:
-    """One of the cluster's keys has other uses."""
+    """A TLS key of the cluster must not be reused to sign bundles."""
     home = pki_home.issue(tmp_path)
 
     with pytest.raises(CitadelleError, match="d'une autre sorte"):
@@ -96,13 +95,13 @@ def test_key_of_another_kind_is_refused(tmp_path: Path) -> None:
 
 
 def test_missing_key_is_told(tmp_path: Path) -> None:
-    """A path with a typing mistake does not draw a new key."""
+    """A mistyped path must not generate a new key."""
     with pytest.raises(CitadelleError, match="illisible"):
         minisign.load(tmp_path / "absente.key")
 
 
 def test_fingerprint(signer: Signer) -> None:
-    """The start of the SHA-256 of the raw public key, by four: what docs/airgap.md says."""
+    """The fingerprint is the start of the raw public key's SHA-256, in groups of four digits."""
     digits = hashlib.sha256(signer.public).hexdigest()[:32]
 
     assert signer.fingerprint.replace(" ", "") == digits

@@ -51,7 +51,7 @@ def document(*components: Component) -> dict[str, Any]:
 
 
 def test_head() -> None:
-    """What makes it CycloneDX, and a date that is the commit's."""
+    """The header identifies CycloneDX 1.6 and carries the timestamp that was given."""
     found = document()
 
     assert (found["bomFormat"], found["specVersion"], found["version"]) == ("CycloneDX", "1.6", 1)
@@ -59,7 +59,7 @@ def test_head() -> None:
 
 
 def test_serial_comes_from_the_content() -> None:
-    """Two exports of the same inputs are the same; other inputs are another inventory."""
+    """The same inputs give the same document, and other inputs give another serial number."""
     one, other = (Component(f"pkg:pypi/{n}@1", "library", n, "1") for n in ("a", "b"))
 
     assert document(one) == document(one)
@@ -67,7 +67,6 @@ def test_serial_comes_from_the_content() -> None:
 
 
 def test_order_does_not_matter() -> None:
-    """Components are sorted, and each is there once."""
     one, other = (Component(f"pkg:pypi/{n}@1", "library", n, "1") for n in ("a", "b"))
 
     assert document(one, other, one) == document(other, one)
@@ -75,7 +74,6 @@ def test_order_does_not_matter() -> None:
 
 
 def test_image_depends_on_its_packages() -> None:
-    """Every reference that a dependency names is a component."""
     package = Component("pkg:deb/debian/libc6@2.41", "library", "libc6", "2.41")
     image = sbom.Image("citadelle-airgap/pg:abc", f"sha256:{'0' * 64}", DEBIAN, (package,), {})
     found = document(image.component(), package)
@@ -98,7 +96,7 @@ def test_image_depends_on_its_packages() -> None:
     ],
 )
 def test_scanners_know_a_debian_package(source: str, where: str, properties: list[str]) -> None:
-    """By its distribution, and by its source package where that has another name or version."""
+    """Scanners need the distribution, and the source package if its name or version differs."""
     held = Package("deb", "libc6", "2.41-12", "amd64", *source.split("\t"))
     package = sbom._package(held, DEBIAN, {})
     (row,) = document(package)["components"]
@@ -124,7 +122,7 @@ def test_distribution_is_a_component() -> None:
 
 
 def test_package_without_its_licence_is_known() -> None:
-    """A base image that drops them makes a bundle that may not be given away."""
+    """A bundle may not be redistributed if its base image has dropped the licence files."""
     packages = [Component(f"pkg:deb/debian/{n}@1", "library", n, "1") for n in ("a", "b")]
     image = sbom.Image(
         "citadelle-airgap/pg:abc", "sha256:0", DEBIAN, tuple(packages), {"a": b"MIT"}
@@ -134,7 +132,7 @@ def test_package_without_its_licence_is_known() -> None:
 
 
 def test_wheels_of_one_version_are_one_component(tmp_path: Path) -> None:
-    """With the digest of each."""
+    """The component lists the digest of each wheel."""
     paths = [wheel(tmp_path, python, {}, f"Summary: {python}") for python in ("py2", "py3")]
     (one,) = sbom.of_wheels(paths)
 
@@ -154,7 +152,7 @@ def test_wheels_of_one_version_are_one_component(tmp_path: Path) -> None:
     ],
 )
 def test_licence_of_a_wheel(fields: list[str], expected: list[str]) -> None:
-    """The three ways in which metadata has told it over the years, or none."""
+    """Wheel metadata has three ways to state a licence, and may state none."""
     about = Message()
     for name, _, value in (field.partition(": ") for field in fields):
         about[name] = value
@@ -163,12 +161,12 @@ def test_licence_of_a_wheel(fields: list[str], expected: list[str]) -> None:
 
 
 def test_licences_of_a_debian_package() -> None:
-    """Each short name once, in its order; the texts are not names."""
+    """Each short name is listed once, in order, without the licence's text."""
     assert sbom.debian_licence_names(COPYRIGHT) == ["GPL-2+", "MIT"]
 
 
 def test_licence_texts_of_a_wheel(tmp_path: Path) -> None:
-    """Where PEP 639 puts them, and where older tools did."""
+    """Texts are found both where PEP 639 puts them and where older tools did."""
     texts = {"licenses/LICENSE": "un", "licenses/vendor/COPYING": "deux", "LICENSE.txt": "trois"}
     path = wheel(tmp_path, "py3", {**texts, "RECORD": "non"})
 

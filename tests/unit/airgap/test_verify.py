@@ -25,7 +25,7 @@ def flip(path: Path, bit: int) -> None:
 
 
 def test_sound_bundle(bundle: Bundle, capsys: pytest.CaptureFixture[str]) -> None:
-    """It says how many files, what was signed, and by which key."""
+    """The output gives the number of files, the signed version and the throughput."""
     assert bundle.verify() == 0
     said = capsys.readouterr()
     assert f"Bundle intact : {len(FILES)} fichiers, citadelle 1.0.0 2026-11-20" in said.out
@@ -33,7 +33,7 @@ def test_sound_bundle(bundle: Bundle, capsys: pytest.CaptureFixture[str]) -> Non
 
 
 def test_manifest_of_something_else(bundle: Bundle) -> None:
-    """Only the one at the top is not in itself."""
+    """Only the top-level MANIFEST.json is left out of the list of files."""
     bundle.put(f"sbom/{MANIFEST}", b"{}")
     bundle.sign()
 
@@ -41,7 +41,7 @@ def test_manifest_of_something_else(bundle: Bundle) -> None:
 
 
 def test_verification_writes_nothing(bundle: Bundle) -> None:
-    """Not even Python's cache of a module: the next verification would refuse it."""
+    """Even a bytecode cache would make the next verification fail."""
     before = sorted(bundle.folder.rglob("*"))
     bundle.verify()
 
@@ -50,7 +50,7 @@ def test_verification_writes_nothing(bundle: Bundle) -> None:
 
 @pytest.mark.parametrize("name", FILES)
 def test_flipped_bit(bundle: Bundle, name: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """In the first byte, the last one, and anywhere between."""
+    """The first bit, the last bit and a random bit are flipped in turn."""
     path = bundle.folder / name
     last = path.stat().st_size * 8 - 1
     for bit in (0, last, random.randrange(last)):  # noqa: S311  # not a secret
@@ -65,7 +65,7 @@ def test_flipped_bit(bundle: Bundle, name: str, capsys: pytest.CaptureFixture[st
 def test_flipped_bit_of_what_proves(
     bundle: Bundle, name: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Anywhere: comments, spaces and unused bits of base64 count too."""
+    """Any bit of the manifest or signature counts, even in comments or base64 padding."""
     path = bundle.folder / name
     for bit in random.sample(range(path.stat().st_size * 8), 20):
         flip(path, bit)
@@ -124,7 +124,6 @@ TAMPERED: dict[str, tuple[Callable[[Path], object], str]] = {
 
 @pytest.mark.parametrize("what", TAMPERED)
 def test_tampered(bundle: Bundle, what: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """Refused, saying which file and why."""
     change, expected = TAMPERED[what]
     change(bundle.folder)
 
@@ -133,7 +132,7 @@ def test_tampered(bundle: Bundle, what: str, capsys: pytest.CaptureFixture[str])
 
 
 def test_copy_under_a_strict_umask(bundle: Bundle) -> None:
-    """It takes rights away, and gives none."""
+    """A umask only removes permissions, which is accepted."""
     for path in bundle.folder.rglob("*"):
         path.chmod(path.stat().st_mode & 0o700)
 
@@ -141,7 +140,7 @@ def test_copy_under_a_strict_umask(bundle: Bundle) -> None:
 
 
 def test_no_link_is_followed(tmp_path: Path) -> None:
-    """Even one that is put there between the look at the folder and the reading."""
+    """A link could be planted between the listing of the folder and the reading of a file."""
     (tmp_path / "link").symlink_to(__file__)
 
     with pytest.raises(OSError, match="symbolic links"):
@@ -149,7 +148,6 @@ def test_no_link_is_followed(tmp_path: Path) -> None:
 
 
 def test_every_difference_is_named(bundle: Bundle, capsys: pytest.CaptureFixture[str]) -> None:
-    """Not the first one alone."""
     for name in FILES[:4]:
         flip(bundle.folder / name, 9)
     bundle.verify()
@@ -160,7 +158,7 @@ def test_every_difference_is_named(bundle: Bundle, capsys: pytest.CaptureFixture
 
 
 def test_progress_in_a_log(bundle: Bundle, capsys: pytest.CaptureFixture[str]) -> None:
-    """No carriage return where nobody watches."""
+    """Progress uses no carriage return when the output is not a terminal."""
     bundle.verify()
 
     assert "\r" not in capsys.readouterr().err

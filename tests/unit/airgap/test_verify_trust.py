@@ -20,19 +20,19 @@ Capture = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def stranger() -> Signer:
-    """Someone whose fingerprint nobody has compared."""
+    """Return a signer whose key is not trusted."""
     return Signer(Ed25519PrivateKey.generate())
 
 
 def test_key_file(bundle: Bundle, tmp_path: Path) -> None:
-    """A key that was here before the bundle is trusted as well as a fingerprint."""
+    """A key file from outside the bundle can be used instead of a fingerprint."""
     (tmp_path / "ancienne.pub").write_text(bundle.signer.public_file())
 
     assert bundle.verify("--cle", str(tmp_path / "ancienne.pub")) == 0
 
 
 def test_fingerprint_in_one_word(bundle: Bundle) -> None:
-    """With or without spaces, in either case."""
+    """Spaces and letter case in the fingerprint are ignored."""
     assert bundle.verify("--empreinte", bundle.signer.fingerprint.upper().replace(" ", "")) == 0
 
 
@@ -43,14 +43,13 @@ def test_key_from_the_bundle(bundle: Bundle, capsys: Capture) -> None:
 
 
 def test_wrong_fingerprint(bundle: Bundle, stranger: Signer, capsys: Capture) -> None:
-    """The fingerprint that was expected is not this key's."""
     assert bundle.verify("--empreinte", stranger.fingerprint) == 1
     assert "citadelle.pub : clé d'un autre" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("digits", [0, 4, 31, 33])
 def test_part_of_a_fingerprint(bundle: Bundle, digits: int, capsys: Capture) -> None:
-    """A key that shares a few digits is easily made."""
+    """An attacker can easily generate a key that matches only a few digits."""
     whole = bundle.signer.fingerprint.replace(" ", "") + "0"
 
     assert bundle.verify("--empreinte", whole[:digits]) == 2
@@ -58,7 +57,7 @@ def test_part_of_a_fingerprint(bundle: Bundle, digits: int, capsys: Capture) -> 
 
 
 def test_no_terminal_to_confirm(bundle: Bundle, capsys: Capture) -> None:
-    """Without a fingerprint someone must compare it: a script cannot."""
+    """When no fingerprint is given, a person must confirm it at a terminal."""
     assert bundle.verify("--bundle", str(bundle.folder)) == 2
     said = capsys.readouterr()
     assert bundle.signer.fingerprint in said.out
@@ -69,7 +68,7 @@ def test_no_terminal_to_confirm(bundle: Bundle, capsys: Capture) -> None:
 def test_typed_confirmation(
     bundle: Bundle, answer: str, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the whole word."""
+    """Only the whole word « oui » confirms the fingerprint."""
     monkeypatch.setattr("sys.stdin.isatty", lambda: True, raising=False)
     monkeypatch.setattr("builtins.input", lambda _: answer)
 
@@ -77,7 +76,7 @@ def test_typed_confirmation(
 
 
 def test_signed_by_another(bundle: Bundle, stranger: Signer, capsys: Capture) -> None:
-    """Everything agrees, but for the key that one trusts."""
+    """The bundle ships the trusted public key, but another key signed its manifest."""
     Bundle(bundle.folder, stranger).sign()
     (bundle.folder / manifest.PUBLIC).write_text(bundle.signer.public_file())
 
@@ -88,7 +87,7 @@ def test_signed_by_another(bundle: Bundle, stranger: Signer, capsys: Capture) ->
 def test_signed_by_another_under_our_identifier(
     bundle: Bundle, stranger: Signer, capsys: Capture
 ) -> None:
-    """The identifier is anyone's to write: only the signature proves."""
+    """Anyone can write our key ID into a signature file."""
     Bundle(bundle.folder, stranger).sign()
     path = bundle.folder / manifest.SIGNATURE
     path.write_text(_with_identifier(path.read_text(), bundle.signer.sign(b"", "")))
@@ -117,7 +116,7 @@ def test_signature_of_another_manifest(bundle: Bundle, tmp_path: Path, capsys: C
 
 
 def test_altered_trusted_comment(bundle: Bundle, capsys: Capture) -> None:
-    """It is signed too."""
+    """The trusted comment is covered by the signature."""
     path = bundle.folder / manifest.SIGNATURE
     path.write_text(path.read_text().replace("2026-11-20", "2026-11-28"))
 
@@ -126,7 +125,7 @@ def test_altered_trusted_comment(bundle: Bundle, capsys: Capture) -> None:
 
 
 def test_comment_of_another_moment(bundle: Bundle, capsys: Capture) -> None:
-    """What people read must be what the manifest says."""
+    """The signed comment, which people read, must match the manifest."""
     text = (bundle.folder / manifest.NAME).read_text()
     bundle.sign_text(text, "citadelle 9.9.9 2030-01-01T00:00:00Z")
 
@@ -134,28 +133,28 @@ def test_comment_of_another_moment(bundle: Bundle, capsys: Capture) -> None:
     assert "le commentaire signé dit autre chose" in capsys.readouterr().err
 
 
-def first(**values: object) -> Callable[[dict[str, Any]], object]:
-    """Return what changes the first row of a manifest."""
+def set_first_row(**values: object) -> Callable[[dict[str, Any]], object]:
+    """Return a function that changes the first row of a manifest."""
     return lambda found: found["files"][0].update(values)
 
 
 WRONG: dict[str, tuple[Callable[[dict[str, Any]], object], str]] = {
-    "above": (first(path="../secret"), "../secret : chemin interdit"),
-    "above, later": (first(path="a/../../secret"), "chemin interdit"),
-    "absolute": (first(path="/etc/passwd"), "/etc/passwd : chemin interdit"),
-    "twice spelt": (first(path="sbom/./x"), "sbom/./x : chemin interdit"),
-    "empty": (first(path=""), "chemin interdit"),
-    "backslash": (first(path="a\\b"), "chemin interdit"),
-    "nul": (first(path="a\0b"), "chemin interdit"),
-    "half a character": (first(path="\ud800"), "chemin interdit"),
-    "itself": (first(path="MANIFEST.json"), "MANIFEST.json : chemin interdit"),
-    "number": (first(path=1), "1 : entrée hors format"),
-    "negative": (first(size=-1), "taille, mode ou SHA-256 hors format"),
-    "true": (first(size=True), "taille, mode ou SHA-256 hors format"),
-    "setuid": (first(mode="4755"), "taille, mode ou SHA-256 hors format"),
-    "short digest": (first(sha256="ab"), "taille, mode ou SHA-256 hors format"),
-    "digest in capitals": (first(sha256="A" * 64), "taille, mode ou SHA-256 hors format"),
-    "more": (first(owner="root"), "entrée hors format"),
+    "above": (set_first_row(path="../secret"), "../secret : chemin interdit"),
+    "above, later": (set_first_row(path="a/../../secret"), "chemin interdit"),
+    "absolute": (set_first_row(path="/etc/passwd"), "/etc/passwd : chemin interdit"),
+    "twice spelt": (set_first_row(path="sbom/./x"), "sbom/./x : chemin interdit"),
+    "empty": (set_first_row(path=""), "chemin interdit"),
+    "backslash": (set_first_row(path="a\\b"), "chemin interdit"),
+    "nul": (set_first_row(path="a\0b"), "chemin interdit"),
+    "half a character": (set_first_row(path="\ud800"), "chemin interdit"),
+    "itself": (set_first_row(path="MANIFEST.json"), "MANIFEST.json : chemin interdit"),
+    "number": (set_first_row(path=1), "1 : entrée hors format"),
+    "negative": (set_first_row(size=-1), "taille, mode ou SHA-256 hors format"),
+    "true": (set_first_row(size=True), "taille, mode ou SHA-256 hors format"),
+    "setuid": (set_first_row(mode="4755"), "taille, mode ou SHA-256 hors format"),
+    "short digest": (set_first_row(sha256="ab"), "taille, mode ou SHA-256 hors format"),
+    "digest in capitals": (set_first_row(sha256="A" * 64), "taille, mode ou SHA-256 hors format"),
+    "more": (set_first_row(owner="root"), "entrée hors format"),
     "duplicate": (lambda f: f["files"].append(f["files"][0]), "inscrit deux fois"),
     "format": (lambda f: f.update(format=2), "format inconnu"),
     "no files": (lambda f: f.pop("files"), "'files'"),
@@ -165,7 +164,7 @@ WRONG: dict[str, tuple[Callable[[dict[str, Any]], object], str]] = {
 
 @pytest.mark.parametrize("what", WRONG)
 def test_wrong_manifest(bundle: Bundle, what: str, capsys: Capture) -> None:
-    """Refused even when it is signed by the right key."""
+    """A malformed manifest is refused even if the right key signed it."""
     change, expected = WRONG[what]
     bundle.rewrite(change)
 
@@ -175,7 +174,6 @@ def test_wrong_manifest(bundle: Bundle, what: str, capsys: Capture) -> None:
 
 @pytest.mark.parametrize("text", ['{"format": 1, "format": 1}', "[]", "{", "[" * 100_000, "NaN"])
 def test_not_a_manifest(bundle: Bundle, text: str, capsys: Capture) -> None:
-    """Duplicate keys, another type, an end that is missing, depth."""
     bundle.sign_text(text)
 
     assert bundle.verify() == 1
@@ -183,7 +181,7 @@ def test_not_a_manifest(bundle: Bundle, text: str, capsys: Capture) -> None:
 
 
 def test_duplicate_key_of_a_row(bundle: Bundle, capsys: Capture) -> None:
-    """Two readers would choose differently between them."""
+    """Two JSON parsers could keep different values for a duplicate key."""
     text = (bundle.folder / manifest.NAME).read_text()
     bundle.sign_text(text.replace('"path": ', '"path": "x", "path": ', 1))
 

@@ -10,7 +10,7 @@ from tests.unit import factory
 
 @pytest.fixture
 def folder(monkeypatch, tmp_path):
-    """The folder of an earlier run; the next one writes a single wheel."""
+    """Return the folder of an earlier run, and make the next run write a single wheel."""
 
     def gather(target, *_):
         (target / "py3.11").mkdir(parents=True)
@@ -25,7 +25,6 @@ def folder(monkeypatch, tmp_path):
 
 
 def test_earlier_wheels_are_replaced(folder):
-    """No stale wheel remains."""
     wheels.run(factory.cluster(), str(folder), Steps())
 
     assert [path.name for path in folder.rglob("*.whl")] == ["new.whl"]
@@ -33,7 +32,7 @@ def test_earlier_wheels_are_replaced(folder):
 
 @pytest.mark.parametrize("name", ["notes.txt", ".env", "dossiers/patient.pdf"])
 def test_folder_with_other_files_is_left_alone(folder, name):
-    """As when --to names the root of a removable disk."""
+    """For example, --to may name the root of a removable disk."""
     (folder / name).parent.mkdir(exist_ok=True)
     (folder / name).write_text("à garder")
 

@@ -20,7 +20,7 @@ _DESIRED = {}
 
 
 def wanted(home, **variables):
-    """Return what these variables ask for."""
+    """Return the desired state for these variables."""
     key = (home, repr(sorted(variables.items())))
     if key not in _DESIRED:
         _DESIRED[key] = desired.of(factory.cluster(home, **variables))
@@ -28,7 +28,7 @@ def wanted(home, **variables):
 
 
 class Model:
-    """It runs as one description says, until actions change it."""
+    """A model of a cluster that starts in one desired state and is changed by actions."""
 
     def __init__(self, first, leader="pg1"):
         self.clock, self.topology = count(1), first.topology
@@ -43,7 +43,7 @@ class Model:
         return "pg2" if self.leader == "pg1" else "pg1"
 
     def observe(self):
-        """Return what a look would."""
+        """Return the model's observed state."""
         roles = {self.leader: "leader", self.synchronous: "sync_standby"}
         members = [
             Member(n, roles.get(n, "replica"), "running" if n == self.leader else "streaming", 1, 0)

@@ -19,7 +19,7 @@ from tests.unit.apply._model import Model
 
 @pytest.fixture
 def etcd(monkeypatch):
-    """The one key, in memory."""
+    """Keep the applied records in a list instead of etcd."""
     kept = []
     monkeypatch.setattr(applied, "read", lambda _: kept[-1] if kept else None)
     monkeypatch.setattr(applied, "_write", lambda _, record: kept.append(record))
@@ -28,7 +28,7 @@ def etcd(monkeypatch):
 
 @pytest.fixture
 def homes(tmp_path, etcd):
-    """Two workstations with the same files, which the first has applied."""
+    """Return two workstations with the same files, which the first has applied."""
     first, second = Home(tmp_path / "a"), Home(tmp_path / "b")
     first.path.mkdir()
     env.create(first)
@@ -47,7 +47,7 @@ def apply(home, only="", **variables):
 
 
 def test_workstations_take_turns(homes):
-    """Whoever has the cluster's files may change them."""
+    """Any workstation whose files are up to date may apply a change."""
     first, second = homes
     apply(second)
     apply(second, LOG_DAYS="30")
@@ -59,14 +59,14 @@ def test_workstations_take_turns(homes):
 
 
 def test_vault_is_a_starting_point(homes):
-    """Its files may be edited before their first use."""
+    """Files imported from the vault may be edited before they are first applied."""
     applied.adopt(Cluster.load(homes[1]))
 
     apply(homes[1], LOG_DAYS="30")
 
 
 def test_force_lasts_one_command(homes):
-    """One that fails leaves no licence behind."""
+    """A forced command that records nothing must not authorise the next one."""
     first, second = homes
     apply(first, LOG_DAYS="30")
     with applied.overwriting(second):
@@ -78,7 +78,7 @@ def test_force_lasts_one_command(homes):
 
 
 def test_renewal_does_not_record_what_waits(homes, etcd):
-    """Nor does it lock its own workstation out."""
+    """A renewal leaves pending changes unrecorded, and they can still be applied afterwards."""
     apply(homes[0], applied.CERTIFICATES, LOG_DAYS="30")
     assert etcd[-1].inputs["LOG_DAYS"] == "365"
 
@@ -87,7 +87,7 @@ def test_renewal_does_not_record_what_waits(homes, etcd):
 
 
 def test_certificates_only_go_forward(homes):
-    """A workstation from an earlier vault goes on once it has renewed its own."""
+    """A workstation with older certificates is refused until it has renewed them."""
     first, second = map(Cluster.load, homes)
     later = datetime.now(UTC) + timedelta(days=70)
     pki.ensure(first, later)
@@ -100,7 +100,7 @@ def test_certificates_only_go_forward(homes):
 
 
 def test_no_secret_is_remembered(homes, etcd):
-    """Only that one has changed."""
+    """The record says only that a secret has changed."""
     old = Cluster.load(homes[0]).settings.secrets()
     apply(homes[0], APP_PASSWORD="un.autre.secret.0123456789", DEBIAN_MIRROR="http://a:sesame@b/")
     text = json.dumps([vars(record) for record in etcd])
@@ -111,7 +111,7 @@ def test_no_secret_is_remembered(homes, etcd):
 
 
 def test_bucket_is_given_up_with_its_secret(homes, etcd):
-    """The former address, without its secret, is a cluster that cannot be rendered."""
+    """The plan must not fail because the former address cannot be rendered without its secret."""
     home = homes[0]
     bucket = {"ADDRESS": "192.0.2.9", "NAME": "s3.test", "BUCKET": "copies", "KEY": "compte"}
     bucket |= {"SECRET": env.generate_secret(), "CA": "build/pki/server/ca.crt"}

@@ -17,7 +17,7 @@ from tests.unit import factory
 
 @pytest.fixture
 def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What was done, in order; nothing is, really."""
+    """Mock the steps, and return the list in which they are recorded."""
     found: list[str] = []
     monkeypatch.setattr(bootstrap, "_running", lambda _: set())
     monkeypatch.setattr(preflight, "check", lambda *_: None)
@@ -37,12 +37,12 @@ def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 def refuse(*_: object) -> None:
-    """As a component that does not want its configuration."""
+    """Fail like a component that rejects its configuration."""
     raise CitadelleError("refusé")
 
 
 def test_validated_then_remembered_then_delivered(ready: Cluster, done: list[str]) -> None:
-    """What etcd was told is remembered at once: a power cut before the delivery loses nothing."""
+    """A change to etcd is recorded at once, in case power is lost before the delivery."""
     bootstrap.install(ready, Steps())
     bootstrap.install_postgres(ready, Steps())
 
@@ -52,7 +52,7 @@ def test_validated_then_remembered_then_delivered(ready: Cluster, done: list[str
 def test_what_haproxy_refuses_is_delivered_to_nobody(
     ready: Cluster, done: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A container that restarts by itself would read it; nor is anything else touched."""
+    """A container that restarts by itself would read the invalid file."""
     monkeypatch.setattr(validate, "proxies", refuse)
     with pytest.raises(CitadelleError, match="refusé"):
         bootstrap.install(ready, Steps())
@@ -63,7 +63,7 @@ def test_what_haproxy_refuses_is_delivered_to_nobody(
 def test_what_patroni_refuses_is_not_delivered(
     ready: Cluster, done: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """PostgreSQL's restart would fail with it."""
+    """PostgreSQL would fail to restart with that configuration."""
     monkeypatch.setattr(validate, "patroni", refuse)
     with pytest.raises(CitadelleError, match="refusé"):
         bootstrap.install_postgres(ready, Steps())

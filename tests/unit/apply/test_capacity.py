@@ -51,13 +51,13 @@ def running(home, most=GIB, slot=2 * GIB):
     ],
 )
 def test_wal_that_cannot_fit_is_refused(ready, change, why):
-    """What counts is the free space of the disk that holds it, for all the nodes on that disk."""
+    """The free space of a disk must hold the WAL of all the nodes on that disk."""
     with pytest.raises(CitadelleError, match=why):
         wal_room.check(factory.cluster(ready.home, **change), running(ready.home))
 
 
 def test_wal_already_there_counts_as_room(ready):
-    """These limits take the disk to its last MiB."""
+    """These limits fill the disk exactly."""
     cluster = factory.cluster(ready.home, PG_SETTINGS="max_wal_size=48GB", **OWN)
 
     assert wal_room.check(cluster, running(ready.home)) == []
@@ -76,7 +76,7 @@ def test_values_in_force_are_a_warning_until_the_wal_moves(ready, slot):
 
 
 def test_stopped_cluster_starts_but_a_new_one_does_not(ready, monkeypatch):
-    """Only its volumes tell them apart."""
+    """Only its volumes distinguish a stopped cluster from a new one."""
     cluster, volumes = factory.cluster(ready.home, PG_SETTINGS=LARGE, **OWN), {"data-pg2": ""}
     seen = replace(running(ready.home), servers={}, containers={})
     monkeypatch.setattr(disk_volumes.Store, "locations", lambda _: volumes)

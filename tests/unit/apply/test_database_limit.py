@@ -14,7 +14,7 @@ STOPPED = SimpleNamespace(online=False, observed=SimpleNamespace(unstartable=(),
 
 
 def test_only_a_cluster_without_data_is_refused(monkeypatch):
-    """One that already has them must be able to start again."""
+    """A cluster that already has that many databases must be able to start again."""
     cluster, nodes = factory.cluster(databases="databases: {labo: {}}"), {"pg1"}
     monkeypatch.setattr(catalog_rules, "MAX_DATABASES", 1)
     monkeypatch.setattr(preflight, "nodes_with_data", lambda _: nodes)

@@ -35,13 +35,12 @@ DISKS = {
     ],
 )
 def test_bad_disks_are_refused_with_their_line(changes, why):
-    """Before anything is asked of a machine."""
     with pytest.raises(CitadelleError, match=rf"machines\.yml, ligne \d+ : .*{why}"):
         factory.topology(**changes)
 
 
 def test_containers_mount_what_the_audit_expects(ready):
-    """WAL and gauges included, and each is a volume that is made."""
+    """This includes the mounts for WAL and disk metrics; every mounted volume is declared."""
     cluster = factory.cluster(ready.home, **DISKS)
     found = yaml.safe_load(compose.file(cluster.topology, delivery.digests(cluster)))
     for row in expected_containers(cluster.topology):
@@ -52,7 +51,7 @@ def test_containers_mount_what_the_audit_expects(ready):
 
 
 def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(ready):
-    """No outage, and the plan names both places."""
+    """The move causes no outage, and the plan names the old and the new location."""
     cluster, model = factory.cluster(ready.home, **DISKS), Model(wanted(ready.home))
     places = dict.fromkeys(delivery.volumes(factory.topology()), "")
     moves = tuple(disk_checks.moves(cluster, cluster.topology.machines[0], places))
@@ -69,7 +68,7 @@ def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(ready):
 
 
 def test_images_without_python_are_upgraded_first(ready, monkeypatch):
-    """Those of an earlier release cannot look at a disk: the refusal says what to do."""
+    """An earlier release's images cannot inspect a disk, so the error says to upgrade first."""
 
     def docker(*argv, **_):
         assert argv[0] == "run"

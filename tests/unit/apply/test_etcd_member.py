@@ -15,7 +15,7 @@ NAMES = ("etcd1", "etcd2", "etcd3", "etcd4")
 
 
 class Quorum:
-    """Four members; machines.yml has three."""
+    """A fake etcd cluster of four members, of which machines.yml lists three."""
 
     def __init__(self, leader: str) -> None:
         self.leader = leader
@@ -36,17 +36,17 @@ class Quorum:
         return {"members": [{"ID": f"id-{n}", "name": n, "peerURLs": u} for n, u in urls.items()]}
 
     def move_leader(self, leader: str, target: str) -> None:
-        """Only the leader itself can."""
+        """Transfer the leadership, which only the current leader may do."""
         assert leader == self.leader
         self.leader = target
 
     def member(self, node: str) -> Member:
-        """Say whether it leads."""
+        """Return a member's state."""
         return Member(node, healthy=True, leader=node == self.leader)
 
 
 def quorum(monkeypatch: pytest.MonkeyPatch, leader: str) -> Quorum:
-    """Put one in the place of the real one."""
+    """Replace the etcd client with a fake that has this leader."""
     found = Quorum(leader)
     monkeypatch.setattr(etcd_member, "root_client", lambda *_: found)
     return found
@@ -54,7 +54,7 @@ def quorum(monkeypatch: pytest.MonkeyPatch, leader: str) -> Quorum:
 
 @pytest.mark.parametrize(("leader", "then"), [("etcd4", "etcd1"), ("etcd2", "etcd2")])
 def test_described_member_leads(monkeypatch: pytest.MonkeyPatch, leader: str, then: str) -> None:
-    """Else a healthy cluster would seem to have no leader."""
+    """Otherwise a healthy cluster would seem to have no leader."""
     found = quorum(monkeypatch, leader)
     etcd_member.ensure_listed_leader(CLUSTER)
 
@@ -62,7 +62,7 @@ def test_described_member_leads(monkeypatch: pytest.MonkeyPatch, leader: str, th
 
 
 def test_one_member_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    """By its address, that no other has."""
+    """The member to remove is identified by its unique peer URL."""
     found = quorum(monkeypatch, "etcd1")
     etcd_member.leave(CLUSTER, "etcd4")
 
@@ -71,7 +71,7 @@ def test_one_member_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("admitting", ["etcd1", "etcd3", "etcd4"])
 def test_one_voter_is_enough(monkeypatch, admitting):
-    """The others take a working peer for inactive, and refuse for good."""
+    """The other members may wrongly see a peer as inactive, and keep refusing the removal."""
     found = quorum(monkeypatch, "etcd1")
     found.topology = SimpleNamespace(etcd=NAMES)
     found.refusing = set(NAMES) - {admitting}

@@ -17,11 +17,11 @@ FINGERPRINT = "0123456789abcdef"
 
 @pytest.fixture(autouse=True)
 def authority(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A home whose authority has a known fingerprint."""
+    """Give the certificate authority a known fingerprint."""
     monkeypatch.setattr(pki, "fingerprint", lambda _home: FINGERPRINT)
 
 
-def ran(tmp_path: Path, **values: str) -> Cluster:
+def last_started_with(tmp_path: Path, **values: str) -> Cluster:
     """Return a cluster whose last `up` was on these values."""
     cluster = factory.cluster(Home(tmp_path))
     known = {
@@ -42,19 +42,21 @@ def test_never_ran(tmp_path: Path) -> None:
 
 
 def test_same_port(tmp_path: Path) -> None:
-    """The same peer port as last time: nothing to move."""
-    assert bootstrap.with_old_etcd_ports(ran(tmp_path)) is None
+    """Nothing has to move when the peer port is unchanged."""
+    assert bootstrap.with_old_etcd_ports(last_started_with(tmp_path)) is None
 
 
 def test_another_port(tmp_path: Path) -> None:
-    """Another peer port: etcd is still to be found on both ports of last time."""
-    old = bootstrap.with_old_etcd_ports(ran(tmp_path, ETCD_PEER_PORT="4", ETCD_CLIENT_PORT="5"))
+    """When the peer port changes, etcd is still reached on its previous two ports."""
+    old = bootstrap.with_old_etcd_ports(
+        last_started_with(tmp_path, ETCD_PEER_PORT="4", ETCD_CLIENT_PORT="5")
+    )
     assert old is not None
     assert (old.settings.etcd_peer_port, old.settings.etcd_client_port) == (4, 5)
 
 
 @pytest.mark.parametrize("name", ["CLUSTER_NAME", "CA_FINGERPRINT"])
 def test_another_cluster(tmp_path: Path, name: str) -> None:
-    """What another cluster left in this home says nothing of this one."""
-    cluster = ran(tmp_path, ETCD_PEER_PORT="4", **{name: "autre"})
+    """Ports that another cluster recorded in this home are ignored."""
+    cluster = last_started_with(tmp_path, ETCD_PEER_PORT="4", **{name: "autre"})
     assert bootstrap.with_old_etcd_ports(cluster) is None

@@ -27,7 +27,7 @@ TOPOLOGY = factory.topology(
     ids=["changed", "new node", "first start", "start after down"],
 )
 def test_called_only_for_new_settings(delivered, environment, called):
-    """A directory that is down keeps no cluster from starting, nor from growing."""
+    """An LDAP outage must not prevent restarting the cluster or adding a node."""
     files = {n: {"ldap.conf": Delivered(sha, 0)} if sha else {} for n, sha in delivered.items()}
     found = SimpleNamespace(
         desired=SimpleNamespace(topology=TOPOLOGY, files={"pg1": {"ldap.conf": "new"}}),
@@ -43,12 +43,11 @@ def test_called_only_for_new_settings(delivered, environment, called):
         (None, False, "muet pendant"),
         (b"SSH-2.0-OpenSSH\r\n", False, "pas de TLS"),
         (b"SSH-2.0-OpenSSH\r\n", True, "n'est pas un annuaire"),
-        # With the lengths on four bytes of Active Directory.
+        # Active Directory encodes lengths in four bytes.
         (bytes.fromhex("308400000010 020101 788400000007 0a0134 0400 0400"), True, "code LDAP 52"),
     ],
 )
 def test_cause_is_named(tmp_path, answer, starttls, cause):
-    """Silence, another service, no STARTTLS."""
     authority = (pki_home.issue(tmp_path).pki / "server" / "ca.crt").read_text()
     done = threading.Event()
 

@@ -24,7 +24,7 @@ def applied(**inputs):
 
 
 def test_order_on_nodes_and_copies():
-    """Ours come first and once; a copy runs no job."""
+    """Our libraries come first, none is repeated, and a copy loads none that runs jobs."""
     typed = "powa, pgaudit,pg_stat_kcache,pg_cron,powa"
     s = factory.topology(PG_EXTENSIONS="cron", PG_PRELOAD=typed).settings
 
@@ -43,7 +43,6 @@ def test_order_on_nodes_and_copies():
     ],
 )
 def test_refused_in_env(variables, why):
-    """Before anything runs."""
     with pytest.raises(CitadelleError, match=why):
         factory.topology(**variables)
 
@@ -57,7 +56,7 @@ def test_refused_in_env(variables, why):
     ],
 )
 def test_new_idle_setting_is_refused_and_an_old_one_warns(setting, line):
-    """Both with the line to write."""
+    """The error and the warning both give the line to add to .env."""
     cluster = factory.cluster(PG_SETTINGS=setting, PG_PRELOAD="auth_delay")
     with pytest.raises(CitadelleError, match=line):
         libraries.check_settings(cluster, applied())
@@ -67,7 +66,7 @@ def test_new_idle_setting_is_refused_and_an_old_one_warns(setting, line):
 
 
 def test_library_does_not_leave_without_its_settings():
-    """They would stop working without a word."""
+    """The settings would silently stop having any effect."""
     with pytest.raises(CitadelleError, match="sans effet"):
         libraries.check_settings(
             factory.cluster(PG_SETTINGS=PLANS),
@@ -84,7 +83,7 @@ def test_library_does_not_leave_without_its_settings():
     ],
 )
 def test_record_is_read_as_env_is(typed):
-    """It keeps each value as it was typed, with the quotes and blanks of a word processor."""
+    """The record keeps values as typed, including a word processor's quotes and spaces."""
     cluster = factory.cluster(**typed)
     libraries.check_settings(cluster, applied(**typed))
 
@@ -99,7 +98,7 @@ def test_copies_load_pg_squeeze():
 
 
 def test_settings_that_work_without_preloading_pass():
-    """An application's own, and those of libraries that a session loads by itself."""
+    """An application's own settings pass, as do those of libraries that a session loads."""
     chosen = "app.x=1; plpgsql.extra_warnings=all; hnsw.ef_search=80; pg_stat_statements.max=9000"
 
     assert preload.idle_settings(factory.topology(PG_SETTINGS=chosen).settings) == {}
@@ -109,7 +108,7 @@ def test_settings_that_work_without_preloading_pass():
     ("setting", "why"), [(PLANS, "sans effet"), ("credcheck.password_min_digit=9", "premier")]
 )
 def test_new_cluster_is_refused_and_a_stopped_one_starts(monkeypatch, setting, why):
-    """Without etcd, only its volumes tell that a cluster exists."""
+    """While etcd is down, only the volumes show that a cluster exists."""
     cluster = factory.cluster(PG_SETTINGS=setting, PG_PRELOAD="credcheck")
     monkeypatch.setattr(engine, "names", lambda *_, **__: ["citadelle_data-pg1"])
     libraries.check_settings(cluster, None)
@@ -126,7 +125,7 @@ def test_untried_library_is_not_delivered_by_another_command():
 
 
 def test_internal_roles_are_never_banned():
-    """The operator's own exceptions stay."""
+    """The operator's own exemptions are kept as well."""
     chosen = f"{tuning.NEVER_BANNED}=labo"
     s = factory.topology(PG_PRELOAD="credcheck", PG_SETTINGS=chosen).settings
 
@@ -134,7 +133,7 @@ def test_internal_roles_are_never_banned():
 
 
 def test_node_without_the_library_is_not_done(ready):
-    """What counts is what PostgreSQL has loaded, whatever its files say."""
+    """The check reads the libraries that PostgreSQL has loaded, not its files."""
     usual = "pg_stat_statements,pgaudit,announce"
     server = Server({}, {parameters.LIBRARIES: Setting(usual, usual, needs_restart=True)})
     same = wanted(ready.home)

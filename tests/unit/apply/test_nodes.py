@@ -25,12 +25,12 @@ FOUR = factory.cluster(pg4=NEW)
 
 
 class Scene:
-    """A cluster of four PostgreSQL: its members, and what runs."""
+    """A fake cluster of four PostgreSQL nodes, with their roles and containers."""
 
     def __init__(self) -> None:
         self.roles = {"pg1": "leader", "pg2": "sync_standby", "pg3": "replica", "pg4": "replica"}
         self.absent: tuple[str, ...] = ()
-        # Single containers that are absent.
+        # These containers are absent although their node is present.
         self.beside: tuple[str, ...] = ()
         self.followers = ""
 
@@ -42,11 +42,11 @@ class Scene:
         return found | {name: "absent" for name in gone if name in found}
 
     def inspected(self, cluster: Cluster) -> dict[str, str]:
-        """Return what exists."""
+        """Return the containers that exist."""
         return {name: word for name, word in self.containers(cluster).items() if word != "absent"}
 
     def members(self) -> list[Member]:
-        """Return what Patroni knows."""
+        """Return Patroni's members."""
         states = {"leader": "running"}
         return [
             Member(name, role, states.get(role, "streaming"), 1, 0)
@@ -59,14 +59,14 @@ class Scene:
         return next(name for name, role in self.roles.items() if role == "leader")
 
     def observe(self, cluster: Cluster) -> Status:
-        """Return the state of what is described."""
+        """Return the cluster's status."""
         etcd = [EtcdMember(n, healthy=True, leader=n == "etcd1") for n in cluster.etcd]
         return Status(cluster.topology, "ca", self.members(), etcd, self.containers(cluster))
 
 
 @pytest.fixture
 def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
-    """Put it in the place of a real one."""
+    """Replace the real cluster with the fake one."""
     found = Scene()
     monkeypatch.setattr(containers, "health", found.containers)
     monkeypatch.setattr(status, "observe", found.observe)
@@ -89,7 +89,7 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
 def test_first_repository_is_an_ordinary_up(
     scene: Scene, beside: tuple[str, ...], expected: tuple[str, ...]
 ) -> None:
-    """Its agents are absent in pods that stay; those of one that was lost are there."""
+    """A first repository needs new agents in existing pods; a replaced one already has them."""
     scene.absent, scene.beside = ("backup1",), beside
 
     assert join.joining_nodes(factory.CLUSTER) == expected
@@ -97,7 +97,7 @@ def test_first_repository_is_an_ordinary_up(
 
 @pytest.mark.parametrize("beside", [(), ("backup1-drill",)], ids=["", "after a new version"])
 def test_new_node_joins_a_healthy_cluster(scene: Scene, beside: tuple[str, ...]) -> None:
-    """No other node has lost a container; a new version's are started with it."""
+    """A container that a new version adds to another node does not prevent the join."""
     scene.absent, scene.beside = ("pg4",), beside
 
     assert join.joining_nodes(FOUR) == ("pg4",)
@@ -113,22 +113,22 @@ def test_new_node_joins_a_healthy_cluster(scene: Scene, beside: tuple[str, ...])
     ids=["nothing is new", "everything is", "no synchronous standby"],
 )
 def test_ordinary_start(scene: Scene, absent: tuple[str, ...], roles: dict[str, str]) -> None:
-    """`up` then brings everything up, or repairs it, at once."""
+    """In these cases, `up` starts or repairs everything at once."""
     scene.absent = absent
     scene.roles |= roles
 
     assert join.joining_nodes(FOUR) == ()
 
 
-def never() -> None:
-    """Nobody is asked to confirm what is refused."""
+def must_not_confirm() -> None:
+    """Fail, because a refused removal must not ask for confirmation."""
     raise AssertionError
 
 
-def kept(cluster: Cluster, node: str) -> str:
+def removal_refusal(cluster: Cluster, node: str) -> str:
     """Return why a node cannot be removed."""
     with pytest.raises(CitadelleError) as refused:
-        leave.remove(cluster, node, never)
+        leave.remove(cluster, node, must_not_confirm)
     return str(refused.value)
 
 
@@ -144,21 +144,21 @@ def kept(cluster: Cluster, node: str) -> str:
 def test_node_that_something_leans_on_stays(
     scene: Scene, changes: dict[str, Any], reason: str
 ) -> None:
-    """Said before anything is touched."""
+    """The removal is refused before confirmation is asked for."""
     for name, value in changes.items():
         setattr(scene, name, scene.roles | value if name == "roles" else value)
 
-    assert kept(factory.CLUSTER, "pg4").startswith(reason)
+    assert removal_refusal(factory.CLUSTER, "pg4").startswith(reason)
 
 
 def test_described_node_stays(scene: Scene) -> None:
-    """machines.yml says first what the cluster is to be."""
+    """The node must first be removed from machines.yml."""
     assert scene.roles
-    assert "retirez d'abord la ligne" in kept(FOUR, "pg4")
+    assert "retirez d'abord la ligne" in removal_refusal(FOUR, "pg4")
 
 
 @pytest.mark.parametrize("name", ["pg", "tools", "pg1-gw", "../pg1"])
 def test_name_of_nothing(scene: Scene, name: str) -> None:
-    """It would be part of a volume's name."""
+    """An invalid node name would end up in a volume's name."""
     assert scene.roles
-    assert "n'est pas un nom de nœud" in kept(factory.CLUSTER, name)
+    assert "n'est pas un nom de nœud" in removal_refusal(factory.CLUSTER, name)

@@ -34,7 +34,7 @@ class Site:
 
 @pytest.fixture
 def site(tmp_path, monkeypatch):
-    """Applied by 1.10.0; the tool is now 1.9.0."""
+    """Return a site that 1.10.0 has applied, and whose tool is now 1.9.0."""
     env.create(home := Home(tmp_path))
     env.create_inventory(home)
     found = Site(Cluster.load(home))
@@ -49,42 +49,42 @@ def site(tmp_path, monkeypatch):
     return found
 
 
-def begins(task):
-    """Tell that a command gets to its work."""
+def takes_lock(task):
+    """Return True if the command can take the cluster lock."""
     with cluster_lock(task):
         return True
 
 
 def test_other_workstation_may_only_save(site):
-    """Whatever --force says."""
+    """An older tool may take a backup but change nothing, even with --force."""
     site.cluster.home.applied_version.unlink()
 
-    assert begins("backup")
+    assert takes_lock("backup")
     with pytest.raises(CitadelleError, match=REFUSAL):
-        begins("restore")
+        takes_lock("restore")
     with applied.overwriting(site.cluster.home), pytest.raises(CitadelleError, match=REFUSAL):
         applied.record(site.cluster)
 
 
 def test_stopped_cluster(site):
-    """Until it is destroyed."""
+    """The refusal also applies to a stopped cluster, until its volumes are removed."""
     site.containers = {}
     with pytest.raises(CitadelleError, match=REFUSAL):
-        begins("up")
+        takes_lock("up")
 
     site.volumes = []
-    assert begins("up")
+    assert takes_lock("up")
 
 
 def test_record_of_942d7a4(site):
-    """It opens, and takes a version once all is applied, even if nothing else changes."""
+    """A record without a version is read, and gets one at the next complete apply."""
     known = vars(applied.read(site.cluster))
     old = {key: known[key] for key in ("inputs", "history", "reloaded", "environment")}
     site.kvs = [{"value": base64.b64encode(json.dumps(old).encode())}]
 
-    assert begins("up")
+    assert takes_lock("up")
     applied.record(site.cluster, applied.CERTIFICATES)
     assert applied.read(site.cluster) == applied.Record(**old)
     applied.record(site.cluster)
     assert applied.read(site.cluster) == applied.Record(**old, version="1.9.0")
-    assert begins("up")
+    assert takes_lock("up")

@@ -9,7 +9,7 @@ from citadelle.observe.diagnosis import better_etcd_leader as better
 from tests.laboratory import ETCD
 from tests.unit import factory
 
-# Two of each in the preferred datacentre, one of each elsewhere, as in .env.example.
+# etcd and PostgreSQL each have two nodes in the preferred datacentre and one elsewhere.
 TOPOLOGY = factory.topology(etcd3={"datacenter": "dc2"}, pg3={"datacenter": "dc2"})
 
 
@@ -34,17 +34,17 @@ def members(leader: str, *, silent: tuple[str, ...] = ()) -> list[Member]:
     ],
 )
 def test_place(primary: str, leader: str, expected: str | None) -> None:
-    """In the preferred datacentre, in another rack than the primary; quiet when it fits."""
+    """The leader should be in the preferred datacentre, and not in the primary's rack."""
     assert better(TOPOLOGY, primary, members(leader)) == expected
 
 
 def test_silent_member_is_not_asked() -> None:
-    """The one that fits is dead: the leader stays, in the primary's rack or not."""
+    """When the better member is down, the leader stays even in the primary's rack."""
     assert better(TOPOLOGY, "pg1", members("etcd1", silent=("etcd2",))) is None
 
 
 def test_remote_member_is_never_chosen() -> None:
-    """A leader far away slows every write down, for a risk that is small."""
+    """A remote leader would slow every write in order to avoid a small risk."""
     sites = {
         "datacenters": ["dc1", "dc2", "dc3"],
         "etcd2": {"datacenter": "dc2"},
@@ -56,12 +56,12 @@ def test_remote_member_is_never_chosen() -> None:
 
 
 def test_no_leader_is_left_to_etcd() -> None:
-    """An election goes on."""
+    """An election is in progress."""
     assert better(TOPOLOGY, "pg1", members("")) is None
 
 
 def test_rack_is_within_a_datacentre() -> None:
-    """The same name in two places is two racks."""
+    """Racks of the same name in two datacentres are different racks."""
     apart = factory.topology(
         pg1={"datacenter": "dc2", "priority": 10}, pg3={"datacenter": "dc1", "priority": 90}
     )

@@ -38,7 +38,7 @@ CHOICES = {
 
 
 def steps(actions):
-    """Return what is done beside deliveries."""
+    """Return the actions other than deliveries, as text."""
     return [f"{a.kind} {a.target}" for a in actions if a.kind is not Kind.DELIVER]
 
 
@@ -71,7 +71,7 @@ def planned(ready, **variables):
 )
 @pytest.mark.lengthy
 def test_gentlest_way(ready, variables, expected):
-    """None stands for reloads alone."""
+    """Each change gets the least disruptive plan; None means that it only reloads."""
     found = [step for step in steps(planned(ready, **variables)) if "backup1" not in step]
 
     if expected is None:
@@ -81,7 +81,7 @@ def test_gentlest_way(ready, variables, expected):
 
 
 def test_values_are_told(ready):
-    """The old one is that in force."""
+    """The plan shows the value in force and the new one."""
     reload = next(a for a in planned(ready, PG_SETTINGS="work_mem=9MB") if a.kind is Kind.RELOAD)
 
     assert (reload.changes, reload.effect) == ((Change("work_mem", "4MB", "9MB"),), "rien")
@@ -95,7 +95,7 @@ def test_lowered_on_the_primary_first(ready):
 
 
 def test_internal_password_is_an_outage_and_stays_secret(ready):
-    """Neither it nor its digest is shown."""
+    """The plan shows neither the password nor its digest."""
     goal = wanted(ready.home, REPLICATOR_PASSWORD="un.autre.secret.0123456789")
     (action,) = plan(goal, Model(wanted(ready.home)).observe())
     text = json.dumps(action.as_json())
@@ -106,7 +106,7 @@ def test_internal_password_is_an_outage_and_stays_secret(ready):
 
 
 def test_certificates_restart_nothing(ready, tmp_path):
-    """The supervision learns their new ends last."""
+    """Monitoring is reloaded last, with the new expiry dates."""
     shutil.copytree(ready.home.path, tmp_path, dirs_exist_ok=True)
     cluster = factory.cluster(Home(tmp_path), CERT_DAYS="100")
     model = Model(desired.of(cluster))
@@ -119,7 +119,7 @@ def test_certificates_restart_nothing(ready, tmp_path):
 
 @pytest.mark.parametrize(("ctime", "expected"), [(0, ["replace haproxy2"]), (10**6, [])])
 def test_file_edited_in_place(ready, ctime, expected):
-    """It is put back; a process that started with it starts again."""
+    """The file is delivered again, and a container that started with the edit is replaced."""
     goal = wanted(ready.home)
     model = Model(goal)
     model.files["haproxy2"]["haproxy.cfg"] = Delivered("autre", ctime)
@@ -130,7 +130,7 @@ def test_file_edited_in_place(ready, ctime, expected):
 
 
 def test_forced_order(ready):
-    """Etcd's leader last, the remote replica first, the primary after a switchover."""
+    """The order is etcd's followers, its leader, the remote replica, the other, the primary."""
     goal = wanted(ready.home)
     found = steps(plan(goal, Model(goal).observe(), Scope(force=True)))
 
@@ -142,7 +142,7 @@ def test_forced_order(ready):
 
 
 def test_interrupted_replacement_goes_on(ready):
-    """Its cause is no longer seen: compose.env has the new values."""
+    """The plan resumes although compose.env already has the new values."""
     goal = wanted(ready.home)
 
     assert steps(plan(goal, replace(Model(goal).observe(), interrupted=True))) == [
@@ -151,7 +151,7 @@ def test_interrupted_replacement_goes_on(ready):
 
 
 def test_new_application_password_is_no_outage(ready):
-    """The poolers refuse it until PostgreSQL has it, also beside new images."""
+    """Poolers refuse it until PostgreSQL has it, which must not block a rolling update."""
     goal = wanted(ready.home)
     seen = Model(goal).observe()
     refusals = dict.fromkeys(goal.topology.pgbouncer, "l'application n'entre pas")
@@ -167,7 +167,7 @@ def test_new_application_password_is_no_outage(ready):
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.lengthy
 def test_any_change_converges_safely(ready, seed):
-    """One node at a time or an announced outage; also when it is cut short anywhere."""
+    """A plan stops one node at a time or announces an outage, and converges if interrupted."""
     draw = random.Random(seed)  # noqa: S311  # a test's choices
     descriptions = random.Random(seed % 5)  # noqa: S311  # few: each is rendered once
     pair = [{name: descriptions.choice(values) for name, values in CHOICES.items()} for _ in "ab"]

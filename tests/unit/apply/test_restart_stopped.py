@@ -41,19 +41,19 @@ class Engine:
         self.after = RUNNING
 
     def names(self, _kind: str, **_labels: str) -> list[str]:
-        """As engine.names."""
+        """Replace ``engine.names``."""
         return [TOPOLOGY.container(name) for name in self.states]
 
     def find(self, *names: str) -> list[engine.Container]:
-        """As engine.containers.find."""
+        """Replace ``engine.containers.find``."""
         return [replace(self.states[TOPOLOGY.short(n)], name=n) for n in names]
 
     def execute(self, _container: str, *_check: str, seconds: float) -> str:
-        """As engine.execute: who is not well fails its own check."""
+        """Replace ``engine.execute`` with a health check that fails."""
         raise CitadelleError(f"pas en {seconds} s")
 
     def start(self, container: str) -> None:
-        """As engine.containers.start."""
+        """Replace ``engine.containers.start``."""
         name = TOPOLOGY.short(container)
         if name in self.broken:
             raise CitadelleError("port is already allocated")
@@ -62,7 +62,7 @@ class Engine:
 
 
 def run(monkeypatch: pytest.MonkeyPatch, home: Home, fake: Engine) -> list[str]:
-    """Run `start` on these containers; return what it leaves."""
+    """Run `start` on these containers, and return those that it leaves stopped."""
     for name in ("find", "start"):
         monkeypatch.setattr(engine.containers, name, getattr(fake, name))
     for name in ("names", "execute"):
@@ -74,12 +74,12 @@ def run(monkeypatch: pytest.MonkeyPatch, home: Home, fake: Engine) -> list[str]:
 
 @pytest.fixture
 def home(tmp_path: Path) -> Home:
-    """A home with nothing in it."""
+    """Return an empty home."""
     return Home(tmp_path)
 
 
 def test_networks_first(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
-    """What lives in a network can only start after it."""
+    """A container can only start after the one that holds its network namespace."""
     fake = Engine(pg1=FAILED, pg1_net=FAILED, pgbouncer1=FAILED, pgbouncer1_net=FAILED)
 
     assert run(monkeypatch, home, fake) == []
@@ -99,7 +99,7 @@ def test_exporter_of_a_late_pooler_is_waited_for(
 
 
 def test_made_and_never_run(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
-    """The power went while `up` replaced it, and the engine failed on it afterwards."""
+    """Power was lost while `up` replaced the container, and the engine then failed to start it."""
     fake = Engine(pg3_gw=container("created", REFUSAL))
 
     assert run(monkeypatch, home, fake) == []
@@ -107,7 +107,7 @@ def test_made_and_never_run(monkeypatch: pytest.MonkeyPatch, home: Home) -> None
 
 
 def test_stopped_by_somebody_stays(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
-    """Told, and left: a machine under repair, a `roll` cut short, a container not made yet."""
+    """Such a container is only reported, since its machine may be under repair."""
     fake = Engine(pg2=STOPPED, haproxy2=container("created"), pg3_gw=FAILED)
     del fake.states["pgbouncer2"]
 
@@ -116,7 +116,7 @@ def test_stopped_by_somebody_stays(monkeypatch: pytest.MonkeyPatch, home: Home) 
 
 
 def test_lost_site_stays(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
-    """Even if the engine had failed to start it before: its restart is forbidden."""
+    """A container whose restart is disabled stays stopped, even after a failed start."""
     fake = Engine(pg1=LOST, pg3_gw=FAILED)
 
     assert run(monkeypatch, home, fake) == []
@@ -124,7 +124,7 @@ def test_lost_site_stays(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
 
 
 def test_silent_machine_is_told(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
-    """What it has does not run for all that we know: the command did not do its work."""
+    """The command must fail, since the machine's containers may still be stopped."""
     fake = Engine(pg3_gw=FAILED)
     found = {TOPOLOGY.short(c.name): c for c in fake.find(*fake.names(""))}
     monkeypatch.setattr(containers, "observe", lambda _: (found, {"srv2": "srv2 ne répond pas"}))
@@ -137,7 +137,6 @@ def test_silent_machine_is_told(monkeypatch: pytest.MonkeyPatch, home: Home) -> 
 def test_nothing_to_do(
     monkeypatch: pytest.MonkeyPatch, home: Home, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The usual end of a restart."""
     assert run(monkeypatch, home, Engine()) == []
     assert "Rien à relancer" in capsys.readouterr().out
 
@@ -145,7 +144,7 @@ def test_nothing_to_do(
 def test_one_that_does_not_start_holds_no_other(
     monkeypatch: pytest.MonkeyPatch, home: Home
 ) -> None:
-    """The others run; the engine's reason is told, and what is late beside it."""
+    """The error gives the engine's reason, and names the containers that are not healthy."""
     fake = Engine("haproxy1", haproxy1=FAILED, pg3_gw=FAILED)
     fake.after = replace(RUNNING, health="unhealthy", health_check=("verifie",))
 
@@ -157,7 +156,6 @@ def test_one_that_does_not_start_holds_no_other(
 
 
 def test_no_cluster(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
-    """Nothing was ever started here."""
     fake = Engine()
     fake.states = {}
 

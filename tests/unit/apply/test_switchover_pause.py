@@ -28,17 +28,17 @@ EVERYTHING = len(PGBOUNCER) * len(DATABASES)
 
 @pytest.fixture
 def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
-    """Fake poolers and timers."""
+    """Install fake poolers and timers."""
     return fake_poolers.install(monkeypatch)
 
 
 def verbs(scene: Scene) -> list[str]:
-    """Return what happened, without names."""
+    """Return the verb of each event."""
     return [event.split(" ")[0] for event in scene.events]
 
 
 def test_order(scene: Scene) -> None:
-    """The timers run before anyone waits, and until everyone goes on."""
+    """The timers are armed before the first PAUSE and disarmed after the last RESUME."""
     with paused(CLUSTER, Steps()):
         scene.events.append("body")
 
@@ -56,7 +56,7 @@ def test_body_that_fails_resumes(scene: Scene, error: BaseException) -> None:
 
 
 def test_late_pause_resumes_all(scene: Scene) -> None:
-    """One long transaction on one pooler: the others are let go too, and the message says so."""
+    """One long transaction cancels the pause on every pooler, and the error names its database."""
     scene.busy.add((PGBOUNCER[-1], "app_ro"))
     expected = f"{PGBOUNCER[-1]}/app_ro .plus de 2 s.*Rien n'a été changé"
     with pytest.raises(CitadelleError, match=expected), paused(CLUSTER, Steps(), wait=IMPATIENT):
@@ -67,7 +67,7 @@ def test_late_pause_resumes_all(scene: Scene) -> None:
 
 
 def test_order_that_never_came_is_no_problem(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    """RESUME of what was not paused yet: PgBouncer says so, and that is success."""
+    """PgBouncer refuses to resume a database that is not paused, which counts as success."""
     run = Console.run
 
     def refuse(console: Console, verb: str, names: Iterable[str]) -> list[str]:
@@ -84,7 +84,7 @@ def test_order_that_never_came_is_no_problem(scene: Scene, monkeypatch: pytest.M
 
 
 def test_failed_resume_leaves_the_timers(scene: Scene) -> None:
-    """Where this command cannot resume, the timer of the container must."""
+    """If the command cannot resume a pooler, the timer in its container must do it."""
     with pytest.raises(CitadelleError, match="RESUME refusé"), paused(CLUSTER, Steps()):
         scene.broken = PGBOUNCER[0]
 
@@ -93,7 +93,7 @@ def test_failed_resume_leaves_the_timers(scene: Scene) -> None:
 
 
 def test_timer_that_fired_is_told(scene: Scene) -> None:
-    """Clients went on too early: the operator must know that they may have seen errors."""
+    """The operator must know that clients were resumed early and may have seen errors."""
     with paused(CLUSTER, Steps()) as held:
         scene.paused.clear()
 
@@ -101,7 +101,6 @@ def test_timer_that_fired_is_told(scene: Scene) -> None:
 
 
 def test_pause_in_time_is_no_problem(scene: Scene) -> None:
-    """The warning above is not always there."""
     with paused(CLUSTER, Steps()) as held:
         pass
 
@@ -120,7 +119,7 @@ def test_writers_can_go_first(scene: Scene) -> None:
 
 
 def test_some_databases_only(scene: Scene) -> None:
-    """While a replica leaves, writers go on."""
+    """Writers are not paused while a replica is removed."""
     with paused(CLUSTER, Steps(), lambda database: database.read_only):
         held = {name for _, name in scene.paused}
 
@@ -128,7 +127,7 @@ def test_some_databases_only(scene: Scene) -> None:
 
 
 def test_database_paused_on_purpose_is_left_alone(scene: Scene) -> None:
-    """Another operator's PAUSE neither blocks this command nor is for it to end."""
+    """Another operator's PAUSE does not block this command, which does not resume it either."""
     scene.paused.add((PGBOUNCER[1], "app"))
     with paused(CLUSTER, Steps()):
         assert len(scene.paused) == EVERYTHING
@@ -159,7 +158,7 @@ def test_pooler_paused_on_purpose_stops_everything(scene: Scene) -> None:
 
 
 def test_pause_waits_for_logins(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A connection being opened when PAUSE comes is a failed login for PgBouncer."""
+    """PgBouncer fails the login of a connection that is being opened when PAUSE arrives."""
     monkeypatch.setattr(pause, "QUIET_SECONDS", 5)
     scene.logins = ["app", "app", ""]
     with paused(CLUSTER, Steps()):
@@ -169,7 +168,7 @@ def test_pause_waits_for_logins(scene: Scene, monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_pause_does_not_wait_for_ever_for_logins(scene: Scene) -> None:
-    """PostgreSQL that does not answer: nothing is paused."""
+    """If PostgreSQL never completes a login, the command fails without pausing anything."""
     scene.logins = ["app"] * 1000
     with pytest.raises(CitadelleError, match="Calme"), paused(CLUSTER, Steps()):
         pass
@@ -180,7 +179,7 @@ def test_pause_does_not_wait_for_ever_for_logins(scene: Scene) -> None:
 def test_database_that_opens_a_connection_is_paused_afterwards(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The login began after the moment of calm."""
+    """The login starts just after the check that none was in progress."""
     monkeypatch.setattr(pause, "QUIET_SECONDS", 5)
     scene.logins = ["", "", "app", "app"]
     with paused(CLUSTER, Steps()):
@@ -200,7 +199,7 @@ def test_logins_in_turn_do_not_prevent_the_pause(
 
 
 def test_databases_in_use_wait_for_no_other(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All are paused; the one in use last, on whichever pooler, and it is resumed first."""
+    """A database that is in use is paused last and resumed first."""
     for number in range(500):
         monkeypatch.setitem(DATABASES, f"base{number}", CLUSTER.settings.haproxy_rw_port)
     scene.idle.add((PGBOUNCER[0], "base250"))
@@ -215,7 +214,7 @@ def test_databases_in_use_wait_for_no_other(scene: Scene, monkeypatch: pytest.Mo
 
 @pytest.mark.usefixtures("heard")
 def test_interrupted_pause_is_resumed(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ctrl-C, twice, while a PAUSE is on its way: RESUME must not overtake it."""
+    """Even after two Ctrl-C, RESUME must not overtake a PAUSE that is in flight."""
     run = Console.run
 
     def slow(console: Console, verb: str, names: Iterable[str]) -> list[str]:
@@ -234,7 +233,7 @@ def test_interrupted_pause_is_resumed(scene: Scene, monkeypatch: pytest.MonkeyPa
 
 
 def test_slow_resume_renews_the_timers(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They would otherwise fire first, and the operator be told of errors that nobody saw."""
+    """Otherwise the timers would fire first, and the operator would get a false warning."""
     run, renewed = Console.run, threading.Event()
 
     def slow(console: Console, verb: str, names: Iterable[str]) -> list[str]:
@@ -251,7 +250,7 @@ def test_slow_resume_renews_the_timers(scene: Scene, monkeypatch: pytest.MonkeyP
 
 
 def test_left_never_outlives_the_timers(scene: Scene) -> None:
-    """What is left for the body ends before the containers' timers do."""
+    """The time allowed for the work during a pause ends before the timers fire."""
     with paused(CLUSTER, Steps()) as held:
         left = held.left()
 

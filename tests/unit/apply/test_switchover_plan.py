@@ -16,7 +16,7 @@ LEADER = "pg1"
 
 
 def member(**changes: object) -> dict[str, Any]:
-    """Return Patroni's row of a synchronous standby that is ready, changed."""
+    """Return Patroni's row for a ready synchronous standby, with ``changes`` applied."""
     row = {"role": "sync_standby", "state": "streaming", "timeline": 4, "lag": 0, "replay_lag": 0}
     return {**row, **changes}
 
@@ -36,7 +36,6 @@ def problems(node: str, topology: Topology = NEAR, **pg2: object) -> list[str]:
 
 
 def test_ready_standby_is_accepted() -> None:
-    """The refusals below are about what they change."""
     assert problems("pg2") == []
 
 
@@ -58,14 +57,14 @@ def test_standby_that_is_not_ready(changes: dict[str, Any], reason: str) -> None
 
 
 def test_lag_may_be_unknown() -> None:
-    """Patroni writes « unknown » for a member that does not say: not a number, not ready."""
+    """Patroni reports « unknown » instead of a number, and the standby is then refused."""
     [found] = problems("pg2", lag="unknown")
 
     assert "retard" in found
 
 
 def test_priority_zero_is_never_promoted() -> None:
-    """What .env says counts, whatever Patroni shows."""
+    """The priority in machines.yml applies, whatever Patroni shows."""
     [found] = problems("pg2", factory.topology(pg2={"priority": 0}, pg3={"datacenter": "dc1"}))
 
     assert "priority: 0" in found
@@ -89,27 +88,25 @@ def test_wrong_target(node: str, reason: str) -> None:
 
 @pytest.mark.parametrize("state", [{"pause": True}, {"scheduled_switchover": {"at": "demain"}}])
 def test_patroni_is_not_ready(state: dict[str, Any]) -> None:
-    """In pause mode Patroni promotes nobody by itself; a scheduled switchover would come too."""
+    """A switchover is refused while Patroni is paused or has another one scheduled."""
     assert len(switchover.cluster_problems(state)) == 1
 
 
 def test_patroni_is_ready() -> None:
-    """The refusals above are about what they say."""
     assert switchover.cluster_problems({"members": []}) == []
 
 
 def test_synchronous_standby_is_chosen() -> None:
-    """Without --to."""
+    """This is the default when --to is not given."""
     assert choose(NEAR, members()) == "pg2"
 
 
 def test_nobody_is_chosen_without_one() -> None:
-    """Then the refusal says why."""
     assert choose(NEAR, members(role="replica")) == ""
 
 
 def test_node_that_leaves_is_not_chosen() -> None:
-    """`node.remove` restarts others: Patroni may make it the synchronous one meanwhile."""
+    """Patroni may make the departing node synchronous while `node.remove` restarts others."""
     assert choose(NEAR, {**members(role="replica"), "pg7": member()}) == ""
 
 
@@ -121,7 +118,7 @@ def test_preferred_datacentre_is_chosen_first() -> None:
 
 
 def test_then_the_priority() -> None:
-    """As Patroni would choose."""
+    """Within a datacentre the highest priority wins, as it does in Patroni."""
     topology = factory.topology(pg2={"priority": 10}, pg3={"priority": 90, "datacenter": "dc1"})
 
     assert choose(topology, {**members(), "pg3": member()}) == "pg3"

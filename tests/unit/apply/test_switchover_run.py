@@ -23,20 +23,20 @@ from tests.unit.fake_proxies import MAINT, Sockets
 
 HOME = Home(Path("nowhere"))
 OLD, NEW, OTHER = "pg1", "pg2", "pg3"
-# No wait in these tests: what is not there at once does not come.
+# The fakes answer at once, so the time-outs can be short.
 PATIENCE_SECONDS = 0.05
 
 
 class Cluster(Patroni):
     """Patroni and both load balancers; the switchover happens when it is ordered."""
 
-    def __init__(self, scene: Scene, sockets: Sockets) -> None:  # its own asks a real cluster
+    def __init__(self, scene: Scene, sockets: Sockets) -> None:  # Patroni's needs a real cluster
         self.scene = scene
         self.sockets = sockets
         self.primary = OLD
         self.timeline = 4
         self.auth = ("user", "fictif")
-        # What does not follow: "patroni", "promotion", "writes" or "reads".
+        # This names the step that fails: "patroni", "promotion", "writes" or "reads".
         self.stuck = ""
 
     def leader(self) -> str | None:
@@ -96,7 +96,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
 
 
 def run(cluster: Cluster) -> switchover.Switchover:
-    """Switch over and forget the looks at load balancers."""
+    """Run a switchover, then drop the polls of the load balancers from the events."""
     try:
         return switchover.run(CLUSTER, Steps())
     finally:
@@ -104,12 +104,12 @@ def run(cluster: Cluster) -> switchover.Switchover:
 
 
 def index(cluster: Cluster, event: str) -> int:
-    """Return when something happened first."""
+    """Return the position of the first event that starts with this text."""
     return next(n for n, found in enumerate(cluster.scene.events) if found.startswith(event))
 
 
 def test_order(cluster: Cluster) -> None:
-    """Everything that takes time comes before clients wait."""
+    """The slow steps come before clients are paused."""
     run(cluster)
     steps = ("arm", "CHECKPOINT", "PAUSE", "switchover", "RESUME", "disarm")
 
@@ -117,14 +117,14 @@ def test_order(cluster: Cluster) -> None:
 
 
 def test_both_nodes_write_their_memory_first(cluster: Cluster) -> None:
-    """The one that stops, and the one that is promoted."""
+    """The old and the new primary each run a CHECKPOINT."""
     run(cluster)
 
     assert {f"CHECKPOINT; {node}" for node in (OLD, NEW)} <= set(cluster.scene.events)
 
 
 def test_outcome(cluster: Cluster) -> None:
-    """Who, which timeline, how long each pooler's clients waited."""
+    """The result gives the new primary, its timeline and the duration of each pause."""
     found = run(cluster)
 
     assert (found.plan.target, found.timeline, found.problem) == (NEW, 5, None)
@@ -133,7 +133,6 @@ def test_outcome(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("stuck", ["patroni", "promotion", "writes"])
 def test_failure_leaves_nobody_paused(cluster: Cluster, stuck: str) -> None:
-    """Whatever does not follow: clients go on."""
     cluster.stuck = stuck
     with pytest.raises(CitadelleError):
         run(cluster)
@@ -142,7 +141,7 @@ def test_failure_leaves_nobody_paused(cluster: Cluster, stuck: str) -> None:
 
 
 def test_slow_promotion_keeps_clients_held(cluster, monkeypatch):
-    """The timers start over, and the switchover ends well."""
+    """The timers are renewed until the promotion completes."""
     cluster.stuck, renewals = "promotion", []
 
     def renew(_switch):
@@ -157,7 +156,7 @@ def test_slow_promotion_keeps_clients_held(cluster, monkeypatch):
 
 
 def test_slow_poolers_leave_no_time(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What could not end in time is not ordered: nothing has changed, clients go on."""
+    """A switchover that could not finish in time is not requested, and clients are resumed."""
     monkeypatch.setattr(switchover, "NEEDED_SECONDS", 2 * PATIENCE_SECONDS)
     with pytest.raises(CitadelleError, match="rien n'a été changé"):
         run(cluster)
@@ -167,21 +166,21 @@ def test_slow_poolers_leave_no_time(cluster: Cluster, monkeypatch: pytest.Monkey
 
 
 def test_refusal_of_patroni_is_told_at_once(cluster: Cluster) -> None:
-    """In its own words; the command then adds what clients get, from a probe."""
+    """The error quotes Patroni's answer."""
     cluster.stuck = "patroni"
     with pytest.raises(CitadelleError, match=r"refuse la bascule de pg1 .*412 no good candidates"):
         run(cluster)
 
 
 def test_writers_go_on_only_behind_the_new_primary(cluster: Cluster) -> None:
-    """Never while a load balancer still sends them to the old one."""
+    """The switchover fails if a load balancer keeps sending writes to the old primary."""
     cluster.stuck = "writes"
     with pytest.raises(CitadelleError, match="envoie les écritures vers pg1"):
         run(cluster)
 
 
 def test_readers_wait_for_the_load_balancers(cluster: Cluster) -> None:
-    """Writers went on already: the switchover is done, and what readers may have seen is told."""
+    """Writers resume first; late read routes only cause a warning."""
     cluster.stuck = "reads"
     problem = run(cluster).problem
 
@@ -196,7 +195,7 @@ def test_readers_wait_for_the_load_balancers(cluster: Cluster) -> None:
 
 
 def test_unsafe_changes_nothing(cluster: Cluster) -> None:
-    """A load balancer of another opinion: neither PAUSE nor switchover."""
+    """Nothing is paused or switched if a load balancer disagrees about the primary."""
     cluster.stuck = "writes"
     cluster.primary = NEW
     with pytest.raises(CitadelleError, match="Bascule refusée, rien n'a été changé"):
@@ -215,7 +214,7 @@ def test_closed_route_changes_nothing(cluster: Cluster) -> None:
 
 
 def test_no_primary_changes_nothing(cluster: Cluster) -> None:
-    """A failover is going on: not the moment."""
+    """A failover may be in progress."""
     cluster.primary = ""
     with pytest.raises(CitadelleError, match="Aucun primaire"):
         run(cluster)
@@ -224,7 +223,6 @@ def test_no_primary_changes_nothing(cluster: Cluster) -> None:
 
 
 def test_report_shows_pauses(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """The operator reads who is the primary now and every pooler's pause."""
     switchover.show(run(cluster))
     text = capsys.readouterr().out
 

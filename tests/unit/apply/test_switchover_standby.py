@@ -7,7 +7,7 @@ from citadelle.clients.patroni import Patroni
 
 
 def test_one_late_answer_does_not_end_it(ready, monkeypatch):
-    """A new primary is busy: a rolling change goes on."""
+    """A new primary may be too busy to answer, which must not abort a rolling change."""
 
     def late(*_):
         raise httpx.ReadTimeout("The read operation timed out")

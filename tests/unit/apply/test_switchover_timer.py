@@ -28,8 +28,8 @@ SECONDS = 20
 
 
 @pytest.fixture
-def box(tmp_path: Path) -> Path:
-    """A container's programs: `psql` writes down its order, `sleep` does not."""
+def fake_bin(tmp_path: Path) -> Path:
+    """Return a folder with a `psql` that logs its commands and a `sleep` that returns at once."""
     tool(tmp_path, "sleep", "exit 0")
     tool(
         tmp_path,
@@ -39,136 +39,134 @@ def box(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def tool(box: Path, name: str, script: str) -> None:
-    """Put a program into the container."""
-    path = box / name
+def tool(fake_bin: Path, name: str, script: str) -> None:
+    """Write a fake program into the folder."""
+    path = fake_bin / name
     path.write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o700)
 
 
-def sh(box: Path, script: str, *arguments: str) -> int:
-    """Run a script there and return its exit code."""
-    path = f"{box}:{os.environ['PATH']}"
-    environment = {"PATH": path, "LOG": str(box / "log"), "FILE": str(box / "token")}
+def sh(fake_bin: Path, script: str, *arguments: str) -> int:
+    """Run a script with the fake programs first on PATH, and return its exit code."""
+    path = f"{fake_bin}:{os.environ['PATH']}"
+    environment = {"PATH": path, "LOG": str(fake_bin / "log"), "FILE": str(fake_bin / "token")}
     argv = ["/bin/sh", "-c", script, "garde", *arguments]
     return subprocess.run(argv, env=environment, timeout=SECONDS, check=False).returncode
 
 
-def timer(box: Path) -> int:
+def timer(fake_bin: Path) -> int:
     """Let a timer run to its end."""
     databases = [Database("pgbouncer1", name, False, False) for name in DATABASES]
     _, *arguments = timer_arguments(Timers(CLUSTER.topology, TOKEN), databases, "pgbouncer1", 3)
-    return sh(box, TIMER, str(box / "token"), *arguments)
+    return sh(fake_bin, TIMER, str(fake_bin / "token"), *arguments)
 
 
-def orders(box: Path) -> list[str]:
+def psql_commands(fake_bin: Path) -> list[str]:
     """Return what psql was told."""
-    log = box / "log"
+    log = fake_bin / "log"
     return log.read_text().splitlines() if log.exists() else []
 
 
-def test_fires(box: Path) -> None:
-    """Nobody disarmed it: each database is resumed, and the token is gone."""
-    timer(box)
+def test_fires(fake_bin: Path) -> None:
+    """A timer that is not disarmed resumes each database and removes its token."""
+    timer(fake_bin)
 
-    assert orders(box) == [f"--command=RESUME {name}" for name in DATABASES]
-    assert not (box / "token").exists()
-
-
-def test_disarmed_does_not_fire(box: Path) -> None:
-    """A command that ended well: a later PAUSE of the operator is his."""
-    tool(box, "sleep", 'rm -f "$FILE"')
-    timer(box)
-
-    assert orders(box) == []
+    assert psql_commands(fake_bin) == [f"--command=RESUME {name}" for name in DATABASES]
+    assert not (fake_bin / "token").exists()
 
 
-def test_taken_over_does_not_fire(box: Path) -> None:
-    """The token is another command's now."""
-    tool(box, "sleep", 'echo "autre 1" > "$FILE"')
-    timer(box)
+def test_disarmed_does_not_fire(fake_bin: Path) -> None:
+    """After a successful command, the timer must not undo an operator's later PAUSE."""
+    tool(fake_bin, "sleep", 'rm -f "$FILE"')
+    timer(fake_bin)
 
-    assert orders(box) == []
-    assert (box / "token").read_text() == "autre 1\n"
+    assert psql_commands(fake_bin) == []
 
 
-def test_running_timer_keeps_its_place(box: Path) -> None:
-    """Two commands at once: the second one is refused, the first one's token stays."""
+def test_taken_over_does_not_fire(fake_bin: Path) -> None:
+    """The token now belongs to another command."""
+    tool(fake_bin, "sleep", 'echo "autre 1" > "$FILE"')
+    timer(fake_bin)
+
+    assert psql_commands(fake_bin) == []
+    assert (fake_bin / "token").read_text() == "autre 1\n"
+
+
+def test_running_timer_keeps_its_place(fake_bin: Path) -> None:
+    """Of two concurrent commands, the second is refused and the first keeps its token."""
     mine = f"autre {os.getpid()}\n"
-    (box / "token").write_text(mine)
+    (fake_bin / "token").write_text(mine)
 
-    assert timer(box) == 3
-    assert (orders(box), (box / "token").read_text()) == ([], mine)
+    assert timer(fake_bin) == 3
+    assert (psql_commands(fake_bin), (fake_bin / "token").read_text()) == ([], mine)
 
 
-def test_token_of_a_dead_timer_does_not_count(box: Path) -> None:
+def test_token_of_a_dead_timer_does_not_count(fake_bin: Path) -> None:
     """A timer that was killed with its container cannot block for ever."""
     with subprocess.Popen(["/bin/true"]) as gone:
         gone.wait()
-    (box / "token").write_text(f"autre {gone.pid}\n")
-    timer(box)
+    (fake_bin / "token").write_text(f"autre {gone.pid}\n")
+    timer(fake_bin)
 
-    assert len(orders(box)) == len(DATABASES)
+    assert len(psql_commands(fake_bin)) == len(DATABASES)
 
 
-def test_refused_resume_is_tried_again(box: Path) -> None:
-    """PgBouncer that answers late is resumed all the same."""
-    tool(box, "psql", 'echo x >> "$LOG"; [ "$(wc -l < "$LOG")" -ge 3 ]')
-    timer(box)
+def test_refused_resume_is_tried_again(fake_bin: Path) -> None:
+    """A PgBouncer that is slow to answer must still be resumed."""
+    tool(fake_bin, "psql", 'echo x >> "$LOG"; [ "$(wc -l < "$LOG")" -ge 3 ]')
+    timer(fake_bin)
 
-    assert len(orders(box)) == 3
+    assert len(psql_commands(fake_bin)) == 3
 
 
 @pytest.mark.parametrize("said", ["database app is not paused", "no such database: app"])
-def test_not_paused_is_not_tried_again(box: Path, said: str) -> None:
-    """PgBouncer refuses a RESUME of what runs or is gone: one psql has done all that can be."""
-    tool(box, "psql", f'echo x >> "$LOG"; echo "ERROR:  {said}" >&2; exit 1')
-    timer(box)
+def test_not_paused_is_not_tried_again(fake_bin: Path, said: str) -> None:
+    """Retrying is useless when the database is not paused or no longer exists."""
+    tool(fake_bin, "psql", f'echo x >> "$LOG"; echo "ERROR:  {said}" >&2; exit 1')
+    timer(fake_bin)
 
-    assert len(orders(box)) == 1
+    assert len(psql_commands(fake_bin)) == 1
 
 
-def test_connection_lost_halfway_is_tried_again(box: Path) -> None:
-    """A harmless refusal does not hide it."""
+def test_connection_lost_halfway_is_tried_again(fake_bin: Path) -> None:
+    """A harmless error earlier in the output must not hide the lost connection."""
     said = "ERROR:  database app is not paused\nconnection to server was lost"
-    tool(box, "psql", f'[ -e "$LOG" ] || echo "{said}" >&2; echo x >> "$LOG"')
-    timer(box)
+    tool(fake_bin, "psql", f'[ -e "$LOG" ] || echo "{said}" >&2; echo x >> "$LOG"')
+    timer(fake_bin)
 
-    assert len(orders(box)) == 2
+    assert len(psql_commands(fake_bin)) == 2
 
 
-def test_armed_sees_a_living_timer(box: Path) -> None:
-    """Its token, and a process that lives."""
-    (box / "token").write_text(f"{TOKEN} {os.getpid()}\n")
+def test_armed_sees_a_living_timer(fake_bin: Path) -> None:
+    (fake_bin / "token").write_text(f"{TOKEN} {os.getpid()}\n")
 
-    assert sh(box, ARMED, str(box / "token"), TOKEN) == 0
+    assert sh(fake_bin, ARMED, str(fake_bin / "token"), TOKEN) == 0
 
 
 @pytest.mark.parametrize("content", ["", "autre 1\n", f"{TOKEN} 999999999\n"])
-def test_armed_does_not_believe_the_rest(box: Path, content: str) -> None:
-    """No file yet, another command's timer, a timer that died at once."""
+def test_armed_does_not_believe_the_rest(fake_bin: Path, content: str) -> None:
+    """The cases are a missing file, another command's timer and a timer that has died."""
     if content:
-        (box / "token").write_text(content)
+        (fake_bin / "token").write_text(content)
 
-    assert sh(box, ARMED, str(box / "token"), TOKEN) != 0
+    assert sh(fake_bin, ARMED, str(fake_bin / "token"), TOKEN) != 0
 
 
 @pytest.mark.parametrize(("held", "left"), [(TOKEN, False), ("autre", True)])
-def test_disarm_removes_its_own_token(box: Path, held: str, left: bool) -> None:
-    """Never another command's."""
-    (box / "token").write_text(f"{held} 1\n")
+def test_disarm_removes_its_own_token(fake_bin: Path, held: str, left: bool) -> None:
+    (fake_bin / "token").write_text(f"{held} 1\n")
 
-    assert sh(box, DISARM, str(box / "token"), TOKEN) == 0
-    assert (box / "token").exists() == left
+    assert sh(fake_bin, DISARM, str(fake_bin / "token"), TOKEN) == 0
+    assert (fake_bin / "token").exists() == left
 
 
-def test_disarm_twice(box: Path) -> None:
-    """Nothing left to disarm is success."""
-    assert sh(box, DISARM, str(box / "token"), TOKEN) == 0
+def test_disarm_twice(fake_bin: Path) -> None:
+    """Disarming succeeds when no timer is armed."""
+    assert sh(fake_bin, DISARM, str(fake_bin / "token"), TOKEN) == 0
 
 
 def test_timer_knows_its_own_databases() -> None:
-    """Each pooler resumes what it has; nothing that it is given is a secret."""
+    """Each timer gets only its own pooler's databases, and no secret in its arguments."""
     databases = [Database(pooler, "app", False, False) for pooler in ("pgbouncer1", "pgbouncer2")]
     arguments = timer_arguments(Timers(CLUSTER.topology, TOKEN), databases, "pgbouncer1")
 
@@ -179,7 +177,7 @@ def test_timer_knows_its_own_databases() -> None:
 
 
 def test_limit_is_not_above_the_login_timeout() -> None:
-    """Who connects at the beginning of a pause is not cut while waiting."""
+    """A client that connects at the start of a pause must not time out while it waits."""
     template = (ROOT / "config" / "pgbouncer" / "pgbouncer.ini.j2").read_text()
     found = re.search(r"^client_login_timeout = (\d+)$", template, re.MULTILINE)
 

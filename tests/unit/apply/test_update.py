@@ -25,7 +25,7 @@ OLD, NEW = "abc-20261101-0800", "abc-20261201-0800"
 CURL = Package("deb", "curl", "8.14.1-2+deb13u6", "amd64", "curl")
 FIX = Update("curl", CURL.version, "8.14.1-2+deb13u7", security=True)
 PATRONI = Package("pypi", "patroni", "4.1.4")
-# A container that runs; what the engine says of it that matters here.
+# This is a running container, with only the fields that these tests need.
 RUNNING = {"etcd1": engine.Container("etcd1", image=f"citadelle/etcd:{OLD}", image_id="sha256:old")}
 
 
@@ -35,7 +35,7 @@ def names(tag: str, repository: str = "citadelle") -> dict[str, str]:
 
 
 class Scene:
-    """An engine and a Debian: what runs, what is ready, what each image holds, what is newer."""
+    """A fake engine and Debian mirror, with the images, their packages and the updates."""
 
     def __init__(self) -> None:
         self.running = RUNNING
@@ -56,7 +56,7 @@ class Scene:
         return Offer(frozenset(self.newer), self.indexes)
 
     def tidy(self, _cluster: Cluster) -> list[str]:
-        """Remove what is no longer used."""
+        """Record the removal of unused images."""
         self.events.append("ménage")
         return []
 
@@ -79,8 +79,8 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     return found
 
 
-def done(scene: Scene, cluster: Cluster) -> list[str]:
-    """Return what an update does."""
+def update_events(scene: Scene, cluster: Cluster) -> list[str]:
+    """Run an update and return its events."""
     news = update.find_updates(cluster, Steps())
     if news:
         update.run(OperationContext(cluster), news)
@@ -88,14 +88,14 @@ def done(scene: Scene, cluster: Cluster) -> list[str]:
 
 
 def test_nothing_newer_changes_nothing(scene: Scene, ready: Cluster) -> None:
-    """And that is remembered, for `status` and the audit."""
+    """The successful check is recorded for `status` and the audit."""
     assert not update.find_updates(ready, Steps())
-    assert done(scene, ready) == ["à jour", "à jour"]
+    assert update_events(scene, ready) == ["à jour", "à jour"]
 
 
 @pytest.mark.parametrize("expired", [False, True])
 def test_expired_index_is_never_up_to_date(scene, ready, capsys, expired):
-    """Each index has its date; an update from an expired one is still possible."""
+    """The index's date is shown, and an update from an expired index is still possible."""
     written, end = datetime(2026, 10, 30, tzinfo=UTC), datetime(2026, 11, 6, tzinfo=UTC)
     scene.indexes = (Index("forky", written, end, expired),)
     update.show(update.find_updates(ready, Steps()))
@@ -104,30 +104,30 @@ def test_expired_index_is_never_up_to_date(scene, ready, capsys, expired):
     assert "Index forky du 30/10/2026" in said
     assert ("Images à jour" in said, "expiré depuis le 06/11" in said) == (not expired, expired)
     scene.newer, scene.events = {FIX}, []
-    assert done(scene, ready) == ["sain", "images", "machines", "ménage"]
+    assert update_events(scene, ready) == ["sain", "images", "machines", "ménage"]
 
 
 def test_correction_reaches_every_machine(scene: Scene, ready: Cluster) -> None:
-    """Told first, then built, then carried."""
+    """The fix is reported, then built into the images, then rolled out."""
     scene.newer = {FIX}
 
     assert update.find_updates(ready, Steps()).changes == {FIX: sorted(images.STAGES)}
-    assert done(scene, ready) == ["sain", "images", "machines", "ménage"]
+    assert update_events(scene, ready) == ["sain", "images", "machines", "ménage"]
 
 
 def test_bundle_is_taken_without_debian(scene: Scene, ready: Cluster) -> None:
-    """No mirror answers: what is told comes from the lists of the images, security unknown."""
+    """Without a mirror, changes come from the images' package lists, with no security flag."""
     scene.ready, scene.newer = names(NEW, "citadelle-airgap"), None
     news = update.find_updates(ready, Steps())
 
     assert news == AvailableUpdates(
         {Update("curl", FIX.installed, FIX.available, None): ["etcd"]}, False, True
     )
-    assert done(scene, ready) == ["sain", "machines", "ménage"]
+    assert update_events(scene, ready) == ["sain", "machines", "ménage"]
 
 
 def test_silence_is_no_good_news(scene: Scene, ready: Cluster) -> None:
-    """No mirror, no bundle: nobody can say that the images are up to date."""
+    """Without a mirror or a bundle, the images cannot be declared up to date."""
     scene.newer = None
     with pytest.raises(CitadelleError, match="pas répondu"):
         update.find_updates(ready, Steps())
@@ -135,17 +135,17 @@ def test_silence_is_no_good_news(scene: Scene, ready: Cluster) -> None:
 
 
 def test_interrupted_roll_goes_on(scene: Scene, ready: Cluster) -> None:
-    """The images are there already: the machines left behind get them."""
+    """The images are already built, so they are only rolled out."""
     scene.ready = names(NEW)
 
-    assert done(scene, ready) == ["sain", "machines", "ménage"]
+    assert update_events(scene, ready) == ["sain", "machines", "ménage"]
 
 
 def test_changed_sources_are_built(scene: Scene, ready: Cluster) -> None:
     """`git pull` has changed docker/: there is no image for these files yet."""
     scene.ready = {}
 
-    assert done(scene, ready) == ["sain", "images", "machines", "ménage"]
+    assert update_events(scene, ready) == ["sain", "images", "machines", "ménage"]
 
 
 def test_changed_lock_is_told(scene: Scene, ready: Cluster) -> None:
@@ -158,16 +158,16 @@ def test_changed_lock_is_told(scene: Scene, ready: Cluster) -> None:
 
 
 def test_stopped_cluster_stays_so(scene: Scene, ready: Cluster) -> None:
-    """Its images are ready for the next `up`."""
+    """The images are only built, for the next `up`."""
     scene.running, scene.newer = {}, {FIX}
 
-    assert done(scene, ready) == ["images"]
+    assert update_events(scene, ready) == ["images"]
 
 
 def test_sick_cluster_is_not_touched(
     scene: Scene, ready: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Before minutes are spent on images."""
+    """Health is checked before minutes are spent on building images."""
 
     def refuse(_: Cluster, **_k: bool) -> None:
         raise CitadelleError("Cluster pas sain")
@@ -175,14 +175,14 @@ def test_sick_cluster_is_not_touched(
     scene.newer = {FIX}
     monkeypatch.setattr(executor, "require_rolling", refuse)
     with pytest.raises(CitadelleError, match="pas sain"):
-        done(scene, ready)
+        update_events(scene, ready)
     assert scene.events == []
 
 
 def test_only_unused_images_of_this_cluster_go(
     ready: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not those in force, not one that a container still runs; the bundle's, with ours."""
+    """Current and running images stay; an old image is removed with its copy from a bundle."""
     asked: list[tuple[str, ...]] = []
     user = engine.Container("pg1", image="citadelle/pg:vieux")
     own = ["<none>:<none>", "citadelle/pg:vieux", "citadelle/etcd:vieux", "citadelle/pg:courant"]
@@ -204,7 +204,7 @@ def test_only_unused_images_of_this_cluster_go(
 def test_image_of_the_keeper_stays(
     ready: Cluster, monkeypatch: pytest.MonkeyPatch, kept: str, gone: str
 ) -> None:
-    """The engine would refuse to remove it; a second name of the one in force can go."""
+    """The engine would refuse to remove it; an extra tag of the current image can be removed."""
     tags = {"courant": "bbb", "pareil": "bbb", "vieux": "aaa"}
     pods = {f"citadelle/pod:{tag}": identifier for tag, identifier in tags.items()}
     keeper = engine.Container("garde", image=kept, image_id=kept)

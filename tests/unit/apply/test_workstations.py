@@ -23,7 +23,7 @@ from citadelle.model.cluster import Cluster
 def test_cluster_that_another_operator_changed(
     ready: Cluster, monkeypatch: pytest.MonkeyPatch, refuses: bool, major: str, said: str
 ) -> None:
-    """Before anything of this older .env is delivered."""
+    """The refusal comes before anything is delivered from the outdated .env."""
     container = engine.Container("pg1-net", status="running")
     monkeypatch.setattr(containers, "observe", lambda *_: ({"pg1-net": container}, {}))
     monkeypatch.setattr(etcd_users, "refuses_root", lambda *_: refuses)
@@ -35,7 +35,7 @@ def test_cluster_that_another_operator_changed(
 
 
 def test_images_that_run_are_not_made_anew(ready: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Another workstation has made them; those of its earlier versions are not wanted."""
+    """Images that another workstation built are fetched, except those of earlier versions."""
     made, old = (f"citadelle/{stage}:{tag}" for stage, tag in (("pod", "a"), ("pod", "old")))
     container = engine.Container("pg1-net", image=made)
     monkeypatch.setattr(containers, "observe", lambda *_: ({"pg1-net": container}, {}))

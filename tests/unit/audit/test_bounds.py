@@ -27,7 +27,7 @@ def failing(
     limit: str = LIMIT,
     **changes: str,
 ) -> set[str]:
-    """Return the controls that fail when one node runs otherwise."""
+    """Return the controls that fail when one node has these changes."""
 
     def sql(_cluster: Cluster, asked: str, query: str) -> tuple[str, ...]:
         if query == parameters.GOVERNOR:
@@ -46,13 +46,12 @@ def failing(
 
 
 def test_our_bounds_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one of them."""
     assert failing(monkeypatch) == set()
 
 
 @pytest.mark.parametrize("node", PG)
 def test_setting_that_a_file_may_change_is_seen(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
-    """It was not on the command line: another program started this PostgreSQL."""
+    """The setting is not on the command line, so another program started this PostgreSQL."""
     found = failing(monkeypatch, node, free="archive_command : configuration file")
 
     assert found == {"PG-40"}
@@ -66,7 +65,7 @@ def test_setting_that_a_file_may_change_is_seen(monkeypatch: pytest.MonkeyPatch,
 def test_memory_without_a_bound_is_seen(
     monkeypatch: pytest.MonkeyPatch, node: str, change: dict[str, str]
 ) -> None:
-    """For one session, or for all of them."""
+    """The missing limit is either the one per session or the one for all sessions."""
     assert failing(monkeypatch, node, **change) == {"PG-41"}
 
 
@@ -83,12 +82,12 @@ def test_memory_without_a_bound_is_seen(
 def test_setting_without_a_bound_is_seen(
     monkeypatch: pytest.MonkeyPatch, node: str, name: str, value: str
 ) -> None:
-    """PostgreSQL's own defaults."""
+    """These values are PostgreSQL's defaults."""
     assert failing(monkeypatch, node, **{name: value}) == {"PG-42"}
 
 
 def test_chosen_lack_of_a_bound_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is no fault, and the report says whose choice it is."""
+    """The control passes, and the report attributes the choice to PG_SETTINGS."""
     monkeypatch.setattr(parameters, "parameters", lambda *_: BOUNDED | {parameters.IDLE_XACT: "0"})
     found = parameters.RESOURCE_CONTROLS[2].check(
         factory.cluster(PG_SETTINGS=f"{parameters.IDLE_XACT}=0")

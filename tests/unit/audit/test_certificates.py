@@ -23,13 +23,12 @@ def failing(home: Home, **variables: str) -> set[str]:
 
 @pytest.fixture
 def home(ready: Cluster, tmp_path: Path) -> Home:
-    """A copy of a good home, to spoil."""
+    """Return a copy of a valid home, which the test may damage."""
     shutil.copytree(ready.home.path, tmp_path / "home")
     return Home(tmp_path / "home")
 
 
 def test_good_home_passes(ready: Cluster) -> None:
-    """The failures below are those of one change."""
     assert failing(ready.home) == set()
 
 
@@ -45,11 +44,10 @@ def test_good_home_passes(ready: Cluster) -> None:
     ],
 )
 def test_spoiled_home_is_seen(home: Home, spoil: Callable[[Home], None], control: str) -> None:
-    """A key left open, a certificate in another's place, one authority for two planes."""
     spoil(home)
     assert control in failing(home)
 
 
 def test_longer_validity_than_asked_is_seen(ready: Cluster) -> None:
-    """CERT_DAYS was lowered, the certificates were not renewed."""
+    """CERT_DAYS was lowered, but the certificates were not renewed."""
     assert failing(ready.home, CERT_DAYS="10", CERT_RENEW_DAYS="3") == {"CE-03"}

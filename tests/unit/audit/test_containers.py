@@ -47,7 +47,7 @@ every_container = pytest.mark.parametrize("name", ROWS)
 
 
 def sound(row: Expected) -> Json:
-    """Return what the engine says of a container that is as it must be."""
+    """Return the engine's description of a compliant container."""
     name = TOPOLOGY.settings.cluster_name
     ports = {f"{p}/tcp": [{"HostIp": h, "HostPort": str(at)}] for p, h, at in row.ports}
     own = f"{name}_{sorted(row.networks)[0]}" if row.networks else ""
@@ -112,15 +112,14 @@ def sound(row: Expected) -> Json:
     }
 
 
-def said(row: Expected, found: Json) -> list[str]:
-    """Return what all rules say."""
+def faults_of(row: Expected, found: Json) -> list[str]:
+    """Return the faults that all the rules report."""
     return [fault for rule in RULES for fault in rule(row, security.parse(found))]
 
 
 @every_container
 def test_sound_container_is_silent(name: str) -> None:
-    """No rule cries wolf, whatever the role."""
-    assert said(ROWS[name], sound(ROWS[name])) == []
+    assert faults_of(ROWS[name], sound(ROWS[name])) == []
 
 
 def test_every_container_of_the_topology_has_its_row() -> None:
@@ -130,7 +129,7 @@ def test_every_container_of_the_topology_has_its_row() -> None:
 
 BIND = {"Type": "bind", "Source": "/etc", "Destination": "/host", "RW": False, "Name": ""}
 SOCKET = {**BIND, "Source": "/var/run/docker.sock"}
-# Where in the JSON, what is written there, and a word of what must be said.
+# Each case gives a path in the JSON, the value written there and part of the expected fault.
 DOCTORED: dict[str, tuple[str, Any, str]] = {
     "privileged": ("HostConfig.Privileged", True, "privilégié"),
     "privileges to gain": ("HostConfig.SecurityOpt", [], "no-new-privileges"),
@@ -196,13 +195,13 @@ DOCTORED: dict[str, tuple[str, Any, str]] = {
 
 @pytest.mark.parametrize(("path", "value", "words"), DOCTORED.values(), ids=DOCTORED)
 def test_doctored_container_is_reported(path: str, value: object, words: str) -> None:
-    """One property broken, and the rule says which; haproxy1 has networks, ports and a tmpfs."""
+    """haproxy1 is used because it has networks, ports and a tmpfs."""
     row = ROWS["haproxy1"]
     found = copy.deepcopy(sound(row))
     section, _, key = path.rpartition(".")
     (found[section] if section else found)[key] = value
 
-    assert any(words in fault for fault in said(row, found))
+    assert any(words in fault for fault in faults_of(row, found))
 
 
 @every_container
@@ -213,26 +212,26 @@ def test_own_volumes_named_as_binds_are_silent(name: str) -> None:
         f"{volume}:{place}:ro" for volume, place, _ in ROWS[name].mounts
     ]
 
-    assert said(ROWS[name], found) == []
+    assert faults_of(ROWS[name], found) == []
 
 
 def test_conf_volume_must_be_read_only() -> None:
-    """A component that may write its own configuration may keep an intruder's."""
+    """An intruder could persist by rewriting the component's configuration."""
     row = ROWS["pg1"]
     found = sound(row)
     for mount in found["Mounts"]:
         mount["RW"] = True
 
-    assert any("conf-pg1 sur /etc/citadelle (rw)" in fault for fault in said(row, found))
+    assert any("conf-pg1 sur /etc/citadelle (rw)" in fault for fault in faults_of(row, found))
 
 
 @pytest.mark.parametrize("name", [row.name for row in ROWS.values() if row.pod])
 def test_pod_shares_its_own_network_only(name: str) -> None:
-    """The network of another pod would give its loopback: PostgreSQL's superuser enters there."""
+    """Sharing another pod's network gives its loopback, where the superuser may log in."""
     found = sound(ROWS[name])
     found["HostConfig"]["NetworkMode"] = "container:ailleurs"
 
-    assert any("container:ailleurs" in fault for fault in said(ROWS[name], found))
+    assert any("container:ailleurs" in fault for fault in faults_of(ROWS[name], found))
 
 
 def test_variable_s_value_is_not_shown() -> None:
@@ -244,7 +243,7 @@ def test_variable_s_value_is_not_shown() -> None:
 
 
 def test_network_modes_name_containers() -> None:
-    """The engine gives identifiers, which change at each start."""
+    """The engine reports container IDs, which change whenever a container is recreated."""
     holder, joined = sound(ROWS["pg1-net"]), sound(ROWS["pg1"])
     joined["HostConfig"]["NetworkMode"] = f"container:{holder['Id']}"
 
@@ -268,15 +267,15 @@ BASE = "debian@sha256:" + "1" * 64
 def test_base_of_the_images(
     bases: list[str | None], conforming: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A name alone may have stood for anything on the day of the build."""
+    """All images need the same base, pinned by digest, since a tag can point to anything."""
     found = cycle(Image("sha256:1", {"base": base} if base else {}) for base in bases)
     monkeypatch.setattr(engine.images, "get", lambda _: next(found))
 
     assert containers._bases(factory.CLUSTER).ok is conforming
 
 
-def corrections() -> bool:
-    """Tell whether the control on Debian's corrections passes."""
+def fixes_control_passes() -> bool:
+    """Tell whether the control on Debian's security fixes passes."""
     (control,) = [one for one in containers.CONTROLS if one.identifier == "CT-22"]
     return control.check(factory.cluster()).ok
 
@@ -285,7 +284,7 @@ def corrections() -> bool:
 def test_images_left_behind_are_reported(
     monkeypatch: pytest.MonkeyPatch, days: int, right: bool
 ) -> None:
-    """A hole that Debian has closed stays open for a month at most."""
+    """A vulnerability that Debian has fixed may stay unpatched for a month at most."""
     day = freshness.today() - timedelta(days=days)
     monkeypatch.setattr(
         confinement, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))}
@@ -293,14 +292,14 @@ def test_images_left_behind_are_reported(
     monkeypatch.setattr(freshness, "as_of", lambda *_: day)
     monkeypatch.setattr(freshness, "indexes_of", lambda *_: [])
 
-    assert corrections() is right
+    assert fixes_control_passes() is right
 
 
 def test_images_of_unknown_age_are_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One was removed while its container runs."""
+    """The image may have been removed while its container runs."""
     monkeypatch.setattr(
         confinement, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))}
     )
     monkeypatch.setattr(freshness, "as_of", lambda *_: None)
     with pytest.raises(CitadelleError, match="inconnue"):
-        corrections()
+        fixes_control_passes()

@@ -24,7 +24,7 @@ EVERYTHING: dict[str, object] = {"key": "AA==", "range_end": "AA=="}
 
 
 class Quorum:
-    """etcd as it must be; each test changes one thing of it."""
+    """A compliant fake etcd, of which each test changes one thing."""
 
     def __init__(self) -> None:
         self.stranger: Exception | None = EtcdError("etcdserver: user name is empty")
@@ -38,7 +38,7 @@ class Quorum:
         self.versions = dict.fromkeys(ETCD, "etcd Version: 3.5.30")
 
     def call(self, user: str, path: str, body: dict[str, object]) -> dict[str, Any]:
-        """Answer one user; the empty one gave no password."""
+        """Answer a user's request; an empty name means that no password was given."""
         if not user:
             return self._unless(self.stranger)
         if user == "patroni":
@@ -66,13 +66,13 @@ class Quorum:
 
 
 class Client:
-    """The operator's client of a quorum, as far as the controls use it."""
+    """A fake etcd client, with only the methods that the controls use."""
 
     def __init__(self, quorum: Quorum) -> None:
         self.quorum, self.user = quorum, ""
 
     def login(self, user: str, _password: str) -> None:
-        """Be this user from now on."""
+        """Make the next calls as this user."""
         self.user = user
 
     def call(self, path: str, body: dict[str, object]) -> dict[str, Any]:
@@ -98,13 +98,12 @@ def failing() -> set[str]:
 
 
 def test_our_etcd_passes(quorum: Quorum) -> None:
-    """The failures below are those of one change."""
     assert failing() == set()
 
 
 @pytest.mark.parametrize("said", [None, EtcdError("etcdserver: not capable")])
 def test_certificate_alone_that_opens_is_seen(quorum: Quorum, said: Exception | None) -> None:
-    """Authentication is off; or something else refused than the missing password."""
+    """Authentication is off, or the refusal has a cause other than the missing password."""
     quorum.stranger = said
 
     assert failing() == {"ET-01"}
@@ -120,7 +119,6 @@ def test_certificate_alone_that_opens_is_seen(quorum: Quorum, said: Exception | 
     ],
 )
 def test_other_users_or_roles_are_seen(quorum: Quorum, users: dict[str, list[str]]) -> None:
-    """One more, one less, or a role too many."""
     quorum.users = users
 
     assert failing() == {"ET-02"}
@@ -137,7 +135,6 @@ def test_other_users_or_roles_are_seen(quorum: Quorum, users: dict[str, list[str
     ],
 )
 def test_other_permissions_are_seen(quorum: Quorum, granted: list[dict[str, object]]) -> None:
-    """A key outside of the cluster's prefix, all of them, or none."""
     quorum.granted = granted
 
     assert failing() == {"ET-03"}
@@ -148,14 +145,14 @@ def test_other_permissions_are_seen(quorum: Quorum, granted: list[dict[str, obje
 def test_patroni_that_reads_more_is_seen(
     quorum: Quorum, place: str, said: Exception | None
 ) -> None:
-    """A neighbour's keys, all keys, the list of users; a silence is no refusal."""
+    """Patroni must be denied other keys and the list of users; a time-out is not a denial."""
     quorum.denied[place] = said
 
     assert failing() == {"ET-04"}
 
 
 def test_flood_of_leases_is_seen(quorum: Quorum) -> None:
-    """They cost a certificate, no password, and fill the members' memory."""
+    """Creating leases needs only a certificate, and can fill the members' memory."""
     quorum.leases = 1000
 
     assert failing() == {"ET-07"}
@@ -163,7 +160,7 @@ def test_flood_of_leases_is_seen(quorum: Quorum) -> None:
 
 @pytest.mark.parametrize("node", ETCD)
 def test_profiler_is_seen(quorum: Quorum, node: str) -> None:
-    """It shows memory, hence keys, to whoever has a certificate."""
+    """The profiler exposes memory, and so keys, to any holder of a certificate."""
     quorum.profiler[node] = 200
 
     assert failing() == {"ET-05"}
@@ -171,7 +168,7 @@ def test_profiler_is_seen(quorum: Quorum, node: str) -> None:
 
 @pytest.mark.parametrize("version", ["etcd Version: 3.5.29", "etcd Version: 3.4.99", ""])
 def test_older_etcd_is_seen(quorum: Quorum, version: str) -> None:
-    """A mirror has replayed an old state of Debian, or an old image was brought back."""
+    """A mirror may have replayed an old Debian index, or an old image may have been restored."""
     quorum.versions["etcd2"] = version
 
     assert failing() == {"ET-06"}

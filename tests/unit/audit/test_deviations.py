@@ -31,7 +31,6 @@ def _file(folder: Path, *entries: object) -> Path:
 
 
 def test_entry_is_read(tmp_path: Path) -> None:
-    """What the file says is what the audit obeys."""
     assert deviations.load(_file(tmp_path, ENTRY)) == {"XX-01": ACCEPTED}
 
 
@@ -47,19 +46,19 @@ def test_entry_is_read(tmp_path: Path) -> None:
     ],
 )
 def test_bad_entry_is_refused(tmp_path: Path, entry: object, problem: str) -> None:
-    """A deviation that does not say why, by whom or until when excuses nothing."""
+    """A deviation needs a justification, a reviewer and an expiry date."""
     with pytest.raises(CitadelleError, match=problem):
         deviations.load(_file(tmp_path, entry))
 
 
 def test_entry_written_twice_is_refused(tmp_path: Path) -> None:
-    """Two reasons for one failure: one of them was forgotten."""
+    """One of the two justifications would be silently ignored."""
     with pytest.raises(CitadelleError, match="XX-01 : écart écrit 2 fois"):
         deviations.load(_file(tmp_path, ENTRY, ENTRY))
 
 
 def test_unreadable_file_is_refused(tmp_path: Path) -> None:
-    """No file, no deviation: the audit says so instead of failing on every known limit."""
+    """Otherwise the audit would fail on every known limit without saying why."""
     with pytest.raises(CitadelleError, match="illisible"):
         deviations.load(tmp_path / "absent.yml")
 
@@ -69,7 +68,7 @@ def test_unreadable_file_is_refused(tmp_path: Path) -> None:
     [(date(2026, 10, 31), False), (TODAY, True), (date(2026, 12, 1), False)],
 )
 def test_review_holds_between_its_dates(day: date, covered: bool) -> None:
-    """An acceptance ends: somebody must look again."""
+    """An accepted deviation expires, so that somebody reviews it again."""
     assert ACCEPTED.covers(day) is covered
 
 
@@ -82,24 +81,22 @@ def test_review_holds_between_its_dates(day: date, covered: bool) -> None:
     ],
 )
 def test_stale_entry_is_reported(passed: dict[str, bool], day: date, problem: str) -> None:
-    """The file says what is true, no less and no more."""
     (found,) = deviations.stale({"XX-01": ACCEPTED}, passed, day)
     assert problem in found
 
 
 def test_useful_entry_is_not_stale() -> None:
-    """The reports above are about the entry's fault alone."""
     assert list(deviations.stale({"XX-01": ACCEPTED}, {"XX-01": False}, TODAY)) == []
 
 
 def test_entry_that_depends_on_the_machine_may_be_without_object() -> None:
-    """A laptop whose disk is encrypted is no reason to edit the project's file."""
+    """A control that passes on one machine, such as disk encryption, may fail on another."""
     varying = Deviation(**{**vars(ACCEPTED), "varies": True})
     assert list(deviations.stale({"XX-01": varying}, {"XX-01": True}, TODAY)) == []
 
 
 def test_entry_without_object_here_does_not_expire() -> None:
-    """A site cannot take it out of the installed package, and would have nothing to review."""
+    """A site cannot remove the entry from the installed package, and has nothing to review."""
     varying, late = {"XX-01": Deviation(**{**vars(ACCEPTED), "varies": True})}, date(2027, 1, 1)
     assert list(deviations.stale(varying, {"XX-01": True}, late)) == []
     assert len(list(deviations.stale(varying, {"XX-01": False}, late))) == 1

@@ -22,7 +22,7 @@ FILES = {
     if c.name in ALL
 }
 READ_FROM_FILE = ("HA-01", "HA-02", "HA-03")
-# When the worker started, in the kernel's seconds.
+# This is the worker's start time, in seconds since the epoch.
 STARTED = 1_795_882_986
 
 
@@ -33,7 +33,7 @@ def failing(
     new: str = "",
     changed: int = STARTED,
 ) -> set[str]:
-    """Return the controls that fail when one container's file was changed, and when it was."""
+    """Return the controls that fail after one container's file is edited at time ``changed``."""
 
     def inside(_cluster: Cluster, asked: str, *argv: str) -> str:
         if argv[0] == "stat":
@@ -51,7 +51,6 @@ def failing(
 
 
 def test_our_files_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one change."""
     assert failing(monkeypatch) == set()
 
 
@@ -79,25 +78,24 @@ def test_our_files_pass(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_weakened_file_is_seen(
     monkeypatch: pytest.MonkeyPatch, name: str, old: str, new: str, control: str
 ) -> None:
-    """On whatever container: one open gateway is enough."""
+    """Every container is checked, since one weak gateway is enough for an attacker."""
     assert control in failing(monkeypatch, name, old, new)
 
 
 @pytest.mark.parametrize("name", HAPROXY)
 def test_server_in_clear_is_seen(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    """A server on the network, reached without TLS."""
     line = "    server clair 192.0.2.1:5432\n"
     assert failing(monkeypatch, name, "backend rw\n", f"backend rw\n{line}") == {"HA-02"}
 
 
 @pytest.mark.parametrize("name", ALL)
 def test_file_that_was_not_read_is_seen(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    """Good lines say nothing of a worker that still goes by those of before."""
+    """A correct file proves nothing if the worker still runs with the previous one."""
     assert failing(monkeypatch, name, changed=STARTED + 1) == set(READ_FROM_FILE)
 
 
 def test_worker_that_hides_its_start_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What cannot be compared cannot be verified."""
+    """Without the start time, the audit cannot tell whether the file was loaded."""
     monkeypatch.setattr(haproxy, "inside", lambda *argv: "7" if "stat" in argv else "")
     (control,) = [c for c in haproxy.CONTROLS if c.identifier == "HA-01"]
 
@@ -107,13 +105,13 @@ def test_worker_that_hides_its_start_is_no_success(monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.parametrize("name", ALL)
 def test_empty_file_is_no_success(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    """Nothing read is not nothing wrong."""
+    """A control that read nothing must not pass."""
     assert failing(monkeypatch, name, FILES[name], "") == set(READ_FROM_FILE)
 
 
 @pytest.mark.parametrize("name", ALL)
 def test_file_without_tls_is_no_success(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    """A control with no line to judge has proven nothing."""
+    """A control that found no TLS line to check must not pass."""
     assert "HA-01" in failing(monkeypatch, name, " ssl crt ", " crt ")
 
 
@@ -127,7 +125,7 @@ TRIED = ("HA-04", "HA-05", "HA-06", "HA-07")
 
 
 class Readings:
-    """What load balancers and gateways in order answer; each test changes one thing of it."""
+    """The answers of compliant load balancers and gateways; each test changes one."""
 
     def __init__(self) -> None:
         self.orders = dict.fromkeys(ALL, "Permission denied\n\n")
@@ -138,7 +136,7 @@ class Readings:
         self.in_clear: dict[tuple[str, int], bytes] = {}
 
     def execute(self, container: str, *_argv: str, stdin: bytes) -> str:
-        """Return what the socket of a container says to an order that is not a reading."""
+        """Return the answer of a container's socket to a privileged command."""
         assert stdin == b"show env\n"
         return self.orders[TOPOLOGY.short(container)]
 
@@ -147,12 +145,12 @@ class Readings:
         return {"stat": self.modes, "cat": self.files, "haproxy": self.versions}[argv[0]][name]
 
     def request(self, *argv: object, server_name: str, auth: object) -> httpx.Response:
-        """Return what the administration page answers, asked as each method is meant to be."""
+        """Return the admin page's answer, and check that only POST carries credentials."""
         assert (argv[1] == "POST") == (auth is not None)
         return httpx.Response(self.codes[server_name, str(argv[1])])
 
     def answer_in_clear(self, host: str, port: int, payload: bytes) -> bytes:
-        """Return what an entrance answers to PostgreSQL's first packet without TLS."""
+        """Return an endpoint's answer to a PostgreSQL startup packet sent without TLS."""
         assert TOPOLOGY.settings.app_user.encode() in payload
         return self.in_clear.get((host, port), b"")
 
@@ -170,25 +168,24 @@ def readings(monkeypatch: pytest.MonkeyPatch) -> Readings:
     return found
 
 
-def refused() -> set[str]:
-    """Return the controls that fail, of those that try something."""
+def failing_live() -> set[str]:
+    """Return the live controls that fail."""
     cluster = factory.cluster()
     chosen = [c for c in haproxy.CONTROLS if c.identifier in TRIED]
     return {c.identifier for c in chosen if not c.check(cluster).ok}
 
 
 def test_our_balancers_pass(readings: Readings) -> None:
-    """The failures below are those of one answer."""
-    assert refused() == set()
+    assert failing_live() == set()
 
 
 @pytest.mark.parametrize("name", ALL)
 @pytest.mark.parametrize("said", ["PATH=/usr/bin\n", ""])
 def test_socket_that_obeys_is_seen(readings: Readings, name: str, said: str) -> None:
-    """`level admin`: whoever reaches the socket moves the servers."""
+    """With `level admin`, anyone who reaches the socket can redirect the servers."""
     readings.orders[name] = said
 
-    assert refused() == {"HA-04"}
+    assert failing_live() == {"HA-04"}
 
 
 @pytest.mark.parametrize("name", ALL)
@@ -196,7 +193,7 @@ def test_socket_for_all_is_seen(readings: Readings, name: str) -> None:
     """Another account of the container may write to it."""
     readings.modes[name] = "666\n"
 
-    assert refused() == {"HA-04"}
+    assert failing_live() == {"HA-04"}
 
 
 @pytest.mark.parametrize("node", HAPROXY)
@@ -206,31 +203,31 @@ def test_socket_for_all_is_seen(readings: Readings, name: str) -> None:
 def test_page_that_answers_more_is_seen(
     readings: Readings, node: str, method: str, code: int
 ) -> None:
-    """Open without a password, or obeying with one; another refusal proves neither."""
+    """The page must answer 401 without a password, and 405 to an authenticated POST."""
     readings.codes[node, method] = code
 
-    assert refused() == {"HA-05"}
+    assert failing_live() == {"HA-05"}
 
 
 @pytest.mark.parametrize("node", HAPROXY)
 @pytest.mark.parametrize("password", ["insecure-password clair", "password $1$sel$court"])
 def test_password_that_is_not_hashed_is_seen(readings: Readings, node: str, password: str) -> None:
-    """What a stolen file gives would be the password, or nearly."""
+    """A stolen file would give away the password, or a hash that is easy to crack."""
     user = TOPOLOGY.settings.haproxy_admin_user
     before = next(line for line in FILES[node].splitlines() if f"user {user} password" in line)
     readings.files[node] = FILES[node].replace(before, f"    user {user} {password}")
 
-    assert refused() == {"HA-05"}
+    assert failing_live() == {"HA-05"}
 
 
 @pytest.mark.parametrize("node", HAPROXY)
 @pytest.mark.parametrize("service", ["rw", "ro"])
 def test_answer_in_clear_is_seen(readings: Readings, node: str, service: str) -> None:
-    """The user's name has crossed the internal network."""
+    """An answer means that the user's name crossed the internal network in clear text."""
     point = TOPOLOGY.endpoint(service, node)
     readings.in_clear[point.host, point.port] = b"R"
 
-    assert refused() == {"HA-06"}
+    assert failing_live() == {"HA-06"}
 
 
 @pytest.mark.parametrize("name", ALL)
@@ -248,8 +245,8 @@ def test_answer_in_clear_is_seen(readings: Readings, node: str, service: str) ->
 def test_version_without_corrections_is_seen(
     readings: Readings, name: str, old: str, new: str
 ) -> None:
-    """Of a branch that is short-lived, ended, or of no known end; or not Debian's latest fixes."""
-    # `said` shows the first line of the first one.
+    """The branch must be a long-term one that is still supported, with Debian's latest fixes."""
+    # The answer keeps one line, because the finding quotes the first line of the version.
     readings.versions[name] = VERSION.replace(old, new) or "\n"
 
-    assert refused() == {"HA-07"}
+    assert failing_live() == {"HA-07"}

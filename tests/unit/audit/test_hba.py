@@ -16,7 +16,7 @@ S = TOPOLOGY.settings
 POD, POOLER = TOPOLOGY.address("pg1", "pg"), TOPOLOGY.address("pgbouncer1", "pool")
 HOST = "255.255.255.255"
 PROVEN = f"{HOST}|scram-sha-256|clientcert=verify-full"
-# The shape of config/postgresql/pg_hba.conf.j2, as PostgreSQL says that it read it.
+# These rules follow config/postgresql/pg_hba.conf.j2, as PostgreSQL reports them.
 GOOD = [
     f"local|all|{S.postgres_user}|||peer|map=serveur",
     f"hostssl|all|{S.postgres_user}|127.0.0.1|{HOST}|scram-sha-256|",
@@ -60,7 +60,6 @@ def faults(
 
 
 def test_our_file_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one line."""
     assert faults(monkeypatch, GOOD) == set()
 
 
@@ -89,13 +88,13 @@ def test_our_file_passes(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_one_line_more_is_seen(
     monkeypatch: pytest.MonkeyPatch, line: str, place: int, control: str
 ) -> None:
-    """An opening, wherever it stands in the file, turns its control red."""
+    """A permissive line fails its control, wherever it is in the file."""
     assert control in faults(monkeypatch, [*GOOD[:place], line, *GOOD[place:]])
 
 
 @pytest.mark.parametrize("place", [2, 8, 10])
 def test_line_behind_a_refusal_opens_nothing(monkeypatch: pytest.MonkeyPatch, place: int) -> None:
-    """PostgreSQL stops at the first line that matches: what follows is no fault."""
+    """PostgreSQL stops at the first matching line, so a line after a reject has no effect."""
     behind = [*GOOD[:-1], EVERYBODY, GOOD[-1]]
     assert faults(monkeypatch, behind) == set()
     without = [line for n, line in enumerate(behind) if n != place]
@@ -103,23 +102,23 @@ def test_line_behind_a_refusal_opens_nothing(monkeypatch: pytest.MonkeyPatch, pl
 
 
 def test_line_in_error_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PostgreSQL would keep the rules of before, or not start."""
+    """PostgreSQL would keep its previous rules, or fail to start."""
     assert "PG-06" in faults(monkeypatch, ["||||||", *GOOD], error="invalid IP address")
 
 
 @pytest.mark.parametrize("node", PG)
 def test_file_that_was_not_read_is_seen(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
-    """Good lines say nothing of a server that still goes by those of before."""
+    """A correct file proves nothing if the server still runs with the previous one."""
     assert faults(monkeypatch, GOOD, unread=node) == {c.identifier for c in hba.CONTROLS}
 
 
 def test_empty_file_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing read is not nothing wrong."""
+    """A control that read nothing must not pass."""
     assert "PG-06" in faults(monkeypatch, [])
 
 
 def test_each_node_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One open node is enough for a thief."""
+    """One permissive node is enough for an attacker."""
     bad = GOOD[:-1]
 
     def sql(_cluster: Cluster, node: str, query: str) -> tuple[str, ...]:
@@ -143,7 +142,7 @@ def test_each_node_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_load_balancer_needs_a_certificate(monkeypatch, line, ok):
-    """The lines below its own refusals do not count."""
+    """Lines after those that reject the load balancers' addresses are ignored."""
     closed = [f"hostssl|all|all|{one}|{HOST}|reject|" for one in TOPOLOGY.balancer_addresses()]
     faults(monkeypatch, [*GOOD[:-2], line, *closed, *GOOD[-2:]])
 

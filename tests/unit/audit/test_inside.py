@@ -45,13 +45,14 @@ def mask(names: frozenset[str]) -> int:
 
 
 def healthy(row: Expected) -> str:
-    """Return what READ prints in a container that is as it must be."""
+    """Return what READ prints in a compliant container."""
     bounding = mask(row.rights.bounding)
     processes = [
         status(pid, pid - 1, uid, caps=mask(names), bounding=bounding)
         for pid, (uid, names) in enumerate(sorted(row.rights.processes), start=1)
     ]
-    # `docker exec` starts others beside process 1, with the container's own powers.
+    # A process started by `docker exec` is no child of process 1, and has the container's
+    # capabilities.
     processes.append(status(99, 0, 0, caps=mask(row.rights.added), bounding=bounding))
     mounts = ["overlay / overlay ro,relatime 0 0", "tmpfs /dev tmpfs rw,nosuid 0 0"]
     mounts += [f"tmpfs {at} tmpfs rw,nosuid,nodev,noexec 0 0" for at in row.rights.tmpfs]
@@ -59,16 +60,15 @@ def healthy(row: Expected) -> str:
     return "".join(processes) + "===\n" + "\n".join(mounts) + "\n===\n" + ROUTES
 
 
-def heard(row: Expected, text: str) -> list[str]:
-    """Return what all rules on the inside say."""
+def kernel_faults(row: Expected, text: str) -> list[str]:
+    """Return the faults that all the kernel rules report."""
     found = confinement.parse_proc(text)
     return [fault for rule in KERNEL_RULES for fault in rule(row, found)]
 
 
 @every_container
 def test_sound_inside_is_silent(name: str) -> None:
-    """No rule cries wolf, whatever the role."""
-    assert heard(ROWS[name], healthy(ROWS[name])) == []
+    assert kernel_faults(ROWS[name], healthy(ROWS[name])) == []
 
 
 ALTERED = {
@@ -90,33 +90,35 @@ ALTERED = {
 
 @pytest.mark.parametrize(("before", "after", "words"), ALTERED.values(), ids=ALTERED)
 def test_altered_inside_is_reported(before: str, after: str, words: str) -> None:
-    """What the engine promises and the kernel does not hold is a fault."""
+    """The kernel must enforce what the engine claims to have configured."""
     text = healthy(ROWS["pg1"])
     assert before in text
 
-    assert any(words in fault for fault in heard(ROWS["pg1"], text.replace(before, after)))
+    assert any(words in fault for fault in kernel_faults(ROWS["pg1"], text.replace(before, after)))
 
 
 def test_gateway_s_worker_may_not_keep_the_master_s_powers() -> None:
-    """The process that serves has NET_RAW alone: nothing that changes accounts."""
+    """The worker may keep only NET_RAW, and no capability to change its user."""
     gateway = ROWS["pg1-gw"]
     worker, master = UID[Role.GATEWAY], mask(PRIVILEGES[Role.GATEWAY].added)
     extra = status(7, 1, worker, caps=master, bounding=master)
 
-    assert any(f"uid {worker}" in fault for fault in heard(gateway, extra + healthy(gateway)))
+    assert any(
+        f"uid {worker}" in fault for fault in kernel_faults(gateway, extra + healthy(gateway))
+    )
 
 
 @pytest.mark.parametrize("name", HOLDERS)
 def test_sleeper_is_nobody_without_anything(name: str) -> None:
-    """It started with NET_ADMIN; the table says that nothing of it is left."""
+    """The holder of a pod's network starts with NET_ADMIN, and must drop every capability."""
     rights = ROWS[name].rights
     assert {(uid, len(names)) for uid, names in rights.processes} == {(NOBODY, 0)}
     assert not rights.bounding
 
 
 def test_only_data_may_be_written() -> None:
-    """HAProxy has none: the same place there would be a fault."""
+    """HAProxy has no data, so a writable data mount in its container is a fault."""
     text = healthy(ROWS["haproxy1"]).replace(
         "===\n" + ROUTES, f"x {DATA} ext4 rw 0 0\n===\n{ROUTES}"
     )
-    assert heard(ROWS["haproxy1"], text) == [f"{DATA} inscriptible"]
+    assert kernel_faults(ROWS["haproxy1"], text) == [f"{DATA} inscriptible"]

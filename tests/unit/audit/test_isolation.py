@@ -15,7 +15,7 @@ ROWS = {row.name: row for row in expected_containers(TOPOLOGY)}
 
 
 def network(name: str, **changes: object) -> Network:
-    """Return what the engine says of a network that is as it must be, but for ``changes``."""
+    """Return a compliant network, with ``changes`` applied."""
     front, out = name == isolation.PUBLISHED, name == isolation.OUTGOING
     row = {
         "Id": "5f",
@@ -35,7 +35,6 @@ def network(name: str, **changes: object) -> Network:
 
 @pytest.mark.parametrize("name", NETWORKS)
 def test_sound_network_is_silent(name: str) -> None:
-    """No rule cries wolf."""
     assert list(isolation.network_faults(TOPOLOGY, name, network(name))) == []
 
 
@@ -51,13 +50,12 @@ def test_sound_network_is_silent(name: str) -> None:
     ],
 )
 def test_open_network_is_reported(name: str, key: str, value: object, words: str) -> None:
-    """One property broken, and the rule says which."""
     found = network(name, **{key: value})
     assert any(words in f for f in isolation.network_faults(TOPOLOGY, name, found))
 
 
 def test_stranger_on_a_network_is_reported() -> None:
-    """It would hear and speak there."""
+    """An unknown container could send and receive traffic on that network."""
     assert list(isolation.unknown_members("pg", network("pg"), ["citadelle-pg2-net"])) == [
         "pg : citadelle-pg1-net y est attaché"
     ]
@@ -75,25 +73,25 @@ def test_stranger_on_a_network_is_reported() -> None:
     ],
 )
 def test_trial_s_words_are_understood(words: str, out: bool) -> None:
-    """Silence and no route are a closed network; an answer, or anything unknown, is not."""
+    """Only a time-out or a missing route shows that the network is closed."""
     assert isolation.got_out(words) is out
 
 
 @pytest.mark.parametrize("name", [row.name for row in ROWS.values() if row.networks])
 def test_without_a_trial_an_open_network_is_reported(name: str) -> None:
-    """On a machine with no neighbour that answers, the engine's flags decide."""
+    """When no outside host answers, the audit relies on the engine's flags."""
     networks = {n: network(n, Internal=False, Options={}) for n in NETWORKS}
     faults = list(isolation.unproven([ROWS[name]], networks))
     assert len(faults) == len(ROWS[name].networks - {isolation.OUTGOING})
 
 
 def test_without_a_trial_a_sound_cluster_is_silent() -> None:
-    """Who sends alerts is on the network that leads out: its filter is tried, not the flags."""
+    """The sender of alerts is on the outgoing network, whose flags are therefore not judged."""
     assert list(isolation.unproven(ROWS.values(), {n: network(n) for n in NETWORKS})) == []
 
 
 def test_this_machine_is_not_outside(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A default route without a router, a resolver of its own: it would answer itself."""
+    """A default route without a router, or a local resolver, leads back to the machine itself."""
     monkeypatch.setattr(isolation, "_routers", lambda: ["0.0.0.0"])  # noqa: S104  # as in /proc
     monkeypatch.setattr(isolation, "_resolvers", lambda: ["127.0.0.1"])
     monkeypatch.setattr(isolation, "_answers", lambda *_: True)

@@ -70,7 +70,6 @@ def failing(
 
 
 def test_our_settings_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one setting."""
     assert failing(monkeypatch) == set()
 
 
@@ -103,19 +102,19 @@ def test_our_settings_pass(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_weaker_setting_is_seen(
     monkeypatch: pytest.MonkeyPatch, node: str, name: str, value: str, control: str
 ) -> None:
-    """On whatever node: the one that is forgotten is the one that is promoted."""
+    """Every node is checked, since any of them may be promoted."""
     assert failing(monkeypatch, node, **{name: value}) == {control}
 
 
 @pytest.mark.parametrize("node", PG)
 def test_line_of_alter_system_is_seen(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
-    """Left from before it was refused, or in error: the file is not what runs."""
+    """The line may date from before ALTER SYSTEM was disabled."""
     assert failing(monkeypatch, node, alter_system="fsync fixé par ALTER SYSTEM") == {"PG-15"}
 
 
 @pytest.mark.parametrize("node", PG)
 def test_password_in_statistics_is_seen(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
-    """Kept from before it was switched off: each node has statistics of its own."""
+    """Each node has its own statistics, which may predate the disabling of track_utility."""
     assert failing(monkeypatch, node, remembered="ALTER ROLE") == {"PG-26"}
 
 
@@ -131,12 +130,12 @@ def test_password_in_statistics_is_seen(monkeypatch: pytest.MonkeyPatch, node: s
 def test_key_that_another_may_read_is_seen(
     monkeypatch: pytest.MonkeyPatch, node: str, keys: str
 ) -> None:
-    """A mode, an account; no key at all is no success."""
+    """The control fails on a wrong mode or owner, and when it finds no key."""
     assert failing(monkeypatch, node, keys=keys) == {"PG-12"}
 
 
 def test_keys_among_the_data_are_seen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The role that rewinds reads whatever is there."""
+    """The rewind role can read any file in the data directory."""
     place = "/etc/citadelle/tls/pgdata"
 
     assert failing(monkeypatch, PG[2], data_directory=place) == {"PG-12"}
@@ -147,11 +146,11 @@ def test_keys_among_the_data_are_seen(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_data_that_another_may_read_are_seen(
     monkeypatch: pytest.MonkeyPatch, node: str, directory: str
 ) -> None:
-    """Mode and account of the directory."""
     assert failing(monkeypatch, node, directory=directory) == {"PG-25"}
 
 
-# What the primary answers, by query and database: the application's has nothing of ours.
+# These are the primary's answers, by query and database. The application's database holds none of
+# our objects.
 S = TOPOLOGY.settings
 INTERNAL = (S.replicator_user, S.rewind_user, S.pgbouncer_auth_user)
 RIGHTS: dict[tuple[str, str], list[str]] = {
@@ -173,7 +172,7 @@ RIGHTS: dict[tuple[str, str], list[str]] = {
 def wrong_rights(
     monkeypatch: pytest.MonkeyPatch, changes: dict[tuple[str, str], list[str]]
 ) -> set[str]:
-    """Return the controls on roles that fail when some answers are others."""
+    """Return the controls on roles that fail when some answers are replaced."""
     answers = RIGHTS | changes
 
     def sql(_cluster: Cluster, _node: str, query: str, database: str = "") -> tuple[str, ...]:
@@ -186,7 +185,6 @@ def wrong_rights(
 
 
 def test_our_rights_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one answer."""
     assert wrong_rights(monkeypatch, {}) == set()
 
 
@@ -216,7 +214,6 @@ def test_our_rights_pass(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_right_too_many_is_seen(
     monkeypatch: pytest.MonkeyPatch, query: str, database: str, rows: list[str], control: str
 ) -> None:
-    """A role, a grant, a function or a setting that is not the project's own."""
     assert wrong_rights(monkeypatch, {(query, database): rows}) == {control}
 
 
@@ -224,14 +221,14 @@ def test_right_too_many_is_seen(
 def test_database_that_was_not_read_is_no_success(
     monkeypatch: pytest.MonkeyPatch, listed: list[str]
 ) -> None:
-    """Nothing read is not nothing wrong: the application's database must be among them."""
+    """The controls must not pass unless they have read the application's database."""
     found = wrong_rights(monkeypatch, {(roles.DATABASES, ""): listed})
 
     assert found == {"PG-35", "PG-36", "PG-37", "PG-39"}
 
 
 def test_statements_in_the_log_are_a_choice_or_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The report tells either."""
+    """Logging statements passes only if PG_SETTINGS asks for it, and the report says so."""
     monkeypatch.setattr(
         parameters, "parameters", lambda *_: COMMON | {"log_min_duration_statement": "500"}
     )

@@ -23,7 +23,7 @@ ALERT = "TLSV13_ALERT_CERTIFICATE_REQUIRED\n"
 
 
 class Readings:
-    """What a Patroni in order answers; each test changes one thing of it."""
+    """The answers of a compliant Patroni; each test changes one."""
 
     def __init__(self) -> None:
         self.alerts = dict.fromkeys(PG, ALERT)
@@ -33,12 +33,12 @@ class Readings:
         self.believed = dict.fromkeys(PG, "\n")
 
     def execute(self, container: str, *_argv: str, stdin: bytes) -> str:
-        """Return the alert that a stranger gets on the loopback of a pod, or what it believes."""
+        """Return a pod's TLS alert to an unknown client, or the settings it accepts from etcd."""
         node = container.rpartition("-")[2]
         return self.believed[node] if b"get_dcs" in stdin else self.alerts[node]
 
     def request(self, *argv: object, server_name: str, **_options: object) -> httpx.Response:
-        """Return what the guard of a pod answers to a method on /config."""
+        """Return the gateway's answer to a request for /config."""
         _, method, address, _, path = argv
         assert (address, path) == (TOPOLOGY.inside(server_name, "pg"), "/config")
         return httpx.Response(self.codes[server_name, str(method)])
@@ -63,7 +63,6 @@ def failing() -> set[str]:
 
 
 def test_our_patroni_passes(readings: Readings) -> None:
-    """The failures below are those of one answer."""
     assert failing() == set()
 
 
@@ -72,7 +71,7 @@ def test_our_patroni_passes(readings: Readings) -> None:
 def test_version_without_the_corrections_is_seen(
     readings: Readings, node: str, version: str
 ) -> None:
-    """One that does not authenticate each call to etcd, or does not say what it is."""
+    """An older version does not authenticate each call to etcd; an unknown one may not either."""
     readings.versions[node] = version
 
     assert failing() == {"PA-01"}
@@ -81,7 +80,7 @@ def test_version_without_the_corrections_is_seen(
 @pytest.mark.parametrize("node", PG)
 @pytest.mark.parametrize("said", ["accepté\n", "", "TLSV1_ALERT_UNKNOWN_CA\n"])
 def test_api_open_behind_its_guard_is_seen(readings: Readings, node: str, said: str) -> None:
-    """`verify_client: none` on the loopback, or another refusal than the one that proves it."""
+    """Only a « certificate required » alert proves that the loopback API verifies clients."""
     readings.alerts[node] = said
 
     assert failing() == {"PA-02"}
@@ -90,7 +89,7 @@ def test_api_open_behind_its_guard_is_seen(readings: Readings, node: str, said: 
 @pytest.mark.parametrize("node", PG)
 @pytest.mark.parametrize("code", [200, 403, 503])
 def test_change_without_a_password_is_seen(readings: Readings, node: str, code: int) -> None:
-    """Taken, or refused for another reason than the password."""
+    """The change is either accepted, or refused for a reason other than the password."""
     readings.codes[node, "PATCH"] = code
 
     assert failing() == {"PA-03"}
@@ -99,7 +98,7 @@ def test_change_without_a_password_is_seen(readings: Readings, node: str, code: 
 @pytest.mark.parametrize("node", PG)
 @pytest.mark.parametrize("code", [200, 401])
 def test_load_balancer_that_reads_more_is_seen(readings: Readings, node: str, code: int) -> None:
-    """The shared configuration says what the cluster is made of."""
+    """The shared configuration reveals the cluster's layout."""
     readings.codes[node, "GET"] = code
 
     assert failing() == {"PA-04"}
@@ -127,7 +126,6 @@ def _other_lease(shared: dict[str, Any]) -> None:
 def test_shared_configuration_that_differs_is_seen(
     readings: Readings, change: Callable[[dict[str, Any]], None]
 ) -> None:
-    """One setting more, another value, or nothing at all."""
     change(readings.shared)
 
     assert failing() == {"PA-05"}
@@ -135,7 +133,7 @@ def test_shared_configuration_that_differs_is_seen(
 
 @pytest.mark.parametrize("node", PG)
 def test_pod_that_believes_etcd_is_seen(readings: Readings, node: str) -> None:
-    """A command, or an address, that came that way."""
+    """Patroni must not accept a command or an address that was written into etcd."""
     readings.believed[node] = "{'standby_cluster': {'restore_command': 'audit'}}"
 
     assert failing() == {"PA-06"}

@@ -22,7 +22,7 @@ VARIABLES |= {"LDAP_BASE_DN": "dc=a", "LDAP_BIND_DN": "cn=a", "LDAP_BIND_PASSWOR
     ],
 )
 def test_line_of_the_directory(monkeypatch, user, options, demand, ok):
-    """Somebody else, no TLS, a password in the line, no verification."""
+    """The control fails on another user, no TLS, an inline password or no verification."""
     cluster = factory.cluster(**VARIABLES, databases="roles: {marie: {ldap: oui}}")
     words = tuple(map("=".join, (ldap_auth.hba_options(cluster.settings) | options).items()))
     rule = hba.HbaRule("1", "", "hostssl", ("app",), (user,), "all", "", "ldap", words)

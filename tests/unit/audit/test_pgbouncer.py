@@ -38,19 +38,19 @@ BINDING = "channel binding required, but server authenticated client without cha
 
 
 def answer(changes: dict[str, str], binding: str) -> str:
-    """Return what a pooler in order says to one of the audit's logins."""
+    """Return a compliant pooler's answer to one of the audit's logins."""
     if changes.get("sslmode") == "disable":
         return "FATAL:  SSL required"
     if changes.get("channel_binding") == "require":
         return binding
-    if "user" in changes:  # a role that the lookup does not return is like one that is not
+    if "user" in changes:  # a role that the lookup omits is reported as unknown
         return UNKNOWN
     return WRONG if "password" in changes else ""
 
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    """Return a cluster whose poolers are as they must be."""
+    """Return a cluster with compliant poolers."""
     weaken(monkeypatch)
     return factory.cluster()
 
@@ -61,7 +61,7 @@ def weaken(
     settings: dict[str, str] | None = None,
     answers: Callable[[dict[str, str]], str | None] = lambda _: None,
 ) -> None:
-    """Have one pooler run with other values, or answer otherwise where ``answers`` is a text."""
+    """Override one pooler's settings, and its answers for which ``answers`` returns a text."""
 
     def configuration(_cluster: Cluster, asked: str) -> dict[str, str]:
         return CONFIGURATION | (settings or {} if asked == node else {})
@@ -84,7 +84,6 @@ def failing(cluster: Cluster) -> set[str]:
 
 
 def test_our_poolers_pass(cluster: Cluster) -> None:
-    """The failures below are those of one change."""
     assert failing(cluster) == set()
 
 
@@ -117,7 +116,7 @@ def test_weaker_setting_is_seen(
     value: str,
     control: str,
 ) -> None:
-    """On whatever pooler: each of the two is a listener."""
+    """Both poolers are checked, since each accepts clients."""
     weaken(monkeypatch, node, {name: value})
 
     assert failing(cluster) == {control}
@@ -126,7 +125,7 @@ def test_weaker_setting_is_seen(
 def test_setting_that_is_not_there_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster
 ) -> None:
-    """A console that answers nothing is no success."""
+    """A control must not pass when the console returns nothing."""
     monkeypatch.setattr(pgbouncer, "configuration", lambda *_: {})
 
     assert failing(cluster) == {"PB-01", "PB-02", "PB-03", "PB-06", "PB-07", "PB-09"}
@@ -136,7 +135,7 @@ def test_setting_that_is_not_there_is_seen(
 def test_session_that_is_not_reset_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, said: str
 ) -> None:
-    """A PostgreSQL with an older library takes the pooler's SET, and does nothing."""
+    """With an older library, PostgreSQL accepts the pooler's SET and ignores it."""
     monkeypatch.setattr(pgbouncer, "resets", lambda *_: said)
 
     assert failing(cluster) == {"PB-09"}
@@ -145,15 +144,15 @@ def test_session_that_is_not_reset_is_seen(
 def test_pool_that_asks_for_no_reset_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster
 ) -> None:
-    """In any database, also one whose password the audit does not have."""
+    """Every database is checked, including those for which the audit has no password."""
     other = "other = host=haproxy port=5000 dbname=other"
     monkeypatch.setattr(pgbouncer, "inside", lambda *_: f"{DATABASES}{other}\n")
 
     assert failing(cluster) == {"PB-09"}
 
 
-def wrong(changes: dict[str, str]) -> bool:
-    """Tell whether a login is the application's, with a password that is not its own."""
+def has_wrong_password(changes: dict[str, str]) -> bool:
+    """Tell whether a login is the application's, with a wrong password."""
     return "password" in changes and "user" not in changes
 
 
@@ -162,8 +161,8 @@ def wrong(changes: dict[str, str]) -> bool:
 def test_password_that_nobody_looks_at_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, node: str, said: str
 ) -> None:
-    """A line « trust » of pgbouncer_hba.conf leaves every setting as it was."""
-    weaken(monkeypatch, node, answers=lambda changes: said if wrong(changes) else None)
+    """A « trust » line in pgbouncer_hba.conf shows in no setting, so a login is attempted."""
+    weaken(monkeypatch, node, answers=lambda changes: said if has_wrong_password(changes) else None)
 
     assert failing(cluster) == {"PB-03"}
 
@@ -173,7 +172,7 @@ def test_password_that_nobody_looks_at_is_seen(
 def test_superuser_let_in_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, node: str, said: str
 ) -> None:
-    """Or only asked for his password: a pooler must not know him at all."""
+    """Even a password prompt is a fault, because a pooler must not know the superuser."""
     name = S.postgres_user
     weaken(monkeypatch, node, answers=lambda c: said if c.get("user") == name else None)
 
@@ -184,7 +183,7 @@ def test_superuser_let_in_is_seen(
 def test_login_in_clear_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, node: str
 ) -> None:
-    """Whatever password goes with it was on the network."""
+    """The credentials of such a login cross the network without TLS."""
     weaken(monkeypatch, node, answers=lambda c: "" if c.get("sslmode") == "disable" else None)
 
     assert failing(cluster) == {"PB-05"}
@@ -202,7 +201,7 @@ def test_login_in_clear_is_seen(
 def test_version_without_the_corrections_is_seen(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, version: str, old: bool
 ) -> None:
-    """An index of last year, rightly signed in its time, would bring it back."""
+    """A replayed package index with a valid signature could bring back an old version."""
     said = {PGBOUNCER[0]: VERSION, PGBOUNCER[1]: f"pgbouncer {version}"}
     monkeypatch.setattr(versions, "reported", lambda *_: said)
 
@@ -210,26 +209,27 @@ def test_version_without_the_corrections_is_seen(
 
 
 def names_verdict(cluster: Cluster) -> runner.Verdict:
-    """Return what the report says of LI-12, its deviation known."""
+    """Return the verdict on LI-12, with its accepted deviation."""
     (control,) = [c for c in known_limits.CONTROLS if c.identifier == "LI-12"]
     accepted = deviations.load()
     return runner.run_control("Limites", control, cluster, accepted, accepted["LI-12"].reviewed)
 
 
 def test_two_refusals_that_differ_are_the_known_limit(cluster: Cluster) -> None:
-    """What the deviation was written for."""
+    """An unknown user and a wrong password get different errors, which the deviation accepts."""
     verdict = names_verdict(cluster)
 
     assert (verdict.state, "no such user" in verdict.seen) == (runner.State.JUSTIFIED, True)
 
 
-def unknown(changes: dict[str, str]) -> bool:
+def has_unknown_user(changes: dict[str, str]) -> bool:
     """Tell whether a login is that of a name which does not exist."""
     return "user" in changes
 
 
 @pytest.mark.parametrize(
-    ("login", "said"), [(wrong, ""), (wrong, "Connection refused"), (unknown, "")]
+    ("login", "said"),
+    [(has_wrong_password, ""), (has_wrong_password, "Connection refused"), (has_unknown_user, "")],
 )
 def test_login_that_is_no_refusal_is_no_known_limit(
     monkeypatch: pytest.MonkeyPatch,
@@ -237,7 +237,7 @@ def test_login_that_is_no_refusal_is_no_known_limit(
     login: Callable[[dict[str, str]], bool],
     said: str,
 ) -> None:
-    """Let in with a wrong password, or not answered: no deviation excuses that."""
+    """The deviation covers neither a bad login that succeeds nor a pooler that does not answer."""
     weaken(monkeypatch, PGBOUNCER[1], answers=lambda changes: said if login(changes) else None)
 
     assert names_verdict(cluster).state is runner.State.UNKNOWN

@@ -11,7 +11,7 @@ from tests.unit import factory
 TOPOLOGY = factory.topology()
 USER = TOPOLOGY.settings.replicator_user
 LEADER, *REPLICAS = PG
-# As pg_stat_wal_receiver writes it, one word per setting.
+# This is the connection string as pg_stat_wal_receiver shows it.
 RECEIVER = (
     f"user={USER} passfile=/run/patroni/pgpass channel_binding=prefer host=pg1 port=5432 "
     "sslmode=verify-full sslcert=/etc/citadelle/tls/replicator.crt "
@@ -38,7 +38,6 @@ def failing(
 
 
 def test_our_replication_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one answer."""
     assert failing(monkeypatch, {}) == set()
 
 
@@ -55,7 +54,7 @@ def test_no_synchronous_replica_is_seen(
     ("old", "new"),
     [
         (f"user={USER}", "user=postgres"),
-        # Doctored readings, which the control must refuse: TLS with whoever answers.
+        # With these values, the replica would not verify the server's identity.
         ("sslmode=verify-full", "sslmode=require"),
         ("sslmode=verify-full ", ""),
         ("sslcert=/etc/citadelle/tls/replicator.crt", "sslcert=/tmp/autre.crt"),
@@ -67,7 +66,7 @@ def test_no_synchronous_replica_is_seen(
 def test_replica_that_asks_less_is_seen(
     monkeypatch: pytest.MonkeyPatch, node: str, old: str, new: str
 ) -> None:
-    """It would copy from whoever answers; one that receives nothing has proven nothing."""
+    """The replica could stream from an impostor; one that is not streaming also fails."""
     assert old in RECEIVER
     words = RECEIVER.replace(old, new)
 
@@ -87,5 +86,5 @@ def test_replica_that_asks_less_is_seen(
 def test_replica_that_proves_less_is_seen(
     monkeypatch: pytest.MonkeyPatch, rows: tuple[str, ...]
 ) -> None:
-    """In clear, in an older TLS, without the role's certificate; or nobody at all."""
+    """The cases are no TLS, TLS 1.2, a missing or wrong certificate, and no replica at all."""
     assert failing(monkeypatch, {(LEADER, replication.SENDERS): rows}) == {"RE-03"}

@@ -33,7 +33,7 @@ REPORT = Report(
 
 @pytest.fixture(scope="module")
 def html() -> str:
-    """The page of a report with one control of each state."""
+    """Return the page of a report with one control in each state."""
     return report.as_html(REPORT)
 
 
@@ -59,30 +59,29 @@ def test_page_says(html: str, text: str) -> None:
 
 
 def test_what_was_seen_is_escaped(html: str) -> None:
-    """What a component says is shown, never run by the auditor's browser."""
+    """The auditor's browser must not run a script that a component's output contains."""
     assert ("<script" in html, "&lt;script&gt;" in html) == (False, True)
 
 
 def test_page_fetches_nothing(html: str) -> None:
-    """It opens offline, and tells nobody that it was opened."""
+    """The page must open offline, and not reveal that it was opened."""
     assert re.findall(r"""(?:src|href)\s*=|url\(|@import|https?://""", html) == []
 
 
 @pytest.mark.parametrize("text", ["pas une certification", *report.NOT_LOOKED_AT])
 def test_page_says_what_it_does_not_claim(html: str, text: str) -> None:
-    """Nobody takes the report for more than it is."""
+    """A reader must not mistake the report for a certification."""
     assert text.replace("'", "&#39;") in html or text in html
 
 
 def test_json_holds_the_same() -> None:
-    """Programs read states, counts and the end of each deviation."""
+    """Programs read the states and the counts from the JSON."""
     found = json.loads(json.dumps(report.as_json(REPORT), default=str))
     assert [row["state"] for row in found["verdicts"]] == [str(v.state) for v in VERDICTS]
     assert (found["failed"], found["counts"]) == (True, dict.fromkeys(map(str, State), 1))
 
 
 def test_both_files_are_written(tmp_path: Path) -> None:
-    """Side by side, the page's path returned."""
     written = report.write(REPORT, tmp_path / "reports")
     assert written.read_text(encoding="utf-8") == report.as_html(REPORT)
     assert json.loads((written.parent / "audit.json").read_bytes())["cluster"] == "essai"

@@ -57,7 +57,7 @@ def _raising(error: Exception) -> Control:
     ],
 )
 def test_state(control: Control, accepted: list[Deviation], state: State) -> None:
-    """A deviation covers a failure for as long as its review holds."""
+    """A deviation covers a failure until its review date."""
     assert _judge(control, *accepted).state is state
 
 
@@ -66,13 +66,13 @@ def test_state(control: Control, accepted: list[Deviation], state: State) -> Non
     [CitadelleError("muet"), OSError("muet"), psycopg.OperationalError("muet"), KeyError("muet")],
 )
 def test_no_answer_is_not_conforming(error: Exception) -> None:
-    """What could not be seen is a failure, its reason is shown, and no deviation excuses it."""
+    """The state is unknown, the reason is shown, and no deviation applies."""
     verdict = _judge(_raising(error), ACCEPTED)
     assert (verdict.state, "muet" in verdict.seen) == (State.UNKNOWN, True)
 
 
 def test_fault_of_a_control_itself_is_not_hidden() -> None:
-    """A mistake in a check's code is no state of the cluster."""
+    """A bug in a control must not be reported as a state of the cluster."""
     with pytest.raises(AssertionError):
         _judge(_raising(AssertionError()))
 
@@ -87,7 +87,6 @@ def test_secret_does_not_reach_the_report(name: str, column: str) -> None:
 
 
 def test_secret_in_an_error_does_not_reach_the_report() -> None:
-    """The same for what a component says when it fails."""
     secret = CLUSTER.settings.postgres_password.reveal()
     assert secret not in _judge(_raising(CitadelleError(f"refus de {secret}"))).seen
 
@@ -105,7 +104,7 @@ def test_secret_in_an_error_does_not_reach_the_report() -> None:
 def test_report_fails_when_there_is_something_to_decide(
     control: Control, accepted: list[Deviation], failed: bool
 ) -> None:
-    """A failure, a silence or a stale deviation ends the audit in error."""
+    """A failed or unverifiable control, or a stale deviation, makes the audit fail."""
     found = {d.identifier: d for d in accepted}
     now = datetime(2026, 11, 22, tzinfo=UTC)
     verdict = _judge(control, *accepted)
@@ -113,20 +112,20 @@ def test_report_fails_when_there_is_something_to_decide(
 
 
 def test_identifiers_are_unique() -> None:
-    """A deviation names one control."""
+    """A deviation refers to a control by its identifier."""
     count = Counter(control.identifier for control in CONTROLS)
     assert [name for name, n in count.items() if n > 1] == []
 
 
 def test_identifiers_are_well_formed() -> None:
-    """Two letters, two digits: they are written in a reviewed file and in reports."""
+    """Identifiers have the form XX-01, and are quoted in the deviations file and in reports."""
     bad = [c.identifier for c in CONTROLS if not c.identifier[:2].isupper()]
     bad += [c.identifier for c in CONTROLS if c.identifier[2] != "-" or len(c.identifier) != 5]
     assert bad == []
 
 
 def test_report_keeps_the_order_of_the_areas(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Areas are judged at the same time; two reports are still compared line by line."""
+    """Areas run concurrently, but two reports must be comparable line by line."""
     areas = tuple((f"Aire {n}", (_finding(True),) * n) for n in range(1, 9))
     monkeypatch.setattr(runner, "AREAS", areas)
     monkeypatch.setattr(containers, "health", lambda *_: dict.fromkeys(NAMES, "healthy"))
@@ -148,7 +147,7 @@ def test_report_keeps_the_order_of_the_areas(monkeypatch: pytest.MonkeyPatch) ->
 def test_cluster_that_does_not_run(
     monkeypatch: pytest.MonkeyPatch, states: dict[str, str], said: str
 ) -> None:
-    """A hundred controls that cannot be verified would say less than one sentence."""
+    """One error is clearer than a hundred controls that cannot be verified."""
     monkeypatch.setattr(containers, "health", lambda *_: states)
     with pytest.raises(CitadelleError, match=said):
         runner.run(CLUSTER)

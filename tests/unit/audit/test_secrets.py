@@ -23,12 +23,12 @@ VALUE = CLUSTER.settings.secrets()[NAME].reveal().encode()
 
 @pytest.fixture
 def cluster(ready: Cluster) -> Cluster:
-    """Return a cluster that does not run: these controls are shown other places."""
+    """Return a cluster that is not running; each test fakes what the control reads."""
     return fresh(ready)
 
 
 def printing(monkeypatch: pytest.MonkeyPatch, path: Path, content: bytes) -> None:
-    """Let every docker command that is streamed print this."""
+    """Make every streamed docker command print this content."""
     path.write_bytes(content)
     monkeypatch.setattr(engine.cli, "command", lambda *_: ["cat", str(path)])
 
@@ -37,7 +37,7 @@ def printing(monkeypatch: pytest.MonkeyPatch, path: Path, content: bytes) -> Non
 def test_secret_in_a_log_turns_red(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster, leak: bytes
 ) -> None:
-    """And the finding names the variable and the container, not the value."""
+    """The finding names the variable and the place, but not the value."""
     printing(monkeypatch, tmp_path / "log", b"LOG: connecting with " + leak + b"\n")
     finding = secrets._logs(cluster)
     assert (finding.ok, f"{NAME} trouvé dans docker logs" in finding.seen) == (False, True)
@@ -47,7 +47,7 @@ def test_secret_in_a_log_turns_red(
 def test_empty_logs_turn_red(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster
 ) -> None:
-    """Nothing read is nothing proven."""
+    """A control that read nothing must not pass."""
     printing(monkeypatch, tmp_path / "log", b"")
     assert "rien n'a été lu" in secrets._logs(cluster).seen
 
@@ -55,7 +55,6 @@ def test_empty_logs_turn_red(
 def test_clean_log_is_green(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster
 ) -> None:
-    """The control does not cry wolf."""
     printing(monkeypatch, tmp_path / "log", b"LOG: database system is ready\n")
     assert secrets._logs(cluster).ok
 
@@ -63,7 +62,7 @@ def test_clean_log_is_green(
 def test_secret_in_a_description_turns_red(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster
 ) -> None:
-    """A variable of a container, as `docker inspect` shows it to all."""
+    """`docker inspect` shows a container's environment to any user of the engine."""
     described = [{"Config": {"Env": [f"PGPASSWORD={VALUE.decode()}"]}}]
     monkeypatch.setattr(engine.api, "inspect", lambda *_: described)
     monkeypatch.setattr(engine.images, "history", lambda _: [])
@@ -72,7 +71,7 @@ def test_secret_in_a_description_turns_red(
 
 
 def test_secret_in_a_process_turns_red(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> None:
-    """A command line is read by every account of the machine."""
+    """Every account of the machine can read a command line."""
     shown = "PID CMD\n1 psql password=" + VALUE.decode() + "\n=== lu /proc/1/environ\n"
     monkeypatch.setattr(engine.containers, "processes", lambda _: "1 init")
     monkeypatch.setattr(engine, "execute", lambda *_, **__: shown)
@@ -100,7 +99,7 @@ def test_secret_in_a_report_turns_red(
 
 
 def test_own_keys_and_env_are_not_reports(ready: Cluster, cluster: Cluster) -> None:
-    """They hold the secrets by right, mode 0600."""
+    """These files are meant to hold secrets, and have mode 0600."""
     names = {path.name for path in secrets.generated_files(cluster, ready.home.path)}
     assert {name for name in names if name == ".env" or name.endswith(".key")} == set()
 
@@ -124,7 +123,7 @@ def test_secret_of_an_old_commit_turns_red(
 
 
 def test_failed_command_does_not_repeat_what_it_said() -> None:
-    """A log that cannot be read to its end may have shown a secret before."""
+    """The output of a failed command may contain a secret."""
     argv = ["sh", "-c", f"echo {VALUE.decode()}; exit 3"]
     with pytest.raises(CitadelleError) as error, streams.command(argv, both=True):
         pass
@@ -133,7 +132,7 @@ def test_failed_command_does_not_repeat_what_it_said() -> None:
 
 @pytest.fixture
 def volumes(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
-    """Return a directory that stands for the data volumes, and a reader that reads it."""
+    """Return a directory that the audit reads instead of the data volumes."""
     (tmp_path / volume_files.WITNESS).mkdir()
     (tmp_path / "data-pg1").mkdir()
     (tmp_path / "data-pg1" / "PG_VERSION").write_text("17\n")
@@ -145,12 +144,11 @@ def volumes(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 
 def test_clean_data_is_green(volumes: Path, cluster: Cluster) -> None:
-    """The control does not cry wolf."""
     assert secrets._data(cluster).ok
 
 
 def test_secret_in_data_turns_red(volumes: Path, cluster: Cluster) -> None:
-    """The rewind role reads any file there."""
+    """The rewind role can read any file in the data directory."""
     (volumes / "data-pg1" / "base").write_bytes(b"\0\1" + VALUE + b"\0")
     assert secrets._data(cluster).seen == f"{NAME} trouvé dans data-pg1/base"
 

@@ -34,13 +34,13 @@ CLIENTS = named("etcd-client")
 
 
 @pytest.fixture(autouse=True)
-def _near(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These listeners are in the same process: their alert does not take two seconds to come."""
+def _short_alert_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the wait for a TLS alert, since the listeners are in this process."""
     monkeypatch.setattr(probes, "SILENCE_SECONDS", 0.2)
 
 
 def _context(home: Home, *, mutual: bool = True, name: str = "etcd1") -> ssl.SSLContext:
-    """Return what an honest member of etcd uses, but for what the caller changes."""
+    """Return the TLS context of an etcd member, which is compliant by default."""
     found = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     found.load_cert_chain(
         home.pki / "dcs-client" / f"{name}.crt", home.pki / "dcs-client" / f"{name}.key"
@@ -84,8 +84,8 @@ def _listening(answer: Answer) -> Iterator[int]:
     thread.join(probes.ANSWER_SECONDS)
 
 
-def only(monkeypatch: pytest.MonkeyPatch, port: int) -> TlsEndpoint:
-    """Make a port of this machine the cluster's only listener: that of etcd's clients."""
+def set_only_listener(monkeypatch: pytest.MonkeyPatch, port: int) -> TlsEndpoint:
+    """Make a local port the cluster's only listener, in the role of etcd's client port."""
     entrance = TlsEndpoint(CLIENTS, ListenAddress("etcd1", "127.0.0.1", port))
     monkeypatch.setattr(probes, "endpoints", lambda _: (entrance,))
     return entrance
@@ -94,19 +94,17 @@ def only(monkeypatch: pytest.MonkeyPatch, port: int) -> TlsEndpoint:
 def failing(monkeypatch: pytest.MonkeyPatch, home: Home, answer: Answer) -> set[str]:
     """Return the live controls that fail when the cluster's only listener is this one."""
     with _listening(answer) as port:
-        only(monkeypatch, port)
+        set_only_listener(monkeypatch, port)
         cluster = factory.cluster(home)
         live = [c for c in tls.CONTROLS if c.identifier not in ("TL-07", "TL-08")]
         return {c.identifier for c in live if not c.check(cluster).ok}
 
 
 def test_honest_door_passes(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
-    """The failures below are those of one change."""
     assert failing(monkeypatch, ready.home, _speaking(_context(ready.home))) == set()
 
 
 def test_older_tls_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
-    """A listener that also speaks TLS 1.2."""
     context = _context(ready.home)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-02"}
@@ -115,7 +113,7 @@ def test_older_tls_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> N
 def test_missing_client_verification_is_seen(
     monkeypatch: pytest.MonkeyPatch, ready: Cluster
 ) -> None:
-    """`verify none`: anybody on the network enters, and so does any certificate."""
+    """With `verify none`, a client gets in with any certificate or with none."""
     context = _context(ready.home, mutual=False)
     assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-03", "TL-04"}
 
@@ -123,25 +121,25 @@ def test_missing_client_verification_is_seen(
 def test_another_certificate_is_seen(
     monkeypatch: pytest.MonkeyPatch, ready: Cluster, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """A listener serves what the inventory does not hold: an old delivery, or an intruder."""
+    """A certificate missing from the inventory comes from an old delivery or an intruder."""
     context = _context(ready.home)
     monkeypatch.setattr(tls, "certificates", lambda *_: iter(()))
     assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-05"}
 
 
 def test_clear_text_listener_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
-    """A metrics port, a proxy without TLS: it answers a request in clear."""
+    """A metrics port or a proxy without TLS would answer in this way."""
     with _listening(_in_clear) as port:
-        entrance = only(monkeypatch, port)
+        entrance = set_only_listener(monkeypatch, port)
         (control,) = [c for c in tls.CONTROLS if c.identifier == "TL-06"]
         finding = control.check(fresh(ready))
     assert finding.seen == f"{entrance} : réponse en clair"
 
 
-def ports(
+def port_faults(
     monkeypatch: pytest.MonkeyPatch, node: str, change: Callable[[Inventory], Inventory]
 ) -> list[str]:
-    """Return what TL-07 says when one node listens on something else than it must."""
+    """Return the faults that TL-07 reports when one node's listening ports are changed."""
     cluster = factory.cluster()
     expected = tls.expected_ports(cluster)
 
@@ -155,29 +153,28 @@ def ports(
 
 
 def test_expected_ports_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one change."""
-    assert ports(monkeypatch, ETCD[0], lambda found: found) == []
+    assert port_faults(monkeypatch, ETCD[0], lambda found: found) == []
 
 
 def test_port_too_many_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A listener that no flow of the table explains."""
-    said = ports(monkeypatch, ETCD[1], lambda found: found | {("0.0.0.0", 2381)})  # noqa: S104
+    """No declared flow accounts for this listener."""
+    said = port_faults(monkeypatch, ETCD[1], lambda found: found | {("0.0.0.0", 2381)})  # noqa: S104
 
     assert said == [f"{ETCD[1]} : écoute sur 0.0.0.0:2381"]
 
 
 @pytest.mark.parametrize("node", [*ETCD, *PG, *HAPROXY, *PGBOUNCER])
 def test_empty_table_is_no_success(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
-    """Nothing read is not nothing wrong: what must listen is missed."""
+    """When nothing is read, every expected port is reported as missing."""
     monkeypatch.setattr(reads, "SHOWN_FAULTS", 99)
-    said = ports(monkeypatch, node, lambda _: frozenset())
+    said = port_faults(monkeypatch, node, lambda _: frozenset())
 
     assert all(f"{node} : n'écoute pas sur " in fault for fault in said)
     assert len(said) == len(tls.expected_ports(factory.cluster())[node])
 
 
 def test_every_published_port_and_inner_address_is_knocked_on() -> None:
-    """Except for listeners that admit only certain addresses: the operator's machine has none."""
+    """Listeners that admit only certain addresses are skipped, as they refuse the operator's."""
     found = {(e.place.host, e.place.port) for e in probes.endpoints(CLUSTER.topology)}
     known = {
         (p.host, p.port)
@@ -190,7 +187,7 @@ def test_every_published_port_and_inner_address_is_knocked_on() -> None:
 
 
 def test_certificate_that_a_door_serves_is_shown() -> None:
-    """The operator's wherever it is one; where none is asked for, none."""
+    """The probe presents a certificate that the listener accepts, the operator's if possible."""
     found = {
         shown for listener in LISTENERS if (shown := probes.client_cert(CLUSTER.topology, listener))
     }
@@ -202,7 +199,7 @@ def test_certificate_that_a_door_serves_is_shown() -> None:
     assert found == operator | backups | others
 
 
-# What tests/etcd, tests/haproxy and tests/pgbouncer find on the running cluster: how many.
+# tests/etcd, tests/haproxy and tests/pgbouncer find this many open ports on a running cluster.
 OPEN_PORTS = {ETCD: 4, PG: 8, HAPROXY: 6, PGBOUNCER: 3}
 
 
@@ -210,7 +207,7 @@ OPEN_PORTS = {ETCD: 4, PG: 8, HAPROXY: 6, PGBOUNCER: 3}
 def test_expected_ports_are_those_of_the_doors_and_the_loopback(
     nodes: tuple[str, ...], count: int
 ) -> None:
-    """None more, none of the machine's own published ports, and no node left out."""
+    """Each node has exactly that many ports, and none is a port that the machine publishes."""
     found = tls.expected_ports(factory.cluster())
 
     assert {len(found[node]) for node in nodes} == {count}
@@ -226,7 +223,7 @@ def test_expected_ports_are_those_of_the_doors_and_the_loopback(
     ],
 )
 def test_kernel_s_addresses_are_read(row: str, place: tuple[str, int]) -> None:
-    """As /proc/net/tcp and tcp6 write them."""
+    """The addresses are in the format of /proc/net/tcp and tcp6."""
     assert probes.parse_address(row) == place
 
 
@@ -234,7 +231,7 @@ def test_kernel_s_addresses_are_read(row: str, place: tuple[str, int]) -> None:
 def test_door_without_a_bound_is_seen(
     monkeypatch: pytest.MonkeyPatch, ready: Cluster, lost: str, pods: list[str]
 ) -> None:
-    """A rule that the kernel has no more, whatever the delivered file says."""
+    """The control reads the kernel's rules, which may differ from the delivered file."""
     readers = {container.name: container for container in CONTAINERS}
 
     def rules(cluster: Cluster, name: str, *_: str) -> str:
@@ -258,7 +255,7 @@ def test_door_without_a_bound_is_seen(
     ],
 )
 def test_chosen_tls_1_2(monkeypatch, ready, suites, fault):
-    """An application listener may speak it, with strong suites only; TL-02 leaves it to TL-10."""
+    """An application listener may accept TLS 1.2 with strong suites, which TL-10 checks."""
     context = _context(ready.home, mutual=False)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_ciphers(suites)

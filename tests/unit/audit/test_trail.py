@@ -33,23 +33,22 @@ def failing(
 
 
 def test_named_tables_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The failures below are those of one answer."""
     assert failing(monkeypatch) == set()
 
 
 @pytest.mark.parametrize("classes", ["none", "ddl,role"])
 def test_class_less_is_seen(monkeypatch: pytest.MonkeyPatch, classes: str) -> None:
-    """On one node: the one that is promoted next."""
+    """Every node is checked, since any of them may be promoted."""
     assert failing(monkeypatch, classes) == {"PG-19"}
 
 
 def test_right_less_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The owner took it away, or .env misspells the table."""
+    """The owner has revoked the privilege, or .env misspells the table."""
     assert failing(monkeypatch, missing=(f"{PATIENTS} DELETE",)) == {"PG-27"}
 
 
 def test_trigger_less_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody would give the right back."""
+    """Without the trigger, a revoked privilege would not be granted again."""
     assert failing(monkeypatch, trigger=()) == {"PG-27"}
 
 
@@ -59,5 +58,5 @@ def test_trigger_less_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_trigger_s_function_is_demanded_where_tables_are_named(
     variables: dict[str, str], more: int
 ) -> None:
-    """Elsewhere it is a function too many (PG-37)."""
+    """When no table is named, PG-37 reports that function as unexpected."""
     assert len(roles._definers(Cluster(factory.topology(**variables), factory.NOWHERE))) == 1 + more

@@ -61,7 +61,6 @@ def listed(reader: Container, cluster: Cluster) -> set[str]:
 
 @every_reader
 def test_delivered_files_are_in_order(found: Delivered, ready: Cluster, reader: Container) -> None:
-    """No rule cries wolf: modes, owners, list."""
     assert (
         list(volume_files.metadata_faults(reader, found[reader.name], listed(reader, ready))) == []
     )
@@ -81,19 +80,19 @@ def test_delivered_files_are_in_order(found: Delivered, ready: Cluster, reader: 
     ],
 )
 def test_file_out_of_order_is_reported(change: dict[str, object], words: str) -> None:
-    """A key that another account reads is a stolen key."""
+    """A wrong mode or owner could let another account read a key."""
     changed = replace(FILE, **change)  # type: ignore[arg-type]  # the row's own types
     assert any(words in f for f in volume_files.metadata_faults(PG1, [changed], {"patroni.yml"}))
 
 
 @every_reader
 def test_secrets_are_delivered_to_their_holders(found: Delivered, reader: Container) -> None:
-    """The table says of each role exactly what its rendered files hold."""
+    """Each role's rendered files hold exactly the secrets that the credentials table lists."""
     assert list(volume_files.secret_faults(reader, found[reader.name], CANARIES)) == []
 
 
 def test_secret_at_the_wrong_place_is_reported(found: Delivered) -> None:
-    """PostgreSQL needs no application's password: it has its verifier."""
+    """PostgreSQL needs only the verifier of an application's password."""
     value = CLUSTER.settings.app_password.reveal()
     extra = replace(FILE, path="oubli", content=value.encode())
     faults = list(volume_files.secret_faults(PG1, [*found["pg1"], extra], CANARIES))
@@ -104,7 +103,6 @@ def test_secret_at_the_wrong_place_is_reported(found: Delivered) -> None:
 def test_delivered_contents_are_the_repository_s(
     found: Delivered, ready: Cluster, reader: Container
 ) -> None:
-    """No rule cries wolf: rendered files, certificates, keys."""
     expected = delivery.files(ready, reader)
     assert list(volume_files.content_faults(reader, found[reader.name], expected)) == []
 
@@ -112,7 +110,7 @@ def test_delivered_contents_are_the_repository_s(
 def contents(
     monkeypatch: pytest.MonkeyPatch, home: Home, volumes: Delivered, *pending: str
 ) -> list[str]:
-    """Return what SE-12 says of these volumes, when some containers were made for others."""
+    """Return SE-12's faults for these volumes; ``pending`` containers run with older files."""
     monkeypatch.setattr(volume_files, "delivered", lambda _: volumes)
     monkeypatch.setattr(delivery, "pending", lambda *_: list(pending))
     (control,) = [c for c in secrets.CONTROLS if c.identifier == "SE-12"]
@@ -123,7 +121,6 @@ def contents(
 def test_delivered_volumes_pass(
     monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster
 ) -> None:
-    """The failures below are those of one change."""
     assert contents(monkeypatch, ready.home, found) == []
 
 
@@ -143,7 +140,7 @@ def test_delivered_volumes_pass(
 def test_file_changed_in_its_volume_is_seen(
     monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster, name: str, path: str
 ) -> None:
-    """One word more, in any reader's volume: a line « trust », a rule that lets all through."""
+    """One edit could add a « trust » line, or a filter rule that accepts everything."""
     changed = [replace(f, content=b"x" + f.content) if f.path == path else f for f in found[name]]
     volumes = {**found, name: tuple(changed)}
 
@@ -155,7 +152,7 @@ def test_file_changed_in_its_volume_is_seen(
 def test_file_that_misses_is_seen(
     monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster
 ) -> None:
-    """Nothing read is not nothing wrong."""
+    """A control that read nothing must not pass."""
     said = contents(monkeypatch, ready.home, {**found, "etcd1-net": ()})
 
     assert said == ["etcd1-net:nftables.conf : manque"]
@@ -164,26 +161,25 @@ def test_file_that_misses_is_seen(
 def test_container_made_for_other_files_is_seen(
     monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster
 ) -> None:
-    """Delivered, and not read: PgBouncer and the packet filter read their files at their start."""
+    """PgBouncer and the packet filter read files at startup, so delivery is not enough."""
     said = contents(monkeypatch, ready.home, found, "pgbouncer2")
 
     assert said == ["pgbouncer2 : démarré avec d'autres fichiers (« invoke up »)"]
 
 
 def test_absent_secret_is_reported(found: Delivered) -> None:
-    """The table would promise what is not so."""
+    """The credentials table would otherwise be wrong about who holds the secret."""
     kept = [file for file in found["pg1"] if file.path != "patroni.yml"]
     faults = list(volume_files.secret_faults(PG1, kept, CANARIES))
     assert "POSTGRES_PASSWORD absent des fichiers de pg1, qui devraient l'avoir" in faults
 
 
 def test_keys_are_with_their_owners(found: Delivered, ready: Cluster) -> None:
-    """No rule cries wolf."""
     assert list(volume_files.key_faults(found, volume_files.keys_of(ready.home), OWNERS)) == []
 
 
 def with_key(found: Delivered, home: Home, pem: bytes) -> list[str]:
-    """Return what is said when one more key lies in haproxy1's volume."""
+    """Return the faults reported when haproxy1's volume holds an extra key."""
     extra = replace(FILE, path="tls/oubli.key", content=b"\n" + pem)
     volumes = {**found, "haproxy1": (*found["haproxy1"], extra)}
     return list(volume_files.key_faults(volumes, volume_files.keys_of(home), OWNERS))
@@ -191,21 +187,20 @@ def with_key(found: Delivered, home: Home, pem: bytes) -> list[str]:
 
 @pytest.mark.parametrize("key", ["server/ca", "tunnel/pg1", "rest/operator"])
 def test_key_of_another_is_reported(found: Delivered, ready: Cluster, key: str) -> None:
-    """An authority's key makes anyone; another's key makes one its owner."""
+    """A CA's key lets its holder impersonate anyone, and a node's key that node."""
     pem = (ready.home.pki / f"{key}.key").read_bytes()
     assert with_key(found, ready.home, pem) == [f"clé {key} dans haproxy1:tls/oubli.key"]
 
 
 def test_unknown_key_is_reported(found: Delivered, ready: Cluster) -> None:
-    """Nobody issued it."""
     key = ec.generate_private_key(ec.SECP256R1())
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     assert with_key(found, ready.home, pem) == ["clé inconnue dans haproxy1:tls/oubli.key"]
 
 
 def test_broken_key_is_reported(found: Delivered, ready: Cluster) -> None:
-    """What looks like a key and cannot be read is not passed over."""
-    marker = b"PRIVATE" + b" KEY"  # apart: what looks for keys in this repository finds none
+    """A PEM block that cannot be parsed must not be skipped."""
+    marker = b"PRIVATE" + b" KEY"  # split, so that secret scanners do not flag this file
     pem = b"-----BEGIN %b-----\nAAAA\n-----END %b-----\n" % (marker, marker)
     assert with_key(found, ready.home, pem) == ["clé inconnue dans haproxy1:tls/oubli.key"]
 
@@ -226,7 +221,7 @@ VOLUME = delivery.volume(CLUSTER.topology, "conf-pg1")
 def test_reader_sees_volumes_and_nothing_else(
     monkeypatch: pytest.MonkeyPatch, ready: Cluster
 ) -> None:
-    """It runs as root beside the cluster: no network, nothing to write, no label of the cluster."""
+    """The reader runs as root, so it gets no network and only read-only mounts."""
     monkeypatch.setattr(
         "citadelle.clients.engine.names", lambda *_argv, **_labels: ["citadelle_conf-pg1"]
     )
@@ -238,7 +233,7 @@ def test_reader_sees_volumes_and_nothing_else(
 
 
 def test_missing_volume_is_not_made(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
-    """`docker run` would create it, empty and clean."""
+    """`docker run` would create an empty volume, which would pass the audit."""
     monkeypatch.setattr("citadelle.clients.engine.names", lambda *_argv, **_labels: [])
     with pytest.raises(CitadelleError, match="Volumes absents : citadelle_conf-pg1"):
         volume_files._reader(fresh(ready), [VOLUME], "tar")
@@ -253,7 +248,7 @@ def test_every_secret_has_its_row() -> None:
 
 
 def test_users_are_variables_or_imposed_names() -> None:
-    """One source for user names."""
+    """The settings are the only source of configurable user names."""
     users = {name for name, field in FIELDS.items() if field.metadata["kind"] == "user"}
     assert {c.user for c in CREDENTIALS} == {*users, "root", PATRONI_USER, NO_USER}
 
@@ -265,5 +260,5 @@ def test_doors_are_known_and_all_used() -> None:
 
 @pytest.mark.parametrize("role", [Role.ETCD, Role.GATEWAY, Role.HAPROXY, Role.GUARD])
 def test_these_roles_hold_no_password(role: Role) -> None:
-    """They prove themselves by certificates alone; HAProxy knows a hash."""
+    """They authenticate with certificates, and HAProxy holds only a password's hash."""
     assert held_by(role) == frozenset()

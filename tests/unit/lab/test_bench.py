@@ -46,7 +46,7 @@ def measured(path: str, number: int, rate: float, used: float = 10.0) -> Measure
 
 
 def test_pgbench_summary_is_read() -> None:
-    """Rate, mean latency, and the transactions over which processor time is shared."""
+    """The number of transactions is needed to compute the CPU time of each."""
     outcome = measure.parse_pgbench(PGBENCH)
 
     assert (outcome.rate, outcome.latency_ms, outcome.amount) == (8246.801234, 1.94, 41234)
@@ -57,13 +57,13 @@ def test_pgbench_summary_is_read() -> None:
     ["", PGBENCH.replace("tps", "tpm"), PGBENCH.replace("processed: 41234", "processed: 0")],
 )
 def test_pgbench_that_measured_nothing_is_an_error(text: str) -> None:
-    """No figure is better than a wrong one."""
+    """An error is better than a wrong figure."""
     with pytest.raises(CitadelleError, match="pgbench n'a rien mesuré"):
         measure.parse_pgbench(text)
 
 
 def test_warm_up_is_left_out():
-    """2,000 transactions in the first two seconds, and 39,234 in the rest of the 5.105."""
+    """2,000 transactions ran in the first two seconds, and 39,234 in the next 3.105."""
     rates = enumerate((500.0, 1500.0, 9.0), 1)
     text = PGBENCH + "".join(f"progress: {at}.0 s, {tps} tps, lat 1 ms\n" for at, tps in rates)
 
@@ -73,7 +73,7 @@ def test_warm_up_is_left_out():
 
 
 def test_workloads_are_chosen_by_name():
-    """In the usual order, whatever the case and the accents."""
+    """Case and accents are ignored, and the workloads keep their usual order."""
     assert workloads.chosen("Copie, preparees") == (workloads.PREPARED, workloads.COPY)
     assert len(workloads.chosen("")) == 5
     with pytest.raises(CitadelleError, match="« lecture » est inconnu"):
@@ -81,7 +81,7 @@ def test_workloads_are_chosen_by_name():
 
 
 def test_copies_are_added_up() -> None:
-    """Ten copies of 50 MB in 2 s: 250 MB/s, both directions together."""
+    """Ten copies of 50 MB in 2 s give 250 MB/s, both directions together."""
     outcome = measure.parse_copy(timings(*[200.0] * 10))
 
     assert (outcome.rate, outcome.latency_ms, outcome.amount) == (250.0, None, 500.0)
@@ -111,7 +111,7 @@ def test_ratio_is_taken_round_by_round() -> None:
 
 
 def test_pooler_is_compared_with_5000() -> None:
-    """Not with the direct path, and not in a run that has other paths."""
+    """The reference is port 5000 rather than the direct path; without it there is no row."""
     rates = {"direct": 1000.0, "5000": 500.0, "PgBouncer": 350.0}
     measures = [measured(path, 1, rate) for path, rate in rates.items()]
     units = {"lectures courtes": "transactions/s"}
@@ -121,7 +121,7 @@ def test_pooler_is_compared_with_5000() -> None:
 
 
 def test_one_bad_round_does_not_decide() -> None:
-    """Medians: of rates, of ratios, of processor time; the range tells of the bad one."""
+    """Rates, ratios and CPU times are medians, and only the range shows the bad round."""
     measures = [measured("direct", n, 1000.0) for n in range(3)]
     measures += [
         measured("5000", n, rate, used)
@@ -139,8 +139,8 @@ V1 = "9:name=systemd:/docker/abc\n2:cpuacct:/docker/abc\n1:cpu:/docker/abc\n0::/
 JOINED = "4:cpu,cpuacct:/docker/abc\n"
 
 
-def account(root: Path, place: str, text: str) -> Path:
-    """Write one account."""
+def write_file(root: Path, place: str, text: str) -> Path:
+    """Write a file of the fake /proc or cgroup tree."""
     path = root / place
     path.parent.mkdir(parents=True)
     path.write_text(text)
@@ -159,22 +159,21 @@ def test_account_is_found_in_either_version(
     tmp_path: Path, groups: str, place: str, text: str
 ) -> None:
     """Version 2 of cgroups counts microseconds, version 1 nanoseconds."""
-    account(tmp_path, f"sys/fs/cgroup/{place}", text)
-    account(tmp_path, "proc/7/cgroup", groups)
+    write_file(tmp_path, f"sys/fs/cgroup/{place}", text)
+    write_file(tmp_path, "proc/7/cgroup", groups)
 
     assert cpu.read(HERE, [7], str(tmp_path)) == [1500.0]
 
 
 @pytest.mark.parametrize("groups", [V2, V1, "", "0::/\n"])
 def test_missing_account_is_refused(tmp_path: Path, groups: str) -> None:
-    """As with an engine on another machine."""
-    account(tmp_path, "proc/7/cgroup", groups)
+    """This happens when the engine runs on another machine."""
+    write_file(tmp_path, "proc/7/cgroup", groups)
     with pytest.raises(CitadelleError, match="ne se lit pas"):
         cpu.read(HERE, [7], str(tmp_path))
 
 
 def test_every_component_is_counted_once() -> None:
-    """The whole cluster, whichever node is the primary."""
     parts = cpu.components(factory.topology(), "pg2")
     names = [name for group in parts.values() for name in group]
 
@@ -184,7 +183,7 @@ def test_every_component_is_counted_once() -> None:
 
 
 def test_fixed_work_has_the_time_that_it_needs() -> None:
-    """A crowd's 40,000 writes take minutes, whatever the length of the other measures."""
+    """The 40,000 writes of the many-clients run take minutes, whatever the other durations."""
     limits: list[float] = []
 
     class Client:
@@ -198,14 +197,14 @@ def test_fixed_work_has_the_time_that_it_needs() -> None:
     # 234 per second were measured (docs/performances.md).
     assert min(limits) > 40_000 / 234
 
-    # 400 connections, on a machine so busy that it opens five a second.
+    # The limit allows for 400 connections on a busy machine that opens five a second.
     direct = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", "host=reference", (4, 1, 1)).paths[0]
     measure.run(Client(), workloads.CONNECTIONS, direct, 1, 300)
     assert limits[-1] > workloads.MOST_CONNECTIONS / 5
 
 
 def test_crowd_fits_the_bounds_as_shipped() -> None:
-    """2,000 at two poolers, 50 at a load balancer: within what .env.example allows."""
+    """The limits of .env.example admit 2,000 clients at two poolers and 50 at a load balancer."""
     limits = {n: v for n, v in env.defaults().items() if re.search("CLIENTS|CONNECTIONS|POOL_", n)}
     shipped = factory.topology(**limits)
     s = shipped.settings
@@ -221,7 +220,6 @@ def test_crowd_fits_the_bounds_as_shipped() -> None:
 
 
 def test_page_says_what_was_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Medians, range and processor time, in French."""
     asked = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", "host=reference", (16, 5, 3))
     measures = [
         measured(path.name, 1, rate)

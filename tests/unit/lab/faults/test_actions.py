@@ -37,7 +37,7 @@ def test_only_what_was_touched(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_touched_before_it_is_killed(engine: chaos_lab.Engine) -> None:
-    """The engine may have killed one of two before it failed."""
+    """The engine may kill one container before it fails, so both are recorded first."""
     engine.refused = ("kill",)
     context = chaos_lab.context()
     with pytest.raises(CitadelleError):
@@ -47,13 +47,13 @@ def test_touched_before_it_is_killed(engine: chaos_lab.Engine) -> None:
 
 
 def test_gateways_wake_before_postgresql() -> None:
-    """A woken zombie then meets at once the clients that were sent to it."""
+    """A thawed former primary then at once receives the clients that were routed to it."""
     assert all(ORDER.index(f"{node}-gw") < ORDER.index(node) for node in PG)
 
 
 @pytest.mark.parametrize("node", ETCD)
 def test_no_network_holder_is_touched(node: str) -> None:
-    """A pod's namespace, its addresses and its cuts live in its holder."""
+    """The holder keeps the pod's network namespace, with its addresses and partition rules."""
     assert node in ORDER
     assert not any(name.endswith("-net") for name in ORDER)
 
@@ -70,23 +70,23 @@ class Quorum:
         self.asked.append(tuple(nodes))
 
     def login(self, user: str, _password: str) -> None:
-        """Note who asks."""
+        """Record the login."""
         self.calls.append(("login", {"user": user}))
 
     def call(self, path: str, body: dict[str, object], _nodes=()) -> dict[str, object]:
-        """Know etcd1 and the lost etcd2."""
+        """Record the call, and list etcd1 and the lost etcd2 as members."""
         self.calls.append((path, body))
         known = [{"ID": "11", "peerURLs": [FIRST]}, {"ID": "22", "peerURLs": [PEER]}]
         return {"members": known, "member": {"ID": "23"}}
 
     def counter(self, _node: str, _name: str) -> int:
-        """Say whether the member only learns."""
+        """Return the metric that tells whether the member is a learner."""
         return self.learners
 
 
 @pytest.fixture
 def quorum(monkeypatch: pytest.MonkeyPatch) -> type[Quorum]:
-    """Give the rejoin this quorum."""
+    """Replace the etcd client with the fake."""
     monkeypatch.setattr(Quorum, "calls", [], raising=False)
     monkeypatch.setattr(Quorum, "asked", [], raising=False)
     monkeypatch.setattr(etcd_member, "Etcd", Quorum)
@@ -102,7 +102,7 @@ def lost(node: str) -> Any:  # noqa: ANN401  # a Field
 
 
 def test_a_member_with_data_is_not_replaced(engine: chaos_lab.Engine, quorum: type[Quorum]) -> None:
-    """A second restore, or a crash between two steps, does not make it forget again."""
+    """Undoing the fault twice, or after a crash, must not wipe the member again."""
     engine.said = {etcd_member.WAL: "0000000000000000-0000000000000000.wal"}
     etcd.rejoin(lost("etcd2"))
 
@@ -112,7 +112,7 @@ def test_a_member_with_data_is_not_replaced(engine: chaos_lab.Engine, quorum: ty
 def test_a_learner_with_data_is_taken_in_anew(
     engine: chaos_lab.Engine, quorum: type[Quorum], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A return that stopped before the vote: the member serves, and counts in no majority."""
+    """A rejoin that stopped before the promotion leaves a member that cannot vote."""
     monkeypatch.setattr(quorum, "learners", 1)
     engine.said = {etcd_member.WAL: "0000000000000000-0000000000000000.wal"}
     etcd.rejoin(lost("etcd2"))
@@ -124,7 +124,7 @@ def test_a_learner_with_data_is_taken_in_anew(
 def test_members_are_asked_of_the_others(
     engine: chaos_lab.Engine, quorum: type[Quorum], node: str
 ) -> None:
-    """A learner answers « rpc not supported for learner » (seen with etcd1, the first asked)."""
+    """A learner would answer « rpc not supported for learner »."""
     etcd.rejoin(lost(node))
 
     assert quorum.asked == [tuple(other for other in ETCD if other != node)]

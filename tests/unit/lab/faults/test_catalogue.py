@@ -16,7 +16,7 @@ from tests.unit import factory
 
 NAMES = [fault.name for fault in FAULTS]
 PAGE = ROOT / "docs" / "pannes.md"
-# Longest write gap (seconds), and errors of pooled clients: the tables of issues 4 and 14.
+# Each fault has two targets: the longest write gap in seconds, and the errors of pooled clients.
 TARGETS = {
     "bascule-planifiee": (3, 0),
     "redemarrage-tournant": (3, 0),
@@ -35,8 +35,8 @@ TARGETS = {
     "lien-coupe": (2, IN_FLIGHT),
     "noeud-prefere-perdu": (None, IN_FLIGHT),
 }
-# What the short set may hold its faults for, all together (seconds): the rest of ten minutes is
-# some twenty seconds around each fault, and the cluster's own start.
+# The short set may hold its faults for this many seconds in all. The rest of its ten minutes goes
+# to starting the cluster, and to about twenty seconds around each fault.
 SHORT_SECONDS = 120
 
 every_fault = pytest.mark.parametrize("fault", FAULTS, ids=NAMES)
@@ -55,14 +55,14 @@ def number(name: str, pattern: str) -> int:
 
 
 def test_names_are_distinct() -> None:
-    """They are typed on a command line."""
+    """Operators type these names on a command line."""
     assert len(set(NAMES)) == len(NAMES)
     assert all(re.fullmatch(r"[a-z]+(-[a-z]+)+", name) for name in NAMES)
 
 
 @pytest.mark.parametrize(("name", "targets"), TARGETS.items(), ids=TARGETS)
 def test_targets(name: str, targets: tuple[float | None, int | None]) -> None:
-    """Those of the issues, no easier."""
+    """A fault's targets must not be relaxed unnoticed."""
     (fault,) = named(name)
 
     assert (fault.max_gap_seconds, fault.max_pooled_errors) == targets
@@ -70,7 +70,7 @@ def test_targets(name: str, targets: tuple[float | None, int | None]) -> None:
 
 @every_fault
 def test_no_promotion_where_the_text_says_so(fault: Fault) -> None:
-    """What operators read, and what is judged, are one."""
+    """The description that operators read must agree with the check."""
     assert fault.expectation.startswith("Pas de bascule") == (fault.promotes is False)
 
 
@@ -82,18 +82,17 @@ def test_no_target_below_the_least_gap(fault: Fault) -> None:
 
 @every_fault
 def test_no_fault_may_lose_a_write(fault: Fault) -> None:
-    """With synchronous replication, none of these is an excuse; the whole site is one."""
+    """With synchronous replication, only the loss of the preferred site may lose writes."""
     assert fault.loses_nothing == (fault.name != "centre-prefere-perdu")
 
 
 @every_fault
 def test_told_in_the_documentation(fault: Fault) -> None:
-    """One line for each: what happens, what users see."""
     assert f"| `{fault.name}` |" in PAGE.read_text(encoding="utf-8")
 
 
 def test_the_documentation_tells_no_other() -> None:
-    """A fault that went away is not promised any more."""
+    """The manual must not describe a fault that no longer exists."""
     expected = PAGE.read_text(encoding="utf-8").partition("\n## Mesuré")[0]
     told = re.findall(r"^\| `([a-z-]+)` \|", expected, re.M)
 
@@ -102,20 +101,19 @@ def test_the_documentation_tells_no_other() -> None:
 
 
 def test_the_short_set_is_short() -> None:
-    """It is part of every verification: ten minutes in all."""
+    """The short set must run in ten minutes."""
     topology = factory.topology(PATRONI_TTL="20", PATRONI_LOOP_WAIT="2", PATRONI_RETRY_TIMEOUT="5")
 
     assert sum(fault.hold(topology) for fault in named(*SHORT)) <= SHORT_SECONDS
 
 
 def test_unknown_name() -> None:
-    """Said before anything is provoked."""
     with pytest.raises(CitadelleError, match="Panne inconnue : postgres-tuee"):
         named("postgres-tue", "postgres-tuee")
 
 
 def test_chosen_faults() -> None:
-    """A list, all of them, or the short set by default."""
+    """The operator names faults, asks for all of them, or gets the short set by default."""
     assert [f.name for f in command.select_faults(" pod-tue, postgres-tue", everything=False)] == [
         "postgres-tue",
         "pod-tue",
@@ -125,20 +123,19 @@ def test_chosen_faults() -> None:
 
 
 def test_one_choice_at_a_time() -> None:
-    """Two contradict each other."""
     with pytest.raises(CitadelleError, match="pas les deux"):
         command.select_faults("pod-tue", everything=True)
 
 
 @pytest.mark.parametrize(("runs", "hold"), [(0, None), (1, 0.0), (1, -3.0)])
 def test_numbers_are_positive(runs: int, hold: float | None) -> None:
-    """Refused before the cluster is even looked at."""
+    """The arguments are refused before the cluster is contacted."""
     with pytest.raises(CitadelleError, match="positifs"):
         command.play(factory.CLUSTER, FAULTS, runs, hold)
 
 
 def test_the_words_that_a_rejoin_changes() -> None:
-    """The delivered file holds each, once."""
+    """The template has each of the two settings that a rejoin rewrites exactly once."""
     text = config("etcd/etcd.yml.j2")
 
     assert re.findall(r"^initial-cluster-state: .*$", text, re.M) == ["initial-cluster-state: new"]
@@ -146,21 +143,21 @@ def test_the_words_that_a_rejoin_changes() -> None:
 
 
 def test_the_silent_standby_is_given_up() -> None:
-    """The cut lasts longer than the primary waits for a mute standby, and four of its rounds."""
+    """The partition must outlast wal_sender_timeout plus four of Patroni's loops."""
     timeout = number("patroni/patroni.yml.j2", r"wal_sender_timeout: (\d+)s")
 
     assert timeout + 8 < network.SILENT_SECONDS
 
 
 def test_the_reload_is_seen_to_its_end() -> None:
-    """Old sessions are cut at `hard-stop-after`; the load is still there."""
+    """The load must still be running when `hard-stop-after` cuts the old sessions."""
     limit = number("haproxy/haproxy.cfg.j2", r"hard-stop-after (\d+)s")
 
     assert limit < proxies.RELOAD_SECONDS
 
 
 def test_clients_outlast_the_lost_quorum() -> None:
-    """They wait at the poolers: the quorum is back before they are sent away."""
+    """The quorum must be back before the clients that wait at the poolers time out."""
     patience = number("pgbouncer/pgbouncer.ini.j2", r"query_wait_timeout = (\d+)")
 
     assert patience / 2 > etcd.QUORUM_SECONDS
@@ -168,7 +165,7 @@ def test_clients_outlast_the_lost_quorum() -> None:
 
 @pytest.mark.parametrize(("seconds", "expected"), [("2", (8, True, 2.5)), ("0", (28, False, None))])
 def test_without_succession(seconds: str, expected: tuple[float, bool, float | None]) -> None:
-    """The lease decides: it is waited for, and has no target."""
+    """Failover then waits for the lease to expire, so the fault lasts longer and has no target."""
     timers = {"PATRONI_TTL": "20", "PATRONI_LOOP_WAIT": "2", "PATRONI_RETRY_TIMEOUT": "5"}
     topology = factory.topology(**timers, SUCCESSION_SECONDS=seconds)
     (fault,) = named("pod-tue")
@@ -178,5 +175,5 @@ def test_without_succession(seconds: str, expected: tuple[float, bool, float | N
 
 
 def test_a_full_disk_lets_existing_files_live() -> None:
-    """One byte less than a segment of 16 MiB: in-place writes go on, a new segment cannot end."""
+    """One byte short of a WAL segment, in-place writes work but no new segment can be made."""
     assert storage.FULL_BYTES + 1 == 16 * 2**20

@@ -14,22 +14,22 @@ from tests.unit import chaos_lab
 from tests.unit.chaos_lab import QUIET
 from tests.unit.recovery.test_takeover_plan import TOPOLOGY
 
-# The mark was put, and nothing followed it.
+# The mark was set, and no error followed it.
 SILENT = replace(QUIET, phases={drills.BACK: 0})
 LOSES = chaos_lab.fault(loses_nothing=False, quiet=(drills.BACK,))
 
 
 def test_sites() -> None:
-    """Every container that runs something, none that only holds a network."""
+    """A site's list leaves out the containers that only hold a network namespace."""
     assert drills.site(TOPOLOGY, remote=True) == [
         *("etcd3", "pg3", "pg3-gw", "haproxy2", "pgbouncer2", "backup1", "watch1"),
     ]
-    assert len(drills.site(TOPOLOGY, remote=False)) == 8  # 2 etcd, 2 pods of 2, 2
+    assert len(drills.site(TOPOLOGY, remote=False)) == 8  # 2 etcd, 2 pg, 2 gateways, 2 proxies
 
 
 @pytest.mark.parametrize("remote", [False, True])
 def test_what_a_drill_kills_comes_back(remote: bool) -> None:
-    """Backups and supervision too: they are nodes like the others."""
+    """This includes the backup and monitoring nodes."""
     assert {*drills.site(TOPOLOGY, remote=remote)} <= {*containers.order(TOPOLOGY)}
 
 
@@ -39,7 +39,7 @@ def test_what_a_drill_kills_comes_back(remote: bool) -> None:
     ids=["dedans", "avant", "après"],
 )
 def test_a_loss_is_held_against_the_bound(lost_at: tuple[float, float], problems: int) -> None:
-    """What the operator was told before is what the ledger shows, or it is a failure."""
+    """Every lost write must fall within the window that was announced to the operator."""
     pooled = replace(SILENT, lost=3, lost_at=lost_at)
     seen = chaos_lab.outcome(fault=LOSES, pooled=pooled, foretold=(10.0, 13.0))
 
@@ -47,7 +47,7 @@ def test_a_loss_is_held_against_the_bound(lost_at: tuple[float, float], problems
 
 
 def test_a_loss_that_nobody_foretold() -> None:
-    """Is one too many, even of a fault that may lose some."""
+    """An unannounced loss is a failure, even for a fault that is allowed to lose writes."""
     pooled = replace(SILENT, lost=1, lost_at=(11.0, 11.0))
 
     assert (
@@ -56,7 +56,7 @@ def test_a_loss_that_nobody_foretold() -> None:
 
 
 def test_no_error_during_the_switchover_back() -> None:
-    """Those of the outage are another matter."""
+    """Errors during the outage itself are not counted."""
     noisy = replace(QUIET, phases={"dr.promote": 40, drills.BACK: 2})
 
     found = chaos_lab.outcome(fault=LOSES, pooled=noisy)
@@ -66,7 +66,7 @@ def test_no_error_during_the_switchover_back() -> None:
 
 
 def test_a_mark_that_was_never_put() -> None:
-    """The switchover back did not begin: that it cost no error is not known."""
+    """If the switchover back never began, it cannot be reported as free of errors."""
     noisy = replace(QUIET, phases={"dr.promote": 40})
     found = chaos_lab.outcome(fault=LOSES, pooled=noisy)
 
@@ -77,7 +77,7 @@ def test_a_mark_that_was_never_put() -> None:
 
 
 def test_errors_by_phase() -> None:
-    """From each mark to the next; the last one to the end."""
+    """A phase runs from its mark to the next mark, or to the end."""
     seconds = tuple(
         Second(at, 0, errors, None, None, None) for at, errors in enumerate([1, 2, 4, 8])
     )
@@ -89,7 +89,7 @@ def test_errors_by_phase() -> None:
 
 
 def test_when_lost_writes_were_acknowledged() -> None:
-    """The first and the last of them, by the client's clock."""
+    """The verdict gives the client's time of the first and the last lost write."""
     sent = [
         Entry(WriteOutcome.ACKNOWLEDGED, 0, number, 100.0 + number, 1, 2) for number in range(4)
     ]

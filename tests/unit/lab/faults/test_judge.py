@@ -15,7 +15,7 @@ def ack(node: str, timeline: int, started: float, ended: float) -> Sample:
 
 
 def judged(*samples: Sample) -> SplitBrainDetector:
-    """Return the judge after these samples."""
+    """Return a detector that has received these samples."""
     judge = SplitBrainDetector()
     for sample in samples:
         judge.add(sample)
@@ -28,13 +28,13 @@ LATE = ack("pg1", 1, 2.0, 2.1)
 
 
 def test_a_failover_is_none() -> None:
-    """One server on one timeline, then another on a newer one."""
+    """A second server that writes later, on a newer timeline, is not a split brain."""
     assert judged(OLD, NEW, ack("pg2", 2, 3.0, 3.1)).violation_count == 0
 
 
 @pytest.mark.parametrize("order", list(itertools.permutations((OLD, NEW, LATE))), ids=str)
 def test_old_primary_that_acknowledges_again(order: tuple[Sample, ...]) -> None:
-    """In whatever order the probes report: split brain, the loss of what it acknowledged."""
+    """The split brain is detected in whatever order the probes report."""
     found = judged(*order)
 
     assert found.violation_count == 1
@@ -42,7 +42,7 @@ def test_old_primary_that_acknowledges_again(order: tuple[Sample, ...]) -> None:
 
 
 def test_zombie_never_seen_before() -> None:
-    """Its first acknowledgement, after the new primary's, is enough."""
+    """One acknowledgement from the old primary, after the new primary's, is enough."""
     assert judged(NEW, LATE).violation_count == 1
 
 
@@ -57,12 +57,12 @@ def test_overlapping_writes_prove_nothing() -> None:
 
 
 def test_primary_that_gets_its_place_back() -> None:
-    """On a newer timeline: a rolling restart does so."""
+    """A rolling restart brings the first primary back, on a newer timeline."""
     assert judged(OLD, NEW, ack("pg1", 3, 2.0, 2.1)).violation_count == 0
 
 
 def test_one_server_through_several_entrances() -> None:
-    """The same primary, asked itself and by a load balancer, is one."""
+    """A primary that is reached both directly and through a load balancer counts once."""
     endpoint = Sample("haproxy1", 0.2, 0.3, Answer.ACKNOWLEDGED, "pg1", 1)
 
     assert judged(OLD, endpoint, LATE).violation_count == 0
@@ -70,34 +70,32 @@ def test_one_server_through_several_entrances() -> None:
 
 @pytest.mark.parametrize("outcome", [o for o in Answer if o is not Answer.ACKNOWLEDGED])
 def test_zombie_that_commits_nothing(outcome: Answer) -> None:
-    """A woken primary that answers a query, names itself, but cannot commit, accepts no write."""
+    """A former primary that answers but acknowledges no write is not a split brain."""
     zombie = Sample("pg1", 2.0, 2.1, outcome, "pg1", 1)
 
     assert judged(OLD, NEW, zombie).violation_count == 0
 
 
 def test_a_promotion_is_seen() -> None:
-    """By the new server's name; or, when the same one is promoted again, by its timeline."""
+    """A promotion shows as another server, or as the same server on a newer timeline."""
     assert judged(OLD, NEW).promoted
     assert judged(OLD, ack("pg1", 2, 1.0, 1.1)).promoted
 
 
 def test_one_primary_throughout_is_no_promotion() -> None:
-    """Whoever asks, and however many others say no."""
     endpoint = Sample("haproxy1", 0.2, 0.3, Answer.ACKNOWLEDGED, "pg1", 1)
 
     assert not judged(OLD, endpoint, LATE, Sample("pg2", 0.0, 0.1, Answer.REFUSED)).promoted
 
 
 def test_the_count_of_attempts() -> None:
-    """Acknowledged and others: a report says how often it looked."""
     found = judged(OLD, NEW, Sample("pg3", 0.0, 0.1, Answer.REFUSED))
 
     assert (found.samples, found.acknowledged) == (3, 2)
 
 
 def test_the_answers_of_each_probe() -> None:
-    """As they are at that moment: what comes later changes another count."""
+    """A tally is a snapshot, which later samples do not change."""
     judge = judged(OLD, Sample("pg3", 0.0, 0.1, Answer.REFUSED))
     before = judge.tally()
     judge.add(Sample("pg3", 1.0, 1.1, Answer.UNREACHABLE))
@@ -106,7 +104,7 @@ def test_the_answers_of_each_probe() -> None:
 
 
 def test_memory_is_bounded() -> None:
-    """However long two primaries last: all are counted, the first ones kept."""
+    """Every violation is counted, but only the first few are kept."""
     samples = itertools.chain([NEW], (ack("pg1", 1, 2.0 + n, 2.1 + n) for n in range(500)))
     found = judged(*samples)
 
@@ -116,7 +114,6 @@ def test_memory_is_bounded() -> None:
 
 
 def test_a_violation_can_be_read() -> None:
-    """Who, on which timeline, how long after whom."""
     assert str(judged(NEW, LATE).violations[0]) == (
         "pg1 (timeline 1) a acquitté une écriture commencée 0,900 s après un acquittement de "
         "pg2 (timeline 2)"

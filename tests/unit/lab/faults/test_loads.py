@@ -22,7 +22,7 @@ from tests.unit import factory
 def test_loads_that_do_not_write_yet(
     tmp_path: Path, pooled: int, direct: int, unheard: list[str]
 ) -> None:
-    """Each by its own endpoint: one that writes says nothing of the other."""
+    """Each load is checked separately, since they use different endpoints."""
     sides = [Load(LoadPlan(threads=1), Ledger(tmp_path, 1)) for _ in range(2)]
     for load, writes in zip(sides, (pooled, direct), strict=True):
         load.recorder.acknowledged = writes
@@ -32,11 +32,11 @@ def test_loads_that_do_not_write_yet(
 
 
 def test_pooled_clients_leave_within_a_drain() -> None:
-    """What docs/changements.md asks of applications that must see no error during a roll."""
+    """docs/changements.md requires this of applications that want no error during a roll."""
     assert loads.LIFETIME_SECONDS < node_restart.DRAIN_SECONDS
 
 
 def test_strict_pooling_is_refused() -> None:
-    """The watcher cannot write past the poolers there: it would prove nothing."""
+    """With strict pooling the probes cannot bypass the poolers, so they would prove nothing."""
     with pytest.raises(CitadelleError, match="POOLING=strict"):
         run.require(factory.topology(POOLING="strict"))

@@ -23,7 +23,7 @@ STAYS = chaos_lab.fault(promotes=False)
 STOPS = chaos_lab.fault(min_gap_seconds=1)
 WATCHED = chaos_lab.fault(watched=True)
 PROMOTED = replace(SEEN, promoted=True)
-# A load that wrote nothing lost nothing, and met every target.
+# A load that wrote nothing would trivially lose nothing and meet every target.
 NOTHING = replace(QUIET, writes=0, gap=None)
 BAD = {
     "perdue": ({"pooled": replace(QUIET, lost=1)}, "1 écriture acquittée perdue (pooler)"),
@@ -55,7 +55,6 @@ def gaps(*seconds: float) -> list[Any]:
 
 
 def test_a_fault_that_is_survived() -> None:
-    """No problem at all."""
     assert chaos_lab.outcome(fault=TARGET).problems() == []
 
 
@@ -70,7 +69,6 @@ def test_a_fault_that_is_survived() -> None:
     ids=["promotion", "sans promotion", "coupure", "l'une ou l'autre"],
 )
 def test_a_fault_that_had_its_effect(changes: dict[str, Any]) -> None:
-    """It was provoked, and survived."""
     assert chaos_lab.outcome(**changes).problems() == []
 
 
@@ -85,7 +83,7 @@ def test_primary_without_etcd_is_replaced_either_way(seconds: float | None) -> N
 
 
 def test_no_effect_in_one_run_of_many() -> None:
-    """The median of the others does not provoke it."""
+    """A run in which the fault had no effect fails, whatever the other runs did."""
     runs = [chaos_lab.outcome(fault=PROMOTES, watch=w) for w in (PROMOTED, SEEN, PROMOTED)]
     (line,) = summarise(runs)
 
@@ -109,7 +107,7 @@ def test_no_effect_in_one_run_of_many() -> None:
 def test_a_watcher_who_did_not_reach_the_old_primary(
     answers: dict[str, int], blind: bool, fault: Fault
 ) -> None:
-    """He cannot tell that it took no write; the answers of others are no help."""
+    """A probe that never reached the old primary cannot show that it accepted no write."""
     others: dict[str, int] = {Answer.ACKNOWLEDGED: 99}
     during = {"pg1": answers, "pg2": others}
     found = chaos_lab.outcome(
@@ -122,21 +120,19 @@ def test_a_watcher_who_did_not_reach_the_old_primary(
 
 @pytest.mark.parametrize(("changes", "problem"), BAD.values(), ids=BAD)
 def test_problems(changes: dict[str, Any], problem: str) -> None:
-    """Each of them alone is one."""
     (found,) = chaos_lab.outcome(**changes).problems()
 
     assert problem in found
 
 
 def test_direct_errors_are_no_problem() -> None:
-    """A direct client reconnects by itself: it is told, not judged."""
+    """A direct client has to reconnect by itself, so its errors are only reported."""
     direct = replace(QUIET, errors={"08006": 50}, gap=60.0)
 
     assert chaos_lab.outcome(fault=TARGET, direct=direct).problems() == []
 
 
 def test_from_a_load() -> None:
-    """Errors by class, lost and phantom, the longest gap."""
     found = outcome.endpoint_stats(
         chaos_lab.result(lost=1, phantom=2, gap=3.0, errors={"57P01": 4})
     )
@@ -145,14 +141,14 @@ def test_from_a_load() -> None:
 
 
 def test_from_a_load_that_wrote_nothing() -> None:
-    """It has no gap: the whole run without a write is not one that some target may bound."""
+    """The gap is undefined, so that a run without any write cannot meet a target."""
     result = replace(chaos_lab.result(gap=3.0), writes=0)
 
     assert outcome.endpoint_stats(result) == EndpointStats(0, 0, 0, 0, None)
 
 
 def test_a_load_without_a_write_in_one_run_of_many() -> None:
-    """The medians of the others do not hide it."""
+    """The medians of the other runs must not hide it."""
     runs = [chaos_lab.outcome(fault=TARGET), chaos_lab.outcome(fault=TARGET, pooled=NOTHING)]
     (line,) = summarise(runs)
 
@@ -160,7 +156,7 @@ def test_a_load_without_a_write_in_one_run_of_many() -> None:
 
 
 def test_medians() -> None:
-    """Of the gap, and the worst beside it: one slow run in five is no miss."""
+    """The target applies to the median gap, and the worst gap is only reported."""
     (line,) = summarise(gaps(1.0, 1.5, 2.0, 2.5, 30.0))
 
     assert (line.runs, line.gap, line.worst_gap, line.pooled_errors) == (5, 2.0, 30.0, 2)
@@ -168,14 +164,14 @@ def test_medians() -> None:
 
 
 def test_a_median_beyond_the_target() -> None:
-    """It is said once, for all runs."""
+    """The problem is reported once for all the runs."""
     (line,) = summarise(gaps(1.0, 5.0, 6.0))
 
     assert line.problems == ("5,0 s sans écriture (cible : 4 s)",)
 
 
 def test_a_loss_in_one_run_of_many() -> None:
-    """No median excuses it."""
+    """The medians of the other runs must not hide it."""
     runs = [chaos_lab.outcome(), chaos_lab.outcome(pooled=replace(QUIET, lost=1))]
     (line,) = summarise(runs)
 
@@ -184,6 +180,6 @@ def test_a_loss_in_one_run_of_many() -> None:
 
 
 def test_survived_needs_a_fault() -> None:
-    """A campaign that played nothing has shown nothing."""
+    """A campaign that ran no fault proves nothing."""
     assert not chaos_report.survived([])
     assert chaos_report.survived([chaos_lab.outcome()])

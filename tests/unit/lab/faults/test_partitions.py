@@ -36,7 +36,7 @@ def chain(text: str, name: str) -> str:
 
 @pytest.fixture
 def engine(monkeypatch: pytest.MonkeyPatch) -> chaos_lab.Engine:
-    """Return the engine that cuts talk to; the kernel has netem."""
+    """Return a fake engine, on a kernel that has netem."""
     return chaos_lab.Engine().install(monkeypatch)
 
 
@@ -48,7 +48,6 @@ def test_loopback_is_never_cut(text: str) -> None:
 
 
 def test_etcd_is_cut_in_both_directions() -> None:
-    """Every member, by every address."""
     for member in ETCD:
         address = str(CLUSTER.topology.address(member, "dcs"))
         assert address in chain(TABLES["etcd"], "input")
@@ -57,7 +56,7 @@ def test_etcd_is_cut_in_both_directions() -> None:
 
 @pytest.mark.parametrize("network", ATTACHED["pg"])
 def test_one_way(network: str) -> None:
-    """What leaves for the replica is dropped on every network; what it sends arrives."""
+    """Packets to the replica are dropped on every network, and packets from it still arrive."""
     address = str(CLUSTER.topology.address("pg2", network))
 
     assert address in chain(TABLES["sens unique"], "output")
@@ -65,7 +64,7 @@ def test_one_way(network: str) -> None:
 
 
 def test_remembered_before_it_is_made(engine: chaos_lab.Engine) -> None:
-    """A cut that fails half way is healed too."""
+    """A partition that fails halfway must be healed too."""
     engine.refused = ("run",)
     context = chaos_lab.context()
 
@@ -75,7 +74,7 @@ def test_remembered_before_it_is_made(engine: chaos_lab.Engine) -> None:
 
 
 def test_the_helper_has_one_right(engine: chaos_lab.Engine) -> None:
-    """In the pod's network, with NET_ADMIN alone; the component gets nothing."""
+    """A helper container gets NET_ADMIN in the pod's network, so the component needs none."""
     partitions.apply(chaos_lab.context(), "pg1", TABLES["etcd"])
     argv = engine.commands[0]
     network = f"--network=container:{CLUSTER.topology.container('pg1-net')}"
@@ -87,7 +86,7 @@ def test_the_helper_has_one_right(engine: chaos_lab.Engine) -> None:
 def test_a_line_of_invoke_wan_is_left_alone(
     engine: chaos_lab.Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One queue per machine: the fault gives up, and says what to do."""
+    """A node can have only one delay line, so the fault fails and says how to remove it."""
     monkeypatch.setattr(netem, "available", lambda _image: False)
     engine.lines["wan"] = [delay_line.name(CLUSTER.topology, "pg2")]
 
@@ -97,7 +96,7 @@ def test_a_line_of_invoke_wan_is_left_alone(
 
 
 def test_netem_delays_what_leaves_for_the_primary(engine: chaos_lab.Engine) -> None:
-    """In a class of our own, by the kernel."""
+    """The delay is applied in a traffic class of the fault's own."""
     engine.said["addr"] = addresses("pg2")
     partitions.slow(chaos_lab.context(), "pg2", "pg1")
     batch = engine.inputs[-1]
@@ -119,7 +118,7 @@ def addresses(node: str) -> str:
 
 
 def test_heals_every_cut_and_no_other(engine: chaos_lab.Engine) -> None:
-    """The table goes, our class goes where there is one, that of `invoke wan` stays."""
+    """The fault's table and qdisc are removed, and the qdisc of `invoke wan` stays."""
     engine.said["qdisc"] = json.dumps(
         [{"dev": "eth7", "handle": "c4a:"}, {"dev": "eth8", "handle": "c17:"}]
     )

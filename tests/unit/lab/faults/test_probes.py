@@ -29,7 +29,7 @@ class Server:
         self.closed = False
 
     def execute(self, _statement: bytes) -> Server:
-        """Answer or fail; a cut connection is closed by it."""
+        """Return or raise the scripted answer; a failure closes the connection if ``cut``."""
         if isinstance(self.answer, psycopg.Error):
             self.closed = self.cut
             raise self.answer
@@ -62,7 +62,7 @@ def probe(server: Server | psycopg.Error, monkeypatch: pytest.MonkeyPatch, **pla
 
 
 def test_an_acknowledgement_names_the_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    """By its own address and timeline, whatever led there."""
+    """The server's own address identifies it, whichever endpoint the probe used."""
     found = probe(Server((f"127.0.0.1,{ADDRESS}", "0000000A")), monkeypatch).sample()
 
     assert (found.outcome, found.node, found.timeline) == (Answer.ACKNOWLEDGED, "pg2", 10)
@@ -85,20 +85,20 @@ FAILURES = {
 def test_failures(
     server: Server, outcome: Answer, closed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """None is an acknowledgement; a connection that may still hold an answer is given up."""
+    """No failure counts as a write, and a connection that may still answer is closed."""
     assert probe(server, monkeypatch).sample().outcome is outcome
     assert server.closed is closed
 
 
 def test_nobody_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A cut pod, a dead one, a load balancer without a server."""
+    """The pod may be partitioned or dead, or the load balancer may have no server."""
     found = probe(psycopg.OperationalError("refusé"), monkeypatch).sample()
 
     assert found.outcome is Answer.UNREACHABLE
 
 
 def test_a_load_balancer_is_asked_anew(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A kept connection would only tell where it led once."""
+    """A reused connection would show only where the load balancer routed it at first."""
     server = Server((ADDRESS, "00000001"))
     place = probe(server, monkeypatch, renewed=0.0)
     place.sample()
@@ -108,7 +108,7 @@ def test_a_load_balancer_is_asked_anew(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_server_keeps_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As an application's session that outlives a failover would."""
+    """The probe acts like an application's session that outlives a failover."""
     server = Server((ADDRESS, "00000001"))
     place = probe(server, monkeypatch)
     place.sample()
@@ -119,13 +119,13 @@ def test_a_server_keeps_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def places(ready: Cluster) -> dict[str, ProbeTarget]:
-    """Return every place of factory's cluster."""
+    """Return the probe targets of the default cluster, by name."""
     return {place.name: place for place in probes.probe_targets(ready)}
 
 
 @pytest.mark.parametrize("node", PG)
 def test_each_postgresql_is_asked_itself(node: str, places: dict[str, ProbeTarget]) -> None:
-    """At its own address, past HAProxy; its name is still verified."""
+    """The probe bypasses HAProxy, and still verifies the server's name."""
     found = places[node].parameters
 
     assert found["hostaddr"] == str(CLUSTER.topology.address(node, "pg"))
@@ -134,7 +134,7 @@ def test_each_postgresql_is_asked_itself(node: str, places: dict[str, ProbeTarge
 
 @pytest.mark.parametrize("node", HAPROXY)
 def test_each_load_balancer_is_asked(node: str, places: dict[str, ProbeTarget]) -> None:
-    """One at a time: libpq would hide the one that does not answer behind the other."""
+    """With a list of hosts, libpq would hide a load balancer that does not answer."""
     found = places[node].parameters
 
     assert (found["host"], found["port"]) == (
@@ -144,15 +144,15 @@ def test_each_load_balancer_is_asked(node: str, places: dict[str, ProbeTarget]) 
 
 
 def test_the_watcher_stops() -> None:
-    """At once, in the middle of its period, its connection closed."""
+    """No sample is taken once the stop event is set."""
     stop = threading.Event()
     samples: list[Sample] = []
 
     class Quick(Probe):
-        """Answers at once, and asks to stop at the third sample."""
+        """A probe that answers at once, and sets the stop event at its third sample."""
 
         def sample(self) -> Sample:
-            """Count."""
+            """Return a sample."""
             if len(samples) == 2:
                 stop.set()
             return Sample("pg1", 0.0, 0.0, Answer.REFUSED)
@@ -163,13 +163,13 @@ def test_the_watcher_stops() -> None:
 
 
 def test_a_watcher_that_died_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What it did not see any more may have been a second primary."""
+    """A probe that has crashed may have missed a second primary."""
 
     class Dead(Probe):
-        """Dies of something that is no answer."""
+        """A probe that raises an unexpected exception."""
 
         def sample(self) -> Sample:
-            """Die."""
+            """Raise the exception."""
             raise ValueError("timeline illisible")
 
     monkeypatch.setattr(probes, "_prepare", lambda *_: None)

@@ -22,7 +22,7 @@ from tests.unit.factory import CLUSTER
 
 TARGET = chaos_lab.fault(max_gap_seconds=4, max_pooled_errors=2)
 WATCHED = chaos_lab.fault(watched=True)
-# A load that wrote nothing lost nothing, and met every target.
+# A load that wrote nothing would trivially lose nothing and meet every target.
 NOTHING = replace(QUIET, writes=0, gap=None)
 
 
@@ -35,7 +35,6 @@ def gaps(*seconds: float) -> list[Any]:
 
 
 def test_json(tmp_path: Path) -> None:
-    """For programs: each fault's medians, and each run."""
     chaos_report.write(CLUSTER.topology, gaps(1.0, 2.0), tmp_path)
     found = json.loads((tmp_path / "chaos.json").read_text())
 
@@ -44,7 +43,7 @@ def test_json(tmp_path: Path) -> None:
 
 
 def test_page_is_offline(tmp_path: Path) -> None:
-    """Nothing is fetched, no script: it opens from a disk, years later."""
+    """The page must still open from a disk years later, without a network."""
     page = chaos_report.write(CLUSTER.topology, gaps(1.0), tmp_path).read_text()
 
     assert re.findall(r"https?://|<script|<link|<img|@import|url\(", page) == []
@@ -91,7 +90,7 @@ HEADLINES = {
 
 @pytest.mark.parametrize(("changes", "texts"), HEADLINES.values(), ids=HEADLINES)
 def test_headlines(changes: dict[str, Any], texts: tuple[str, str], tmp_path: Path) -> None:
-    """What was not compared, or not seen, is not said to be right; another run is no help."""
+    """What one run could not verify is not reported as correct, even if another run passed."""
     runs = [chaos_lab.outcome(), chaos_lab.outcome(**changes)]
     shown = headlines(summarise(runs))
     page = chaos_report.write(CLUSTER.topology, runs, tmp_path).read_text()
@@ -103,12 +102,12 @@ def test_headlines(changes: dict[str, Any], texts: tuple[str, str], tmp_path: Pa
 
 
 def test_headlines_of_nothing() -> None:
-    """A campaign that played nothing has shown nothing."""
+    """A campaign that ran no fault proves nothing."""
     assert [headline.kept for headline in headlines([])] == [False, False]
 
 
 def test_cells_of_what_is_not_known(tmp_path: Path) -> None:
-    """Neither a zero nor « non »: in the page and at the operator's terminal."""
+    """An unknown value is shown as « ? », in the page and in the terminal."""
     unknown = chaos_lab.outcome(pooled=replace(QUIET, unknown="muet"), watch=ProbeStats(9, 0, 0))
     page = chaos_report.write(CLUSTER.topology, [unknown], tmp_path).read_text()
 
@@ -117,7 +116,7 @@ def test_cells_of_what_is_not_known(tmp_path: Path) -> None:
 
 
 def test_page_escapes_what_it_shows(tmp_path: Path) -> None:
-    """An error message is text, whatever it holds."""
+    """An error message may contain HTML."""
     shown = chaos_lab.outcome(incidents=("<script>alert(1)</script>",))
     page = chaos_report.write(CLUSTER.topology, [shown], tmp_path).read_text()
 
@@ -125,7 +124,7 @@ def test_page_escapes_what_it_shows(tmp_path: Path) -> None:
 
 
 def test_no_secret_in_the_reports(tmp_path: Path) -> None:
-    """They are handed around."""
+    """Reports are shared with other people."""
     chaos_report.write(CLUSTER.topology, gaps(1.0), tmp_path)
     written = "".join(path.read_text() for path in tmp_path.iterdir())
 

@@ -31,8 +31,8 @@ STEPS = [
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let no test wait for seconds that only a cluster needs."""
+def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the waits that only a real cluster needs."""
     monkeypatch.setattr(progress, "POLL_SECONDS", 0.001)
     monkeypatch.setattr(run, "TAIL_SECONDS", 0.0)
     monkeypatch.setattr(run, "READY_SECONDS", 0.01)
@@ -71,7 +71,7 @@ def test_no_acknowledged_write_before_provokes_nothing(monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize("blind", ["pg2", "haproxy1"])
 def test_blind_probe_provokes_nothing(monkeypatch: pytest.MonkeyPatch, blind: str) -> None:
-    """Two primaries would go unseen: a zombie is only seen by the probe that asks it directly."""
+    """A second primary can be detected only by the probe that reaches it."""
     monkeypatch.setattr(run, "BASELINE_SECONDS", 0.01)
     lab = Lab([])
     lab.blind = blind
@@ -83,7 +83,7 @@ def test_blind_probe_provokes_nothing(monkeypatch: pytest.MonkeyPatch, blind: st
 
 
 def test_a_load_that_does_not_write_provokes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing would be lost of it, whatever the fault did."""
+    """Such a load would lose no write, whatever the fault did."""
     monkeypatch.setattr(run, "FIRST_WRITE_SECONDS", 0.01)
     lab = Lab([])
     lab.loads.unheard = lambda: ["pooler"]
@@ -95,7 +95,7 @@ def test_a_load_that_does_not_write_provokes_nothing(monkeypatch: pytest.MonkeyP
 
 
 def test_restored_when_the_injection_fails() -> None:
-    """Half of a fault may have been provoked; and the report says so."""
+    """The fault may have been partly injected."""
     lab = Lab([])
     broken = raising(CitadelleError("le moteur refuse"))
     fault = chaos_lab.fault(inject=broken, restore=lab.note("remise"))
@@ -106,9 +106,8 @@ def test_restored_when_the_injection_fails() -> None:
 
 
 def test_restored_when_the_wait_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever ends the time that the fault is held."""
     lab = Lab([])
-    monkeypatch.setattr(run, "wait_for_seconds", raising_pass)
+    monkeypatch.setattr(run, "wait_for_seconds", failing_wait)
     fault = chaos_lab.fault(inject=lab.note("panne"), restore=lab.note("remise"))
 
     with pytest.raises(ZeroDivisionError):
@@ -116,13 +115,12 @@ def test_restored_when_the_wait_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     assert lab.journal == ["sain ?", "veilleur", "charges", "panne", "remise", *STEPS[-2:]]
 
 
-def raising_pass(_seconds: float, _what: str) -> None:
-    """Fail as no code of ours should."""
+def failing_wait(_seconds: float, _what: str) -> None:
+    """Raise an unexpected exception."""
     raise ZeroDivisionError
 
 
 def test_restored_on_interrupt() -> None:
-    """Ctrl-C during the fault: restored first, then the command ends."""
     lab = Lab([])
     fault = chaos_lab.fault(inject=raising(KeyboardInterrupt()), restore=lab.note("remise"))
 
@@ -146,7 +144,7 @@ def test_restore_is_not_interrupted(number: signal.Signals) -> None:
 
 
 def test_a_restore_that_fails_calls_for_everything(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The last resort looks everywhere; what it cannot do is told."""
+    """The runner falls back on a full cleanup, and reports what that could not repair."""
     monkeypatch.setattr(cleanup, "undo_all", lambda _cluster: ["pg1 : absent"])
     lab = Lab([])
     fault = chaos_lab.fault(restore=raising(CitadelleError("pg1 ne repart pas")))
@@ -156,7 +154,7 @@ def test_a_restore_that_fails_calls_for_everything(monkeypatch: pytest.MonkeyPat
 
 
 def test_health_that_does_not_come_back() -> None:
-    """The deadline is the fault's own; the last state is in the report."""
+    """The wait ends at the fault's deadline, and the report gives the last state."""
     lab = Lab([], ["pg2 ne réplique pas (starting)"])
     found = run.once(chaos_lab.fault(deadline_seconds=0.01), chaos_lab.context(), lab.tools())
 
@@ -165,7 +163,7 @@ def test_health_that_does_not_come_back() -> None:
 
 
 def test_held_beyond_the_lease() -> None:
-    """The lease is the cluster's own; an explicit duration replaces it."""
+    """Without succession, a fault that needs a failover is also held for the lease's TTL."""
     topology = factory.topology(PATRONI_TTL="44", PATRONI_LOOP_WAIT="1", SUCCESSION_SECONDS="0")
 
     assert chaos_lab.fault(hold_seconds=8, succeeded=True).hold(topology) == 52
@@ -173,7 +171,7 @@ def test_held_beyond_the_lease() -> None:
 
 
 def test_an_explicit_duration() -> None:
-    """`--duration` holds every fault as long."""
+    """`--duration` overrides the fault's own duration."""
     lab = Lab([])
     found = run.once(chaos_lab.fault(hold_seconds=3600), chaos_lab.context(), lab.tools(), 0.01)
 
@@ -181,14 +179,14 @@ def test_an_explicit_duration() -> None:
 
 
 def test_an_injection_that_does_nothing() -> None:
-    """Where a promotion is certain, none seen is a failure: the fault was not provoked."""
+    """If an expected promotion is not seen, the fault did not happen and the run fails."""
     found = run.once(chaos_lab.fault(promotes=True), chaos_lab.context(), Lab([]).tools())
 
     assert found.problems() == ["la panne n'a pas eu lieu : aucun primaire n'a été promu"]
 
 
 def test_a_promotion_of_the_judge_is_told() -> None:
-    """An acknowledgement on a newer timeline, during the fault."""
+    """A write acknowledged on a newer timeline during the fault counts as a promotion."""
     lab = Lab([])
     promotion = lab.seen(Sample("pg2", 99, 99.1, Answer.ACKNOWLEDGED, "pg2", 2))
     fault = chaos_lab.fault(promotes=True, inject=promotion)
@@ -198,7 +196,7 @@ def test_a_promotion_of_the_judge_is_told() -> None:
 
 @pytest.mark.parametrize("name", ["", "pg1"])
 def test_the_old_primary(name: str) -> None:
-    """As the fault knew it; nobody asks for it when it did not."""
+    """The outcome names the old primary only if the fault had looked it up."""
     context = chaos_lab.context()
     if name:
         vars(context)["primary"] = name
@@ -207,7 +205,7 @@ def test_the_old_primary(name: str) -> None:
 
 
 def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Neither those before it struck, nor those once it is undone, tell what happened in it."""
+    """Only the answers between the injection and the restoration are counted."""
     lab = Lab([])
     refused = lab.seen(Sample("pg1", 0, 0.1, Answer.REFUSED))
     silent = lab.seen(Sample("pg1", 0, 0.1, Answer.SILENT))
@@ -224,7 +222,7 @@ def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(("hold", "promotes"), [(0.01, None), (0.02, True), (0.03, True)])
 def test_cut_short_it_promises_nothing(hold: float, promotes: bool | None) -> None:
-    """`--duration` below a fault's own: the lease may not have ended."""
+    """With a shorter `--duration` the lease may not expire, so no effect is expected."""
     fault = chaos_lab.fault(promotes=True, min_gap_seconds=1, watched=True, hold_seconds=0.02)
     judged = run.once(fault, chaos_lab.context(), Lab([]).tools(), hold).fault
 

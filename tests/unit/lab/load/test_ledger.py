@@ -28,12 +28,11 @@ def sent(*outcomes: WriteOutcome, client: int = 0) -> list[Entry]:
 
 
 def verdict(entries: list[Entry], present: list[Key]) -> Verdict:
-    """Compare lists."""
+    """Compare the ledger's entries with the keys that are in the table."""
     return compare(entries, present)
 
 
 def test_all_present_is_clean() -> None:
-    """Several clients, in order."""
     entries = sent(ACKNOWLEDGED, ACKNOWLEDGED) + sent(ACKNOWLEDGED, client=1)
     found = verdict(entries, [(0, 1), (0, 2), (1, 1)])
 
@@ -42,7 +41,6 @@ def test_all_present_is_clean() -> None:
 
 @pytest.mark.parametrize("missing", [(0, 1), (0, 3), (1, 1), (1, 2)])
 def test_acknowledged_and_missing_is_lost(missing: Key) -> None:
-    """First, middle or last."""
     entries = sent(*[ACKNOWLEDGED] * 3) + sent(*[ACKNOWLEDGED] * 2, client=1)
     found = verdict(entries, [(e.client, e.sequence) for e in entries if e[1:3] != missing])
 
@@ -52,7 +50,6 @@ def test_acknowledged_and_missing_is_lost(missing: Key) -> None:
 
 @pytest.mark.parametrize("invented", [(0, 0), (0, 4), (1, 3), (7, 1)])
 def test_present_and_never_sent_is_a_phantom(invented: Key) -> None:
-    """Before, between, after, or of a client that does not exist."""
     entries = sent(*[ACKNOWLEDGED] * 3) + sent(*[ACKNOWLEDGED] * 2, client=1)
     found = verdict(entries, sorted([*((e.client, e.sequence) for e in entries), invented]))
 
@@ -68,14 +65,14 @@ def test_refused_and_present_is_a_phantom() -> None:
 
 
 def test_doubt_is_never_lost_nor_phantom() -> None:
-    """Sent without an answer: both outcomes are right, and both are counted."""
+    """A write that got no answer may or may not have been committed."""
     found = verdict(sent(DOUBT, ACKNOWLEDGED, DOUBT), [(0, 1), (0, 2)])
 
     assert (found.doubt_present, found.doubt_absent, found.clean) == (1, 1, True)
 
 
 def test_everything_lost_is_counted_and_sampled() -> None:
-    """An empty primary: all are counted, the first are named."""
+    """Every lost write is counted, but only the first few are listed."""
     found = verdict(sent(*[ACKNOWLEDGED] * 1000), [])
 
     assert (found.lost, len(found.lost_examples)) == (1000, EXAMPLES)
@@ -97,7 +94,7 @@ def test_writers_are_told_apart() -> None:
 
 
 def test_ledger_reads_back_what_it_wrote(tmp_path: Path) -> None:
-    """In the primary key's order, across the buffer's boundary, whoever wrote first."""
+    """Entries come back in primary-key order, even when they span several buffers."""
     ledger = Ledger(tmp_path, 2)
     many = CHUNK // RECORD.size + 10
     before = time.time()
@@ -124,7 +121,6 @@ def test_flushed_records_are_on_disk(tmp_path: Path) -> None:
 
 
 def test_removed_ledger_leaves_nothing(tmp_path: Path) -> None:
-    """After a clean verdict."""
     ledger = Ledger(tmp_path, 3)
     ledger.close()
     ledger.remove()

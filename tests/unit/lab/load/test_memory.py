@@ -15,13 +15,13 @@ SAMPLES = 80_000
 WARM_UP = 10_000
 # The samples are spread over an hour, in seconds.
 SPAN = 3600
-# Live Python objects, whatever their number of samples: buffers, first messages, free lists.
+# Memory may grow by this many blocks, for buffers, first error messages and free lists.
 BLOCKS = 2000
 CLIENTS = 16
 
 
 def push(recorder: Recorder, clock: Clock, ledger: Ledger, first: int, last: int) -> None:
-    """Answer and record writes, an error now and then."""
+    """Record acknowledged writes, with an occasional error."""
     step = SPAN / SAMPLES
     answered, books = recorder.answered, [book.append for book in ledger.books]
     for n in range(first, last):
@@ -40,7 +40,7 @@ def blocks() -> int:
 
 @pytest.fixture(scope="module")
 def pushed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Recorder, Ledger, int]:
-    """All samples, and by how many blocks memory has grown since the first ones."""
+    """Record all the samples, and measure how many blocks were added after the warm-up."""
     clock = Clock()
     recorder = Recorder(clock=clock)
     ledger = Ledger(tmp_path_factory.mktemp("ledger"), CLIENTS)
@@ -51,14 +51,13 @@ def pushed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Recorder, Ledger, 
 
 
 def test_objects_do_not_accumulate(pushed: tuple[Recorder, Ledger, int]) -> None:
-    """Eight times the requests leave the same objects behind as the first ones."""
     _, _, grown = pushed
 
     assert grown < BLOCKS
 
 
 def test_a_second_costs_forty_bytes(pushed: tuple[Recorder, Ledger, int]) -> None:
-    """The only thing that grows with time: 144 kB for an hour."""
+    """Only the per-second statistics grow with time, by 144 kB an hour."""
     recorder, _, _ = pushed
     recorder.finish(recorder.clock())
     closed = recorder._closed

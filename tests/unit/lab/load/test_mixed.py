@@ -84,7 +84,7 @@ def test_each_client_keeps_its_connection(server: Server) -> None:
 
 
 def test_client_reconnects_after_an_error(server: Server) -> None:
-    """It waits for the retry delay, which counts as a wait, and not for its own pause."""
+    """The retry delay counts as waiting time, and the client's own pause does not."""
     server.failing.add("TRUNCATE staging")
     bulk = run()["bulk"]
 

@@ -28,7 +28,6 @@ def test_closed_loop_asks_now() -> None:
 
 @pytest.mark.parametrize("plan", [LoadPlan(requests=3), LoadPlan(requests=3, rate=1e6)])
 def test_requests_end_the_run(plan: LoadPlan) -> None:
-    """No one more."""
     pace = Pace(plan, Clock(200.0))
     pace.start -= 100  # in an open loop, all of them are due already
 
@@ -36,7 +35,7 @@ def test_requests_end_the_run(plan: LoadPlan) -> None:
 
 
 def test_last_requests_are_not_cancelled() -> None:
-    """A client that finds no more leaves alone the one that holds the last number."""
+    """A client that finds no request left must not stop the one that runs the last request."""
     clock = Clock()
     pace = Pace(LoadPlan(threads=2, requests=1), clock)
     held = pace.take()
@@ -46,7 +45,6 @@ def test_last_requests_are_not_cancelled() -> None:
 
 
 def test_duration_ends_the_run() -> None:
-    """At its end, nothing starts."""
     clock = Clock()
     pace = Pace(LoadPlan(duration_seconds=10), clock)
     clock.now += 10
@@ -55,7 +53,7 @@ def test_duration_ends_the_run() -> None:
 
 
 def test_stop_ends_the_run_before_its_time() -> None:
-    """The earlier end counts, once."""
+    """The first stop sets the end time, and a second one does not move it."""
     clock = Clock()
     pace = Pace(LoadPlan(duration_seconds=10), clock)
     clock.now += 4
@@ -71,7 +69,7 @@ def test_stop_ends_the_run_before_its_time() -> None:
     [(LoadPlan(rate=10), 40), (LoadPlan(rate=10, requests=15), 15), (LoadPlan(), None)],
 )
 def test_open_loop_knows_what_it_owed(plan: LoadPlan, owed: int | None) -> None:
-    """What a stall at the very end kept from being sent is not forgotten."""
+    """Requests that a final stall kept from being sent are still counted as due."""
     clock = Clock()
     pace = Pace(plan, clock)
     clock.now += 4

@@ -32,13 +32,12 @@ from citadelle.lab.load.load_plan import LoadPlan
     ],
 )
 def test_contradiction_is_refused(changes: dict[str, Any], reason: str) -> None:
-    """The operator reads which option, and why."""
     with pytest.raises(CitadelleError, match=reason):
         LoadPlan(**changes)
 
 
 def test_every_contradiction_is_told() -> None:
-    """One correction, not one per attempt."""
+    """The operator can then correct every option in one go."""
     with pytest.raises(CitadelleError) as refused:
         LoadPlan(threads=0, mode="write", path="direct")
 
@@ -57,12 +56,11 @@ def test_every_contradiction_is_told() -> None:
     ],
 )
 def test_service(mode: str, path: str, service: str) -> None:
-    """Reads alone go to the pooler's read-only database."""
+    """Only a read-only load uses the pooler's read-only database."""
     assert LoadPlan(mode=mode, path=path).service == service
 
 
 def test_thresholds_are_parsed() -> None:
-    """As on the command line."""
     assert load_plan.thresholds("gap=3, errors=0,p99=12.5") == {"gap": 3, "errors": 0, "p99": 12.5}
 
 
@@ -74,7 +72,7 @@ def test_unreadable_threshold_is_refused(text: str) -> None:
 
 
 def test_zero_options_mean_no_limit() -> None:
-    """What Invoke passes when an option is not given."""
+    """Invoke passes zero for an option that is not given."""
     found = load_plan.from_options(
         threads=8,
         pause=0.0,

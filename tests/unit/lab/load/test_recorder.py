@@ -14,7 +14,7 @@ from tests.unit.stress_lab import LOST, Clock
 
 @pytest.mark.parametrize("percent", [1, 50, 90, 99, 99.9, 100])
 def test_percentile_is_overstated_by_its_bound_at_most(percent: float) -> None:
-    """Never understated: 10,000 latencies from 10 µs to 100 s."""
+    """The sample has 10,000 latencies, from 10 µs to 100 s."""
     latencies = sorted(1e-5 * 10 ** (7 * n / 10_000) for n in range(1, 10_001))
     histogram = Histogram()
     for latency in latencies:
@@ -26,7 +26,6 @@ def test_percentile_is_overstated_by_its_bound_at_most(percent: float) -> None:
 
 
 def test_percentile_never_exceeds_the_maximum() -> None:
-    """One latency is its own p99."""
     histogram = Histogram()
     histogram.add(0.123)
 
@@ -35,7 +34,7 @@ def test_percentile_never_exceeds_the_maximum() -> None:
 
 @pytest.mark.parametrize("latency", [0.0, 1e-9, HIGHEST_SECONDS * 5])
 def test_latency_beyond_the_scale_is_counted(latency: float) -> None:
-    """In the outermost bucket."""
+    """Such a latency goes into the first or the last bucket."""
     histogram = Histogram()
     histogram.add(latency)
 
@@ -43,7 +42,7 @@ def test_latency_beyond_the_scale_is_counted(latency: float) -> None:
 
 
 def test_merged_histograms_are_one() -> None:
-    """The run's percentiles are made of its seconds'."""
+    """The run's percentiles come from merging the histograms of its seconds."""
     both, left, right = Histogram(), Histogram(), Histogram()
     for n in range(1, 1000):
         both.add(n / 1000)
@@ -55,13 +54,13 @@ def test_merged_histograms_are_one() -> None:
 
 @pytest.fixture
 def clock() -> Clock:
-    """Time at the start of a run."""
+    """Return a manual clock."""
     return Clock()
 
 
 @pytest.fixture
 def recorder(clock: Clock) -> Recorder:
-    """A run that writes."""
+    """Return the recorder of a run that writes."""
     return Recorder(clock=clock)
 
 
@@ -83,7 +82,7 @@ def write(recorder: Recorder, *moments: float) -> None:
     ids=["between", "before the first", "after the last", "no write at all"],
 )
 def test_longest_gap(recorder: Recorder, writes: tuple[float, ...], gap: Gap) -> None:
-    """Ten seconds of run: an outage at either end is one too."""
+    """An outage at the start or the end of the ten-second run also counts as a gap."""
     write(recorder, *writes)
     recorder.finish(recorder.start + 10)
 
@@ -91,7 +90,6 @@ def test_longest_gap(recorder: Recorder, writes: tuple[float, ...], gap: Gap) ->
 
 
 def test_reads_and_errors_do_not_close_a_gap(recorder: Recorder, clock: Clock) -> None:
-    """Only an acknowledged write does."""
     write(recorder, 1.0)
     for moment in (2.0, 3.0, 4.0):
         clock.now = recorder.start + moment
@@ -104,7 +102,7 @@ def test_reads_and_errors_do_not_close_a_gap(recorder: Recorder, clock: Clock) -
 
 
 def test_open_gap_is_live(recorder: Recorder, clock: Clock) -> None:
-    """The live line shows an outage while it lasts."""
+    """The progress line shows an outage while it lasts."""
     write(recorder, 1.0)
     clock.now += 31
 
@@ -112,7 +110,7 @@ def test_open_gap_is_live(recorder: Recorder, clock: Clock) -> None:
 
 
 def test_silent_seconds_are_on_the_time_line(recorder: Recorder) -> None:
-    """As zeros: a chart that skips them would hide the outage."""
+    """A chart that skipped these seconds would hide the outage."""
     write(recorder, 0.5, 0.6, 4.5)
     recorder.finish(recorder.start + 5)
 
@@ -121,7 +119,7 @@ def test_silent_seconds_are_on_the_time_line(recorder: Recorder) -> None:
 
 
 def test_last_second_is_kept_when_cut_short(recorder: Recorder, clock: Clock) -> None:
-    """A request answered in it is in the total too."""
+    """A request answered in the last partial second also counts in the total."""
     write(recorder, 0.25)
     clock.now += 0.5
     recorder.finish(clock.now)
@@ -139,14 +137,14 @@ def test_last_second_is_kept_when_cut_short(recorder: Recorder, clock: Clock) ->
     ],
 )
 def test_errors_are_classed(recorder: Recorder, error: psycopg.Error, name: str) -> None:
-    """By SQLSTATE class, or by exception when the server said nothing."""
+    """The class is that of the SQLSTATE, or the exception's name when there is none."""
     recorder.failed("requête", error)
 
     assert [(e.stage, e.name) for e in recorder.errors()] == [("requête", name)]
 
 
 def test_first_message_of_a_class_is_kept(recorder: Recorder, clock: Clock) -> None:
-    """On one line, with its moment; the others are counted."""
+    """The message is stored on one line with its time, and later ones are only counted."""
     clock.now += 2
     recorder.failed("requête", psycopg.OperationalError("premier\n\tmessage"))
     clock.now += 2
@@ -157,14 +155,13 @@ def test_first_message_of_a_class_is_kept(recorder: Recorder, clock: Clock) -> N
 
 
 def test_refusals_are_no_errors(recorder: Recorder) -> None:
-    """What the pool repeats, the application does not see."""
+    """The pool retries a refused connection, so the application does not see it."""
     recorder.refused(LOST)
 
     assert (recorder.errors(), len(recorder.refusals())) == ((), 1)
 
 
 def test_marks_carry_their_moment(recorder: Recorder, clock: Clock) -> None:
-    """Seconds after the start."""
     clock.now += 12
     recorder.mark("panne")
 

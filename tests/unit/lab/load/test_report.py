@@ -35,7 +35,7 @@ def seconds(count: int = 10, silent: tuple[int, ...] = ()) -> tuple[Second, ...]
 
 
 def full(**changes: Any) -> Result:  # noqa: ANN401  # passed on
-    """Return a run through a fault."""
+    """Return the result of a run during which a fault occurred."""
     values: dict[str, Any] = {
         "seconds": seconds(silent=(4, 5)),
         "marks": (Mark(4.0, "postgres tué"), Mark(6.0, "reparti")),
@@ -71,7 +71,7 @@ def svg(found: Result) -> ElementTree.Element:
     ids=["mark", "message", "class", "refusal", "verdict"],
 )
 def test_text_is_escaped(changes: dict[str, Any]) -> None:
-    """An error's message comes from a server: it is shown, never run."""
+    """An error message comes from a server, and the browser must not run it."""
     text = page(full(**changes))
 
     assert "<script" not in text
@@ -79,18 +79,17 @@ def test_text_is_escaped(changes: dict[str, Any]) -> None:
 
 
 def test_page_needs_no_network() -> None:
-    """Neither script, nor font, nor image from elsewhere."""
     assert re.findall(r"https?://|<script|<link|<img|@import", page(full())) == []
 
 
 @pytest.mark.parametrize("changes", [{}, {"seconds": (), "marks": (), "longest_gap": None}])
 def test_chart_is_well_formed(changes: dict[str, Any]) -> None:
-    """Three panels, even when nothing was seen."""
+    """The chart has its three panels even when there is no data."""
     assert len([g for g in svg(full(**changes)) if g.tag == "g"]) == 4
 
 
 def test_marks_are_vertical_lines() -> None:
-    """One per panel, where the axis says that second is."""
+    """Each mark has one line in each panel, at its position on the time axis."""
     lines = [e for e in svg(full()).iter("line") if e.get("class") == "mark"]
     places = sorted({float(e.get("x1", 0)) for e in lines})
     width = chart.WIDTH - chart.LEFT - chart.RIGHT
@@ -101,7 +100,7 @@ def test_marks_are_vertical_lines() -> None:
 
 
 def test_outage_breaks_the_latency_line() -> None:
-    """It is not joined over, as if somebody had been answered."""
+    """A continuous line would suggest that requests were answered during the outage."""
     drawn = chart.timeline(full())
 
     assert [len(line.stretches) for line in drawn.panels[2].lines] == [2, 2, 2]
@@ -109,14 +108,14 @@ def test_outage_breaks_the_latency_line() -> None:
 
 
 def test_cut_second_is_not_drawn_as_an_outage() -> None:
-    """A rate needs a whole second; the end of the run left a part of one."""
+    """The last partial second is left out, because its rate would look too low."""
     line = chart.timeline(full(seconds=seconds(11), duration_seconds=10.4)).panels[0].lines[0]
 
     assert len(line.stretches[0].split()) == 10
 
 
 def test_long_run_is_drawn_in_bounded_detail() -> None:
-    """A day on one page; a single bad second still shows as the worst of its column."""
+    """A whole day fits in the chart, and a single slow second still shows."""
     day = list(seconds(86_400))
     day[50_000] = Second(50_000, 1, 0, 2.0, 20.0, 9000.0)
     drawn = chart.timeline(full(seconds=tuple(day), duration_seconds=86_400.0))
@@ -129,7 +128,7 @@ def test_long_run_is_drawn_in_bounded_detail() -> None:
 
 
 def test_json_is_strict(tmp_path: Path) -> None:
-    """No NaN; the thresholds and the verdict are in it."""
+    """The JSON reads back unchanged, and includes the thresholds and the verdict."""
     found = full(plan=LoadPlan(fail_on={"gap": 1.0}))
     stress_report.write(found, TOPOLOGY, tmp_path)
     read = json.loads((tmp_path / "stress.json").read_text(encoding="utf-8"))
@@ -155,7 +154,7 @@ def test_problem_is_on_the_page() -> None:
 
 
 def test_table_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
-    """Figures, errors, problems: an operator without a browser knows."""
+    """An operator without a browser gets the figures, the errors and the problems."""
     stress_report.show(full(plan=LoadPlan(fail_on={"errors": 0})))
     shown = capsys.readouterr().out
 
@@ -172,7 +171,6 @@ def test_markup_in_a_message_is_not_run(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def test_live_line() -> None:
-    """Elapsed, rate, latencies, gap, errors by class, in that order."""
     seen = Snapshot(75.2, 9000, seconds()[0], (ERROR,), 2.5)
 
     assert stress_report.progress_line(seen).plain == (
@@ -181,14 +179,12 @@ def test_live_line() -> None:
 
 
 def test_live_line_before_anything() -> None:
-    """A run that has just begun, and does not write."""
     assert (
         stress_report.progress_line(Snapshot(0.2, 0, None, (), None)).plain == "0 s  aucune erreur"
     )
 
 
 def test_gap_is_shaded() -> None:
-    """From its start, as wide as it lasted."""
     width = chart.WIDTH - chart.LEFT - chart.RIGHT
 
     assert chart.timeline(full(longest_gap=Gap(4.0, 2.0))).gap == pytest.approx(

@@ -52,14 +52,14 @@ class BugError(Exception):
     ],
 )
 def test_problem_fails_the_run(changes: dict[str, Any], problem: str) -> None:
-    """Lost or invented writes always; thresholds when they are exceeded or not measured."""
+    """Lost or phantom writes always fail, as does a threshold that is exceeded or unmeasured."""
     (found,) = result(**changes).problems()
 
     assert found.startswith(problem)
 
 
 def test_exact_thresholds_are_met() -> None:
-    """A limit may be reached."""
+    """A value equal to its limit passes."""
     limits = {"errors": 0, "gap": 2.5, "p50": 2, "p99": 20, "max": 50, "throughput": 10}
 
     assert result(plan=LoadPlan(fail_on=limits)).problems() == []
@@ -80,7 +80,7 @@ class FakeLoad:
         return True
 
     def stop(self) -> None:
-        """Note it."""
+        """Record the stop."""
         self.stopped = True
 
 
@@ -111,7 +111,7 @@ def command(
 def test_exit_code(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, found: Result, code: int
 ) -> None:
-    """What a scheduler or CI sees."""
+    """A scheduler or a CI job relies on the exit code."""
     assert command(monkeypatch, tmp_path, found)[0] == code
 
 
@@ -123,7 +123,7 @@ def test_interrupted_run_is_reported(
     lost: int,
     code: int,
 ) -> None:
-    """Ctrl-C stops the load; its figures, its verdict and its code come all the same."""
+    """After Ctrl-C, the report is still written and the exit code reflects the verdict."""
     found = result(verdict=Verdict(lost=lost))
     ended, load = command(monkeypatch, tmp_path, found, interrupted=True)
 
@@ -134,7 +134,7 @@ def test_interrupted_run_is_reported(
 
 
 def test_load_stops_and_concludes(tmp_path: Path) -> None:
-    """With real threads: the plan has no end, stop() gives it one, every write is accounted for."""
+    """An endless load on real threads is stopped, and every write is accounted for."""
     load = Load(LoadPlan(threads=1), Ledger(tmp_path, 1))
     cluster = Cluster(Clock(), seconds=0)
     load.start(cluster)
@@ -163,7 +163,7 @@ def test_result_of_a_running_load_is_refused(tmp_path: Path) -> None:
 
 
 def test_fault_of_a_client_itself_is_not_hidden(tmp_path: Path) -> None:
-    """It ends the run of all, and comes out: silent threads would measure nothing."""
+    """A bug in one client ends the run and is raised, since dead threads measure nothing."""
     load = Load(LoadPlan(threads=2), Ledger(tmp_path, 2))
     steps = itertools.chain([fail(BugError())], itertools.repeat(lambda: None))
     load.start(Cluster(Clock(), steps))
@@ -175,7 +175,7 @@ def test_fault_of_a_client_itself_is_not_hidden(tmp_path: Path) -> None:
 
 
 def test_closed_endpoint_is_refused(tmp_path: Path) -> None:
-    """POOLING=strict: applications only enter by the poolers."""
+    """With POOLING=strict, applications may connect only through the poolers."""
     strict = factory.cluster(Home(tmp_path), POOLING="strict")
 
     with (

@@ -23,14 +23,14 @@ def exchange() -> Generator[str, int, str]:
 
 
 def bounded(expired: bool) -> Generator[str, int, str]:
-    """Return the same exchange, on a connection whose patience is at an end or not."""
+    """Return ``exchange`` on a connection whose time-out has or has not expired."""
     kind = session.with_timeout(lambda _since: expired)
     instance = cast(Any, TimeoutConnection._bounded)
     return cast("Generator[str, int, str]", instance(kind, exchange()))
 
 
 def test_silence_is_given_up_when_patience_ends() -> None:
-    """The generator is told that nothing is ready: the request fails, in doubt."""
+    """Sending 0 tells the generator that the socket is not ready."""
     waiting = bounded(expired=True)
     next(waiting)
 
@@ -39,14 +39,14 @@ def test_silence_is_given_up_when_patience_ends() -> None:
 
 
 def test_silence_is_borne_before() -> None:
-    """It waits on."""
+    """Before the time-out, the connection keeps waiting."""
     waiting = bounded(expired=False)
 
     assert (next(waiting), waiting.send(0)) == ("read", "read again")
 
 
 def test_answer_passes_whatever_the_time() -> None:
-    """A server that speaks at last is heard."""
+    """An answer that is ready is read even after the time-out."""
     waiting = bounded(expired=True)
     next(waiting)
     waiting.send(1)
@@ -57,7 +57,7 @@ def test_answer_passes_whatever_the_time() -> None:
 
 
 class Line:
-    """A connection's socket, and libpq on it."""
+    """A fake libpq connection over a real socket."""
 
     closed = False
 
@@ -66,7 +66,7 @@ class Line:
         self.pgconn = self
 
     def fileno(self) -> int:
-        """Return what select() looks at."""
+        """Return the socket's file descriptor."""
         return self.end.fileno()
 
     def consume_input(self) -> None:
@@ -77,33 +77,32 @@ class Line:
 
 @pytest.fixture
 def line() -> Iterator[tuple[Connection, socket.socket]]:
-    """An idle connection, and the server's end of it."""
+    """Yield an idle connection, and the server's end of it."""
     near, far = socket.socketpair()
     with near, far:
         yield cast(Connection, Line(near)), far
 
 
 def test_idle_connection_is_usable(line: tuple[Connection, socket.socket]) -> None:
-    """Nothing to read: nobody hung up."""
     assert session.usable(line[0])
 
 
 def test_closed_connection_is_not(line: tuple[Connection, socket.socket]) -> None:
-    """The server, or a load balancer, hung up: known before anything is sent."""
+    """A connection that the peer has closed is detected before anything is sent."""
     line[1].close()
 
     assert not session.usable(line[0])
 
 
 def test_notice_does_not_condemn(line: tuple[Connection, socket.socket]) -> None:
-    """Something to read is not an end."""
+    """Pending data, such as a notice, leaves the connection usable."""
     line[1].send(b"notice")
 
     assert session.usable(line[0])
 
 
 def test_last_words_are_an_end(line: tuple[Connection, socket.socket]) -> None:
-    """« terminating connection », then silence for ever."""
+    """A connection is unusable once the server has sent a fatal error and closed it."""
     line[1].send(b"FATAL")
     line[1].close()
 
@@ -112,7 +111,7 @@ def test_last_words_are_an_end(line: tuple[Connection, socket.socket]) -> None:
 
 @pytest.mark.parametrize(("pool", "expected"), [("ours", [LOST]), ("another", [])])
 def test_refusals_of_our_own_pool_are_counted(pool: str, expected: list[psycopg.Error]) -> None:
-    """The pool tells its log alone why it could not connect; two runs are told apart."""
+    """The pool reports failed connections only in its log, which other pools share."""
     seen: list[Exception] = []
     handler = session._Refusals("ours", seen.append)
     logger = logging.Logger("psycopg.pool")

@@ -22,7 +22,7 @@ Make = Callable[[LoadPlan, Cluster], LedgerClient]
 
 @pytest.fixture
 def make(tmp_path: Path) -> Iterator[Make]:
-    """Make a client whose book is closed at the end."""
+    """Yield a factory of clients, and close their ledger files afterwards."""
     with contextlib.ExitStack() as stack:
 
         def made(plan: LoadPlan, cluster: Cluster) -> LedgerClient:
@@ -38,13 +38,13 @@ def answer() -> None:
 
 
 def entries(worker: LedgerClient, directory: Path) -> list[Entry]:
-    """Return what the client wrote in its book."""
+    """Return the entries of the client's ledger file."""
     worker.book.close()
     return [Entry._make(r) for r in RECORD.iter_unpack((directory / "book").read_bytes())]
 
 
 def run(worker: LedgerClient, requests: int) -> None:
-    """Let it make that many requests, each due when the one before has ended."""
+    """Make the client send that many requests, one after the other."""
     for _ in range(requests):
         worker.request(worker.pace.clock())
     worker.recorder.finish(worker.pace.clock())
@@ -68,7 +68,7 @@ def run(worker: LedgerClient, requests: int) -> None:
 def test_failed_write_is_in_doubt_or_refused(
     make: Make, tmp_path: Path, error: psycopg.Error, outcome: WriteOutcome
 ) -> None:
-    """Only an error that rules a commit out says that nothing was written."""
+    """A write counts as refused only if the error rules out a commit."""
     worker = make(LoadPlan(), Cluster(Clock(), iter([fail(error)])))
     run(worker, 1)
 
@@ -77,7 +77,7 @@ def test_failed_write_is_in_doubt_or_refused(
 
 
 def test_lost_answer_is_not_a_lost_write(make: Make, tmp_path: Path) -> None:
-    """From the client to the verdict: committed or not, an unanswered write is in doubt."""
+    """An unanswered write is in doubt, whether or not it was committed."""
     cluster = Cluster(Clock(), itertools.cycle([answer, fail(LOST)]))
     worker = make(LoadPlan(), cluster)
     run(worker, 4)
@@ -89,7 +89,7 @@ def test_lost_answer_is_not_a_lost_write(make: Make, tmp_path: Path) -> None:
 
 
 def test_gap_spans_reconnections(make: Make) -> None:
-    """From the last write before the fault to the first after it, attempts in between or not."""
+    """Failed attempts between two acknowledged writes do not shorten the gap."""
     clock = Clock()
     cluster = Cluster(clock, iter([answer, fail(LOST), answer]))
 
@@ -101,12 +101,12 @@ def test_gap_spans_reconnections(make: Make) -> None:
     worker = make(LoadPlan(), cluster)
     run(worker, 5)
 
-    # Written at 1 s; broken at 2 s; refused at 5 s and 8 s; written at 9 s.
+    # Writes succeed at 1 s and 9 s. One fails at 2 s, and connections fail at 5 s and 8 s.
     assert worker.recorder.gap == Gap(1.0, 8.0)
 
 
 def test_errors_are_those_that_the_application_sees(make: Make) -> None:
-    """Refused when connecting, and in the middle of a request, are told apart."""
+    """Connection errors and request errors are counted separately."""
     cluster = Cluster(Clock(), iter([fail(LOST)]))
     cluster.connecting = iter([fail(LOST), answer])
     worker = make(LoadPlan(), cluster)
@@ -116,7 +116,7 @@ def test_errors_are_those_that_the_application_sees(make: Make) -> None:
 
 
 def test_refused_connection_sends_nothing(make: Make, tmp_path: Path) -> None:
-    """No sequence is used: there is nothing to doubt."""
+    """No sequence number is used, so no write is in doubt."""
     cluster = Cluster(Clock())
     cluster.connecting = iter([fail(LOST), answer])
     worker = make(LoadPlan(), cluster)
@@ -137,13 +137,13 @@ def test_open_loop_counts_a_stall_in_latency(make: Make) -> None:
     worker.run()
     worker.recorder.finish(clock.now)
 
-    # 100 requests due over 10 s; the last of them had waited for nobody.
+    # The 100 requests were due over 10 s, so the median one waited about half the stall.
     assert worker.recorder.total.count == 100
     assert 4.5 < worker.recorder.total.percentile(50) < 6.5
 
 
 def test_closed_loop_counts_a_stall_once(make: Make) -> None:
-    """The same stall without a rate hides behind one request: why --rate exists."""
+    """Without a rate, the stall shows in only one request, which is why --rate exists."""
     clock = Clock()
 
     def stall() -> None:
@@ -158,7 +158,6 @@ def test_closed_loop_counts_a_stall_once(make: Make) -> None:
 
 
 def test_mixed_is_a_write_then_a_read(make: Make) -> None:
-    """In turn."""
     worker = make(LoadPlan(mode="mixed"), Cluster(Clock()))
     run(worker, 5)
 
@@ -166,7 +165,7 @@ def test_mixed_is_a_write_then_a_read(make: Make) -> None:
 
 
 def test_own_write_that_cannot_be_read_is_an_error(make: Make) -> None:
-    """A primary that does not know what was acknowledged is not the primary."""
+    """A server that lacks an acknowledged write cannot be the current primary."""
     cluster = Cluster(Clock())
     worker = make(LoadPlan(mode="mixed"), cluster)
     run(worker, 1)

@@ -33,19 +33,19 @@ def ends(topology: Topology, site: str = "") -> dict[str, set[str]]:
 
 
 def test_the_remote_alone_is_cut() -> None:
-    """By default: the machines outside the preferred datacentre."""
+    """By default, the cut applies to the nodes outside the preferred datacentre."""
     assert set(ends(TWO)) == set(REMOTE)
 
 
 def test_both_ends_slow_down() -> None:
-    """Each machine that has somebody on the other side."""
+    """Every node with a peer in the other datacentre delays its packets."""
     found = cross_site.both_ends(TWO, cross_site.sites(TWO))
 
     assert {c.node for c in found} == set(NODES)
 
 
 def test_each_pair_of_machines_once_in_each_direction() -> None:
-    """A packet that waited twice would be twice as late."""
+    """A pair that was listed twice would get twice the delay."""
     both = {c.node: c.peers for c in cross_site.both_ends(THREE, cross_site.sites(THREE))}
 
     for node, peers in both.items():
@@ -54,7 +54,6 @@ def test_each_pair_of_machines_once_in_each_direction() -> None:
 
 
 def test_same_site_is_untouched() -> None:
-    """Nobody is cut from a neighbour."""
     for node, peers in ends(TWO).items():
         assert not any(TWO.datacenter(peer) == TWO.datacenter(node) for peer in peers)
 
@@ -74,13 +73,13 @@ def test_one_site_of_three() -> None:
 
 
 def test_a_site_that_is_none() -> None:
-    """Refused, with those that are."""
+    """An unknown site is refused, and the error lists the known ones."""
     with pytest.raises(CitadelleError, match=r"« dc9 » inconnu \(dc1, dc2\)"):
         cross_site.sites(TWO, "dc9")
 
 
 def test_one_datacentre_has_no_line() -> None:
-    """Said, instead of a success without effect."""
+    """The command fails instead of succeeding without any effect."""
     with pytest.raises(CitadelleError, match="pas de lien entre centres"):
         cross_site.sites(factory.topology(**factory.ONE_SITE))
 
@@ -89,7 +88,7 @@ def test_one_datacentre_has_no_line() -> None:
     "rules", [cross_site.drop_rules, cross_site.mark_rules, cross_site.class_rules]
 )
 def test_clients_and_the_host_are_no_peers(rules: object) -> None:
-    """No address of `front`, no bridge's own: operators and applications are not slowed."""
+    """The `front` network and the bridges are left out, so operators and clients are not slowed."""
     assert callable(rules)
     peers = cross_site.both_ends(TWO, ("dc2",))
     text = "".join(rules(TWO, found, "by=cut site=") for found in peers)

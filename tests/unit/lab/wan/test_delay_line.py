@@ -12,13 +12,13 @@ from wan import delay_line
 
 from citadelle.lab.wan import netem
 
-# Full packets of Ethernet, at 100 Mbit/s: one each 120 µs.
+# At 100 Mbit/s, a full Ethernet packet takes 120 µs.
 SIZE = 1500
 SEED = 20261128
 
 
 def line(**options: float) -> Any:  # noqa: ANN401  # a class of a file loaded by its path
-    """Return a line whose chance can be played again."""
+    """Return a delay line with a seeded random generator."""
     return delay_line.Line(**{"latency": 0.0, **options}, draw=random.Random(SEED).random)  # noqa: S311  # no secret
 
 
@@ -30,7 +30,6 @@ def sent(line_: Any, period: float, count: int) -> list[tuple[float, float | Non
 
 @pytest.mark.parametrize("period", [0.0001, 0.003, 0.2, 5.0])
 def test_delay_stays_within_jitter(period: float) -> None:
-    """Whatever the pace."""
     count = int(max(2000, 20 / period))
     delays = [due - now for now, due in sent(line(latency=0.04, jitter=0.01), period, count) if due]
 
@@ -43,7 +42,7 @@ def test_delay_stays_within_jitter(period: float) -> None:
 @pytest.mark.parametrize("rate", [0, 5e6, 100e6])
 @pytest.mark.parametrize("period", [0.00005, 0.003, 0.2])
 def test_no_packet_overtakes(period: float, rate: float) -> None:
-    """TCP takes a packet that overtakes for a loss."""
+    """TCP would mistake reordering for packet loss."""
     slow = line(latency=0.08, jitter=0.02, rate=rate)
     arrivals = [due for _, due in sent(slow, period, 5000) if due]
 
@@ -51,7 +50,7 @@ def test_no_packet_overtakes(period: float, rate: float) -> None:
 
 
 def test_loss() -> None:
-    """One packet of fifty, within four standard deviations of a binomial law."""
+    """One packet in fifty is lost, within four standard deviations."""
     lost = sum(due is None for _, due in sent(line(loss=0.02), 0.001, 20_000))
 
     assert abs(lost - 400) < 4 * (20_000 * 0.02 * 0.98) ** 0.5
@@ -66,7 +65,7 @@ def test_rate_bounds_what_arrives() -> None:
 
 
 def test_what_waits_for_its_turn_is_bounded() -> None:
-    """The rest is dropped: memory is not the operator's problem."""
+    """Excess packets are dropped, so that memory stays bounded."""
     flood = sent(line(rate=1e6), 0.0, 1000)
     waits = [due for _, due in flood if due]
 
@@ -80,7 +79,7 @@ def test_slowest_line_still_carries() -> None:
 
 
 class Packet:
-    """Stands in for the kernel's: an IPv4 header, and what became of it."""
+    """A fake queued packet, which records its verdict."""
 
     def __init__(self) -> None:
         self.verdict = ""
@@ -90,16 +89,16 @@ class Packet:
         return bytes((0x45, 0)) + SIZE.to_bytes(2, "big") + bytes(16)
 
     def accept(self) -> None:
-        """Note it."""
+        """Record the verdict."""
         self.verdict = "accepted"
 
     def drop(self) -> None:
-        """Note it."""
+        """Record the verdict."""
         self.verdict = "dropped"
 
 
 def test_delivers_when_due_and_says_how_long_the_next_has() -> None:
-    """The process sleeps as long, no longer."""
+    """The process sleeps for the time that is returned."""
     packets, packet = delay_line.Packets(line(latency=0.04)), Packet()
     packets.take(packet)
     due = packets.waiting[0][0]
@@ -111,7 +110,7 @@ def test_delivers_when_due_and_says_how_long_the_next_has() -> None:
 
 
 def test_lost_packets_are_dropped() -> None:
-    """They do not wait in the kernel."""
+    """Without a verdict, they would stay in the kernel's queue."""
     packets, packet = delay_line.Packets(line(loss=1.0)), Packet()
     packets.take(packet)
 
@@ -119,5 +118,5 @@ def test_lost_packets_are_dropped() -> None:
 
 
 def test_netem_holds_as_many_packets() -> None:
-    """Two tools, one behaviour."""
+    """The delay line and netem must behave alike."""
     assert netem.LIMIT == delay_line.HELD

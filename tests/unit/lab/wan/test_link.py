@@ -21,7 +21,7 @@ from citadelle.lab.wan.link import Link, parse
     ],
 )
 def test_understood(options: tuple[str, str, str, str], link: Link) -> None:
-    """Units of tc; a decimal comma as French writes it."""
+    """The options take the units of tc, and accept a decimal comma."""
     assert parse(*options) == link
 
 
@@ -44,13 +44,12 @@ def test_understood(options: tuple[str, str, str, str], link: Link) -> None:
     ],
 )
 def test_refused(options: tuple[str, str, str, str], reason: str) -> None:
-    """In French, with what was expected."""
     with pytest.raises(CitadelleError, match=reason):
         parse(*options)
 
 
 def test_every_problem_at_once() -> None:
-    """An operator corrects a line once."""
+    """The operator can then correct every option in one go."""
     with pytest.raises(CitadelleError) as refused:
         parse("40", "10", "1", "100")
     assert [line.split()[0] for line in str(refused.value).splitlines()] == [
@@ -63,7 +62,7 @@ def test_every_problem_at_once() -> None:
 
 @pytest.mark.parametrize("link", [Link(40, 10, 1, 100e6), Link(0.5), Link(0, 0, 99.9, 1e10)])
 def test_words_read_back(link: Link) -> None:
-    """What is told of a line is what makes it again."""
+    """The printed description of a link parses back to the same link."""
     words = dict(part.split("=") for part in str(link).split())
 
     assert parse(**words) == link
@@ -74,7 +73,7 @@ def test_words_read_back(link: Link) -> None:
     [({}, Action.SHOW), ({"cut": True}, Action.CUT), ({"off": True}, Action.OFF)],
 )
 def test_orders(flags: dict[str, bool], order: Action) -> None:
-    """No option: nothing is changed."""
+    """Without any option, the command only shows the state."""
     options = {"cut": False, "off": False} | flags
     assert emulation.parse_options("", "", "", "", site="", **options) == order
 
@@ -84,6 +83,6 @@ def test_orders(flags: dict[str, bool], order: Action) -> None:
     [("40ms", True, False, ""), ("40ms", False, True, ""), ("", True, True, ""), ("", 0, 0, "dc2")],
 )
 def test_contradictions(latency: str, cut: bool, off: bool, site: str) -> None:
-    """Nothing is guessed."""
+    """Contradictory options are refused."""
     with pytest.raises(CitadelleError):
         emulation.parse_options(latency, "", "", "", cut=cut, off=off, site=site)

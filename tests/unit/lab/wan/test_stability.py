@@ -20,7 +20,7 @@ CALM = StabilityResult(
 
 
 def test_calm() -> None:
-    """One primary, one timeline, no election, a remote that follows."""
+    """A run passes with one primary, one timeline, no election and a streaming remote replica."""
     assert CALM.problems() == []
 
 
@@ -45,13 +45,11 @@ SAMPLE = CALM.samples[0]
     ],
 )
 def test_not_held(changes: dict[str, object], problem: str) -> None:
-    """Each by itself is told."""
     found = dataclasses.replace(CALM, **changes)  # type: ignore[arg-type]  # fields of Steady
     assert any(problem in line for line in found.problems())
 
 
 def test_lags_are_read() -> None:
-    """As psql prints them, unaligned."""
     assert stability.parse_lags("pg2|0|0\npg3|8192|0.161\n") == {
         "pg2": (0, 0.0),
         "pg3": (8192, 0.161),
@@ -59,6 +57,6 @@ def test_lags_are_read() -> None:
 
 
 def test_first_count_is_no_change() -> None:
-    """A counter runs since the member started; a silent member has none."""
+    """Counters are cumulative, and a member that does not answer has no value."""
     assert stability.difference(3, 3) == 0
     assert stability.difference(3, None) is None

@@ -11,12 +11,12 @@ from tests.laboratory import NODES
 from tests.unit.lab.wan.test_cross_site import REMOTE, TWO
 
 SLOW = Impairment(DELAY_LINE, "", "latency=40ms jitter=10ms")
-# nft's longest comment (NFTNL_UDATA_COMMENT_MAXLEN).
+# This is the longest comment that nft accepts (NFTNL_UDATA_COMMENT_MAXLEN).
 LONGEST = 128
 
 
 def state(placed: Impairment, *missing: str, lines: frozenset[str] = frozenset(NODES)) -> LinkState:
-    """Return a state where all machines run and all but these have it in place."""
+    """Return a state in which all nodes run, and all but ``missing`` have the impairment."""
     seen = {node: None if node in missing else placed for node in NODES}
     if placed.tool == CUT:
         seen = {node: seen[node] if node in REMOTE else None for node in NODES}
@@ -27,7 +27,7 @@ def state(placed: Impairment, *missing: str, lines: frozenset[str] = frozenset(N
     "placed", [SLOW, Impairment(CUT), Impairment(CUT, "dc2"), Impairment(NETEM, "dc2", "loss=1%")]
 )
 def test_read_back_from_the_comment(placed: Impairment) -> None:
-    """As nft prints a table, among others."""
+    """The text imitates nft's listing, with another table before ours."""
     text = namespace.table(TABLE, [], [], str(placed)).replace("  comment", "\tcomment")
     assert Impairment.read(f"table inet other {{\n}}\n{text}") == placed
 
@@ -39,7 +39,6 @@ def test_nothing_of_ours() -> None:
 
 
 def test_longest_comment_fits() -> None:
-    """Whatever is asked for."""
     worst = Impairment(
         DELAY_LINE, "d" * 40, "latency=4999.5ms jitter=4999.5ms loss=99.99% rate=9999999kbit"
     )
@@ -47,30 +46,29 @@ def test_longest_comment_fits() -> None:
 
 
 def test_whole() -> None:
-    """Nothing to add."""
+    """An impairment that is in place on every expected node has no problem."""
     assert state(SLOW).problems() == []
     assert state(Impairment(CUT)).problems() == []
 
 
 def test_nothing_in_place() -> None:
-    """No machine is then expected to have anything."""
+    """The absence of any impairment is not a problem."""
     assert LinkState(TWO, dict.fromkeys(NODES), frozenset()).problems() == []
 
 
 def test_recreated_machine() -> None:
-    """It came back without its rules."""
+    """A recreated node has lost its rules."""
     assert state(SLOW, "pg3").problems() == ["pg3 : rien (recréé ou redémarré depuis)"]
 
 
 def test_cut_is_expected_at_one_end() -> None:
-    """A machine of the preferred datacentre has nothing to hold."""
+    """The nodes of the preferred datacentre need no rule for a cut."""
     assert state(Impairment(CUT), "etcd3").problems() == [
         "etcd3 : rien (recréé ou redémarré depuis)"
     ]
 
 
 def test_stopped_machine() -> None:
-    """Its namespace is gone."""
     found = state(SLOW)
     seen = {node: placed for node, placed in found.seen.items() if node != "pg3"}
 
@@ -78,7 +76,7 @@ def test_stopped_machine() -> None:
 
 
 def test_dead_line_is_told() -> None:
-    """It lets everything through: a slow line that is none would mislead."""
+    """A dead delay line lets packets through at once, which would falsify measurements."""
     lines = frozenset(NODES) - {"pg1"}
     problems = state(SLOW, lines=lines).problems()
 
@@ -86,12 +84,12 @@ def test_dead_line_is_told() -> None:
 
 
 def test_netem_needs_no_line() -> None:
-    """The kernel does it."""
+    """With netem, the kernel delays the packets itself."""
     assert state(Impairment(NETEM, "", "loss=1%"), lines=frozenset()).problems() == []
 
 
 def test_interrupted_between_two_commands() -> None:
-    """Some machines have the old line, some the new one."""
+    """Some nodes have the old impairment, and others the new one."""
     found = state(SLOW)
     other = Impairment(DELAY_LINE, "", "latency=80ms")
     problems = LinkState(TWO, {**found.seen, "pg3": other}, found.lines).problems()
@@ -100,7 +98,7 @@ def test_interrupted_between_two_commands() -> None:
 
 
 def test_says_which_tool() -> None:
-    """Either netem or the delay line: an operator compares figures."""
+    """An operator who compares figures must know whether netem or the delay line was used."""
     assert "netem" in Impairment(NETEM, "", "loss=1%").title(TWO).partition("noyau n'a")[0]
     assert "NFQUEUE" in SLOW.title(TWO)
     assert "coupé" in Impairment(CUT).title(TWO)

@@ -18,7 +18,6 @@ from tests.unit.wire_lab import CANARY, TOPOLOGY, WITNESS_PORT, faults, judged, 
 
 
 def test_correct_cluster_is_proven(tmp_path: Path) -> None:
-    """Every flow of the table, and the witnesses: nothing to say."""
     result = judged(tmp_path)
 
     assert result.problems == ()
@@ -28,7 +27,7 @@ def test_correct_cluster_is_proven(tmp_path: Path) -> None:
 
 
 def test_udp_that_leaves_is_found(tmp_path: Path) -> None:
-    """The detector of neighbours speaks in the overall verdict."""
+    """Problems in non-TCP traffic count in the overall verdict."""
     source = pcaps.address(TOPOLOGY, "haproxy1", "front")
     result = judged(tmp_path, {"front": [pcaps.udp(source, "192.0.2.53", 53)]})
 
@@ -37,7 +36,7 @@ def test_udp_that_leaves_is_found(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("network", NETWORKS)
 def test_missing_witness_is_found(tmp_path: Path, network: str) -> None:
-    """A detector that did not see what is there cannot say that nothing is."""
+    """A detector that missed the deliberate clear text cannot prove that there is no other."""
     frames = wire_lab.correct()
     length = len(wire_lab.witness(network))
     frames[network] = frames[network][:-length]
@@ -48,7 +47,7 @@ def test_missing_witness_is_found(tmp_path: Path, network: str) -> None:
 
 @pytest.mark.parametrize("words", [PROXY_V2 + b"rien", CANARY, data() + CANARY])
 def test_half_a_witness_is_no_witness(tmp_path: Path, words: bytes) -> None:
-    """Each of the four detectors must have seen it; a stream that lacks one is judged."""
+    """A stream is the witness only if it triggers all four detectors; otherwise it is a fault."""
     frames = wire_lab.correct() | {"pool": []}
     server = pcaps.neighbour(TOPOLOGY, "pool", 100)
     client = pcaps.address(TOPOLOGY, "machine", "pool")
@@ -60,7 +59,7 @@ def test_half_a_witness_is_no_witness(tmp_path: Path, words: bytes) -> None:
 
 
 def test_attempts_before_the_witness_listens_are_passed(tmp_path: Path) -> None:
-    """Nothing was said in them; the witness's own place is known."""
+    """These attempts carry no data, and go to the witness's own address."""
     server = pcaps.neighbour(TOPOLOGY, "pool", 100)
     knock = Talk(pcaps.address(TOPOLOGY, "machine", "pool"), server, WITNESS_PORT, 45000).refuse()
 
@@ -68,14 +67,14 @@ def test_attempts_before_the_witness_listens_are_passed(tmp_path: Path) -> None:
 
 
 def test_attempt_elsewhere_on_the_witness_port_is_found(tmp_path: Path) -> None:
-    """The port alone excuses nothing."""
+    """Using the witness's port does not exempt a connection to another address."""
     t = talk("pool", "haproxy1", "pgbouncer1", WITNESS_PORT).refuse()
 
     assert faults(tmp_path, "pool", t) == {Fault.NOT_LISTED}
 
 
 def test_network_without_capture_is_found(tmp_path: Path) -> None:
-    """Whatever travelled there was not seen, its witness neither."""
+    """A missing capture shows as a missing witness."""
     frames = wire_lab.correct()
     del frames["pool"]
 
@@ -84,7 +83,7 @@ def test_network_without_capture_is_found(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("flow", OBSERVED_FLOWS, ids=lambda flow: f"{flow.source}-{flow.port}")
 def test_flow_that_was_not_exercised_is_found(tmp_path: Path, flow: object) -> None:
-    """The scenario promises to use every row: one that it forgot is not proven."""
+    """A flow that the scenario did not use is not proven to be encrypted."""
     frames = wire_lab.correct([row for row in OBSERVED_FLOWS if row != flow])
     (problem,) = judged(tmp_path, frames=frames).problems
 
@@ -92,7 +91,7 @@ def test_flow_that_was_not_exercised_is_found(tmp_path: Path, flow: object) -> N
 
 
 def test_flow_without_a_conversation_is_found(tmp_path: Path) -> None:
-    """Every client turned away by an alert: nothing was ever said over this row."""
+    """If every client is rejected with an alert, the flow has carried no data."""
     frames = wire_lab.correct(OBSERVED_FLOWS[1:])
     t = talk("dcs", "etcd1", "etcd2", "ETCD_PEER_PORT").open().up(client_hello())
     t.down(server_hello() + finished()).up(finished() + data()).down(data(ALERT_SIZE))
@@ -104,14 +103,14 @@ def test_flow_without_a_conversation_is_found(tmp_path: Path) -> None:
 
 
 def test_flow_with_one_conversation_is_exercised(tmp_path: Path) -> None:
-    """The clients that the scenario has turned away do not count against it."""
+    """Rejected clients do not matter once one client has exchanged data."""
     t = talk("dcs", "etcd1", "etcd2", "ETCD_PEER_PORT").open().up(client_hello()).down(alert(40))
 
     assert judged(tmp_path, {"dcs": t.frames}).problems == ()
 
 
 def test_late_stream_is_told(tmp_path: Path) -> None:
-    """Its version is unknown: « TLS 1.3 » is not proven."""
+    """The handshake was not captured, so the stream is not proven to use TLS 1.3."""
     t = talk("dcs", "etcd1", "etcd2", "ETCD_PEER_PORT").up(data()).down(data())
     result = judged(tmp_path, {"dcs": t.frames})
 
@@ -123,7 +122,7 @@ def test_late_stream_is_told(tmp_path: Path) -> None:
 
 
 def test_flow_that_was_not_expected_may_be_idle(tmp_path: Path) -> None:
-    """A scenario may leave out a row, and says so."""
+    """A scenario may declare that it leaves out a flow."""
     result = judged(
         tmp_path, frames=wire_lab.correct(OBSERVED_FLOWS[1:]), expected=OBSERVED_FLOWS[1:]
     )
@@ -132,7 +131,7 @@ def test_flow_that_was_not_expected_may_be_idle(tmp_path: Path) -> None:
 
 
 def test_refusals_do_not_exercise_a_flow(tmp_path: Path) -> None:
-    """Only a TLS session does."""
+    """Only a TLS session counts as a use of the flow."""
     frames = wire_lab.correct(OBSERVED_FLOWS[1:])
     frames["dcs"] += talk("dcs", "etcd1", "etcd2", "ETCD_PEER_PORT").refuse().frames
 
@@ -140,7 +139,7 @@ def test_refusals_do_not_exercise_a_flow(tmp_path: Path) -> None:
 
 
 def test_equal_problems_are_counted(tmp_path: Path) -> None:
-    """A thousand streams with one cause are one line."""
+    """Streams with the same problem are reported on one line."""
     more = [
         f for port in (1, 2) for f in talk("dcs", "etcd1", "pg1", 22, 60000 + port).refuse().frames
     ]
@@ -152,7 +151,7 @@ def test_equal_problems_are_counted(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("port", ["ETCD_PEER_PORT", "PGBOUNCER_PORT"])
 def test_witness_on_a_port_of_the_table_is_refused(tmp_path: Path, port: str) -> None:
-    """It would hide what the cluster itself does there."""
+    """The witness would hide the cluster's own traffic on that port."""
     with pytest.raises(CitadelleError, match="prenez-en un autre"):
         analyse(TOPOLOGY, {}, {}, getattr(TOPOLOGY.settings, port.lower()))
 

@@ -28,12 +28,12 @@ CANARIES = Canaries({"le secret": SECRET, "autre": b"autre-valeur"})
     ],
 )
 def test_spelling_is_found(text: bytes) -> None:
-    """Raw, URL-encoded, and in base64 at any place of a longer text."""
+    """A canary is found raw, URL-encoded, or in base64 at any alignment."""
     assert CANARIES.labels(b"avant" + text) == {"le secret"}
 
 
 def test_basic_authentication_is_found() -> None:
-    """HTTP's own spelling of a password: base64 behind a user name of any length."""
+    """HTTP Basic encodes the password in base64, after a user name of any length."""
     for user in ("a", "ab", "abc"):
         header = base64.b64encode(f"{user}:autre-valeur".encode())
         assert CANARIES.labels(b"Authorization: Basic " + header) == {"autre"}
@@ -45,7 +45,7 @@ def test_noise_holds_nothing() -> None:
 
 
 def test_no_form_is_shorter_than_its_value() -> None:
-    """Cutting off what neighbours decide leaves enough to be sure."""
+    """The base64 forms lose their edge characters, and must stay long enough to be reliable."""
     assert min(map(len, forms(b"123456"))) >= 6
 
 
@@ -59,12 +59,12 @@ def test_no_form_is_shorter_than_its_value() -> None:
     ids=["alpn", "demarrage", "les-deux"],
 )
 def test_public_name_is_no_canary(text: bytes, found: set[str]) -> None:
-    """The protocol is named in clear (ALPN); a user's name on its own is found all the same."""
+    """ALPN sends « postgresql » in clear text, which must not match the user « postgres »."""
     assert Canaries({"compte": b"postgres"}).labels(text) == found
 
 
 def test_short_canary_is_refused() -> None:
-    """It would be found in ciphertext by chance; its label is named, its value is not."""
+    """It would match ciphertext by chance. The error gives its label but not its value."""
     with pytest.raises(CitadelleError, match="Canari trop court : compte") as caught:
         Canaries({"compte": b"abc"})
 
@@ -73,7 +73,7 @@ def test_short_canary_is_refused() -> None:
 
 @pytest.mark.parametrize("cut", range(1, len(SECRET)))
 def test_canary_is_found_across_segments(cut: int) -> None:
-    """TCP cuts where it likes."""
+    """TCP may split the data anywhere."""
     scanner = Scanner(CANARIES)
     scanner.feed(b"avant" + SECRET[:cut])
     scanner.feed(SECRET[cut:] + b"suite")
@@ -83,7 +83,7 @@ def test_canary_is_found_across_segments(cut: int) -> None:
 
 
 def test_canary_is_found_across_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nor may the search's own pieces hide it."""
+    """The scanner's own chunking must not hide a canary."""
     monkeypatch.setattr("citadelle.lab.wire.canaries.PIECE_BYTES", 16)
     scanner = Scanner(CANARIES)
     for byte in b"avant" * 9 + SECRET + b"suite":
@@ -93,7 +93,7 @@ def test_canary_is_found_across_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_canary_is_not_put_together_across_a_hole() -> None:
-    """What was not captured between two halves was not seen."""
+    """The two halves were not adjacent on the wire."""
     scanner = Scanner(CANARIES)
     scanner.feed(SECRET[:9])
     scanner.gap()
@@ -104,7 +104,7 @@ def test_canary_is_not_put_together_across_a_hole() -> None:
 
 
 def test_canary_behind_a_hole_is_found() -> None:
-    """Records cannot be followed there, words can."""
+    """After a gap, TLS records cannot be parsed but text can still be searched."""
     scanner = Scanner(CANARIES)
     scanner.gap()
     scanner.feed(SECRET)
@@ -123,7 +123,7 @@ def test_canary_behind_a_hole_is_found() -> None:
 )
 @pytest.mark.parametrize("cut", [3, 8])
 def test_proxy_header_is_found_across_segments(header: bytes, name: str, cut: int) -> None:
-    """It travels inside the tunnel only: outside, anybody could write one."""
+    """The header must travel only inside the tunnel, since anyone could forge it outside."""
     scanner = Scanner(CANARIES)
     scanner.feed(header[:cut])
     scanner.feed(header[cut:])

@@ -25,7 +25,7 @@ WHOLE = "0 packets dropped by kernel\n"
 
 
 class Process:
-    """Stands in for docker's client: runs until it is told to stop, or has ended by itself."""
+    """A fake docker client process, which runs until it is stopped or has already exited."""
 
     def __init__(self, code: int | None) -> None:
         self.code = code
@@ -35,19 +35,19 @@ class Process:
         return self.code
 
     def wait(self, _seconds: float) -> int:
-        """Return at once: whoever waits has asked to stop."""
+        """Return at once, since the caller has already stopped the process."""
         return self.code or 0
 
 
 class Taps:
-    """Captures without an engine; ``ended`` and ``said`` by network."""
+    """Fake captures; ``ended`` names one that exited early, and ``said`` sets tcpdump's output."""
 
     def __init__(self, ended: str = "", said: dict[str, str] | None = None) -> None:
         self.ended, self.said = ended, said or {}
         self.stopped: list[str] = []
 
     def open(self, _cluster: Cluster, network: str, directory: Path) -> Tap:
-        """Have everything in the files from the start."""
+        """Return a capture whose files are already complete."""
         packets, messages = directory / f"{network}.pcap", directory / f"{network}.log"
         packets.write_bytes(b"paquets" + LAST)
         messages.write_text(SAID + self.said.get(network, WHOLE), encoding="utf-8")
@@ -64,7 +64,7 @@ class Taps:
 
 @pytest.fixture
 def run(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[[Taps], dict[str, Path]]:
-    """Return what captures while nothing happens."""
+    """Return a function that captures an empty scenario."""
 
     def capture_nothing(taps: Taps) -> dict[str, Path]:
         monkeypatch.setattr(progress, "POLL_SECONDS", 0.001)
@@ -77,7 +77,6 @@ def run(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[[Taps], dic
 
 
 def test_whole_capture_is_taken(run: Callable[[Taps], dict[str, Path]]) -> None:
-    """One file per network; each capture is stopped."""
     taps = Taps()
 
     assert set(run(taps)) == set(NETWORKS)
@@ -88,7 +87,7 @@ def test_whole_capture_is_taken(run: Callable[[Taps], dict[str, Path]]) -> None:
 def test_capture_that_ended_early_is_refused(
     run: Callable[[Taps], dict[str, Path]], network: str
 ) -> None:
-    """By its bounds of time or packets, or killed: what came afterwards was not seen."""
+    """A capture that hit a limit or was killed has missed the later traffic."""
     with pytest.raises(CitadelleError, match=f"« {network} » finie avant le scénario"):
         run(Taps(ended=network))
 
@@ -102,7 +101,7 @@ def test_capture_that_ended_early_is_refused(
 def test_lost_packets_are_refused(
     run: Callable[[Taps], dict[str, Path]], network: str, said: str
 ) -> None:
-    """One that the kernel dropped may be the one in clear; silence says nothing either."""
+    """A dropped packet may be the one in clear text, so tcpdump must report zero drops."""
     with pytest.raises(CitadelleError, match=f"« {network} » incomplète"):
         run(Taps(said={network: said}))
 
@@ -110,7 +109,7 @@ def test_lost_packets_are_refused(
 def test_last_words_are_awaited(
     run: Callable[[Taps], dict[str, Path]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The kernel hands packets over late: a file without them is not complete."""
+    """The kernel delivers packets late, so a file is complete only once it has the end marker."""
     monkeypatch.setattr(capture, "STOP_SECONDS", 0.01)
     taps = Taps()
     monkeypatch.setattr(taps, "open", _without_last(taps))

@@ -60,14 +60,14 @@ def problem(frame: bytes) -> str:
     ],
 )
 def test_neighbourhood_is_listed(frame: bytes, protocol: str) -> None:
-    """Networks need it: it is counted, and it is no fault."""
+    """Networks need this local traffic, so it is counted without being a fault."""
     (row,) = seen(frame)
 
     assert (row.network, row.protocol, row.packets, row.problem) == (NETWORK, protocol, 1, "")
 
 
 def test_packets_are_counted_together() -> None:
-    """One row per protocol, not per packet."""
+    """The report has one row for each protocol."""
     (row,) = seen(pcaps.udp(A, B, 53, b"un"), pcaps.udp(A, B, 53, b"deux"))
 
     assert (row.packets, row.size) == (2, 28 + 2 + 28 + 4)
@@ -86,12 +86,12 @@ def test_packets_are_counted_together() -> None:
     ids=["dns", "udp", "icmp", "metadonnees", "autre-reseau", "ipv6"],
 )
 def test_what_leaves_is_found(frame: bytes) -> None:
-    """A name resolved outside is how data leaves a network that has no other way out."""
+    """Even a DNS query can exfiltrate data from an otherwise closed network."""
     assert problem(frame).startswith("sort du réseau")
 
 
 def test_what_comes_from_elsewhere_is_found() -> None:
-    """Nobody outside has business with a node but the clients of published TCP ports."""
+    """Outside hosts may reach a node only on its published TCP ports."""
     assert problem(pcaps.udp(OUTSIDE, A, 53)).startswith("vient d'un autre réseau")
 
 
@@ -107,17 +107,17 @@ def test_what_comes_from_elsewhere_is_found() -> None:
     ids=["quic", "gre", "vlan", "fragment", "tcp-coupe"],
 )
 def test_other_conversation_is_found(frame: bytes, reason: str) -> None:
-    """The flow table knows TCP only: two machines that talk otherwise are not in it."""
+    """The flow table lists only TCP, so any other exchange between two nodes is unexpected."""
     assert reason in problem(frame)
 
 
 def test_canary_is_found() -> None:
-    """Also in what is allowed: a name asked of a resolver may carry a secret."""
+    """Allowed traffic is searched too, since a DNS query may carry a secret."""
     assert problem(pcaps.udp(A, B, 53, b"x.valeur-secrete.test")) == "canari lisible (le secret)"
 
 
 def test_proxy_header_is_found() -> None:
-    """PROXY over UDP is as forged as over TCP."""
+    """A PROXY header can be forged over UDP as well as over TCP."""
     assert "PROXY v2" in problem(pcaps.udp(A, B, 53, PROXY_V2))
 
 
@@ -131,7 +131,7 @@ def test_proxy_header_is_found() -> None:
     ],
 )
 def test_dns_leaves_for_names_only(collector, network, server, allowed):
-    """By the network that leads out, to the servers of .env, and back."""
+    """DNS may go only by the outgoing network to DNS_SERVERS, when a name needs resolving."""
     topology = factory.topology(SYSLOG_ADDRESS=collector, DNS_SERVERS=OUTSIDE)
     asker = str(topology.subnets[network][2])
     around = NonTcpCounter(topology, network, Canaries({"le secret": b"valeur-secrete"}))

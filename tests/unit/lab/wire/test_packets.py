@@ -21,7 +21,7 @@ def read(tmp_path: Path, *frames: bytes, magic: bytes = pcaps.MICROSECONDS) -> l
     return list(packets.read(pcaps.write(tmp_path / "c.pcap", list(frames), magic)))
 
 
-def other(frame: bytes) -> NonTcpPacket:
+def decode_non_tcp(frame: bytes) -> NonTcpPacket:
     """Return a frame that is not TCP, decoded."""
     found = packets.decode(0.0, frame)
     assert isinstance(found, NonTcpPacket)
@@ -30,7 +30,7 @@ def other(frame: bytes) -> NonTcpPacket:
 
 @pytest.mark.parametrize("magic", packets.MAGICS)
 def test_segment_is_read(tmp_path: Path, magic: bytes) -> None:
-    """Addresses, ports, sequence number and payload, whatever the unit of time."""
+    """Captures with microsecond and nanosecond timestamps are both read."""
     (found,) = read(tmp_path, SEGMENT, magic=magic)
 
     assert isinstance(found, Segment)
@@ -39,7 +39,7 @@ def test_segment_is_read(tmp_path: Path, magic: bytes) -> None:
 
 
 def test_ipv6_segment_is_read() -> None:
-    """A TCP stream over IPv6 is a stream like any other: it cannot hide among neighbours."""
+    """TCP over IPv6 must not be mistaken for harmless non-TCP traffic."""
     frame = pcaps.Talk("fe80::1", "fe80::2", 443).send(True, packets.ACK, b"six").frames[0]
     found = packets.decode(0.0, frame)
 
@@ -51,7 +51,7 @@ def test_ipv6_extensions_are_passed() -> None:
     """MLD reports carry a hop-by-hop option; so could anything else."""
     body = bytes((58, 0, 0, 0, 0, 0, 0, 0)) + b"\x8f\0\0\0"
 
-    assert other(pcaps.ip("fe80::1", "ff02::16", 0, body)).protocol == "ICMPv6"
+    assert decode_non_tcp(pcaps.ip("fe80::1", "ff02::16", 0, body)).protocol == "ICMPv6"
 
 
 def test_ethernet_padding_is_no_payload() -> None:
@@ -63,7 +63,7 @@ def test_ethernet_padding_is_no_payload() -> None:
 
 
 def test_length_zero_means_to_the_end() -> None:
-    """A segment that offloads made longer than 64 KiB has no length in its IP header."""
+    """A segment that offloading made longer than 64 KiB has no length in its IP header."""
     frame = pcaps.Talk(A, B, 443).send(True, packets.ACK, bytes(65000)).frames[0]
     found = packets.decode(0.0, frame[:16] + b"\0\0" + frame[18:] + bytes(40000))
 
@@ -88,7 +88,7 @@ def test_length_zero_means_to_the_end() -> None:
 )
 def test_protocol_is_named(frame: bytes, protocol: str) -> None:
     """What is not TCP, or cannot be read as TCP, is told apart and never dropped."""
-    assert other(frame).protocol == protocol
+    assert decode_non_tcp(frame).protocol == protocol
 
 
 def header(magic: bytes = pcaps.MICROSECONDS, version: int = 2, link: int = 1) -> bytes:
@@ -120,5 +120,5 @@ def test_other_file_is_refused(tmp_path: Path, content: bytes, reason: str) -> N
 
 
 def test_capture_without_packets_is_empty(tmp_path: Path) -> None:
-    """Silence is a result: what it lacks is judged later."""
+    """An empty capture is a valid file, and the analysis reports what it lacks."""
     assert read(tmp_path) == []

@@ -13,7 +13,7 @@ USERS = {name for name, field in FIELDS.items() if field.metadata["kind"] == "us
 
 
 def test_every_secret_is_searched() -> None:
-    """Each by its variable's name, with the value that the cluster has."""
+    """Each secret is labelled with the name of its variable."""
     settings = factory.topology(APP_USER=LONG).settings
     found = prove.canary_values(settings, CANARY)
     secrets = {name: value.reveal().encode() for name, value in settings.secrets().items()}
@@ -25,7 +25,7 @@ def test_every_secret_is_searched() -> None:
 
 
 def test_a_short_user_is_left_out() -> None:
-    """It is in any ciphertext; nothing else is left out with it."""
+    """A short name would match ciphertext by chance."""
     usual = prove.canary_values(factory.topology(APP_USER=LONG).settings, CANARY)
     found = prove.canary_values(factory.topology(APP_USER=LONG[1:]).settings, CANARY)
 

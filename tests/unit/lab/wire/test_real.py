@@ -13,7 +13,7 @@ from citadelle.lab.wire import tls
 from citadelle.lab.wire.tls import RecordParser
 from citadelle.model.cluster import Cluster
 
-# As Ethernet cuts it.
+# This is the usual size of a TCP segment over Ethernet.
 SEGMENT = 1448
 
 
@@ -27,7 +27,7 @@ def walk(first: int, content: bytes, late: bool) -> RecordParser:
 
 
 def _exchange(home: Home, version: ssl.TLSVersion) -> Iterator[bytes]:
-    """Yield what a client and a server of Python's own TLS say, each as one text."""
+    """Yield all the bytes that a real TLS client sends, then all those of its server."""
     authority = ssl.create_default_context(cafile=str(home.pki / "server" / "ca.crt"))
     contexts = authority, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     stem = home.pki / "server" / "pg1"
@@ -40,19 +40,19 @@ def _exchange(home: Home, version: ssl.TLSVersion) -> Iterator[bytes]:
         contexts[0].wrap_bio(pipes[1], pipes[0], server_hostname="pg1"),
         contexts[1].wrap_bio(pipes[0], pipes[1], server_side=True),
     )
-    _shake(ends, pipes, said)
+    _handshake(ends, pipes, said)
     for index, end in enumerate(ends):
         end.write(b"SELECT 1" * 9000)
         said[index] += pipes[index].read()
     yield from said
 
 
-def _shake(
+def _handshake(
     ends: tuple[ssl.SSLObject, ssl.SSLObject],
     pipes: tuple[ssl.MemoryBIO, ssl.MemoryBIO],
     said: list[bytes],
 ) -> None:
-    """Let two ends shake hands, and note what passes."""
+    """Complete the handshake between two ends, and record the bytes that each sends."""
     done = {0: False, 1: False}
     while not all(done.values()):
         for index, end in enumerate(ends):
@@ -72,7 +72,7 @@ def _shake(
     [(ssl.TLSVersion.TLSv1_3, "TLS 1.3"), (ssl.TLSVersion.TLSv1_2, "TLS 1.2")],
 )
 def test_real_tls_is_read(ready: Cluster, version: ssl.TLSVersion, name: str, late: bool) -> None:
-    """OpenSSL's own bytes, with this project's certificates, not only ours."""
+    """OpenSSL produces these bytes, with the project's certificates."""
     up, down = _exchange(ready.home, version)
     asked, answered = walk(tls.CLIENT_HELLO, up, late), walk(tls.SERVER_HELLO, down, late)
 
@@ -84,10 +84,10 @@ def test_real_tls_is_read(ready: Cluster, version: ssl.TLSVersion, name: str, la
     assert min(asked.records, answered.records) > 5
 
 
-def _asked(home: Home, plane: str, name: str) -> tuple[RecordParser, RecordParser]:
+def _mutual_tls_request(home: Home, plane: str, name: str) -> tuple[RecordParser, RecordParser]:
     """Return both directions of a request to a server that demands a certificate of `rest`.
 
-    As with a real server, the client's words leave before it knows what its certificate is worth.
+    As with a real server, the client sends its request before its certificate is verified.
     """
     asking = ssl.create_default_context(cafile=str(home.pki / "rest" / "ca.crt"))
     asking.load_cert_chain(home.pki / plane / f"{name}.crt", home.pki / plane / f"{name}.key")
@@ -121,8 +121,8 @@ def _asked(home: Home, plane: str, name: str) -> tuple[RecordParser, RecordParse
     ids=["accepté", "renvoyé"],
 )
 def test_real_refusal_is_no_answer(ready: Cluster, plane: str, name: str, answers: bool) -> None:
-    """OpenSSL's own handshake, however many messages it takes, is not taken for words."""
-    asked, answered = _asked(ready.home, plane, name)
+    """Encrypted handshake messages and alerts must not be counted as application data."""
+    asked, answered = _mutual_tls_request(ready.home, plane, name)
 
     assert (asked.broken, answered.broken) == ("", "")
     assert asked.data_records == 1

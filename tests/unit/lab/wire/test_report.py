@@ -27,13 +27,13 @@ SCAN = talk("dcs", "etcd1", "pg1", 22).open().up(b"GET / HTTP/1.0\r\n<script>")
 
 @pytest.fixture(scope="module")
 def proven(tmp_path_factory: pytest.TempPathFactory) -> Result:
-    """A correct cluster's verdict."""
+    """Return the verdict on a correct cluster."""
     return judged(tmp_path_factory.mktemp("juste"))
 
 
 @pytest.fixture(scope="module")
 def refuted(tmp_path_factory: pytest.TempPathFactory) -> Result:
-    """The verdict on a cluster where somebody speaks clear text, and says the canary."""
+    """Return the verdict on a cluster that sends clear text, including the canary."""
     words = talk("dcs", "etcd1", "pg1", 23).open().up(CANARY)
     frames = SCAN.frames + words.frames
     return judged(tmp_path_factory.mktemp("faux"), {"dcs": frames})
@@ -56,7 +56,6 @@ def text(result: Result) -> str:
 
 
 def test_table_has_a_line_per_flow(proven: Result) -> None:
-    """Ports and what was negotiated, within 80 columns."""
     shown = text(proven)
 
     assert shown.count("✔") == len(OBSERVED_FLOWS)
@@ -65,12 +64,12 @@ def test_table_has_a_line_per_flow(proven: Result) -> None:
 
 
 def test_table_shows_what_is_in_no_flow(refuted: Result) -> None:
-    """What is not in the table is the first thing to look at."""
+    """Traffic outside the flow table is the first thing to investigate."""
     assert re.search(r"hors de la table +2 .*interdit", text(refuted))
 
 
 def test_table_shows_idle_flows(tmp_path: Path) -> None:
-    """Expected or not."""
+    """Every idle flow is listed, but only an expected one is marked as a failure."""
     frames: dict[str, list[bytes]] = {network: [] for network in NETWORKS}
     frames["dcs"] = exercise(OBSERVED_FLOWS[0])
     shown = text(judged(tmp_path, frames=frames, expected=OBSERVED_FLOWS[:2]))
@@ -85,19 +84,17 @@ def test_page_is_the_same_for_the_same_packets(proven: Result, tmp_path: Path) -
 
 
 def test_page_needs_no_network(proven: Result) -> None:
-    """It is read where there is none: nothing in it is loaded from elsewhere."""
+    """The page may be read on an offline machine."""
     assert not re.search(r"(src|href)=|url\((?!#)|@import|<script|https?://", html(proven))
 
 
 def test_page_says_the_verdict(proven: Result, refuted: Result) -> None:
-    """First of all."""
     assert "aucun octet hors de TLS" in html(proven)
     assert f"TLS 1.3 : {len(OBSERVED_FLOWS)}" in " ".join(html(proven).split())
     assert "La preuve n&#39;est pas faite" in html(refuted) or "n'est pas faite" in html(refuted)
 
 
 def test_page_names_the_faulty_stream(refuted: Result) -> None:
-    """Who, to whom, and its first bytes."""
     page = html(refuted)
 
     assert b"GET / HTTP/1.0\r\n".hex() in page
@@ -105,7 +102,6 @@ def test_page_names_the_faulty_stream(refuted: Result) -> None:
 
 
 def test_page_has_the_context(proven: Result) -> None:
-    """When, what ran, what was played, what the witness proved."""
     page = html(proven)
 
     for words in ("02/01/2026 à 03:04", "PostgreSQL 17.6", "Bascule planifiée", "12.3", "✔ vu"):
@@ -113,7 +109,7 @@ def test_page_has_the_context(proven: Result) -> None:
 
 
 def test_no_canary_is_shown(refuted: Result) -> None:
-    """Neither as it is nor in hexadecimal: a report is handed on."""
+    """Reports are shared, so a canary must not appear even in hexadecimal."""
     shown = html(refuted) + json.dumps(refuted.as_json())
 
     assert CANARY.decode() not in shown
@@ -122,14 +118,14 @@ def test_no_canary_is_shown(refuted: Result) -> None:
 
 
 def test_what_was_searched_is_told(proven: Result) -> None:
-    """By its label, found or not: an auditor sees that no secret was forgotten."""
+    """The labels let an auditor check that no secret was left out of the search."""
     assert proven.as_json()["canaries"] == ["le canari"]
     assert "Canaris cherchés (1) : le canari." in html(proven)
     assert CANARY.decode() not in html(proven) + json.dumps(proven.as_json())
 
 
 def test_each_network_has_its_picture(proven: Result) -> None:
-    """Well-formed drawings, an arrow per kind of conversation, none red."""
+    """Each drawing is well-formed, with one arrow for each flow and none in red."""
     drawings = [
         ElementTree.fromstring(found)  # noqa: S314  # our own page
         for found in re.findall(r"<svg.*?</svg>", html(proven), re.DOTALL)
@@ -141,7 +137,6 @@ def test_each_network_has_its_picture(proven: Result) -> None:
 
 
 def test_faulty_conversation_is_red(refuted: Result) -> None:
-    """And says how many."""
     (panel,) = (p for p in wire_report.panels(refuted.streams) if p.network == "dcs")
 
     assert sorted(a.label for a in panel.arrows if a.faulty) == [
@@ -151,7 +146,6 @@ def test_faulty_conversation_is_red(refuted: Result) -> None:
 
 
 def test_boxes_do_not_overlap(refuted: Result) -> None:
-    """Whatever the number of conversations; arrows touch the boxes of their ends."""
     for panel in wire_report.panels(refuted.streams):
         for x in (0, wire_report.WIDTH - wire_report.BOX_WIDTH):
             column = sorted((b for b in panel.boxes if b.x == x), key=lambda b: b.y)
@@ -161,7 +155,6 @@ def test_boxes_do_not_overlap(refuted: Result) -> None:
 
 
 def test_files_are_written(refuted: Result, tmp_path: Path) -> None:
-    """For people and for programs."""
     wire_report.write(refuted, STEPS, tmp_path / "rapports", VERSIONS)
     found = json.loads((tmp_path / "rapports" / "wire.json").read_text(encoding="utf-8"))
 
@@ -171,7 +164,7 @@ def test_files_are_written(refuted: Result, tmp_path: Path) -> None:
 
 
 def test_json_has_stable_keys(refuted: Result) -> None:
-    """What the audit reads."""
+    """Scripts read these keys from wire.json."""
     found = refuted.as_json()
     stream = found["streams"][-1]
 
@@ -203,5 +196,5 @@ def test_json_has_stable_keys(refuted: Result) -> None:
     ],
 )
 def test_sizes_are_readable(count: int, shown: str) -> None:
-    """Decimal units and comma."""
+    """Sizes use decimal units and a decimal comma."""
     assert size(count) == shown

@@ -23,7 +23,6 @@ CANCEL = bytes.fromhex("0000001004d2162e") + bytes(8)
 
 
 def test_what_was_negotiated_is_told(tmp_path: Path) -> None:
-    """Version, suite, name asked for, and how much each end said."""
     found = last(judged(tmp_path), "pool")
 
     assert (found.version, found.suite, found.sni) == ("TLS 1.3", "TLS_AES_128_GCM_SHA256", "pg1")
@@ -47,21 +46,21 @@ def test_what_was_negotiated_is_told(tmp_path: Path) -> None:
 def test_direction_that_is_not_in_the_table_is_found(
     tmp_path: Path, network: str, source: str, target: str, port: str
 ) -> None:
-    """Perfect TLS between two machines that have no business together is a fault."""
+    """Even valid TLS is a fault between two nodes that have no declared flow."""
     assert faults(tmp_path, network, talk(network, source, target, port).tls()) >= {
         Fault.NOT_LISTED
     }
 
 
 def test_connection_to_the_outside_is_found(tmp_path: Path) -> None:
-    """Whoever opens a connection to the outside takes data there."""
+    """An outgoing connection could exfiltrate data."""
     t = Talk(pcaps.address(TOPOLOGY, "haproxy1", "front"), "192.0.2.1", 443).tls()
 
     assert faults(tmp_path, "front", t) == {Fault.NOT_LISTED, Fault.LEAVES}
 
 
 def test_client_from_elsewhere_is_a_client(tmp_path: Path) -> None:
-    """Published ports keep the client's address: applications are outside by nature."""
+    """Published ports keep the client's address, which is normally outside the cluster."""
     port = TOPOLOGY.settings.pgbouncer_port
     t = Talk("192.0.2.1", pcaps.address(TOPOLOGY, "pgbouncer1", "front"), port).postgres()
 
@@ -69,7 +68,6 @@ def test_client_from_elsewhere_is_a_client(tmp_path: Path) -> None:
 
 
 def test_clear_text_after_the_handshake_is_found(tmp_path: Path) -> None:
-    """On a port of the table, behind correct TLS."""
     t = talk(*ETCD).tls().up(b"GET /v3/kv/range HTTP/1.1\r\n")
 
     assert faults(tmp_path, "dcs", t) == {Fault.CLEAR}
@@ -85,7 +83,7 @@ def test_clear_text_after_the_handshake_is_found(tmp_path: Path) -> None:
     ],
 )
 def test_clear_opening_is_named(tmp_path: Path, words: bytes, reason: str) -> None:
-    """The reader learns what it was, not only that it was no TLS."""
+    """The report names the protocol that was sent in clear text."""
     t = talk(*POSTGRES).open().up(words)
     found = last(judged(tmp_path, {"pool": t.frames}), "pool")
 
@@ -97,7 +95,7 @@ def test_clear_opening_is_named(tmp_path: Path, words: bytes, reason: str) -> No
     ("node", "port"), [("pgbouncer1", "PGBOUNCER_PORT"), ("haproxy1", "HAPROXY_RO_PORT")]
 )
 def test_application_may_cancel_in_clear(tmp_path: Path, node: str, port: str) -> None:
-    """Most drivers know no other way; a pooler's own request is above, and is a fault."""
+    """Most drivers cannot cancel over TLS. The same request from a pooler is a fault."""
     t = talk("front", "machine", node, port).open().up(CANCEL).close()
     found = last(judged(tmp_path, {"front": t.frames}), "front")
 
@@ -108,7 +106,7 @@ def test_application_may_cancel_in_clear(tmp_path: Path, node: str, port: str) -
     ("up", "down"), [(CANCEL + b"more", b""), (CANCEL, b"E"), (CANCEL[:8], b"")]
 )
 def test_nothing_else_passes_for_a_cancel_request(tmp_path: Path, up: bytes, down: bytes) -> None:
-    """Not a word more, not a word back."""
+    """The stream must hold exactly one CancelRequest, and no answer."""
     t = talk("front", "machine", "haproxy1", "HAPROXY_RW_PORT").open().up(up).down(down).close()
 
     assert faults(tmp_path, "front", t) == {Fault.CLEAR}
@@ -129,14 +127,14 @@ def test_postgres_that_declines_tls_is_found(tmp_path: Path) -> None:
     ("asked", "answered"), [(b"", b"S"), (SSL_REQUEST, b"")], ids=["non-demandé", "sans-réponse"]
 )
 def test_half_negotiation_is_found(tmp_path: Path, asked: bytes, answered: bytes) -> None:
-    """The demand and the answer go together."""
+    """An SSLRequest and its answer must both be present, or both absent."""
     t = talk(*POSTGRES).open().up(asked + HELLO[0]).down(answered + HELLO[1])
 
     assert faults(tmp_path, "pool", t) == {Fault.CLEAR}
 
 
 def test_postgres_negotiation_elsewhere_is_found(tmp_path: Path) -> None:
-    """Behind the tunnel's port nobody speaks PostgreSQL before TLS."""
+    """The tunnel's port expects TLS from the first byte."""
     t = talk("pg", "haproxy1", "pg1", "GATEWAY_PORT").open().up(SSL_REQUEST + HELLO[0])
     found = last(judged(tmp_path, {"pg": t.frames}), "pg")
 
@@ -145,7 +143,7 @@ def test_postgres_negotiation_elsewhere_is_found(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("version", [0x0303, 0x0302, 0x0301])
 def test_older_tls_is_found(tmp_path: Path, version: int) -> None:
-    """Every component does TLS 1.3: an older one is a setting that got lost."""
+    """Every component supports TLS 1.3, so an older version means that a setting was lost."""
     assert faults(tmp_path, "dcs", talk(*ETCD).tls(version, 0xC02B)) == {Fault.OLD}
 
 
@@ -167,7 +165,7 @@ def test_retried_handshake_is_accepted(tmp_path: Path) -> None:
     "text", [CANARY, base64.b64encode(b"x:" + CANARY)], ids=["clair", "base64"]
 )
 def test_canary_is_found_across_segments(tmp_path: Path, text: bytes) -> None:
-    """Even inside what looks like TLS records."""
+    """The canary is found even inside what looks like a TLS record."""
     content = pcaps.record(23, b"avant" + text + b"suite")
     t = talk(*ETCD).tls().up(content[:20]).up(content[20:])
     found = last(judged(tmp_path, {"dcs": t.frames}), "dcs")
@@ -176,7 +174,7 @@ def test_canary_is_found_across_segments(tmp_path: Path, text: bytes) -> None:
 
 
 def test_proxy_header_is_found_across_segments(tmp_path: Path) -> None:
-    """The tunnel hides it: outside, a gateway would believe anybody."""
+    """The header must travel only inside the tunnel, since anyone could forge it outside."""
     t = talk("pg", "haproxy1", "pg1", "GATEWAY_PORT").open()
     t.up(PROXY_V2[:5]).up(PROXY_V2[5:] + HELLO[0])
 
@@ -184,7 +182,7 @@ def test_proxy_header_is_found_across_segments(tmp_path: Path) -> None:
 
 
 def test_hole_is_found(tmp_path: Path) -> None:
-    """Bytes that nobody looked at prove nothing."""
+    """Bytes that were not captured could have been clear text."""
     t = talk(*ETCD).tls().up(data()).up(data())
     del t.frames[-4]
 
@@ -192,7 +190,7 @@ def test_hole_is_found(tmp_path: Path) -> None:
 
 
 def test_canary_behind_a_hole_is_found(tmp_path: Path) -> None:
-    """Words can still be searched where records cannot be followed."""
+    """After a gap, TLS records cannot be parsed but text can still be searched."""
     t = talk(*ETCD).tls().up(data()).up(pcaps.record(23, CANARY))
     del t.frames[-4]
 
@@ -200,7 +198,7 @@ def test_canary_behind_a_hole_is_found(tmp_path: Path) -> None:
 
 
 def test_stream_opened_before_is_found(tmp_path: Path) -> None:
-    """That all of it is TLS is known; its version is not, and « TLS 1.3 everywhere » is said."""
+    """The handshake was not captured, so the stream is not proven to use TLS 1.3."""
     t = talk(*ETCD).up(data()).down(data()).up(data())
     found = last(judged(tmp_path, {"dcs": t.frames}), "dcs")
 
@@ -210,19 +208,19 @@ def test_stream_opened_before_is_found(tmp_path: Path) -> None:
 
 
 def test_silent_stream_opened_before_is_found(tmp_path: Path) -> None:
-    """Nothing was said in it meanwhile: what was said before was not seen."""
+    """The stream is idle during the capture, but its earlier traffic is unknown."""
     assert faults(tmp_path, "dcs", talk(*ETCD).send(True, ACK).send(False, ACK)) == {Fault.LATE}
 
 
 def test_clear_stream_opened_before_is_found(tmp_path: Path) -> None:
-    """Not having seen it begin excuses nothing."""
+    """Clear text is reported even if the start of the stream was not captured."""
     assert faults(tmp_path, "dcs", talk(*ETCD).up(b"GET / HTTP/1.1\r\n" * 9)) == {
         Fault.CLEAR,
         Fault.LATE,
     }
 
 
-# What an end says of itself and to be believed, under keys; and the alert that turns it away.
+# These are a peer's encrypted certificate and proof, and the encrypted alert that rejects it.
 IDENTITY = data(617) + data(97) + finished()
 REJECTION = data(ALERT_SIZE)
 GREETING = HELLO[1] + data(23) + IDENTITY
@@ -239,7 +237,7 @@ TALKS = {
 
 @pytest.mark.parametrize(("up", "down", "talked"), TALKS.values(), ids=TALKS)
 def test_who_talked(tmp_path: Path, up: bytes, down: bytes, talked: bool) -> None:
-    """A handshake is no conversation, nor are an alert and its refusal; neither is a fault."""
+    """Only application data in both directions counts as a conversation."""
     t = talk(*ETCD).open().up(HELLO[0]).down(GREETING).up(up).down(down).close()
     found = last(judged(tmp_path, {"dcs": t.frames}), "dcs")
 
@@ -248,7 +246,7 @@ def test_who_talked(tmp_path: Path, up: bytes, down: bytes, talked: bool) -> Non
 
 @pytest.mark.parametrize("words", [(b"", alert(40)), (alert(42), b"")], ids=["serveur", "client"])
 def test_alert_ends_a_talk(tmp_path: Path, words: tuple[bytes, bytes]) -> None:
-    """In clear, before there are keys: whatever was said around it."""
+    """A stream with a clear-text alert is not a conversation, whatever data follows."""
     t = talk(*ETCD).open().up(HELLO[0] + words[0]).down(HELLO[1] + words[1])
     found = last(judged(tmp_path, {"dcs": t.up(data()).down(data()).frames}), "dcs")
 
@@ -271,7 +269,7 @@ def _unfinished() -> Talk:
     ids=["muet", "négociation", "refusé", "sans-réponse", "alerte"],
 )
 def test_connection_without_session_is_listed(tmp_path: Path, t: Talk, kind: Kind) -> None:
-    """No session, no fault: a refusal is what some of the scenario is about."""
+    """These connections are not faults, since the scenario provokes some refusals."""
     network = "pool" if t.port == TOPOLOGY.settings.haproxy_rw_port else "dcs"
     found = last(judged(tmp_path, {network: t.frames}), network)
 
@@ -279,19 +277,19 @@ def test_connection_without_session_is_listed(tmp_path: Path, t: Talk, kind: Kin
 
 
 def test_alerts_are_told(tmp_path: Path) -> None:
-    """By their names in the RFC."""
+    """Alerts are reported by their names in the RFC."""
     found = last(judged(tmp_path, {"dcs": _unfinished().frames}), "dcs")
 
     assert found.alerts == ("protocol_version",)
 
 
 def test_refused_attempt_must_be_in_the_table(tmp_path: Path) -> None:
-    """Somebody knocks where he has no business: the scan is a fault even if it fails."""
+    """A port scan is a fault even if the connection is refused."""
     assert faults(tmp_path, "dcs", talk("dcs", "etcd1", "pg1", 22).refuse()) == {Fault.NOT_LISTED}
 
 
 def test_values_are_never_shown(tmp_path: Path) -> None:
-    """The report goes to people who may not know the secrets; first bytes may be a part of one."""
+    """A stream's first bytes may be part of a secret, which the report's readers must not see."""
     t = talk(*ETCD).open().up(CANARY)
     found = judged(tmp_path, {"dcs": t.frames})
 

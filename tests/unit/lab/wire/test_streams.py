@@ -16,28 +16,28 @@ PORT = 443
 
 
 @dataclass
-class Heard:
-    """Keeps what it is fed, a hole as one ``|``."""
+class Collector:
+    """A consumer that stores its input, with ``|`` for each gap."""
 
     data: bytes = b""
     finished: bool = field(default=False)
 
     def feed(self, data: bytes) -> None:
-        """Keep."""
+        """Store the data."""
         self.data += data
 
     def gap(self) -> None:
-        """Mark."""
+        """Store the marker of a gap."""
         self.data += b"|"
 
     def finish(self) -> None:
-        """Take note."""
+        """Record the end of the stream."""
         self.finished = True
 
 
-def follow(frames: list[bytes]) -> list[Stream[Heard]]:
+def reassemble(frames: list[bytes]) -> list[Stream[Collector]]:
     """Return the streams of these frames."""
-    found = Streams(lambda _ends, _late: (Heard(), Heard()), frozenset({PORT}))
+    found = Streams(lambda _ends, _late: (Collector(), Collector()), frozenset({PORT}))
     for frame in frames:
         segment = packets.decode(0.0, frame)
         assert isinstance(segment, Segment)
@@ -50,15 +50,15 @@ def talk(up_seq: int = 1000, down_seq: int = 9000) -> Talk:
     return Talk(A, B, PORT, up_seq=up_seq, down_seq=down_seq)
 
 
-def one(frames: list[bytes]) -> Stream[Heard]:
+def only_stream(frames: list[bytes]) -> Stream[Collector]:
     """Return the only stream of these frames."""
-    (stream,) = follow(frames)
+    (stream,) = reassemble(frames)
     return stream
 
 
 def test_both_directions_are_read() -> None:
-    """The client is who sent the first SYN."""
-    stream = one(talk().open().up(b"question").down(b"answer").close().frames)
+    """The client is the end that sent the first SYN."""
+    stream = only_stream(talk().open().up(b"question").down(b"answer").close().frames)
 
     assert (stream.up.content.data, stream.down.content.data) == (b"question", b"answer")
     assert stream.ends.client_port == EPHEMERAL
@@ -66,8 +66,7 @@ def test_both_directions_are_read() -> None:
 
 
 def test_totals_and_first_bytes_are_kept() -> None:
-    """For the report: how much, and how it began."""
-    stream = one(talk().open().up(b"0123456789").up(b"abcdefghij").frames)
+    stream = only_stream(talk().open().up(b"0123456789").up(b"abcdefghij").frames)
 
     assert (stream.up.total, stream.up.first) == (20, b"0123456789abcdef")
 
@@ -80,50 +79,50 @@ def test_retransmission_is_heard_once() -> None:
     t.up_seq -= 3
     t.send(True, ACK, b"defghi").send(False, ACK)
 
-    assert one(t.frames).up.content.data == b"abcdefghi"
+    assert only_stream(t.frames).up.content.data == b"abcdefghi"
 
 
 def test_reordered_segments_are_sorted() -> None:
     """The bridge of a machine with several cores may show them out of order."""
     t = talk().open().send(True, ACK, b"un").send(True, ACK, b"deux").send(True, ACK, b"trois")
     a, b, c = t.frames[3:]
-    stream = one([*t.frames[:3], c, b, a])
+    stream = only_stream([*t.frames[:3], c, b, a])
 
     assert (stream.up.content.data, stream.up.gaps) == (b"undeuxtrois", 0)
 
 
 def test_sequence_numbers_wrap() -> None:
-    """After 2^32 comes 0: also in the middle of a segment, also out of order."""
+    """The wrap at 2^32 falls inside a segment, and the segments arrive out of order."""
     t = talk(up_seq=streams.WRAP - 4).open()
     t.send(True, ACK, b"abcdef").send(True, ACK, b"ghi")
 
-    assert one([*t.frames[:3], t.frames[4], t.frames[3]]).up.content.data == b"abcdefghi"
+    assert only_stream([*t.frames[:3], t.frames[4], t.frames[3]]).up.content.data == b"abcdefghi"
 
 
 def test_hole_is_marked() -> None:
-    """Bytes that were not captured were not looked at: the report must say so."""
+    """Bytes that were not captured could have been clear text."""
     t = talk().open().send(True, ACK, b"un").send(True, ACK, b"deux").send(True, ACK, b"trois")
-    stream = one([*t.frames[:4], t.frames[5]])
+    stream = only_stream([*t.frames[:4], t.frames[5]])
 
     assert stream.up.content.data == b"un|trois"
     assert (stream.up.gaps, stream.up.lost, stream.up.total) == (1, 4, 7)
 
 
 def test_lost_end_is_marked() -> None:
-    """What the other end acknowledged was sent, even if nothing follows it."""
+    """The peer's acknowledgement reveals the missing bytes, even if no data follows them."""
     t = talk().open().up(b"un").up(b"perdu").close()
     del t.frames[5]
-    stream = one(t.frames)
+    stream = only_stream(t.frames)
 
     assert (stream.up.content.data, stream.up.lost) == (b"un|", 5)
 
 
 def test_lost_end_before_a_fin_is_marked() -> None:
-    """A FIN has a sequence number: it tells what came before it."""
+    """The sequence number of the FIN reveals the missing bytes."""
     t = talk().open().send(True, ACK, b"perdu").send(True, packets.FIN | ACK)
     del t.frames[3]
 
-    assert one(t.frames).up.lost == 5
+    assert only_stream(t.frames).up.lost == 5
 
 
 def test_lost_first_answer_is_marked() -> None:
@@ -131,24 +130,26 @@ def test_lost_first_answer_is_marked() -> None:
     t = talk().open().up(b"question").down(b"un").down(b"deux")
     kept = [frame for i, frame in enumerate(t.frames) if i not in (1, 5)]
 
-    assert one(kept).down.content.data == b"|deux"
+    assert only_stream(kept).down.content.data == b"|deux"
 
 
 def test_closed_connection_lacks_nothing() -> None:
-    """A FIN is acknowledged like a byte, but is none."""
-    stream = one(talk().open().up(b"x").down(b"y").close().frames)
+    """A FIN takes a sequence number, which must not count as a missing byte."""
+    stream = only_stream(talk().open().up(b"x").down(b"y").close().frames)
 
     assert (stream.up.gaps, stream.down.gaps) == (0, 0)
     assert stream.up.content.finished
 
 
 def test_too_much_waiting_is_a_hole(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Memory is bounded: what no receive window could hold is not waited for."""
+    """The buffer of out-of-order segments is bounded, to keep memory flat."""
     monkeypatch.setattr(streams, "WAITING_BYTES", 8)
     t = talk().open().send(True, ACK, b"perdu")
     for _ in range(5):
         t.send(True, ACK, b"suit")
-    found: Streams[Heard] = Streams(lambda _ends, _late: (Heard(), Heard()), frozenset({PORT}))
+    found: Streams[Collector] = Streams(
+        lambda _ends, _late: (Collector(), Collector()), frozenset({PORT})
+    )
     for frame in [*t.frames[:3], *t.frames[4:]]:
         segment = packets.decode(0.0, frame)
         assert isinstance(segment, Segment)
@@ -158,10 +159,10 @@ def test_too_much_waiting_is_a_hole(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_used_again_tuple_is_another_stream() -> None:
-    """Ports are used again: what the first stream negotiated says nothing about the second."""
+    """Ports are reused, and the first stream's handshake says nothing about the second."""
     first = talk().open().up(b"un").close()
     second = talk(up_seq=700000, down_seq=80).open().up(b"deux")
-    found = follow(first.frames + second.frames)
+    found = reassemble(first.frames + second.frames)
 
     assert [stream.up.content.data for stream in found] == [b"un", b"deux"]
 
@@ -170,7 +171,7 @@ def test_used_again_by_the_other_end() -> None:
     """The next connection may go the other way."""
     first = talk().open().up(b"un").close()
     second = Talk(B, A, EPHEMERAL, client_port=PORT, up_seq=5).open().up(b"deux")
-    found = follow(first.frames + second.frames)
+    found = reassemble(first.frames + second.frames)
 
     assert [(s.ends.client_port, s.up.content.data) for s in found] == [
         (EPHEMERAL, b"un"),
@@ -182,30 +183,30 @@ def test_repeated_syn_is_the_same_stream() -> None:
     """A lost SYN is sent again with the same number."""
     t = talk().open().up(b"un")
 
-    assert one([t.frames[0], *t.frames]).up.content.data == b"un"
+    assert only_stream([t.frames[0], *t.frames]).up.content.data == b"un"
 
 
 def test_syn_seen_only_in_its_answer_opens_a_stream() -> None:
     """The first packet of a capture may be a SYN-ACK: nothing of the payload is missing."""
-    stream = one(talk().open().up(b"un").frames[1:])
+    stream = only_stream(talk().open().up(b"un").frames[1:])
 
     assert (stream.opened_before, stream.ends.client_port) == (False, EPHEMERAL)
 
 
 @pytest.mark.parametrize("first", ["client", "server"])
 def test_stream_opened_before_is_marked(first: str) -> None:
-    """Who is the client follows from the known port, whoever speaks first."""
+    """The known port identifies the server, whichever end sends first."""
     t = talk()
     t = t.up(b"question") if first == "client" else t.down(b"answer")
-    stream = one(t.frames)
+    stream = only_stream(t.frames)
 
     assert stream.opened_before
     assert (stream.ends.client_port, stream.up.gaps, stream.down.gaps) == (EPHEMERAL, 0, 0)
 
 
 def test_lower_port_serves_when_none_is_known() -> None:
-    """An unknown service of a stream opened before: ephemeral ports are high."""
-    stream = one(Talk(A, B, 9).up(b"x").frames)
+    """Ephemeral ports are high, so the lower port is taken for the server's."""
+    stream = only_stream(Talk(A, B, 9).up(b"x").frames)
 
     assert stream.ends.server_port == 9
 
@@ -216,21 +217,24 @@ def test_keepalive_of_a_stream_opened_before_is_no_hole() -> None:
     t.up_seq -= 1
     t.send(True, ACK)
     t.up_seq += 1
-    stream = one(t.up(b"un").frames)
+    stream = only_stream(t.up(b"un").frames)
 
     assert (stream.up.content.data, stream.up.gaps) == (b"un", 0)
 
 
 def test_refusal_is_told_from_silence() -> None:
     """RST answers a SYN when nobody listens; a firewall does not answer at all."""
-    refused, silent = one(talk().refuse().frames), one(talk().send(True, SYN).frames)
+    refused, silent = (
+        only_stream(talk().refuse().frames),
+        only_stream(talk().send(True, SYN).frames),
+    )
 
     assert (refused.answered, refused.reset) == (False, True)
     assert (silent.answered, silent.reset) == (False, False)
 
 
 def test_reset_after_the_answer_is_no_refusal() -> None:
-    """HAProxy's checks end with RST: they were connections all the same."""
-    stream = one(talk().open().send(True, RST).frames)
+    """HAProxy's health checks connect successfully, then close with RST."""
+    stream = only_stream(talk().open().send(True, RST).frames)
 
     assert (stream.answered, stream.reset) == (True, True)

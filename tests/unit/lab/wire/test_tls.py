@@ -9,7 +9,7 @@ from citadelle.lab.wire import tls
 from citadelle.lab.wire.tls import RecordParser
 from tests.unit.pcaps import alert, client_hello, data, record, server_hello
 
-# One segment, cuts inside headers and messages, and byte by byte.
+# The data is fed whole, in pieces that split headers and messages, and byte by byte.
 CUTS = (10**6, 7, 1)
 HTTP = b"GET / HTTP/1.1\r\nHost: etcd1\r\n\r\n"
 
@@ -25,20 +25,19 @@ def walk(parser: RecordParser, content: bytes, cut: int = 10**6) -> RecordParser
 def client(
     content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
 ) -> RecordParser:
-    """Walk what a client sends."""
+    """Parse the bytes that a client sends."""
     return walk(RecordParser(tls.CLIENT_HELLO, preamble, late), content, cut)
 
 
 def server(
     content: bytes, cut: int = 10**6, preamble: bytes = b"", late: bool = False
 ) -> RecordParser:
-    """Walk what a server sends."""
+    """Parse the bytes that a server sends."""
     return walk(RecordParser(tls.SERVER_HELLO, preamble, late), content, cut)
 
 
 @pytest.mark.parametrize("cut", CUTS)
 def test_client_hello_is_read(cut: int) -> None:
-    """The name asked for, the versions and suites offered."""
     found = client(client_hello("etcd1") + data() + data(), cut)
 
     assert found.client == tls.ClientHello("etcd1", (0x0304, 0x0303), (0x1301, 0xC02B))
@@ -48,7 +47,7 @@ def test_client_hello_is_read(cut: int) -> None:
 @pytest.mark.parametrize("cut", CUTS)
 @pytest.mark.parametrize("version", [tls.TLS_1_3, 0x0303, 0x0302, 0x0301])
 def test_negotiated_version_is_read(version: int, cut: int) -> None:
-    """In TLS 1.3 an extension says it, the field of old says 1.2."""
+    """TLS 1.3 gives its version in an extension, while the legacy field says 1.2."""
     found = server(server_hello(version, 0xC02B) + data(), cut)
 
     assert found.server == tls.ServerHello(version, 0xC02B, retry=False)
@@ -66,7 +65,7 @@ def test_retry_is_not_the_answer() -> None:
 
 
 def test_second_client_hello_is_passed() -> None:
-    """A client whose first offer was sent back offers again: the name is that of the first."""
+    """A client sends a second hello after a HelloRetryRequest; the first one's name is kept."""
     found = client(client_hello("a.test") + client_hello("b.test") + data())
 
     assert found.client is not None
@@ -74,7 +73,7 @@ def test_second_client_hello_is_passed() -> None:
 
 
 def test_hello_may_take_two_records() -> None:
-    """A long one does, with post-quantum key shares."""
+    """Post-quantum key shares make a ClientHello long."""
     whole = client_hello()[5:]
     found = client(record(22, whole[:20]) + record(22, whole[20:]) + data())
 
@@ -83,14 +82,14 @@ def test_hello_may_take_two_records() -> None:
 
 
 def test_alert_in_clear_is_named() -> None:
-    """A server that refuses before there are keys says why, readably."""
+    """An alert that is sent before the keys exist is readable."""
     found = server(alert(70))
 
     assert (found.alerts, found.broken) == (["protocol_version"], "")
 
 
 def test_encrypted_alert_is_not_read() -> None:
-    """In TLS 1.2 it is longer than two bytes, and means nothing to a listener."""
+    """An encrypted TLS 1.2 alert is longer than two bytes, and cannot be decoded."""
     assert server(server_hello(0x0303) + record(21, bytes(26))).alerts == []
 
 
@@ -138,7 +137,7 @@ def test_clear_text_after_the_handshake_is_found(cut: int) -> None:
     ],
 )
 def test_what_is_no_tls_is_found(content: bytes) -> None:
-    """One byte that is in no record is enough."""
+    """A single byte outside a valid record is a fault."""
     assert client(content).broken
 
 
@@ -150,7 +149,7 @@ def test_clear_handshake_after_the_keys_is_found() -> None:
 
 
 def test_longest_record_is_accepted() -> None:
-    """2^14 + 256 bytes (RFC 8446, 5.2), and one more is refused."""
+    """The limit is 2^14 + 256 bytes (RFC 8446, 5.2)."""
     assert client(client_hello() + data(tls.LONGEST)).broken == ""
     assert client(client_hello() + data(tls.LONGEST + 1)).broken
 
@@ -166,7 +165,7 @@ def test_cut_record_is_counted(missing: int, cut: int) -> None:
 
 @pytest.mark.parametrize("cut", CUTS)
 def test_postgres_negotiation_is_passed(cut: int) -> None:
-    """Eight bytes from the client, one from the server, then TLS."""
+    """The client sends eight bytes and the server one before TLS starts."""
     up = client(SSL_REQUEST + client_hello() + data(), cut, SSL_REQUEST)
     down = server(b"S" + server_hello() + data(), cut, SSL_ACCEPTED)
 
@@ -174,7 +173,7 @@ def test_postgres_negotiation_is_passed(cut: int) -> None:
 
 
 def test_direct_tls_needs_no_negotiation() -> None:
-    """sslnegotiation=direct (PostgreSQL 17): TLS from the first byte."""
+    """With sslnegotiation=direct (PostgreSQL 17), TLS starts at the first byte."""
     found = client(client_hello(), preamble=SSL_REQUEST)
 
     assert (found.negotiated, found.broken) == (False, "")
@@ -192,12 +191,12 @@ def test_direct_tls_needs_no_negotiation() -> None:
     ids=["deux-fois", "demarrage", "coupee", "gssenc", "annulation"],
 )
 def test_other_negotiation_is_found(content: bytes) -> None:
-    """Only the demand for TLS may be in clear, once and whole."""
+    """The only clear text allowed is one complete SSLRequest."""
     assert client(content, preamble=SSL_REQUEST).broken
 
 
 def test_negotiation_elsewhere_is_found() -> None:
-    """Behind other ports nobody speaks PostgreSQL."""
+    """An SSLRequest is allowed only on a PostgreSQL port."""
     assert client(SSL_REQUEST + client_hello()).broken
 
 
@@ -208,7 +207,7 @@ def test_other_answer_is_found(answer: bytes) -> None:
 
 
 def test_late_stream_is_synchronised() -> None:
-    """The capture began inside a record: the next ones follow one another to the end."""
+    """The capture starts inside a record, so the parser must find the next one."""
     content = data(16000)[9000:] + data(500) * 100
     found = client(content, cut=1400, late=True)
 
@@ -216,7 +215,7 @@ def test_late_stream_is_synchronised() -> None:
 
 
 def test_late_stream_may_begin_with_a_record() -> None:
-    """As almost always: a record is mostly one segment."""
+    """This is the usual case, since most records fit in one segment."""
     found = client(data(), late=True)
 
     assert (found.skipped, found.broken) == (0, "")
@@ -228,17 +227,16 @@ def test_late_clear_text_is_found() -> None:
 
 
 def test_short_late_clear_text_is_found() -> None:
-    """Even if all of it is shorter than a record."""
     assert client(HTTP, late=True).broken
 
 
 def test_late_clear_text_that_ends_like_a_record_is_found() -> None:
-    """One header at the very end is no chain of records."""
+    """A single header at the end is not enough to synchronise the parser."""
     assert client(HTTP + data(500)[:50], late=True).broken
 
 
 def test_late_clear_text_behind_records_is_found() -> None:
-    """Being synchronised is not the end of it."""
+    """The parser keeps checking after it has synchronised."""
     assert client(data(500) * 100 + HTTP, cut=1400, late=True).broken
 
 
@@ -251,7 +249,7 @@ def test_late_stream_shows_its_handshake_if_captured() -> None:
 
 
 def test_nothing_is_read_behind_a_hole() -> None:
-    """Records cannot be followed there; the stream says that bytes are missing."""
+    """Records cannot be parsed after a gap, which the stream itself reports."""
     parser = RecordParser(tls.CLIENT_HELLO)
     parser.feed(client_hello() + data())
     parser.gap()

@@ -24,8 +24,8 @@ NO_MODULE = "/dev/stdin:9:5-20: Error: Could not process rule: No such file or d
 NO_NFTABLES = "netlink: Error: cache initialization failed: Invalid argument"
 
 
-def tried(monkeypatch, error="", *, pod=False, facts=("nft",)):
-    """Return the result of a trial in which nft fails so, and the calls to the Docker client."""
+def run_trial(monkeypatch, error="", *, pod=False, facts=("nft",)):
+    """Return the result of a trial in which nft fails with ``error``, and the docker calls."""
     calls = []
 
     def docker(*argv, stdin=None, **_):
@@ -44,7 +44,7 @@ def tried(monkeypatch, error="", *, pod=False, facts=("nft",)):
 
 def test_filters_are_loaded_as_in_a_pod(monkeypatch):
     """A bind mount would remove the SELinux label, and the host's network would get the rules."""
-    result, calls = tried(monkeypatch, pod=True, facts=())
+    result, calls = run_trial(monkeypatch, pod=True, facts=())
 
     assert result == ([], [])
     assert len(calls) >= len([*TOPOLOGY.etcd, *TOPOLOGY.pg, *TOPOLOGY.pgbouncer])
@@ -66,7 +66,7 @@ def test_filters_are_loaded_as_in_a_pod(monkeypatch):
 )
 def test_failure(monkeypatch, error, facts, problem, warning):
     """What could not be tried is a warning, and the temporary image is removed in every case."""
-    (problems, warnings), calls = tried(monkeypatch, error, facts=facts)
+    (problems, warnings), calls = run_trial(monkeypatch, error, facts=facts)
 
     assert [problem in one for one in problems] == [True] * bool(problem)
     assert [warning in one for one in warnings] == [True] * bool(warning)

@@ -38,7 +38,7 @@ firewall-cmd --reload
 
 
 def test_sheet() -> None:
-    """One row for each rule that a firewall needs."""
+    """The sheet has one row for each rule that a firewall needs."""
     assert firewall_rules.as_csv(FOUND).splitlines()[1:] == [
         "srv1;192.0.2.11;2379;srv2 (192.0.2.12);etcd1;mTLS",
         "srv1;192.0.2.11;2379;srv3 (192.0.2.13);etcd1;mTLS",
@@ -48,10 +48,9 @@ def test_sheet() -> None:
 
 
 def test_nftables() -> None:
-    """Closed but to the others; what applications use stays open."""
+    """Internal ports admit only the listed machines, and application ports stay open."""
     assert firewall_rules.nftables(FOUND) == NFTABLES
 
 
 def test_firewalld() -> None:
-    """The same."""
     assert firewall_rules.firewalld(FOUND) == FIREWALLD

@@ -26,7 +26,7 @@ from tests.unit import factory
     ],
 )
 def test_modules(facts, said):
-    """Refused only where one could not be loaded."""
+    """A machine is refused only if a required module cannot be loaded."""
     assert [said in one for one in survey.hardening_blockers(facts)] == [True] * bool(said)
 
 
@@ -41,7 +41,7 @@ def test_modules(facts, said):
     ],
 )
 def test_encrypted_device(tmp_path, devices, encrypted):
-    """All that it lies on, in a tree laid out as sysfs."""
+    """A disk counts as encrypted only if every branch below it in sysfs is encrypted."""
     number = tmp_path.stat().st_dev
     for place, uuid in devices.items():
         folder = tmp_path / f"dev/block/{os.major(number)}:{os.minor(number)}" / place / "dm"
@@ -78,7 +78,7 @@ def test_digest_is_that_of_earlier_releases():
     ],
 )
 def test_machine_that_cannot_be_drained(removed, said):
-    """What would go with it is named."""
+    """The refusal names the service that the cluster would lose."""
     topology = Topology(factory.CLUSTER.settings, inventory.parse(SEVERAL.replace(removed, "")))
 
     assert [*maintenance_plan.refusals(topology, "srv1")] == said

@@ -27,8 +27,8 @@ TOPOLOGY = factory.topology()
 
 
 @pytest.fixture
-def place(ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
-    """The home of a cluster that was brought up, and has data; nothing runs."""
+def stopped_home(ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
+    """Return the home of a stopped cluster that has data."""
     home = Home(shutil.copytree(ready.home.path, tmp_path / "home"))
     monkeypatch.setattr("citadelle.deploy.images.tag", lambda *_, **__: "etiquette")
     compose.write(factory.cluster(home))
@@ -52,58 +52,60 @@ def refused(home: Home, **changes: str) -> str:
 
 
 @pytest.mark.parametrize("name", FROZEN)
-def test_name_that_the_data_bear(place: Home, name: str) -> None:
-    """Patroni would connect as a role that does not exist, the application find no table."""
+def test_name_that_the_data_bear(stopped_home: Home, name: str) -> None:
+    """After a rename, Patroni would use a missing role, or the application find no table."""
     assert f"{name} = autre : les données ont été créées avec « " in refused(
-        place, **{name: "autre"}
+        stopped_home, **{name: "autre"}
     )
 
 
-def test_same_names(place: Home) -> None:
-    """And what is not the data's may change."""
-    assert refused(place, MONITORING_USER="regards") == ""
+def test_same_names(stopped_home: Home) -> None:
+    """A name that the data do not depend on may change."""
+    assert refused(stopped_home, MONITORING_USER="regards") == ""
 
 
 @pytest.mark.parametrize("name", IRREPLACEABLE)
-def test_env_made_anew(place: Home, name: str) -> None:
-    """Its secret opens nothing that is there: said before anybody receives another wrong one."""
-    found = refused(place, **{name: "autre.mot.de.passe.de.ce.cluster"})
+def test_env_made_anew(stopped_home: Home, name: str) -> None:
+    """A regenerated secret would not open the existing data, so it is refused before delivery."""
+    found = refused(stopped_home, **{name: "autre.mot.de.passe.de.ce.cluster"})
 
     assert found.startswith(f"{name} a changé")
 
 
-def test_new_name_without_data(place: Home, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After `destroy`, everything may be another."""
+def test_new_name_without_data(stopped_home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After `destroy`, any name may change."""
     monkeypatch.setattr(engine, "names", lambda *_, **_k: [])
 
-    assert refused(place, APP_DATABASE="autre") == ""
+    assert refused(stopped_home, APP_DATABASE="autre") == ""
 
 
-def test_name_never_noted(place: Home) -> None:
-    """The cluster was brought up by a version that did not remember it."""
-    kept = [line for line in place.compose_env.read_text().splitlines() if "USER" not in line]
-    place.compose_env.write_text("\n".join(kept))
+def test_name_never_noted(stopped_home: Home) -> None:
+    """An earlier version started the cluster without recording the name."""
+    kept = [
+        line for line in stopped_home.compose_env.read_text().splitlines() if "USER" not in line
+    ]
+    stopped_home.compose_env.write_text("\n".join(kept))
 
-    assert refused(place, APP_USER="autre") == ""
+    assert refused(stopped_home, APP_USER="autre") == ""
 
 
 def test_stray_node_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Compose would remove the containers of a node whose line is gone, the primary's too."""
+    """Compose would remove the containers of an undeclared node, even the primary's."""
     found = ["citadelle-pg4-net", "citadelle-pg4", "citadelle-pg1", "citadelle-bench"]
     monkeypatch.setattr(engine, "names", lambda *_, **_k: found)
     with pytest.raises(CitadelleError, match=r"^pg4 : .*invoke node\.remove pg4"):
         preflight.refuse_undeclared_nodes(factory.CLUSTER)
 
 
-def having(monkeypatch: pytest.MonkeyPatch, *nodes: str) -> None:
-    """Let these nodes have data, and no container."""
+def give_data_to(monkeypatch: pytest.MonkeyPatch, *nodes: str) -> None:
+    """Give these nodes a data volume and no container."""
     found = {"volume": [f"citadelle_data-{node}" for node in nodes]}
     monkeypatch.setattr(engine, "names", lambda kind, **_: found.get(kind, []))
 
 
 def test_stopped_member_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The others would still count it: of five, three would be left without a margin."""
-    having(monkeypatch, "etcd1", "etcd2", "etcd3", "etcd4")
+    """The other members would still count it in the quorum, and tolerate fewer failures."""
+    give_data_to(monkeypatch, "etcd1", "etcd2", "etcd3", "etcd4")
     with pytest.raises(CitadelleError, match=r"^etcd4 : .*Remettez-la"):
         preflight.refuse_undeclared_nodes(factory.CLUSTER)
 
@@ -120,8 +122,8 @@ def test_stopped_member_is_not_forgotten(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_member_joins_only_those_that_serve(
     monkeypatch: pytest.MonkeyPatch, known: dict[str, list[str]], new: str
 ) -> None:
-    """Started beside the others' data, it would never be let in; all new, they make a cluster."""
-    having(monkeypatch, *known)
+    """Stopped members that have data cannot admit a new one; empty members form a new cluster."""
+    give_data_to(monkeypatch, *known)
     monkeypatch.setattr(volume_files, "content", lambda _cluster, node, *_: known[node])
     refused = pytest.raises(CitadelleError, match=f"^{new} : un membre") if new else nullcontext()
     with refused:
@@ -129,29 +131,31 @@ def test_member_joins_only_those_that_serve(
 
 
 @pytest.fixture
-def taken() -> Iterator[int]:
-    """A port that something else listens on."""
+def busy_port() -> Iterator[int]:
+    """Yield a port that is already in use."""
     with socket.create_server(("127.0.0.1", 0)) as other:
         yield int(other.getsockname()[1])
 
 
-def test_busy_port(place: Home, taken: int) -> None:
-    """Who holds it is said."""
-    found = refused(place, PGBOUNCER_PUBLISHED_PORTS=f"{taken},19014")
+def test_busy_port(stopped_home: Home, busy_port: int) -> None:
+    """The error names the program that holds the port."""
+    found = refused(stopped_home, PGBOUNCER_PUBLISHED_PORTS=f"{busy_port},19014")
 
-    assert f"127.0.0.1:{taken} (pooled, pgbouncer1) est déjà pris par " in found
+    assert f"127.0.0.1:{busy_port} (pooled, pgbouncer1) est déjà pris par " in found
 
 
-def test_address_of_another_machine(place: Home) -> None:
-    """No port is busy: the address is wrong (TEST-NET-1, RFC 5737)."""
-    found = refused(place, BIND_ADDRESS="192.0.2.1")
+def test_address_of_another_machine(stopped_home: Home) -> None:
+    """The error blames the address (TEST-NET-1, RFC 5737) rather than a busy port."""
+    found = refused(stopped_home, BIND_ADDRESS="192.0.2.1")
 
     assert "BIND_ADDRESS = 192.0.2.1 n'est pas une adresse de cette machine" in found
     assert "déjà pris" not in found
 
 
-def test_port_that_this_account_may_not_bind(place: Home, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The engine binds it, not the operator."""
+def test_port_that_this_account_may_not_bind(
+    stopped_home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The engine binds the port, so the operator's own rights do not matter."""
     monkeypatch.setattr(preflight, "_unusable", lambda *_: errno.EACCES)
 
-    assert refused(place, HAPROXY_RW_PUBLISHED_PORTS="443,19011") == ""
+    assert refused(stopped_home, HAPROXY_RW_PUBLISHED_PORTS="443,19011") == ""

@@ -76,7 +76,7 @@ def test_route_that_hides_nothing(routes):
 
 
 def test_no_free_range():
-    """The operator is told to have one reserved."""
+    """The operator is told to have a range reserved."""
     (overlap,) = found(WIDE, "172.16.0.0/12 dev eth1 ", "192.168.0.0/16 dev eth1 ")
 
     assert "faites réserver une plage" in overlap.message
@@ -93,7 +93,7 @@ def test_no_free_range():
     ],
 )
 def test_address_to_reach(settings, facts, named):
-    """It is refused even though only the default route leads to it."""
+    """An address inside SUBNET is refused, even if only the default route leads to it."""
     (overlap,) = found(cluster=factory.cluster(**settings), **facts)
 
     assert (overlap.refused, named in overlap.message) == (True, True)
@@ -110,7 +110,7 @@ def test_other_machine():
 
 
 def test_server_on_this_machine():
-    """It is reached at a bridge's address, which is in SUBNET on purpose."""
+    """Such a server is reached at a bridge's address, which is in SUBNET on purpose."""
     bridge = str(factory.CLUSTER.topology.gateway_address("out"))
 
     assert found(cluster=factory.cluster(SYSLOG_ADDRESS=bridge), client=["2001:db8::1"]) == []
@@ -118,7 +118,7 @@ def test_server_on_this_machine():
 
 @pytest.mark.parametrize(("applied", "refused"), [("10.209.64.0/22", False), ("10.9.0.0/22", True)])
 def test_cluster_with_data(tmp_path, monkeypatch, applied, refused):
-    """It still starts in its own range, but may not move to one that overlaps."""
+    """An existing cluster still starts in its own range, but may not move to one that overlaps."""
     home = Home(tmp_path)
     home.compose_env.parent.mkdir(parents=True)
     home.compose_env.write_text(f"SUBNET_PG={factory.topology(SUBNET=applied).subnets['pg']}\n")
@@ -132,7 +132,7 @@ def test_cluster_with_data(tmp_path, monkeypatch, applied, refused):
 
 
 def test_network_of_the_engine(monkeypatch):
-    """It is named once, and refused even with data; the cluster's own networks are not."""
+    """Another Docker network is refused even for a cluster with data, and is named once."""
     networks = [
         Network("bridge", subnets=("10.209.64.0/24", "fd00::/64")),
         Network("citadelle_pg", {"cluster": "citadelle"}, subnets=("10.209.65.0/24",)),

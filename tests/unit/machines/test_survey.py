@@ -28,12 +28,12 @@ SOUND = Survey(Machine("srv1", address="192.0.2.11"), FACTS, 0.0, INFO)
 
 
 def facts(**changes: list[str]) -> Survey:
-    """Return a sound machine but for some facts; an empty list takes one away."""
+    """Return a healthy machine with some facts replaced; an empty list removes a fact."""
     return dataclasses.replace(SOUND, facts={k: v for k, v in (FACTS | changes).items() if v})
 
 
 def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
-    """At this machine, by what every distribution has."""
+    """The survey runs on the local machine, with tools that every distribution has."""
     monkeypatch.setattr(engine.system, "info", lambda _: INFO)
     with socket.create_server(("127.0.0.1", 0)) as server:
         seen = survey.inspect(HERE)
@@ -47,7 +47,7 @@ def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(("theirs", "ahead"), [(1000.9, 0.0), (999.0, -1.0), (1003.0, 2.0)])
 def test_clock(monkeypatch: pytest.MonkeyPatch, theirs: float, ahead: float) -> None:
-    """What a slow answer may explain is no offset."""
+    """A difference that the round trip can explain is not a clock offset."""
     ours = iter([1000.0, 1001.0])
     monkeypatch.setattr(survey, "time", SimpleNamespace(time=lambda: next(ours)))
     monkeypatch.setattr(ssh, "run", lambda *_: f"{theirs}\n")
@@ -56,7 +56,6 @@ def test_clock(monkeypatch: pytest.MonkeyPatch, theirs: float, ahead: float) -> 
 
 
 def test_sound() -> None:
-    """Nothing to say."""
     assert [*survey.problems(SOUND), *survey.capacity_problems(SOUND, {5432})] == []
 
 
@@ -77,7 +76,6 @@ def test_sound() -> None:
     ],
 )
 def test_problem(seen: Survey, said: str) -> None:
-    """Each alone."""
     (problem,) = survey.problems(seen)
 
     assert said in problem
@@ -92,7 +90,7 @@ def test_problem(seen: Survey, said: str) -> None:
     ],
 )
 def test_room(seen: Survey, said: str) -> None:
-    """For a first start."""
+    """A first start needs enough memory and disk space, and free ports."""
     (problem,) = survey.capacity_problems(seen, {5432, 2379})
 
     assert said in problem

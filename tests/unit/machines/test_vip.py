@@ -34,7 +34,7 @@ ADDRESS = "198.18.0.100"
 
 
 def topology(address=f"{ADDRESS}/24", machines=SEVERAL):
-    """Return three servers, of which srv1 and srv3 have entrances."""
+    """Return a topology of three servers, of which srv1 and srv3 accept clients."""
     return validated_topology(
         env_file.parse(factory.env(VIRTUAL_ADDRESS=address)), inventory.parse(machines)
     )
@@ -55,7 +55,6 @@ def topology(address=f"{ADDRESS}/24", machines=SEVERAL):
     ],
 )
 def test_refused_from_the_files(address, machines, cause):
-    """No machine needs asking."""
     with pytest.raises(CitadelleError, match=cause):
         topology(address, machines)
 
@@ -71,7 +70,7 @@ def test_refused_from_the_files(address, machines, cause):
     ],
 )
 def test_refused_by_the_machines(monkeypatch, addresses, neighbour, cause):
-    """By what `ip` says there."""
+    """These refusals are based on the output of `ip` on each machine."""
 
     def run(machine, command):
         return (
@@ -112,7 +111,7 @@ def test_turned_on_and_off_without_a_restart(tmp_path):
 
 
 def test_firewalls_are_told():
-    """VRRP between the two candidates, never as a port of TCP; three ports for applications."""
+    """VRRP is opened between the two candidates as IP protocol 112, never as a TCP port."""
     found = open_ports_with_vip(topology())
     sheet = firewall_rules.as_csv(found).splitlines()
     first = [entrance for entrance in found if entrance.machine.name == "srv1"]
@@ -147,7 +146,7 @@ def test_audit_reads_the_table():
     ("holders", "said"), [([], "aucune machine"), (["srv1", "srv3"], "laissez passer VRRP")]
 )
 def test_one_holder_or_a_problem(holders, said):
-    """Two holders are what a firewall makes of VRRP."""
+    """Two machines hold the address when a firewall blocks VRRP between them."""
     assert vip.problem(topology(), ["srv1"]) is None
     assert said in vip.problem(topology(), holders)
 
@@ -156,7 +155,7 @@ def test_one_holder_or_a_problem(holders, said):
     ("said", "done"), [("MASTER_RX_LOWER_PRI", "change"), ("BACKUP", "delete"), ("FAULT", "delete")]
 )
 def test_address_follows_keepalived(said, done):
-    """The holder that hears a lesser rival says so, and still holds."""
+    """MASTER_RX_LOWER_PRI only reports a lower-priority peer, so the address is kept."""
     holder.run, holder.announce = mock.Mock(), mock.Mock()
     states, fifo = os.pipe()
 

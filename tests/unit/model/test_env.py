@@ -21,7 +21,7 @@ from tests.laboratory import NODES
 
 EXAMPLE = env.EXAMPLE.read_text(encoding="utf-8")
 SECRETS = [name for name, field in FIELDS.items() if field.metadata["kind"] == "secret"]
-# Words that hardly any French sentence does without.
+# Almost every French sentence has one of these words or accents.
 FRENCH = re.compile(r"\b(le|la|les|de|des|du|d'|l'|un|une|et|par|au|en|ou|entre)\b|[éèàêç]", re.I)
 
 
@@ -38,43 +38,40 @@ def filled(**overrides: str) -> dict[str, str | None]:
 
 
 def comment_above(name: str) -> str:
-    """Return the comments of a variable's paragraph, before it; section rules do not count."""
+    """Return the comments above a variable in its paragraph, without section separators."""
     before, _, _ = EXAMPLE.partition(f"\n{name}=")
     paragraph = before.rpartition("\n\n")[2].splitlines()
     return "\n".join(line for line in paragraph if re.match(r"# (?!---)", line))
 
 
 def test_example_lists_the_settings_in_order() -> None:
-    """The documentation of the variables is the list of the variables."""
     assert list(dotenv_values(env.EXAMPLE)) == list(FIELDS)
 
 
 @pytest.mark.parametrize("name", FIELDS)
 def test_variable_has_a_french_comment(name: str) -> None:
-    """No variable stands without an explanation for operators."""
     assert FRENCH.search(comment_above(name))
 
 
 @pytest.mark.parametrize("name", SECRETS)
 def test_example_holds_no_secret(name: str) -> None:
-    """A secret in the example would be everybody's."""
+    """Every installation would share a secret that is written in the example."""
     assert env.defaults()[name] == ""
 
 
 def test_base_image_is_pinned() -> None:
-    """A name alone is whatever a registry answers to it: the base of every image."""
+    """Every image is built on this base, and a registry can point a tag to anything."""
     assert "@sha256:" in env.defaults()["BASE_IMAGE"]
 
 
 def test_created_file_is_private(home: Home) -> None:
-    """No other account reads the secrets."""
     env.create(home)
 
     assert home.env_file.stat().st_mode & 0o777 == 0o600
 
 
 def test_existing_file_is_never_touched(home: Home) -> None:
-    """Its secrets are those of a living cluster."""
+    """Its secrets may be those of a running cluster."""
     home.path.mkdir()
     home.env_file.write_text("A=1\n")
 
@@ -82,7 +79,7 @@ def test_existing_file_is_never_touched(home: Home) -> None:
 
 
 def test_no_partial_file_remains(home: Home) -> None:
-    """Nor does one of an interrupted run stand in the way."""
+    """A partial file left by an interrupted run is removed too."""
     home.path.mkdir()
     (home.path / ".env.partial").write_text("reste")
     env.create(home)
@@ -101,7 +98,7 @@ def test_filled_examples_are_the_laboratory(home: Home) -> None:
 
 
 def test_secrets_are_distinct() -> None:
-    """One draw each, another one each time."""
+    """Secrets differ within one file and between two files."""
     drawn = [values[name] for values in (filled(), filled()) for name in SECRETS]
 
     assert len(set(drawn)) == 2 * len(SECRETS)
@@ -109,7 +106,7 @@ def test_secrets_are_distinct() -> None:
 
 @pytest.mark.parametrize("name", SECRETS)
 def test_secret_is_long_and_safe(name: str) -> None:
-    """Twenty letters at least, none that needs quoting."""
+    """A generated secret has the minimum length, and no character that needs quoting."""
     value = filled()[name] or ""
 
     assert len(value) >= passwords.MIN_LENGTH
@@ -131,7 +128,7 @@ def test_overrides_stand_in_place() -> None:
 # --- A file of an older version ------------------------------------------------------------------
 
 
-def older(home: Home, *without: str, end: str = "\n") -> str:
+def write_older_env(home: Home, *without: str, end: str = "\n") -> str:
     """Write a valid ``.env`` that lacks some variables; return its text."""
     lines = env.fill_example(EXAMPLE, {}).splitlines()
     text = "\n".join(line for line in lines if line.partition("=")[0] not in without) + end
@@ -142,8 +139,8 @@ def older(home: Home, *without: str, end: str = "\n") -> str:
 
 
 def test_missing_variables_are_added(home: Home) -> None:
-    """After ``invoke env``, an older file is one that every command takes."""
-    older(home, "POOLING", "ETCD_ROOT_PASSWORD")
+    """After ``invoke env``, every command accepts an older file."""
+    write_older_env(home, "POOLING", "ETCD_ROOT_PASSWORD")
 
     assert env.migrate(home) == (["ETCD_ROOT_PASSWORD", "POOLING"], [])
     assert env_file.load(home.env_file).pooling == env.defaults()["POOLING"]
@@ -151,16 +148,16 @@ def test_missing_variables_are_added(home: Home) -> None:
 
 @pytest.mark.parametrize("end", ["\n", ""])
 def test_what_was_there_stays(home: Home, end: str) -> None:
-    """The older text, to the letter, then what was added; a last line without an end gets one."""
-    text = older(home, "POOLING", end=end)
+    """New variables are appended to the unchanged text, after a newline if it lacked one."""
+    text = write_older_env(home, "POOLING", end=end)
     env.migrate(home)
 
     assert home.env_file.read_text().startswith(text + ("" if end else "\n") + env.ADDED)
 
 
 def test_added_variable_is_explained(home: Home) -> None:
-    """The comments of its paragraph come with it, a section's rule and its neighbours do not."""
-    older(home, "ETCD_PATRONI_PASSWORD")
+    """The variable comes with its own comments, without separators or other variables."""
+    write_older_env(home, "ETCD_PATRONI_PASSWORD")
     env.migrate(home)
     added = home.env_file.read_text().partition(env.ADDED)[2].splitlines()
 
@@ -169,8 +166,7 @@ def test_added_variable_is_explained(home: Home) -> None:
 
 @pytest.mark.parametrize("mode", [0o600, 0o700])
 def test_mode_is_kept(home: Home, mode: int) -> None:
-    """Whoever made it private keeps it so."""
-    older(home, "POOLING")
+    write_older_env(home, "POOLING")
     home.env_file.chmod(mode)
     env.migrate(home)
 
@@ -178,15 +174,14 @@ def test_mode_is_kept(home: Home, mode: int) -> None:
 
 
 def test_complete_file_is_left_alone(home: Home) -> None:
-    """Nothing is added twice."""
-    text = older(home)
+    text = write_older_env(home)
 
     assert (env.migrate(home), home.env_file.read_text()) == (([], []), text)
 
 
 def test_unreadable_line_is_refused_before_anything_is_added(home: Home) -> None:
-    """What such a line was meant to be, nobody knows: perhaps the variable that seems absent."""
-    text = older(home, "POOLING", end="\nPOOLING strict\n")
+    """The malformed line may be meant to set the variable that seems to be missing."""
+    text = write_older_env(home, "POOLING", end="\nPOOLING strict\n")
     with pytest.raises(CitadelleError, match="illisible"):
         env.migrate(home)
 
@@ -194,8 +189,8 @@ def test_unreadable_line_is_refused_before_anything_is_added(home: Home) -> None
 
 
 def test_file_open_to_others_is_refused(home: Home) -> None:
-    """No secret is added where others read."""
-    older(home, "POOLING")
+    """A new secret must not be written to a file that others can read."""
+    write_older_env(home, "POOLING")
     home.env_file.chmod(0o644)
     with pytest.raises(CitadelleError, match="chmod 600"):
         env.migrate(home)
@@ -219,18 +214,18 @@ HAPROXY2_RW_PUBLISHED_PORT=6010
 """
 
 
-def moved(home: Home) -> Cluster:
-    """Bring a file of before machines.yml up to date, and load what it describes."""
+def migrate_old_layout(home: Home) -> Cluster:
+    """Migrate a ``.env`` that predates machines.yml, and load its cluster."""
     sites = "".join(f"{node.upper()}_DC=paris\n" for node in ("etcd1", "etcd2", "pg2"))
     sites += "HAPROXY1_DC=paris\nPGBOUNCER1_DC=paris\n"
-    older(home, "HAPROXY_RW_PUBLISHED_PORTS", end=f"\n{OLD}{sites}")
+    write_older_env(home, "HAPROXY_RW_PUBLISHED_PORTS", end=f"\n{OLD}{sites}")
     env.migrate(home)
     return Cluster.load(home)
 
 
 def test_places_move_with_their_values(home: Home) -> None:
-    """The cluster that ran is the one that is described afterwards."""
-    found = moved(home).topology
+    """The migrated files must describe the cluster that was already running."""
+    found = migrate_old_layout(home).topology
 
     assert found.inventory.datacenters == ("paris", "lyon")
     assert (found.datacenter("pg3"), found.priority("pg1")) == ("lyon", 70)
@@ -238,8 +233,10 @@ def test_places_move_with_their_values(home: Home) -> None:
 
 
 def test_default_that_nobody_chose_is_today_s(home: Home) -> None:
-    """It counted what came by one load balancer, not by both."""
-    older(home, "HAPROXY_CLIENTS_PER_ADDRESS", end=f"\nHAPROXY_CLIENTS_PER_ADDRESS=50\n{OLD}")
+    """The old default of 50 was a limit for each load balancer, not for both together."""
+    write_older_env(
+        home, "HAPROXY_CLIENTS_PER_ADDRESS", end=f"\nHAPROXY_CLIENTS_PER_ADDRESS=50\n{OLD}"
+    )
     env.migrate(home)
 
     assert re.findall("HAPROXY_CLIENTS_PER_ADDRESS=.*", home.env_file.read_text()) == [
@@ -248,8 +245,8 @@ def test_default_that_nobody_chose_is_today_s(home: Home) -> None:
 
 
 def test_what_moved_leaves_with_its_comments(home: Home) -> None:
-    """A fact has one place."""
-    moved(home)
+    """A setting that moved to machines.yml must not also stay in .env."""
+    migrate_old_layout(home)
     left = home.env_file.read_text()
 
     assert [
@@ -258,7 +255,7 @@ def test_what_moved_leaves_with_its_comments(home: Home) -> None:
 
 
 def test_existing_places_are_never_touched(home: Home) -> None:
-    """Who has a machines.yml has said where things are."""
+    """An existing machines.yml belongs to the operator."""
     home.path.mkdir()
     home.machines.write_text("le mien")
 

@@ -13,7 +13,7 @@ from tests.unit.env_files import write_env
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """Return a valid ``.env`` that the test may spoil."""
+    """Return a valid ``.env`` that the test may modify."""
     return write_env(tmp_path)
 
 
@@ -31,14 +31,13 @@ def append(path: Path, line: str) -> int:
 
 
 def test_valid_file_is_read(path: Path) -> None:
-    """Comments, blank lines and quotes are those of any .env."""
+    """Comments and blank lines are ignored."""
     append(path, "\n# remarque")
 
     assert env_file.load(path).bind_address == "127.0.0.1"
 
 
 def test_absent_file_says_what_to_do(tmp_path: Path) -> None:
-    """The first command of a new operator."""
     assert refusal(tmp_path / ".env") == ".env absent : lancez « invoke env » pour le créer."
 
 
@@ -51,14 +50,14 @@ def test_duplicate_line_is_refused(path: Path) -> None:
 
 @pytest.mark.parametrize("text", ["PG_PORT", "= 5432", "'", "PG_PORT 5432"])
 def test_unreadable_line_is_refused(path: Path, text: str) -> None:
-    """It is named by its number: its text may hold a secret."""
+    """The error gives only the line's number, because its text may hold a secret."""
     line = append(path, text)
 
     assert refusal(path) == f".env : ligne {line} illisible (attendu : NOM=valeur)"
 
 
 def test_value_is_not_interpolated(path: Path) -> None:
-    """``$`` means nothing in .env: a value is what is written."""
+    """``$`` has no special meaning in .env."""
     path.write_text(path.read_text().replace("DEBIAN_MIRROR=", "DEBIAN_MIRROR=a${PG_PORT}"))
 
     assert env_file.load(path).debian_mirror == "a${PG_PORT}"
@@ -66,7 +65,7 @@ def test_value_is_not_interpolated(path: Path) -> None:
 
 @pytest.mark.parametrize("mode", [0o640, 0o620, 0o604, 0o602, 0o644, 0o777])
 def test_file_open_to_others_is_refused(path: Path, mode: int) -> None:
-    """Every secret of the cluster is in it: one account reads and writes it."""
+    """The file holds every secret of the cluster."""
     path.chmod(mode)
 
     assert refusal(path) == (
@@ -76,14 +75,14 @@ def test_file_open_to_others_is_refused(path: Path, mode: int) -> None:
 
 @pytest.mark.parametrize("mode", [0o600, 0o400])
 def test_private_file_is_read(path: Path, mode: int) -> None:
-    """Its owner may also protect it against himself."""
+    """The owner may also make the file read-only."""
     path.chmod(mode)
 
     assert env_file.load(path).cluster_name == "citadelle"
 
 
 def test_file_that_is_not_text(tmp_path: Path) -> None:
-    """The accent of a password, in an encoding that can only be guessed."""
+    """An accented password that is not in UTF-8 is refused, as its encoding would be a guess."""
     path = tmp_path / ".env"
     path.write_bytes(b"ALERT_MAIL_PASSWORD=d\xe9j\xe0-vu-ici\n")
     path.chmod(0o600)

@@ -14,12 +14,12 @@ from tests.unit import factory
 
 @pytest.fixture(scope="module")
 def several() -> Topology:
-    """Three machines in two datacentres."""
+    """Return a topology of three machines in two datacentres."""
     return validated_topology(env_file.parse(factory.env()), inventory.parse(SEVERAL))
 
 
 def test_laboratory_is_open_to_applications_only() -> None:
-    """All else stays on the one machine."""
+    """All the other traffic stays inside the single machine."""
     found = open_ports(factory.topology())
 
     assert {entrance.sources for entrance in found} == {()}
@@ -27,13 +27,13 @@ def test_laboratory_is_open_to_applications_only() -> None:
 
 
 def test_between_machines(several: Topology) -> None:
-    """Each internal port, from those whose nodes use it; never from itself."""
+    """An internal port admits only the other machines whose nodes use it."""
     s = several.settings
     found = {e.port: e for e in open_ports(several) if e.machine.name == "srv1"}
 
     for port in (s.etcd_client_port, s.etcd_peer_port, s.pg_port, s.patroni_rest_port):
         assert [machine.name for machine in found.pop(port).sources] == ["srv2", "srv3"]
-    # srv2 has no load balancer, no repository of backups, and watches nobody.
+    # srv2 has no load balancer, no backup repository and no monitoring node.
     measures = [s.etcd_metrics_port, s.pg_metrics_port, s.machine_metrics_port]
     measures += [s.haproxy_metrics_port, s.pgbouncer_metrics_port]
     for port in (s.gateway_port, s.backup_agent_port, *measures):
@@ -45,7 +45,7 @@ def test_between_machines(several: Topology) -> None:
 
 
 def test_collector() -> None:
-    """Hears of the machines that have a PostgreSQL."""
+    """The syslog collector receives connections from each machine that has a PostgreSQL."""
     found = validated_topology(
         env_file.parse(factory.env(SYSLOG_ADDRESS="192.0.2.9")), inventory.parse(SEVERAL)
     )

@@ -13,9 +13,9 @@ from citadelle.model.settings import FIELDS
 from citadelle.model.topology import ATTACHED, NETWORKS
 from tests.unit import factory
 
-# An application is on the published side, the site's collector beyond the only way out.
+# Applications are on the published network, and the site's collector is reached by `out`.
 REACH = {**ATTACHED, "client": ("front",), "collector": ("out", "pg")}
-# Beside their pods: who keeps a log, who carries the backups.
+# The containers that ship logs and backups are outside their pods, on the `out` network.
 REACH |= {kind: (*ATTACHED[kind], "out") for kind in ("pg", "backup")}
 INSIDE = [
     name
@@ -35,32 +35,30 @@ every_flow = pytest.mark.parametrize("flow", FLOWS, ids=label)
 
 @every_flow
 def test_both_ends_share_the_network(flow: Flow) -> None:
-    """A flow that the segmentation forbids would be a promise that nothing keeps."""
+    """The network segmentation would otherwise block the flow."""
     assert flow.network in REACH[flow.source]
     assert flow.network in REACH[flow.target]
 
 
 @every_flow
 def test_flow_is_encrypted(flow: Flow) -> None:
-    """Nothing crosses a network of the cluster in clear text: whoever listens learns nothing."""
     assert flow.encryption.startswith(("mTLS ", "TLS ", "HTTPS", "SSH "))
 
 
 @every_flow
 def test_flow_is_proven(flow: Flow) -> None:
-    """No flow without a proof of who speaks: a certificate, a password or both."""
+    """Every flow is authenticated by a certificate, a key or a password."""
     assert any(proof in flow.proof for proof in ("certificat", "mot de passe", "SCRAM", "clé"))
 
 
 def test_flows_are_distinct() -> None:
-    """One row per conversation."""
     rows = [(f.source, f.target, f.network, f.port) for f in FLOWS]
 
     assert len(set(rows)) == len(rows)
 
 
 def test_every_port_has_a_flow() -> None:
-    """A port that no flow needs should not be open; a flow has no port of its own."""
+    """A port that no flow needs should not be open, and every flow's port is a setting."""
     assert {flow.port for flow in FLOWS} == set(INSIDE)
 
 
@@ -80,7 +78,7 @@ def test_flow_is_matched(flow: Flow) -> None:
 
 @every_flow
 def test_no_flow_goes_back(flow: Flow) -> None:
-    """Connections have a direction: the target of one may not open it (but to its equals)."""
+    """A flow matches in reverse only between nodes of the same kind."""
     found = flows.match(TOPOLOGY, flow.network, flow.target, flow.source, flow.number(TOPOLOGY))
 
     assert found == (flow if flow.source == flow.target else None)
@@ -93,13 +91,12 @@ def test_postgres_is_where_its_tls_is_expected(flow: Flow) -> None:
 
 
 def test_ports_are_those_of_the_settings() -> None:
-    """A capture knows which end serves by them."""
+    """A packet capture uses these ports to tell the server from the client."""
     assert flows.ports(TOPOLOGY) == {getattr(TOPOLOGY.settings, name.lower()) for name in INSIDE}
 
 
 @pytest.mark.parametrize("network", NETWORKS)
 def test_nodes_are_known_by_their_addresses(network: str) -> None:
-    """On each network that they are attached to."""
     for kind in ("etcd", "pg", "haproxy", "pgbouncer", "backup"):
         if network in ATTACHED[kind]:
             node = TOPOLOGY.of(kind)[-1]
@@ -122,13 +119,13 @@ def test_nodes_are_known_by_their_addresses(network: str) -> None:
     ],
 )
 def test_strangers_have_a_place(network: str, last: int, party: Party) -> None:
-    """The operator on the inner networks, an application in front, nobody between the proxies."""
+    """An address that belongs to no node is classified by the network that it is on."""
     assert flows.party(TOPOLOGY, network, TOPOLOGY.subnets[network][last]) == party
 
 
 @pytest.mark.parametrize("network", NETWORKS)
 def test_who_may_be_elsewhere(network: str) -> None:
-    """Applications, the site's collector; a spoofed address on an inner network is nobody's."""
+    """Only applications and the site's collector may have an address outside the cluster."""
     found = flows.party(TOPOLOGY, network, ip_address("192.0.2.1"))
 
     assert found == Party("192.0.2.1", {"front": "client", "out": "collector"}.get(network, ""))

@@ -26,7 +26,7 @@ machines:
 
 
 def test_node_inherits_from_its_machine() -> None:
-    """Datacentre and rack; a machine without a rack is one by itself."""
+    """A node inherits the datacentre and the rack, which defaults to the machine's name."""
     found = inventory.parse(TWO)
     seen = {n.name: (n.machine, n.datacenter, n.rack, n.priority) for n in found.nodes}
 
@@ -36,7 +36,7 @@ def test_node_inherits_from_its_machine() -> None:
 
 
 def test_nodes_are_in_their_own_order() -> None:
-    """Whatever the file's: the first of each kind is the one that clients try first."""
+    """The file's order must not decide which node of a kind clients try first."""
     assert [node.name for node in inventory.parse(TWO).nodes] == ["etcd2", "pg1", "pg2"]
 
 
@@ -67,7 +67,6 @@ def test_nodes_are_in_their_own_order() -> None:
     ],
 )
 def test_mistake_is_refused_at_its_line(old: str, new: str, reason: str) -> None:
-    """An operator finds it at once."""
     assert old in TWO
     with pytest.raises(CitadelleError) as refused:
         inventory.parse(TWO.replace(old, new))
@@ -77,7 +76,7 @@ def test_mistake_is_refused_at_its_line(old: str, new: str, reason: str) -> None
 
 
 def test_absent_file_says_what_to_do(tmp_path: Path) -> None:
-    """An older checkout has none."""
+    """An older checkout has no machines.yml."""
     with pytest.raises(CitadelleError, match=r"machines\.yml absent : lancez « invoke env »"):
         inventory.load(Home(tmp_path).machines)
 

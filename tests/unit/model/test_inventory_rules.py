@@ -17,13 +17,13 @@ from tests.several import SEVERAL
 from tests.unit import factory
 from tests.unit.env_files import refusal
 
-# Three sites, one etcd in each: the variant of docs/trois-sites.md.
+# This is the layout of docs/trois-sites.md, with one etcd in each of three sites.
 THREE = {
     "datacenters": ["dc1", "dc2", "temoin"],
     "etcd2": {"datacenter": "dc2"},
     "etcd3": {"datacenter": "temoin"},
 }
-# Beyond an ordinary cluster: a node more, or none of that name.
+# In these overrides, a mapping adds a node to the default cluster and None removes one.
 MORE = {"datacenter": "dc1"}
 FIVE = {"etcd4": MORE, "etcd5": MORE}
 ALONE: dict[str, Any] = {"etcd2": None, "etcd3": None}
@@ -108,7 +108,7 @@ ALONE: dict[str, Any] = {"etcd2": None, "etcd3": None}
     ],
 )
 def test_contradiction_is_refused(overrides: dict[str, Any], reason: str) -> None:
-    """One line, with its number and its reason; nothing else is said of it."""
+    """The error is a single line, with the line number and the reason."""
     [line] = refusal(**overrides).splitlines()
 
     assert re.match(r"machines\.yml, ligne \d+ : " + re.escape(reason), line), line
@@ -122,7 +122,7 @@ def test_contradiction_is_refused(overrides: dict[str, Any], reason: str) -> Non
     ],
 )
 def test_machines_are_entered_apart(before: str, after: str, reason: str) -> None:
-    """Else two of them are one, whose containers would remove each other."""
+    """Two entries for the same host would remove each other's containers."""
     text = SEVERAL.replace(before, after)
     if not after:
         text = text.replace("ssh: srv2, ", "")
@@ -133,7 +133,7 @@ def test_machines_are_entered_apart(before: str, after: str, reason: str) -> Non
 
 
 def test_machine_publishes_each_port_once() -> None:
-    """PostgreSQL and PgBouncer on 5432: one of them would not start."""
+    """If PostgreSQL and PgBouncer both published 5432, one of them would not start."""
     settings = env_file.parse(factory.env(PG_PORT="5432", PGBOUNCER_PORT="5432"))
     with pytest.raises(CitadelleError) as refused:
         validated_topology(settings, inventory.parse(SEVERAL))
@@ -145,7 +145,7 @@ def test_machine_publishes_each_port_once() -> None:
 
 
 def test_entrance_without_a_port_is_refused() -> None:
-    """The ports are in .env: a third load balancer needs a third of each."""
+    """A third load balancer needs a third port in each list of .env."""
     found = refusal(haproxy3=MORE).splitlines()
 
     assert found[0] == (
@@ -164,7 +164,6 @@ def test_entrance_without_a_port_is_refused() -> None:
     ids=["5 etcd, 9 PostgreSQL", "1 etcd, 2 PostgreSQL"],
 )
 def test_extremes_are_accepted(changes: dict[str, Any]) -> None:
-    """The largest and the smallest cluster."""
     found = factory.topology(**changes)
 
     assert (len(found.etcd), len(found.pg)) in {(5, 9), (1, 2)}
@@ -216,7 +215,7 @@ def test_extremes_are_accepted(changes: dict[str, Any]) -> None:
     ],
 )
 def test_unwise_choice_is_told(overrides: dict[str, Any], words: list[str]) -> None:
-    """The cluster is accepted, and the operator hears the price of what was chosen."""
+    """The layout is accepted, with a warning that explains its drawback."""
     found = list(inventory_rules.warnings(factory.topology(**overrides)))
 
     assert len(found) == len(words)
@@ -234,5 +233,5 @@ def test_unwise_choice_is_told(overrides: dict[str, Any], words: list[str]) -> N
     ],
 )
 def test_ordinary_choice_is_silent(overrides: dict[str, Any]) -> None:
-    """A warning that is always there is no longer read."""
+    """Operators stop reading a warning that always appears."""
     assert list(inventory_rules.warnings(factory.topology(**overrides))) == []

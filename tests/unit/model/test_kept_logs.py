@@ -16,7 +16,7 @@ from tests.unit import factory
 
 
 def test_one_machine_needs_no_other_keeper() -> None:
-    """Each log stays in its datacentre, whose keeper outlives the loss of the other."""
+    """Each log is kept in its own datacentre, so it survives the loss of the other one."""
     topology = factory.topology()
     remote = ["etcd3", "pg3", "pg3-gw", "haproxy2", "pgbouncer2"]
 
@@ -25,7 +25,7 @@ def test_one_machine_needs_no_other_keeper() -> None:
 
 
 def test_a_machine_without_postgresql_has_one_keeper() -> None:
-    """With a certificate, and a line among the flows to open."""
+    """The keeper gets a certificate, and its machine may reach the collector."""
     settings = env_file.parse(factory.env(SYSLOG_ADDRESS="192.0.2.9"))
     topology = Topology(settings, inventory.parse(SEVERAL + ENTRIES))
     machine = topology.machine("haproxy3")

@@ -14,10 +14,10 @@ from tests.unit import factory
 
 TOPOLOGY = factory.topology()
 ALL = certificates(TOPOLOGY)
-# Between a gateway and its own Patroni, on the pod's loopback: no network leads there.
+# These certificates are used only between a gateway and its Patroni, on the pod's loopback.
 INSIDE_A_POD = ("gateway.", "loopback.")
-# The collector of logs is the site's: its port is no listener of the cluster.
-HOUSE, HOUSE_PLANE = "collector", "syslog"
+# The log collector belongs to the site, so it is not one of the cluster's listeners.
+COLLECTOR, COLLECTOR_PLANE = "collector", "syslog"
 
 
 def label(listener: Listener) -> str:
@@ -29,7 +29,7 @@ every_listener = pytest.mark.parametrize("listener", LISTENERS, ids=label)
 
 
 def _encryption(listener: Listener) -> str:
-    """Say a listener's encryption as the flow table does, as far as every flow to it says it."""
+    """Return the text with which the flow table's encryption must start for this listener."""
     if listener.client_auth is ClientAuth.REQUIRED or listener.accepts:
         return f"mTLS {listener.client_plane}"
     if listener.protocol is Protocol.TLS:
@@ -42,18 +42,18 @@ def test_every_flow_leads_to_a_door_and_back() -> None:
     listeners = [(d.kind, d.network, d.port) for d in LISTENERS]
 
     assert sorted(listeners) == sorted(
-        {(f.target, f.network, f.port) for f in FLOWS if f.target != HOUSE}
+        {(f.target, f.network, f.port) for f in FLOWS if f.target != COLLECTOR}
     )
 
 
 def test_names_are_distinct() -> None:
-    """Results are filed under them."""
+    """Results are indexed by the listener's name."""
     assert len({listener.name for listener in LISTENERS}) == len(LISTENERS)
 
 
 @every_listener
 def test_flows_say_the_door_s_encryption(listener: Listener) -> None:
-    """The flow matrix, the source of the documentation, promises what the listener asks for."""
+    """The documentation derives from the flow table, so it must match the listeners."""
     flows = [
         f
         for f in FLOWS
@@ -71,20 +71,19 @@ def test_door_speaks_the_flow_s_protocol(listener: Listener) -> None:
 
 @every_listener
 def test_door_is_on_a_network_of_its_node(listener: Listener) -> None:
-    """An address that the node does not have is no listener."""
     assert listener.network in NETWORKS
     assert listener.network in ATTACHED[listener.kind]
 
 
 @every_listener
 def test_planes_exist(listener: Listener) -> None:
-    """A misspelt plane would make every certificate a stranger's."""
+    """With a misspelt plane, no certificate would match the listener."""
     assert {listener.server_plane, listener.client_plane or listener.server_plane} <= set(PLANES)
 
 
 @every_listener
 def test_accepted_certificates_are_of_the_client_plane(listener: Listener) -> None:
-    """A name that is served must be issued, for clients, by the authority that is asked for."""
+    """Each accepted name must be a client certificate from the CA that the listener trusts."""
     passing = {c.name for c in ALL if listener.passes(c)}
 
     assert set(listener.served(TOPOLOGY)) <= passing
@@ -102,24 +101,24 @@ def test_shown_certificates_are_servers_of_the_server_plane(listener: Listener) 
 
 @every_listener
 def test_guard_is_delivered_the_client_authority(listener: Listener) -> None:
-    """A listener judges clients by an authority that its guard has; one without none has none."""
+    """The container that verifies a listener's clients must be given their CA."""
     trusted = TRUSTED[listener.guard]
 
     assert listener.client_plane is None or listener.client_plane in trusted
 
 
 def test_every_client_certificate_opens_a_door() -> None:
-    """One that opens none is a key lying around for nothing."""
+    """A certificate that no listener accepts is a needless private key."""
     useless = {
         f"{c.plane}/{c.name}" for c in ALL if c.client and not any(d.passes(c) for d in LISTENERS)
     }
-    useless -= {f"{c.plane}/{c.name}" for c in ALL if c.plane == HOUSE_PLANE}
+    useless -= {f"{c.plane}/{c.name}" for c in ALL if c.plane == COLLECTOR_PLANE}
 
     assert useless == set()
 
 
 def test_clients_that_are_served_nothing_are_known() -> None:
-    """In the planes that go by names, only the pods' inner certificates are served nothing."""
+    """Where clients are accepted by name, only the pods' internal certificates are unlisted."""
     served = {(d.client_plane, name) for d in LISTENERS for name in d.served(TOPOLOGY)}
     planes = {d.client_plane for d in LISTENERS if d.client_auth is ClientAuth.REQUIRED}
     others = {c.name for c in ALL if c.client and c.plane in planes} - {n for _, n in served}
@@ -129,21 +128,24 @@ def test_clients_that_are_served_nothing_are_known() -> None:
 
 
 def test_every_server_certificate_is_shown() -> None:
-    """... but for those of the pods' inside, again, and of a copy that is restored for a while."""
+    """The exceptions are the pods' internal ones, the collector's and a restored copy's."""
     shown = {
         (d.server_plane, n)
         for d in LISTENERS
         for p in d.listen_addresses(TOPOLOGY)
         for n in d.server_certificates(TOPOLOGY, p.node)
     }
-    unseen = {c.name for c in ALL if c.server and (c.plane, c.name) not in shown} - {HOUSE, COPY}
+    unseen = {c.name for c in ALL if c.server and (c.plane, c.name) not in shown} - {
+        COLLECTOR,
+        COPY,
+    }
 
     assert all(name.startswith(INSIDE_A_POD) for name in unseen)
 
 
 @every_listener
 def test_door_has_a_log(listener: Listener) -> None:
-    """A refusal that no container writes down is not seen."""
+    """A refusal that no container logs would go unnoticed."""
     names = {c.name for c in CONTAINERS}
 
     for place in listener.listen_addresses(TOPOLOGY):
@@ -152,7 +154,7 @@ def test_door_has_a_log(listener: Listener) -> None:
 
 
 def test_every_published_port_is_a_door() -> None:
-    """What the machine publishes is tried too."""
+    """Tests and the audit probe only the listeners, so these must cover the published ports."""
     listen_addresses = {
         (p.host, p.port) for listener in LISTENERS for p in listener.listen_addresses(TOPOLOGY)
     }
@@ -162,5 +164,5 @@ def test_every_published_port_is_a_door() -> None:
 
 @pytest.mark.parametrize("plane", ["dcs-peer", "dcs-client"])
 def test_etcd_s_certificates_have_no_common_name(plane: str) -> None:
-    """Etcd takes a client's CN for a login without password: the inventory gives none."""
+    """A client's CN would let it log in to etcd without a password."""
     assert {c.common_name for c in ALL if c.plane == plane} == {""}

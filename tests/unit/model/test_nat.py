@@ -12,12 +12,12 @@ HERE, THERE = SPREAD.machines[0].address, SPREAD.machines[1].address
 
 
 def test_none_on_one_machine() -> None:
-    """The laboratory's networks lead nowhere, and everybody is on them."""
+    """On a single machine, all the nodes share the same networks."""
     assert nat.rules(factory.topology(), "pg1") is None
 
 
 def test_calls() -> None:
-    """A node elsewhere is called at its machine's address; one of this machine at its own."""
+    """A remote node is reached at its machine's address, and a local one at its own."""
     links = nat.rules(SPREAD, "pg1")
     assert links
     found = {str(node): str(machine) for node, machine in links.nodes.items()}
@@ -29,7 +29,7 @@ def test_calls() -> None:
 
 
 def test_identities() -> None:
-    """Only where one kind of node comes is it known who comes from a machine."""
+    """A source machine maps back to a node only on ports that one kind of node uses."""
     links = nat.rules(SPREAD, "pg2")
     assert links
     found = {entry.port: entry.names for entry in links.entries}
@@ -40,7 +40,7 @@ def test_identities() -> None:
 
 
 def test_poolers() -> None:
-    """A load balancer sees a pooler of its machine at its own address, others at theirs."""
+    """A local pooler appears with its own address, and a remote one with its machine's."""
     found = [str(address) for address in SPREAD.pooler_addresses()]
 
     assert str(SPREAD.address("pgbouncer1", "pool")) in found

@@ -17,7 +17,7 @@ LARGEST = {"PG_MAX_CONNECTIONS": "5000", "PG_MEMORY_MB": "65536", "PGBOUNCER_MAX
 @pytest.mark.parametrize("variables", [{}, LARGEST], ids=["usual", "largest"])
 @pytest.mark.parametrize(("kind", "role"), [("haproxy", Role.HAPROXY), ("gateway", Role.GATEWAY)])
 def test_haproxy_has_two_sockets_a_connection(variables, kind, role):
-    """With less, it refuses to start; with much more, an engine may refuse it."""
+    """HAProxy does not start with a lower limit, and an engine may refuse a much higher one."""
     topology = factory.topology(**variables)
     container = next(one for one in topology.containers if one.role is role)
     text = render.files(topology, container, "")["haproxy.cfg"]
@@ -28,12 +28,12 @@ def test_haproxy_has_two_sockets_a_connection(variables, kind, role):
 
 
 def test_pgbouncer_has_room_for_all_its_clients():
-    """And for the connections to PostgreSQL beside them."""
+    """The limit also covers the connections to PostgreSQL."""
     assert open_files.limits(factory.topology(**LARGEST))["pgbouncer"] > 50000 + 5000
 
 
 def test_postgresql_follows_its_own_setting():
-    """But not beyond what an engine can give."""
+    """The limit follows max_files_per_process, up to the most that an engine can grant."""
     found = [
         open_files.limits(factory.topology(PG_SETTINGS=f"max_files_per_process={files}"))["pg"]
         for files in (20000, 2_000_000)
@@ -43,7 +43,7 @@ def test_postgresql_follows_its_own_setting():
 
 
 def test_more_clients_replace_no_container():
-    """PGBOUNCER_MAX_CLIENTS is reloaded."""
+    """A change of PGBOUNCER_MAX_CLIENTS must need only a reload."""
     more = factory.topology(PGBOUNCER_MAX_CLIENTS="10000")
 
     assert open_files.limits(more) == open_files.limits(factory.topology())

@@ -56,13 +56,12 @@ PG, POOLER = Container("pg1", Role.PG, "pg1"), Container("pgbouncer1", Role.PGBO
     ],
 )
 def test_refused(variables, roles, cause):
-    """Each with its cause."""
     with pytest.raises(CitadelleError, match=cause):
         factory.topology(**variables, databases=f"roles: {{{roles}}}")
 
 
 def test_filter_of_active_directory_is_taken():
-    """Members of a group, through other groups, whose account is not disabled."""
+    """The filter selects the enabled accounts of a group, including nested groups."""
     text = (
         "(&(sAMAccountName=$username)(memberOf:1.2.840.113556.1.4.1941:=cn=DBA,dc=chu,dc=test)"
         "(!(userAccountControl:1.2.840.113556.1.4.803:=2)))"
@@ -73,7 +72,7 @@ def test_filter_of_active_directory_is_taken():
 
 @pytest.mark.parametrize("pooling", ["souple", "strict"])
 def test_who_enters_where(pooling):
-    """A person by the directory alone, a DBA everywhere; both directly, from their networks."""
+    """An LDAP user connects only directly, and a DBA to any database, from their networks."""
     topology = factory.topology(**SEARCH, POOLING=pooling, databases=FILE)
     server = rights.parse_hba(render.files(topology, PG, "0" * 64)["pg_hba.conf"])
     pooler = rights.parse_hba(render.files(topology, POOLER, "0" * 64)["pgbouncer_hba.conf"])
@@ -92,7 +91,7 @@ def test_who_enters_where(pooling):
 
 
 def test_only_the_relay_is_new_and_nothing_restarts(tmp_path):
-    """The password is in one file of each PostgreSQL; the relay has the name that they ask for."""
+    """The password is in one file per PostgreSQL, and the relay has the directory's name."""
     home = pki_home.issue(tmp_path)
     (tmp_path / "annuaire.crt").write_text("autorité")
     before, after = factory.cluster(home), factory.cluster(home, **SEARCH, databases=FILE)
@@ -113,7 +112,7 @@ def test_only_the_relay_is_new_and_nothing_restarts(tmp_path):
 
 
 def test_members_take_after_their_group():
-    """A plan shows it for each account; a group itself has no login to change."""
+    """LDAP applies to each member's account, since the group itself cannot log in."""
     specs = state.wanted(factory.topology(**SEARCH, databases=FILE), state.State())
 
     assert specs[state.ROLE, "marie"]["ldap"]

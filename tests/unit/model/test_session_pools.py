@@ -14,7 +14,7 @@ from tests.unit import factory
 
 @pytest.mark.parametrize("clients", [[200], [30] * 7, [10] * 50])
 def test_advised_connections_suffice(clients):
-    """With them, the same clients get no more advice."""
+    """Once the advice is applied, the same clients fit and the advice does not change."""
     needed = pools.connections_needed(factory.topology(), clients)
     after = factory.topology(PG_MAX_CONNECTIONS=str(needed), PG_MEMORY_MB="65536")
     room = pools.session_capacity(after)
@@ -25,7 +25,7 @@ def test_advised_connections_suffice(clients):
 
 
 def test_only_a_new_cluster_refuses():
-    """The .env of an earlier release has no such line."""
+    """With an earlier release's .env, which lacks the variable, there is only a warning."""
     name, values = "PGBOUNCER_SESSION_STATE", env_file.defaults()
 
     assert values.pop(name) == "refus"
@@ -34,7 +34,7 @@ def test_only_a_new_cluster_refuses():
 
 @pytest.mark.parametrize(("default", "own"), [("refus", "warn"), ("avertissement", "Refuse")])
 def test_database_chooses_for_itself(default, own):
-    """In either language."""
+    """A database's session_state overrides the default of .env."""
     text = f"databases:\n  a: {{session_state: {own}}}\n  b: {{}}\n"
     topology = factory.topology(databases=text, PGBOUNCER_SESSION_STATE=default)
     refuses = {one.name: one.refuses_state for one in pools.entries(topology)}
@@ -43,7 +43,7 @@ def test_database_chooses_for_itself(default, own):
 
 
 def test_page_and_doctor_have_the_same_words():
-    """For each kind of state."""
+    """The monitoring page and the doctor describe each kind of session state alike."""
     script = (ROOT / "docker/watch/page/sessions.js").read_text()
     [kinds] = re.findall(r"KINDS = ({.*?),\n}", script, re.DOTALL)
 
@@ -52,7 +52,7 @@ def test_page_and_doctor_have_the_same_words():
 
 @pytest.mark.parametrize(("choice", "lifetimes"), [("oui", [3600, 3600]), ("non", [0, 0])])
 def test_only_transaction_pools_and_chosen_databases_reuse_connections(choice, lifetimes):
-    """Zero is a new backend for each client."""
+    """A lifetime of zero gives each client a new backend."""
     text = "databases:\n  a: {}\n  b: {reuse_sessions: oui}\n"
     entries = pools.entries(factory.topology(databases=text, TRANSACTION_POOLING=choice))
     found = {one.name: one.lifetime for one in entries}

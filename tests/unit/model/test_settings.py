@@ -11,19 +11,19 @@ from tests.unit.env_files import refusal
 
 
 def test_factory_is_valid() -> None:
-    """The cluster from which every refusal below starts has no problem itself."""
+    """The tests below rely on the factory's values being valid."""
     assert env_file.parse(factory.env()).cluster_name == "citadelle"
 
 
 def test_all_problems_are_reported_at_once() -> None:
-    """One line each: an operator corrects the file once."""
+    """The operator can then correct the whole file in one go."""
     found = refusal(PG_PORT="80", CERT_DAYS="x", BIND_ADDRESS="ici").splitlines()
 
     assert [line.split()[2] for line in found] == ["BIND_ADDRESS", "PG_PORT", "CERT_DAYS"]
 
 
 def test_missing_key_is_named() -> None:
-    """There is no hidden default: .env says everything."""
+    """The parser itself applies no default."""
     values = factory.env()
     del values["PG_PORT"]
 
@@ -91,7 +91,7 @@ def test_wrong_value_is_refused(name: str, value: str, reason: str) -> None:
     "value", ["123", "999.1.1.1", "1.2.3", "a..b", "-a", "a-", ".a", "a.", "a_b", "*.a", "::1"]
 )
 def test_neither_name_nor_address_is_refused(value: str) -> None:
-    """What cannot stand in a certificate stops here, not when it is issued."""
+    """A name that a certificate cannot hold is refused before any certificate is issued."""
     found = refusal(SERVER_EXTRA_NAMES=f"pg.test,{value}")
 
     assert (

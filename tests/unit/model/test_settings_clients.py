@@ -46,7 +46,7 @@ def test_lines_are_kept_in_order(lines: tuple[str, ...]) -> None:
     ],
 )
 def test_line_for_a_pooler_holds_at_the_load_balancers(rule, repeated):
-    """Never without a certificate; a line that covers only the load balancer opens nothing."""
+    """The repeated line requires a certificate; one that covers no pooler is not repeated."""
     poolers = [IPv4Address("192.0.2.7"), IPv4Address("192.0.2.8")]
     lines = hba_lines.parse(f"hostssl app rapports {rule}")
 
@@ -94,7 +94,7 @@ def test_address_gets_its_length() -> None:
     ],
 )
 def test_line_that_weakens_is_refused(line: str, reason: str) -> None:
-    """No listener in clear, without a proof, or to an internal role."""
+    """A line may not allow clear text, weak authentication or an internal role."""
     with pytest.raises(CitadelleError, match="PG_HBA_EXTRA") as refused:
         env_file.parse(factory.env(PG_HBA_EXTRA=line))
 
@@ -112,14 +112,14 @@ def test_line_that_weakens_is_refused(line: str, reason: str) -> None:
     ],
 )
 def test_one_address_never_fills_an_entrance(overrides: dict[str, str], name: str) -> None:
-    """Else a single client could keep all others out."""
+    """Otherwise a single client could keep all the others out."""
     with pytest.raises(CitadelleError, match=name):
         factory.topology(**overrides)
 
 
 @pytest.mark.parametrize(("sessions", "fits"), [("19", True), ("20", False)])
 def test_sessions_leave_room_for_transactions(sessions: str, *, fits: bool) -> None:
-    """A pool size of zero has no bound in PgBouncer."""
+    """No connection would be left, and PgBouncer treats a pool size of zero as unlimited."""
     expected = nullcontext() if fits else pytest.raises(CitadelleError, match="PGBOUNCER_SESSIONS")
     with expected:
         env_file.parse(factory.env(PGBOUNCER_SESSIONS=sessions))
@@ -127,7 +127,7 @@ def test_sessions_leave_room_for_transactions(sessions: str, *, fits: bool) -> N
 
 @pytest.mark.parametrize(("asked", "share"), [("105", 105), ("30", 30), ("0", 105)])
 def test_share_of_an_address(asked: str, share: int) -> None:
-    """Three quarters of the direct connections, or less if somebody says so."""
+    """One address gets three quarters of the direct connections, unless set lower."""
     found = factory.topology(HAPROXY_CLIENTS_PER_ADDRESS=asked)
 
     assert found.direct_connections == 140
@@ -135,14 +135,14 @@ def test_share_of_an_address(asked: str, share: int) -> None:
 
 
 def test_share_grows_with_postgresql() -> None:
-    """An application server that needs more has one number to change."""
+    """Raising PG_MAX_CONNECTIONS is enough to give an application server more connections."""
     found = factory.topology(HAPROXY_CLIENTS_PER_ADDRESS="0", PG_MAX_CONNECTIONS="300")
 
     assert found.direct_per_address == 180
 
 
 def test_more_poolers_leave_less() -> None:
-    """What they take is not left to direct connections."""
+    """The connections reserved for poolers are not available to direct clients."""
     more = {f"pgbouncer{n}": {"datacenter": "dc1"} for n in (3, 4)}
     found = factory.topology(**more, PGBOUNCER_PUBLISHED_PORTS="19004,19014,19024,19034")
 
@@ -154,6 +154,6 @@ def test_more_poolers_leave_less() -> None:
     [({"PG_MAX_CONNECTIONS": "500"}, 3640), ({"PG_SHARED_BUFFERS_MB": "2000"}, 3712)],
 )
 def test_memory_holds_all_clients(overrides: dict[str, str], needed: int) -> None:
-    """Ordinary sessions, as many as may enter, never reach the bound where one is ended."""
+    """The maximum number of ordinary sessions must fit without any being killed for memory."""
     with pytest.raises(CitadelleError, match=f"PG_MEMORY_MB.* {needed}"):
         env_file.parse(factory.env(**overrides))

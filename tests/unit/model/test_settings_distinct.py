@@ -41,14 +41,14 @@ def test_port_may_serve_on_several_addresses() -> None:
 
 
 def test_published_port_may_be_privileged() -> None:
-    """The engine opens it, not a component: the inside floor of 1024 does not apply."""
+    """The engine binds the port, so the components' minimum of 1024 does not apply."""
     found = parse(factory.env(HAPROXY_ADMIN_PUBLISHED_PORTS="443"))
 
     assert found.haproxy_admin_published_ports == (443,)
 
 
 def test_port_serves_once_in_a_list() -> None:
-    """Two load balancers of one machine."""
+    """Two load balancers on one machine cannot publish the same port."""
     found = refusal(HAPROXY_RW_PUBLISHED_PORTS="5000,5000")
 
     assert "le port 5000 sert deux fois" in found
@@ -78,12 +78,11 @@ def test_secret_serves_once(name: str) -> None:
     ],
 )
 def test_poor_secret_is_refused(value: str, reason: str) -> None:
-    """Long, varied, and of letters that every component reads alike."""
     assert reason in refusal(APP_PASSWORD=value)
 
 
 def test_every_secret_is_of_the_secret_kind() -> None:
-    """A password in a plain field would show itself."""
+    """A password in an ordinary field would appear in logs and tracebacks."""
     lent = [name for name, field in FIELDS.items() if field.metadata["kind"] == "password"]
     endings = ("_PASSWORD", "_KEY", "_TOKEN", "_SECRET")
 
@@ -94,7 +93,7 @@ def test_every_secret_is_of_the_secret_kind() -> None:
 
 @pytest.mark.parametrize("show", [repr, str, "{}".format])
 def test_settings_hide_their_secrets(show: type[str]) -> None:
-    """A settings object in a log or a traceback betrays nothing."""
+    """A settings object may end up in a log or a traceback."""
     found: Settings = parse(factory.env())
 
     assert [name for name in SECRETS if factory.env()[name] in show(found)] == []

@@ -18,13 +18,13 @@ OTHERS += ("max_worker_processes=64; work_mem=1GB", "max_prepared_transactions=5
 
 
 def changes(topology: Topology, size: Size) -> dict[str, str]:
-    """Return what would be written."""
+    """Return the variables that `invoke tune` would write."""
     proposed = sizing.propose(topology, size)
     return sizing.variables(proposed, sizing.compared(topology.settings, proposed))
 
 
 def test_dedicated_machine_is_used() -> None:
-    """A quarter for the buffers, a worker for each processor."""
+    """The buffers get a quarter of the memory, and each processor gets a worker."""
     found = changes(factory.topology(), LARGE)
 
     assert (found["PG_MEMORY_MB"], found["PG_SHARED_BUFFERS_MB"]) == ("28672", "7168")
@@ -32,7 +32,7 @@ def test_dedicated_machine_is_used() -> None:
 
 
 def test_nodes_share_their_machine() -> None:
-    """With the system, the other nodes and the repository."""
+    """Room is left for the system, the other nodes and the backup repository."""
     topology = factory.topology()
     found = sizing.share(topology, {topology.machines[0]: Size(64 * 1024, 12, 400_000)}, {})
 
@@ -59,7 +59,7 @@ def test_wal_is_sized_from_the_disk_that_holds_it(disks, expected) -> None:
     assert (found["max_wal_size"], found["max_slot_wal_keep_size"]) == expected
 
 
-def drawn(chance: random.Random) -> dict[str, str]:
+def random_variables(chance: random.Random) -> dict[str, str]:
     """Return variables that are valid together."""
     while True:
         pool = chance.choice([4, 12, 40, 300, 1000])
@@ -83,9 +83,9 @@ def drawn(chance: random.Random) -> dict[str, str]:
 @pytest.mark.parametrize("seed", range(60))
 @pytest.mark.lengthy
 def test_proposal_is_valid_and_final(seed: int) -> None:
-    """Whatever the machine and what .env had; the operator's other settings stay."""
+    """A second run proposes nothing more, and the operator's other settings are kept."""
     chance = random.Random(seed)  # noqa: S311  # a test's cases
-    given = drawn(chance)
+    given = random_variables(chance)
     size = Size(*(int(2 ** chance.uniform(0, most)) for most in (23, 11, 27)))
     before = factory.topology(**given)
     after = factory.topology(**(given | changes(before, size)))

@@ -66,7 +66,7 @@ saved = pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)
     ("name", "usual", "typed"), [(*key, one) for key, row in SPELLINGS.items() for one in row]
 )
 def test_spelling_is_the_same_value(name: str, usual: str, typed: str) -> None:
-    """Files are rendered from the settings alone: equal settings change nothing."""
+    """Files are rendered only from the settings, so another spelling changes none of them."""
     one, other = (env_file.parse(factory.env(**{name: value})) for value in (usual, typed))
 
     assert one == other
@@ -74,13 +74,12 @@ def test_spelling_is_the_same_value(name: str, usual: str, typed: str) -> None:
 
 @pytest.mark.parametrize("tag", ["fr", "de-CH", "zh-Hant-TW", "es-419", "de-DE-u-co-phonebk"])
 def test_usual_language_tag_stays(tag: str) -> None:
-    """It is in the text of the schema, whose digest a cluster keeps."""
+    """The tag is part of the schema's text, whose digest existing clusters have stored."""
     assert env_file.parse(factory.env(APP_LOCALE=tag)).app_locale == tag
 
 
 @pytest.mark.parametrize("name", [name for name in FIELDS if name.endswith("_MB")])
 def test_every_size_takes_a_unit(name: str) -> None:
-    """None is forgotten."""
     assert FIELDS[name].metadata["parse"]("2 Go") == 2048
 
 
@@ -104,13 +103,12 @@ def test_every_size_takes_a_unit(name: str) -> None:
     ],
 )
 def test_doubtful_value_is_refused(name: str, value: str, reason: str) -> None:
-    """Nothing is guessed."""
     assert re.match(rf"\.env : {name} : « {value} » .*{reason}", refusal(**{name: value}))
 
 
 @pytest.mark.parametrize("name", ["ALERT_MAIL_PASSWORD", "ALERT_MAIL_USER"])
 def test_what_another_server_chose_stays_to_the_letter(name: str) -> None:
-    """Only that server knows what it takes."""
+    """Another server's credentials must not be normalised."""
     value = "“de\u0301ja\u00a0vu”"
     found = FIELDS[name].metadata["parse"](value)
 
@@ -119,7 +117,7 @@ def test_what_another_server_chose_stays_to_the_letter(name: str) -> None:
 
 @saved
 def test_saved_file_is_the_same(tmp_path: Path, save: Callable[[str], bytes]) -> None:
-    """Read, changed by a command, and read again."""
+    """However an editor saved the file, it can be read, changed and read again."""
     home = Home(tmp_path)
     env.create(home)
     before = env_file.load(home.env_file)
@@ -132,7 +130,7 @@ def test_saved_file_is_the_same(tmp_path: Path, save: Callable[[str], bytes]) ->
 
 @saved
 def test_saved_machines_are_the_same(tmp_path: Path, save: Callable[[str], bytes]) -> None:
-    """The same editor saves both files."""
+    """An editor may save machines.yml in the same encodings as .env."""
     (file := tmp_path / "machines.yml").write_bytes(save(factory.EXAMPLE))
 
     assert inventory.load(file) == inventory.parse(factory.EXAMPLE)
@@ -149,7 +147,7 @@ def test_saved_machines_are_the_same(tmp_path: Path, save: Callable[[str], bytes
     ],
 )
 def test_refusal_names_the_line(tmp_path: Path, text: str, said: str) -> None:
-    """As an editor counts it."""
+    """Lines are numbered as in an editor, including blank ones."""
     file = write_env(tmp_path)
     rest = [one for one in file.read_text().splitlines() if one.partition("=")[0] not in text]
     file.write_text("\n".join([text, *rest]))
@@ -159,7 +157,7 @@ def test_refusal_names_the_line(tmp_path: Path, text: str, said: str) -> None:
 
 
 def test_default_fits_a_size_with_a_unit() -> None:
-    """An older file has no PG_MEMORY_MB, which follows what it has."""
+    """An older file lacks PG_MEMORY_MB, whose default derives from the shared buffers."""
     one, other = (env_file.with_defaults({"PG_SHARED_BUFFERS_MB": n}) for n in ("8G", "8192"))
 
     assert one["PG_MEMORY_MB"] == other["PG_MEMORY_MB"]

@@ -20,7 +20,7 @@ MEANT = {
     "Avant-hier 8h05": "12-15 07:05",
     "aujourd’hui 9 h": "12-17 08:00",
     "10:41": "12-17 09:41",
-    # Later than now: the last time that it was so late.
+    # A time of day that is later than now means yesterday.
     "18 h": "12-16 17:00",
     "15:00 UTC": "12-16 15:00",
     "2026-12-14 10:41:13.123 UTC": "12-14 10:41:13.123",
@@ -35,14 +35,14 @@ MEANT = {
     "il y a 10 minutes": "12-17 14:20",
     "Il y a une heure et 30 s": "12-17 13:29:30",
     "il y a 1h30": "12-17 13:00",
-    # Elapsed time, across a change of clocks.
+    # This is elapsed time, across a daylight-saving change.
     "il y a 8 semaines": "10-22 14:30",
 }
 
 
 @pytest.mark.parametrize("text", MEANT)
 def test_understood(text):
-    """Without a time zone, in that of .env."""
+    """A timestamp without a time zone is read in that of .env."""
     assert timestamps.parse(text, NOW) == datetime.fromisoformat(f"2026-{MEANT[text]}Z")
 
 
@@ -56,13 +56,13 @@ def test_understood(text):
     ],
 )
 def test_refused(text, reason):
-    """Rather than taken for another one."""
+    """An invalid or ambiguous timestamp must not be read as some other time."""
     with pytest.raises(ValueError, match=reason):
         timestamps.parse(text, NOW)
 
 
 def test_moment_that_a_failed_restore_names_is_read_exactly():
-    """To the microsecond: it is the time of a commit."""
+    """It is the time of a commit, so every microsecond matters."""
     dice = random.Random(28)  # noqa: S311
     for _ in range(300):
         moment = datetime.fromtimestamp(dice.uniform(1.7e9, 2e9), UTC)

@@ -24,7 +24,6 @@ ABSENT = [(node, net) for node in NODES for net in NETWORKS if (node, net) not i
 
 
 def test_addresses_are_unique() -> None:
-    """One address, one machine: the bridges' own included."""
     found = [TOPOLOGY.address(*place) for place in PLACES]
     found += [TOPOLOGY.gateway_address(network) for network in NETWORKS]
 
@@ -33,7 +32,6 @@ def test_addresses_are_unique() -> None:
 
 @pytest.mark.parametrize(("node", "network"), PLACES)
 def test_address_is_inside_its_network(node: str, network: str) -> None:
-    """And its network inside SUBNET."""
     assert TOPOLOGY.address(node, network) in TOPOLOGY.subnets[network]
     assert TOPOLOGY.subnets[network].subnet_of(TOPOLOGY.settings.subnet)
 
@@ -57,17 +55,16 @@ def test_node_has_no_address_elsewhere(node: str, network: str) -> None:
     ],
 )
 def test_address_is_stable(node: str, network: str, expected: str) -> None:
-    """Certificates, pg_hba and firewalls name addresses: they do not move."""
+    """Certificates, pg_hba.conf and firewalls contain these addresses."""
     assert TOPOLOGY.address(node, network) == IPv4Address(expected)
 
 
 def test_bridge_is_the_first_address() -> None:
-    """That is what the cluster sees of a client on the host."""
+    """A client on the host appears to the cluster with this address."""
     assert TOPOLOGY.gateway_address("front") == IPv4Address("172.20.11.1")
 
 
 def test_endpoints_are_the_published_ports() -> None:
-    """Each once, on BIND_ADDRESS."""
     lists = (v for name, v in factory.env().items() if name.endswith("_PUBLISHED_PORTS"))
     published = {int(port) for ports in lists for port in ports.split(",")}
 
@@ -80,7 +77,7 @@ def test_endpoints_are_the_published_ports() -> None:
     [("rw", HAPROXY), ("ro", HAPROXY), ("admin", HAPROXY), ("pooled", PGBOUNCER)],
 )
 def test_service_has_two_entrances(service: str, nodes: tuple[str, ...]) -> None:
-    """In the order in which clients try them."""
+    """The endpoints are listed in the order in which clients try them."""
     assert tuple(e.node for e in TOPOLOGY.endpoints if e.service == service) == nodes
 
 
@@ -101,7 +98,7 @@ def test_endpoint_is_found_by_service_and_node(service: str, node: str, variable
 
 
 def test_nodes_of_two_machines_have_the_same_port() -> None:
-    """Each has an address of its own."""
+    """The ports do not conflict, since each machine has its own address."""
     line = "  {}: {{address: 192.0.2.{}, datacenter: dc1, nodes: {{{}1: {}, haproxy{}: }}}}\n"
     machines = "datacenters: [dc1]\nmachines:\n"
     machines += line.format("srv1", 1, "etcd", "", 1) + line.format("srv2", 2, "pgbouncer", "", 2)
@@ -112,7 +109,7 @@ def test_nodes_of_two_machines_have_the_same_port() -> None:
 
 @pytest.mark.parametrize(("dc", "remote"), [("dc1", False), ("dc2", True)])
 def test_remote_means_outside_the_first_datacenter(dc: str, *, remote: bool) -> None:
-    """The first of machines.yml is the preferred one."""
+    """The first datacentre of machines.yml is the preferred one."""
     found = factory.topology(pg3={"datacenter": dc})
 
     assert (found.datacenter("pg3"), found.is_remote("pg3")) == (dc, remote)
@@ -131,7 +128,7 @@ def test_preferred_datacenter_is_the_first() -> None:
     [("asynchrone", [2, 2, 0], 1), ("secours", [2, 2, 1], 1), ("synchrone", [2, 2, 1], 2)],
 )
 def test_synchronous_set(replication: str, ranks: list[int], waited: int) -> None:
-    """Who may be a synchronous standby, in which order, and how many a commit waits for."""
+    """The mode sets each standby's synchronous priority, and how many a commit waits for."""
     found = factory.topology(REMOTE_REPLICATION=replication)
 
     assert [found.sync_priority(node) for node in PG] == ranks
@@ -146,7 +143,7 @@ def test_nothing_remote_is_waited_for_where_nothing_is() -> None:
 
 
 def test_one_standby_is_enough_when_all_are_remote() -> None:
-    """Whichever it is, it is outside the preferred datacentre."""
+    """Any standby that confirms a commit is then outside the preferred datacentre."""
     found = factory.topology(
         REMOTE_REPLICATION="synchrone", pg2={"datacenter": "dc2", "priority": 20}
     )
@@ -155,7 +152,7 @@ def test_one_standby_is_enough_when_all_are_remote() -> None:
 
 
 def test_priority_is_the_node_s_own() -> None:
-    """Zero stays zero: never promoted."""
+    """A priority of zero, which forbids promotion, must not be replaced by a default."""
     assert factory.topology(pg3={"priority": 0}).priority("pg3") == 0
 
 

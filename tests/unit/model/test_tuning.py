@@ -66,7 +66,7 @@ def everything(chosen: str) -> dict[tuple[str, str], object]:
     ],
 )
 def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
-    """And it reads back as itself."""
+    """The normalised form parses back to itself."""
     found = pg_settings.parse(typed)
 
     assert found == ((name, value),)
@@ -101,7 +101,6 @@ def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
     ],
 )
 def test_refusal_gives_its_reason(value: str, reason: str) -> None:
-    """A promise, a program, a value that would be ignored or that would not fit."""
     with pytest.raises(CitadelleError, match="PG_SETTINGS") as refused:
         env_file.parse(factory.env(PG_SETTINGS=value))
 
@@ -109,7 +108,7 @@ def test_refusal_gives_its_reason(value: str, reason: str) -> None:
 
 
 def test_what_is_pinned_or_audited_is_refused() -> None:
-    """The command line would win, unseen; or the audit would fail."""
+    """The command line would silently override such a setting, or the audit would fail."""
     found = yaml.safe_load(render.files(factory.topology(), PG1, "")["patroni.yml"])
     shared = {*found["bootstrap"]["dcs"]["postgresql"]["parameters"]}
     names = {*found["postgresql"]["parameters"], *parameters.QUIET}
@@ -119,7 +118,7 @@ def test_what_is_pinned_or_audited_is_refused() -> None:
 
 
 def test_what_a_release_took_is_still_taken() -> None:
-    """Memory that the container does not have is told of, not refused."""
+    """Settings that exceed the container's memory cause a warning instead of an error."""
     chosen = (
         "work_mem=4GB;maintenance_work_mem=8GB;temp_buffers=1GB;wal_buffers=-1;jit=off;"
         "max_slot_wal_keep_size=64GB;autovacuum_max_workers=200;max_parallel_workers=64;"
@@ -132,7 +131,7 @@ def test_what_a_release_took_is_still_taken() -> None:
 
 
 def test_each_setting_has_one_line() -> None:
-    """Ours gives way; a text cannot leave its quotes."""
+    """The operator's value replaces ours, and cannot escape from its quotes."""
     lines = base("max_slot_wal_keep_size=64GB; DateStyle=iso; app.a='l''été \\'; wal_level=logical")
     names = [line.partition(" ")[0] for line in lines]
 
@@ -153,7 +152,7 @@ def test_reloaded_setting_changes_one_file(chosen: str) -> None:
 
 
 def test_patroni_gets_what_it_alone_may_set() -> None:
-    """Of the same types as the defaults: docker/overrides/etcd3.py believes no other."""
+    """docker/overrides/etcd3.py accepts only values of the same types as the defaults."""
     chosen = "max_locks_per_transaction=256; wal_level=logical; track_commit_timestamp=oui"
     shared = yaml.safe_load(render.dynamic_configuration(factory.topology(PG_SETTINGS=chosen)))
     wanted = {"max_locks_per_transaction": 256, "wal_level": "logical", "wal_keep_size": 256}
@@ -163,7 +162,7 @@ def test_patroni_gets_what_it_alone_may_set() -> None:
 
 
 def test_container_has_room_for_every_worker() -> None:
-    """Beyond the default ones."""
+    """The process limit grows by one for each worker beyond the defaults."""
     chosen = "max_worker_processes=108; autovacuum_max_workers=13; max_wal_senders=11"
     default, more = (factory.topology(PG_SETTINGS=text).settings for text in ("", chosen))
 
@@ -171,7 +170,7 @@ def test_container_has_room_for_every_worker() -> None:
 
 
 def test_usual_memory_settings_fit() -> None:
-    """A parallel hash join included."""
+    """The estimate allows for a parallel hash join."""
     s = factory.topology(PG_SETTINGS="work_mem=64MB; maintenance_work_mem=1GB").settings
 
     assert [*tuning.memory_warnings(s)] == []

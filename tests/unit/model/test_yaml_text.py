@@ -13,14 +13,14 @@ MERGES = "databases:\n  a0: &a0 {owner: x}\n" + "".join(LEVELS)
 @pytest.mark.parametrize("parse", [catalog_file.parse, inventory.parse])
 @pytest.mark.parametrize("text", [MERGES, "a: &a {<<: *a}", "[" * 10**5], ids=range(3))
 def test_without_bound(parse, text):
-    """Refused before it is expanded."""
+    """Exponential merges, cycles and deep nesting are refused before they are expanded."""
     with pytest.raises(CitadelleError, match=r"ligne \d+ : .*modèle"):
         parse(text)
 
 
 @pytest.mark.parametrize("end", ["", "\n", "  # l'ordre\n", "\r\n"])
 def test_search_path_as_postgresql_writes_it(end):
-    """Quotes included."""
+    """The double quotes are kept as part of the value."""
     found = catalog_file.parse(
         f'roles:\n  a:\n    settings:\n      search_path: "$user", "Soins"{end}'
     )
@@ -39,5 +39,4 @@ def test_search_path_as_postgresql_writes_it(end):
     ],
 )
 def test_empty_limits_are_noted(keys):
-    """However they are spelt."""
     assert len([*catalog_file.parse(f"roles: {{a: {{{keys}}}}}").unlimited()]) == 1

@@ -13,7 +13,7 @@ from citadelle.observe.doctor import Urgency
 from citadelle.observe.doctor_facts import Facts
 from tests.unit.observe.test_status import seen
 
-# A server at rest.
+# These are the figures of a healthy, idle server.
 QUIET: Facts = {
     "databases": [{"name": "app", "closed": False, "declared": True, "kept_from": ""}],
     "drift": [],
@@ -55,7 +55,6 @@ def advised(**rows: dict[str, Any]) -> list[doctor.Advice]:
 
 
 def test_quiet_server_needs_nothing() -> None:
-    """What every server has is no advice."""
     assert advised() == []
 
 
@@ -86,7 +85,7 @@ def test_quiet_server_needs_nothing() -> None:
     ],
 )
 def test_advice(rows: dict[str, dict[str, Any]], words: str, urgency: Urgency) -> None:
-    """One figure beyond its bound: one piece of advice, that says it, why, and what to do."""
+    """Each figure over its threshold gives one piece of advice, with a reason and a remedy."""
     (found,) = advised(**rows)
 
     assert words in found.seen
@@ -110,7 +109,7 @@ def test_drop_is_advised_only_on_a_restore_s_record(declared, kept_from, drop, c
 
 @pytest.mark.parametrize("shortage", [{"pools": WAITING}, {"connections": {"used": 280}}])
 def test_idle_transactions_are_named_once_clients_wait(shortage):
-    """However young they are; and a larger pool is then no remedy."""
+    """Even recent ones are named, and a larger pool is then no longer advised."""
     (named,) = [one for one in advised(holders=IDLE, **shortage) if one.urgency == Urgency.NOW]
 
     assert "app_owner : 20 transactions ouvertes" in named.seen
@@ -120,7 +119,7 @@ def test_idle_transactions_are_named_once_clients_wait(shortage):
 
 
 def test_idle_transactions_that_hinder_nobody_are_not_named():
-    """Not even while the clients of another database wait."""
+    """This holds even while the clients of another database wait."""
     elsewhere = WAITING | {"base": "labo"}
 
     assert advised(holders=IDLE, blockers=BLOCKER) == []
@@ -129,7 +128,7 @@ def test_idle_transactions_that_hinder_nobody_are_not_named():
 
 @pytest.mark.parametrize("effect", [Effect.CLOSES, Effect.WIDENS, Effect.NARROWS])
 def test_runtime_drift_is_told_once(effect):
-    """`status` has it too, as a problem or as a warning."""
+    """`status` reports the same drift, which the doctor must not list twice."""
     drift = Drift("haproxy", "haproxy1", "serveur ro/pg3", "drain", "ready", effect)
     found = doctor.advise(replace(seen(), runtime_drift=[drift]), QUIET)
 
@@ -146,7 +145,7 @@ def test_most_urgent_first() -> None:
 
 
 def test_names_drive_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
-    """A table may be called anything."""
+    """A table's name may contain escape sequences or markup."""
     row = QUIET["tables"][0] | {"name": '"\x1b]0;x\x07[red]"', "dead": 10**6}
     doctor.show([advice for rule in doctor.RULES for advice in rule(QUIET | {"tables": [row]})])
 

@@ -21,14 +21,14 @@ TOPOLOGY = factory.topology()
 
 @pytest.fixture
 def home(tmp_path: Path) -> Home:
-    """A home whose remote site serves alone."""
+    """Return a home whose remote site has taken over."""
     place = Home(tmp_path)
     Takeover("pg3", "dc1", "2026-11-28T12:00:00+00:00", 2, "au plus 3 s").save(place)
     return place
 
 
 def test_found_again(home: Home) -> None:
-    """By the next command, steps included."""
+    """The next command reads the record back, with its steps."""
     known = dr_state.load(home)
     assert known is not None
     known.steps["promu"] = 4.2
@@ -40,31 +40,31 @@ def test_found_again(home: Home) -> None:
 
 
 def test_up(home: Home) -> None:
-    """It would start the lost site."""
+    """`up` is refused, because it would start the lost site."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         bootstrap.up(factory.cluster(home))
 
 
 def test_create(home: Home) -> None:
-    """It would make containers anew, which restart by themselves."""
+    """`create` is refused, because recreated containers would restart by themselves."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         bootstrap.create(factory.cluster(home))
 
 
 def test_down(home: Home) -> None:
-    """The fence is in the containers."""
+    """`down` is refused, because removing the containers would remove their fencing."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         teardown.down(factory.cluster(home))
 
 
 def test_restart(home: Home) -> None:
-    """Of a machine of the lost site."""
+    """Restarting a node of the lost site is refused."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         bootstrap.restart(factory.cluster(home), "pg1")
 
 
 def test_faults(home: Home) -> None:
-    """Their restore starts whatever does not run."""
+    """Faults are refused, because undoing one starts every stopped container."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         command.play(factory.cluster(home), FAULTS, 1, None)
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
@@ -72,7 +72,7 @@ def test_faults(home: Home) -> None:
 
 
 def test_a_removed_cluster_is_forgotten(home: Home) -> None:
-    """The next one of the same home starts as usual."""
+    """A new cluster in the same home must start normally."""
     sandbox.remove(home)
 
     assert dr_state.load(home) is None

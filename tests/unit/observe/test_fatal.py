@@ -26,7 +26,7 @@ def logged(kind, message):
     ],
 )
 def test_cause_is_not_hidden_by_what_follows(line, error, remedy):
-    """A client's error, a lost primary, a stop."""
+    """Later errors from clients or from the WAL receiver are not the cause."""
     after = [
         logged("client backend", 'database "corrupt" does not exist'),
         logged("walreceiver", "could not connect to the primary server: Connection refused"),
@@ -78,7 +78,7 @@ def test_fault_inside_bbolt_is_a_damaged_file():
     ],
 )
 def test_damaged_data_are_copied_again(error):
-    """Unless the node has none."""
+    """A rebuild is not advised for a node that has no data."""
     assert "invoke node.rebuild n1" in advice(logged("startup", error))
     assert "node.rebuild" not in diagnosis.remedy_for(error, "n1", has_data=False)
 
@@ -101,7 +101,7 @@ def test_damaged_data_are_copied_again(error):
     ],
 )
 def test_intact_data_are_never_rebuilt(error, remedy):
-    """A word in common with an error of damaged data is no evidence."""
+    """These errors resemble those of damaged data, but are no evidence of damage."""
     found = advice(f"10:00 UTC [1] FATAL:  {error}")
 
     assert remedy in found

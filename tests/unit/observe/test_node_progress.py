@@ -14,13 +14,13 @@ from tests.unit.factory import CLUSTER
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody waits in a test, and nothing is only a hiccup."""
+    """Poll without sleeping, and give errors no grace period."""
     monkeypatch.setattr(progress, "POLL_SECONDS", 0)
     monkeypatch.setattr(progress, "ERROR_GRACE_SECONDS", 0)
 
 
 def _wait(monkeypatch: pytest.MonkeyPatch, *copies: str) -> None:
-    """Wait for a node that copies at these looks (« x »), then streams."""
+    """Wait for a node that is copying at each poll marked « x », and is ready at the end."""
     seen: Iterator[str] = iter(copies)
     left = [*copies, ""]
 
@@ -35,17 +35,17 @@ def _wait(monkeypatch: pytest.MonkeyPatch, *copies: str) -> None:
 
 
 def test_copy_may_last(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And what was written meanwhile is played after it."""
+    """After the copy, the node also gets time to replay what was written meanwhile."""
     _wait(monkeypatch, *"xxxx---")
 
 
 def test_copy_that_begins_again_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Patroni tries for ever: a full disk, a refused password."""
+    """Patroni retries for ever, for example on a full disk or a refused password."""
     with pytest.raises(CitadelleError, match=r"pg4 recommence sa copie\. Voir le journal"):
         _wait(monkeypatch, *"xx-x-x-x-x")
 
 
 def test_who_copies_nothing_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As for any other wait."""
+    """The usual deadline applies to a node that is not copying."""
     with pytest.raises(CitadelleError, match="toujours pas après 0 s"):
         _wait(monkeypatch, *"-----")

@@ -23,7 +23,7 @@ UPGRADE = {"before": "17", "to": "18", "node": "pg1", "kept": "pg2", "at": "2026
 
 @pytest.fixture
 def site(monkeypatch, tmp_path):
-    """A cluster whose components answer with the markers that a test puts here."""
+    """Return a fake site whose components report the markers that a test sets."""
     found = SimpleNamespace(
         cluster=factory.cluster(Home(tmp_path)), restore="", loads={}, copy=None, maintenance=None
     )
@@ -118,7 +118,7 @@ MARKERS = [
 
 @pytest.mark.parametrize(("marker", "content", "kind", "command", "blocked"), MARKERS)
 def test_marker(site, marker, content, kind, command, blocked):
-    """It is named with its command, and blocks these steps and no others."""
+    """Each marker is listed with its command, and blocks exactly these steps."""
     write(site, marker, content)
 
     assert listed(site) == [(kind, f"invoke {command}")]
@@ -126,7 +126,7 @@ def test_marker(site, marker, content, kind, command, blocked):
 
 
 def test_nothing_in_progress(site):
-    """A copy restored aside is no swap, and a loaded database that is open needs nothing more."""
+    """Neither a copy restored aside nor a loaded database that is open is in progress."""
     site.copy, site.loads = '--to "10:00"', {"app": ["clone", "autre"]}
 
     assert (listed(site), refused(site)) == ([], set())

@@ -25,7 +25,7 @@ def line(message: str = SLOW, **other: str) -> bytes:
     return json.dumps(entry | other, separators=(",", ":")).encode() + b"\n"
 
 
-def given(*lines: bytes, database: str = "") -> tuple[list[dict[str, str]], pgbadger.Counts]:
+def spooled(*lines: bytes, database: str = "") -> tuple[list[dict[str, str]], pgbadger.Counts]:
     """Return what pgBadger would read."""
     file, counts = io.BytesIO(), pgbadger.Counts()
     pgbadger.spool(pgbadger.entries(lines, START, database), file, counts)
@@ -43,8 +43,8 @@ def given(*lines: bytes, database: str = "") -> tuple[list[dict[str, str]], pgba
     ids=["too old", "audit trail", "other database", "half a line"],
 )
 def test_left_out(left_out: bytes) -> None:
-    """And the lines after it are still read."""
-    _, counts = given(left_out, line(), line("checkpoint starting: time"), database="app")
+    """The lines after an excluded one are still read."""
+    _, counts = spooled(left_out, line(), line("checkpoint starting: time"), database="app")
 
     assert counts == pgbadger.Counts(lines=2, slow=1)
 
@@ -52,16 +52,16 @@ def test_left_out(left_out: bytes) -> None:
 @pytest.mark.parametrize("name", ["<b>x</b>", 'l\'été "24"', "a\\b", "R&D"])
 def test_name_is_text_in_html_and_in_scripts(name: str) -> None:
     """A browser shows the name itself."""
-    (entry,), _ = given(line(dbname=name), database=name)
+    (entry,), _ = spooled(line(dbname=name), database=name)
 
     assert not set(entry["dbname"]) & set("<>'\"\\")
     assert html.unescape(entry["dbname"]) == name
 
 
 def test_query_is_whole_and_keeps_its_quotes() -> None:
-    """Its values are told by them, and it would be cut at « "} »."""
+    """Quotes let pgBadger find the literals, but it would cut the query at « "} »."""
     query = """SELECT '{"a":"<b>"}' WHERE 1 < 2"""
-    (entry,), _ = given(line(query))
+    (entry,), _ = spooled(line(query))
 
     assert entry["message"] == """SELECT '{"a":"&lt;b&gt;"&rbrace;' WHERE 1 &lt; 2"""
 
@@ -76,14 +76,13 @@ def test_label_of_a_chart_is_data() -> None:
 
 
 def test_clients_of_one_application_count_as_one() -> None:
-    """PgBouncer adds the port of each."""
-    (entry,), _ = given(line(application_name="guichet - 192.0.2.7:40312"))
+    """PgBouncer appends each client's port to the application name."""
+    (entry,), _ = spooled(line(application_name="guichet - 192.0.2.7:40312"))
 
     assert entry["application_name"] == "guichet - 192.0.2.7"
 
 
 def test_page_is_in_the_index(tmp_path: Path) -> None:
-    """Like the other reports."""
     page = pgbadger.finish_page("<html><head></head></html>", HEAD)
     (tmp_path / "pgbadger.html").write_text(page, encoding="utf-8")
     pages.index(tmp_path)
@@ -93,6 +92,6 @@ def test_page_is_in_the_index(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("page", ["", "<html><head></head><body>"])
 def test_half_a_page_is_no_report(page: str) -> None:
-    """Whatever the exit code was."""
+    """A truncated page is an error, whatever pgBadger's exit code was."""
     with pytest.raises(CitadelleError, match="pas écrit de page entière"):
         pgbadger.finish_page(page, HEAD)

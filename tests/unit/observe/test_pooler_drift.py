@@ -14,7 +14,7 @@ server_reset_query_always = 1
 ;; image.ini
 server_reset_query_always = 0
 """
-# PgBouncer answers so, with more rows and columns.
+# These answers are in PgBouncer's format, with fewer rows and columns.
 SETTINGS = """key,value,default,changeable
 auth_type,scram-sha-256,md5,yes
 default_pool_size,20,20,yes

@@ -30,7 +30,7 @@ def waited(monkeypatch, processes):
     [REPLAY, "{} pg_rewind -D x", "{} /usr/bin/postgres --single", "{} postgres: c: startup  "],
 )
 def test_slow_node_is_waited_for(monkeypatch, line):
-    """Forty times the deadline."""
+    """The node takes forty times the deadline, but keeps making progress."""
     assert waited(monkeypatch, line.format) == 3600
 
 
@@ -45,6 +45,6 @@ def test_slow_node_is_waited_for(monkeypatch, line):
     ids=["frozen", "fails in a loop", "lacks WAL", "healthy neighbour"],
 )
 def test_node_that_does_not_advance_is_given_up(monkeypatch, processes):
-    """Although the text of its state changes."""
+    """A state message that keeps changing does not count as progress."""
     with pytest.raises(CitadelleError, match="pg1 arrêté"):
         waited(monkeypatch, processes)

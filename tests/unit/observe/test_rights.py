@@ -31,7 +31,7 @@ hostssl   all   all   all   trust
     ],
 )
 def test_first_line_decides(role, groups, wanted):
-    """A quoted name is a name; what follows a refusal for all is never read."""
+    """A quoted keyword is a plain name, and lines after a global reject are ignored."""
     found = rights.matching_rules(rights.parse_hba(HBA), role, groups, ["app"])
 
     assert [*map(rights.describe_rules, found)] == wanted
@@ -47,7 +47,7 @@ def test_first_line_decides(role, groups, wanted):
     ],
 )
 def test_names_stay_text(name, written):
-    """In each column that has one."""
+    """A spreadsheet must not read a name as a formula, a number or a date."""
     access = Access(name, [], [Right("table ou vue", name, name, "SELECT")])
     data = rights.as_csv([Account(name, [], [name], "", [access])])
 

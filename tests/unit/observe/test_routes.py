@@ -16,7 +16,7 @@ TOPOLOGY = factory.topology()
 
 @pytest.fixture
 def sockets(monkeypatch):
-    """Fake proxies; pg1 is the primary."""
+    """Install fake proxies whose primary is pg1."""
     return fake_proxies.install(monkeypatch)
 
 
@@ -48,7 +48,7 @@ def test_untouched_proxies_refuse_nothing():
     ],
 )
 def test_standby_cut_off_at_one_balancer_is_not_promoted(sockets, server, state, undo):
-    """The other standby may be, and today's writes still pass."""
+    """The other standby can still be promoted, and the current primary still gets writes."""
     sockets.servers["haproxy2", server] = state
     (refusal,) = refusals("pg2")
 
@@ -121,7 +121,7 @@ def test_unknown_route_is_not_an_open_one(sockets, name, count):
     ],
 )
 def test_frontend(sockets, row, effect, repair, undo):
-    """Only one that closes writes stops a switchover."""
+    """Only a change that blocks writes prevents a switchover."""
     sockets.statistics["haproxy1"] = [row]
     (found,) = changed()
 
@@ -142,6 +142,6 @@ def test_every_limit_of_the_delivered_configuration_is_read(name):
 
 
 def test_unreadable_answer_is_no_clean_proxy():
-    """As when the socket refuses the command."""
+    """For example, the socket may refuse the command."""
     with pytest.raises(CitadelleError, match="haproxy1"):
         proxies.parse("haproxy1", "Permission denied\n\n")

@@ -52,7 +52,7 @@ def told(status_: Status) -> dict[str, Any]:
     ("role", "state", "priority", "expected"),
     [
         ("sync_standby", "streaming", "100", True),
-        # No primary: nothing to stream from, and nothing is missing.
+        # Without a primary, the standby is not streaming but still has every commit.
         ("sync_standby", "running", "100", True),
         ("sync_standby", "starting", "100", False),
         ("sync_standby", "stopped", "100", False),
@@ -62,7 +62,7 @@ def told(status_: Status) -> dict[str, Any]:
     ],
 )
 def test_promotable_without_loss(role: str, state: str, priority: str, *, expected: bool) -> None:
-    """In the synchronous set, running, and not barred."""
+    """The node must be synchronous and running, with a priority above zero."""
     topology = factory.topology(pg2={"priority": int(priority)}, REMOTE_REPLICATION="secours")
     found = seen(replica(role, state), topology=topology)
 
@@ -70,7 +70,7 @@ def test_promotable_without_loss(role: str, state: str, priority: str, *, expect
 
 
 def test_stranger_is_not_promotable() -> None:
-    """A name that .env does not have."""
+    """The member is not declared in machines.yml."""
     assert told(seen(replica(name="pg9")))["promotable_without_loss"] is False
 
 
@@ -84,18 +84,17 @@ def test_stranger_is_not_promotable() -> None:
     ],
 )
 def test_lag_is_read(rows: str, expected: dict[str, float]) -> None:
-    """A NULL is no zero."""
+    """A NULL lag is unknown rather than zero."""
     assert postgres.parse_lag(rows) == expected
 
 
 def test_lag_without_primary_is_unknown() -> None:
-    """Nobody is asked."""
     assert postgres.replica_lag(TOPOLOGY, None) == {}
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [({"pg2": 1.25}, 1.25), ({}, None)])
 def test_lag_in_json(seconds: dict[str, float], expected: float | None) -> None:
-    """Unknown is null."""
+    """An unknown lag is null."""
     assert told(seen(replica(), seconds=seconds))["lag_seconds"] == expected
 
 
@@ -109,7 +108,7 @@ def test_lag_in_json(seconds: dict[str, float], expected: float | None) -> None:
     ],
 )
 def test_lag_in_the_table(seconds: dict[str, float], size: int | None, expected: str) -> None:
-    """Bytes and seconds; unknown is a question mark."""
+    """The lag is shown in bytes and seconds, with a question mark when it is unknown."""
     found = seen(Member("pg2", "sync_standby", "streaming", 1, size), seconds=seconds)
 
     assert expected in printed(found)
@@ -119,14 +118,13 @@ def test_lag_in_the_table(seconds: dict[str, float], size: int | None, expected:
     ("role", "expected"), [("sync_standby", "pg2 (dc1)"), ("replica", "aucun nœud")]
 )
 def test_table_says_who_could_take_over(role: str, expected: str) -> None:
-    """In words, below the nodes."""
     found = printed(seen(replica(role)))
 
     assert f"Promouvable sans perte en ce moment : {expected}." in found
 
 
 def test_state_is_no_markup_and_drives_no_terminal() -> None:
-    """Whoever holds etcd writes what he likes there."""
+    """Anyone who controls etcd can write arbitrary text into a member's state."""
     found = printed(seen(replica(state="[/x]\x1b]52;c;")))
 
     assert "[/x]" in found
@@ -134,14 +132,14 @@ def test_state_is_no_markup_and_drives_no_terminal() -> None:
 
 
 def test_json_has_the_warnings() -> None:
-    """A supervision sees them without reading the screen."""
+    """Monitoring tools read the JSON rather than the table."""
     topology = factory.topology(pgbouncer2={"datacenter": "dc1"})
 
     assert len(seen(topology=topology).as_json()["warnings"]) == 1
 
 
 def test_refused_connections_are_a_warning() -> None:
-    """The cluster is healthy; an application server is not content."""
+    """The cluster is still healthy when a client reaches its connection limit."""
     found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, crowded=["haproxy1 a refusé"])
 
     assert "haproxy1 a refusé" in found.warnings()
@@ -150,7 +148,7 @@ def test_refused_connections_are_a_warning() -> None:
 
 @pytest.mark.parametrize("day", [date(2026, 12, 1), None])
 def test_age_of_the_packages_is_told(day: date | None) -> None:
-    """An unknown one is null, and no line of the table."""
+    """An unknown date is null in the JSON, and left out of the table."""
     found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, packages=day)
 
     assert found.as_json()["packages_as_of"] == (day and "2026-12-01")
@@ -159,7 +157,7 @@ def test_age_of_the_packages_is_told(day: date | None) -> None:
 
 @pytest.mark.parametrize("learner", [True, False])
 def test_etcd_member_without_a_vote_is_a_problem(*, learner: bool) -> None:
-    """It answers, and the loss of one other member would take the majority away."""
+    """A learner looks healthy, but losing one other member would lose the quorum."""
     etcd = [Etcd("etcd1", healthy=True, leader=True), Etcd("etcd2", True, False, learner=learner)]
     found = Status(TOPOLOGY, "ca.crt", [], etcd, HEALTH, seconds={}).problems()
 
@@ -180,7 +178,7 @@ def test_states_are_told_in_french() -> None:
 
 @pytest.mark.parametrize("paused", [True, False])
 def test_maintenance_is_a_problem(*, paused: bool) -> None:
-    """Nobody would be promoted, and nothing else shows it."""
+    """A paused Patroni promotes no standby, and nothing else would show it."""
     found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, paused=paused).problems()
 
     assert any("Patroni est en pause" in problem for problem in found) is paused
@@ -188,7 +186,7 @@ def test_maintenance_is_a_problem(*, paused: bool) -> None:
 
 @pytest.mark.parametrize("closed", [True, False])
 def test_pooler_that_takes_nobody_is_a_problem(*, closed: bool) -> None:
-    """Its container is healthy, and no client comes in."""
+    """The container may be healthy while no client can connect."""
     names = {"pgbouncer1": "son port est fermé"} if closed else {}
     found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, refusals=names).problems()
 
@@ -197,7 +195,7 @@ def test_pooler_that_takes_nobody_is_a_problem(*, closed: bool) -> None:
 
 @pytest.mark.parametrize(("chief", "expected"), [("etcd1", "etcd2"), ("etcd2", None)])
 def test_misplaced_etcd_leader_is_told(chief: str, expected: str | None) -> None:
-    """After a failover, until `up` moves it; it is no problem of health."""
+    """This happens after a failover, until `up` moves the leader."""
     etcd = [Etcd(name, healthy=True, leader=name == chief) for name in ETCD]
     found = Status(TOPOLOGY, "ca.crt", [replica("leader", "running", "pg1")], etcd, HEALTH)
 

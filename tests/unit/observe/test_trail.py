@@ -38,16 +38,16 @@ def entry(message: str, **other: object) -> dict[str, Any]:
     return {**LINE, "message": message, **other}
 
 
-def act(message: str, **other: object) -> trail.Event:
-    """Return the act that a line tells."""
+def event_of(message: str, **other: object) -> trail.Event:
+    """Return the event that a log line records."""
     found = trail.parse_event("pg2", entry(message, **other))
     assert found
     return found
 
 
 def test_read_says_table_statement_and_parameters() -> None:
-    """What an auditor asks: this patient's record."""
-    found = act(READ.format('"SELECT ""nom"", id FROM patients WHERE id = $1"', "4711"))
+    """An auditor needs the parameters to know which patient's record was read."""
+    found = event_of(READ.format('"SELECT ""nom"", id FROM patients WHERE id = $1"', "4711"))
 
     assert (found.kind, found.target) == ("lecture", "SELECT public.patients")
     assert found.text == 'SELECT "nom", id FROM patients WHERE id = $1  [4711]'
@@ -55,16 +55,18 @@ def test_read_says_table_statement_and_parameters() -> None:
 
 
 def test_cut_line_is_still_an_act() -> None:
-    """Its statement ends somewhere: quotes stay open, the last fields are missing."""
-    found = act('AUDIT: SESSION,4,1,READ,SELECT,TABLE,public.patients,"SELECT ""x', truncated=True)
+    """A truncated line has an unclosed quote, and lacks its last fields."""
+    found = event_of(
+        'AUDIT: SESSION,4,1,READ,SELECT,TABLE,public.patients,"SELECT ""x', truncated=True
+    )
 
     assert (found.target, found.text) == ("SELECT public.patients", 'SELECT "x')
 
 
 @pytest.mark.parametrize("state", ["28P01", "28000", "42501"])
 def test_refusal_is_an_act(state: str) -> None:
-    """Who was not let in, who lacked a right."""
-    found = act("permission denied", state_code=state, file_name="aclchk.c")
+    """Failed logins and denied privileges are both events."""
+    found = event_of("permission denied", state_code=state, file_name="aclchk.c")
 
     assert (found.kind, found.target) == ("refus", state)
 
@@ -78,25 +80,25 @@ def test_refusal_is_an_act(state: str) -> None:
     ],
 )
 def test_other_line_is_none(other: dict[str, str]) -> None:
-    """Forged, repeated, or about something else."""
+    """A forged line, a parallel worker's duplicate and an unrelated line are not events."""
     assert trail.parse_event("pg1", entry(READ.format("SELECT 1", "<none>"), **other)) is None
 
 
 def test_pgaudit_s_own_errors_are_no_acts() -> None:
-    """Nobody did « pgaudit stack is not empty »."""
+    """« pgaudit stack is not empty » does not describe a user's action."""
     assert trail.parse_event("pg1", entry("pgaudit stack is not empty")) is None
 
 
 def test_shown_act_drives_no_terminal() -> None:
-    """Whatever its author called himself."""
-    found = act(READ.format("SELECT 1", "<none>"), application_name="x\x1b[2J\nfaux")
+    """A client can put escape sequences in its application name."""
+    found = event_of(READ.format("SELECT 1", "<none>"), application_name="x\x1b[2J\nfaux")
 
     assert "x\\u001b[2J\\nfaux" in str(found)
 
 
 def test_whole_line_is_harmless_json() -> None:
-    """A terminal obeys U+009B as it does ESC, and RFC 8259 lets it stand as it is."""
-    found = act(READ.format("SELECT 'é\x9b2J'", "<none>")).json
+    """A terminal treats U+009B as an escape, and RFC 8259 allows it unescaped."""
+    found = event_of(READ.format("SELECT 'é\x9b2J'", "<none>")).json
 
     assert "é\\u009b2J" in found
     assert json.loads(found)["message"].endswith("SELECT 'é\x9b2J',<none>")
@@ -104,14 +106,14 @@ def test_whole_line_is_harmless_json() -> None:
 
 @pytest.fixture
 def image(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What would be read from a running cluster."""
+    """Fake the image and the volumes that would be looked up on a running cluster."""
     monkeypatch.setattr(compose, "image", lambda *_: "log")
     monkeypatch.setattr(journal, "volumes", lambda *_: [])
 
 
 @pytest.mark.usefixtures("image")
 def test_a_name_that_is_no_text_hides_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Anybody can try to log in under such a name; PostgreSQL writes it down as it came."""
+    """Anyone can try to log in with a name that is not UTF-8, which PostgreSQL logs as it is."""
     refused = json.dumps(entry("no pg_hba.conf entry", state_code="28000", user="NAME"))
     lines = [refused.encode().replace(b"NAME", b"\xff")]
     monkeypatch.setattr(streams, "command", lambda _: _stream(lines))
@@ -122,26 +124,24 @@ def test_a_name_that_is_no_text_hides_nothing(monkeypatch: pytest.MonkeyPatch) -
 
 @pytest.mark.parametrize(("text", "hours"), [("24h", 24), ("7j", 168), ("30min", 0.5)])
 def test_since_so_long_ago(text: str, hours: int) -> None:
-    """In French letters."""
     found = datetime.now(UTC) - trail.parse_since(text)
 
     assert abs(found - timedelta(hours=hours)) < timedelta(seconds=5)
 
 
 def test_since_a_date() -> None:
-    """In the operator's own time zone."""
+    """The date is read in the operator's own time zone."""
     assert trail.parse_since("2026-01-31T08:00") == datetime(2026, 1, 31, 8).astimezone()
 
 
 def test_since_is_explained() -> None:
-    """Rather than guessed."""
     with pytest.raises(CitadelleError, match="attendu 30min, 24h, 7j"):
         trail.parse_since("tantôt")
 
 
 @pytest.mark.usefixtures("image")
 def test_nodes_are_merged_in_the_order_of_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And the two lines that pgAudit writes of one act are one."""
+    """The two lines that pgAudit writes for one statement give a single event."""
 
     def command(argv: list[str]) -> Any:  # noqa: ANN401  # a context manager
         node = next(a for a in argv if "log-pg" in a).partition("log-")[2][:3]
@@ -170,7 +170,7 @@ def test_nodes_are_merged_in_the_order_of_time(monkeypatch: pytest.MonkeyPatch) 
 def test_refusals_of_every_entry(
     monkeypatch: pytest.MonkeyPatch, kind: str, wanted: list[str]
 ) -> None:
-    """In the order of time with PostgreSQL's; logins come only on request."""
+    """The proxies' refusals are merged with PostgreSQL's, and logins are shown on request."""
     early = {"timestamp": "2026-01-02 01:00:00.000 UTC", "user": "al", "line_num": 0}
     kept = [
         early | {"container": name, "access": access, "program": "x", "message": "m"}
@@ -194,7 +194,7 @@ class _stream(list[bytes]):  # noqa: N801  # stands for a function's result
 
 
 def test_postgresql_s_line_is_readable() -> None:
-    """As its plain log was; a line break in it stays inside the line."""
+    """A JSON line is shown in the plain log format, with its line breaks escaped."""
     text = json.dumps(entry('role "x\ny" does not exist', error_severity="FATAL", detail="d"))
     found = show.log_line(f"pg1-log  | {text}\n")
 
@@ -203,13 +203,13 @@ def test_postgresql_s_line_is_readable() -> None:
 
 
 def test_any_line_is_harmless() -> None:
-    """A pooler writes the name of its client too."""
+    """A pooler also logs names that its clients choose."""
     assert show.log_line("pgbouncer1  | user=\x1b[31m\n") == "pgbouncer1  | user=\\u001b[31m"
 
 
 @pytest.mark.parametrize("said", ['LOG user={"timestamp":', '\t{"timestamp": "", "message": ""}'])
 def test_a_client_s_json_is_no_line_of_postgresql(said: str) -> None:
-    """Neither believed nor in the way."""
+    """JSON that a client injects into a pooler's log is shown as plain text."""
     assert show.log_line(f"pgbouncer1  | {said}\n") == f"pgbouncer1  | {said}"
 
 
@@ -217,12 +217,12 @@ def test_a_client_s_json_is_no_line_of_postgresql(said: str) -> None:
     ("node", "names"), [("", []), ("pg1", ["pg1", "pg1-log"]), ("pg1-gw", ["pg1-gw"])]
 )
 def test_writers(node: str, names: list[str]) -> None:
-    """What PostgreSQL says is kept beside it."""
+    """PostgreSQL's own log is read from the node's log container."""
     assert show.log_containers(node) == names
 
 
 def test_operator_is_that_of_the_login() -> None:
-    """Whatever name the session takes later; a client of the network is no operator."""
+    """Only a local login names an operator, and a later application_name does not change it."""
     login = "connection authorized: user=postgres database=app application_name=exploitant:al@poste"
     read = READ.format("SELECT 1", "<none>")
     lines = [
@@ -242,8 +242,8 @@ def test_operator_is_that_of_the_login() -> None:
 
 
 def test_printed_time_names_the_same_instant_to_a_restore():
-    """Whatever the workstation's time zone and TIME_ZONE are."""
-    day, clock, *_ = str(act(READ.format("SELECT 1", "<none>"))).split()
+    """This holds whatever the workstation's time zone and TIME_ZONE are."""
+    day, clock, *_ = str(event_of(READ.format("SELECT 1", "<none>"))).split()
     now = datetime.now(ZoneInfo("Indian/Reunion"))
 
     assert timestamps.parse(f"{day} {clock}", now) == datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)

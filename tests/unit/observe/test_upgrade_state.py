@@ -21,7 +21,7 @@ def home(folder: Path, stage: Stage) -> Home:
 
 
 def test_unreadable_file_is_told(tmp_path: Path) -> None:
-    """No traceback for a file that somebody edited."""
+    """A file that was edited by hand must not cause a traceback."""
     place = home(tmp_path, Stage.KEPT)
     place.upgrade.write_text("{}")
 
@@ -34,5 +34,5 @@ def test_unreadable_file_is_told(tmp_path: Path) -> None:
     [("17.12 (Debian 17.12-0+deb13u1)", False), ("17.9", True), ("18.6 (Debian)", True)],
 )
 def test_version_without_corrections(version: str, lacks: bool) -> None:
-    """The later major version may be the less corrected one."""
+    """A newer major version may lack fixes that an older one has."""
     assert bool(upgrade_state.flawed(version)) is lacks

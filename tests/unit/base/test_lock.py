@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 
 
 def test_second_command_is_told_who_works(tmp_path: Path) -> None:
-    """What it does, its process, since when; once it has ended, the place is free."""
+    """The error gives the holder's command, process ID and start time."""
     path = tmp_path / "build" / "commande.lock"
     with (
         files.locked(path, "invoke up"),
@@ -26,7 +26,7 @@ def test_second_command_is_told_who_works(tmp_path: Path) -> None:
 
 
 def test_who_can_wait_waits(tmp_path: Path) -> None:
-    """The next one begins when the first has ended."""
+    """With wait=True, the second command starts when the first has ended."""
     path, events = tmp_path / "commande.lock", []
 
     def second() -> None:

@@ -23,7 +23,7 @@ def write(folder: Path, stem: str, *, kept: bool | None, day: int = 17) -> None:
 
 
 def test_index_links_every_report_with_its_verdict(tmp_path: Path) -> None:
-    """The latest first; a page of somebody else's is none of ours."""
+    """The latest report comes first, and unrelated HTML files are ignored."""
     write(tmp_path, "ancien", kept=False, day=1)
     write(tmp_path, "recent", kept=True)
     (tmp_path / "autre.html").write_text("<title>autre</title>")
@@ -36,7 +36,7 @@ def test_index_links_every_report_with_its_verdict(tmp_path: Path) -> None:
 
 
 def test_report_for_programs(tmp_path: Path) -> None:
-    """Beside the page; dates as text."""
+    """A JSON file is written beside the page, with its dates as text."""
     write(tmp_path, "essai", kept=None)
 
     assert (
@@ -45,7 +45,7 @@ def test_report_for_programs(tmp_path: Path) -> None:
 
 
 def test_forgotten_report(tmp_path: Path) -> None:
-    """Neither half is left, and there may be none."""
+    """The HTML and the JSON are both removed, and removing them twice is harmless."""
     write(tmp_path, "essai", kept=True)
     pages.forget(tmp_path, "essai")
     pages.forget(tmp_path, "essai")

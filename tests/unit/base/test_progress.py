@@ -14,17 +14,16 @@ from citadelle.base.progress import Steps, wait_until
 
 @pytest.fixture(autouse=True)
 def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Look again at once."""
+    """Poll without sleeping."""
     monkeypatch.setattr(progress, "POLL_SECONDS", 0)
 
 
 def states(*found: str | None) -> Iterator[str | None]:
-    """Yield the states of a component, one at each look."""
+    """Yield the states of a component, one for each poll."""
     return iter(found)
 
 
 def test_wait_ends_when_nothing_is_missing() -> None:
-    """Not before, and it looks no further."""
     seen = states("arrêté", "démarre", None, "jamais vu")
     wait_until(lambda: next(seen), "Primaire", 60)
 
@@ -32,7 +31,6 @@ def test_wait_ends_when_nothing_is_missing() -> None:
 
 
 def test_deadline_tells_what_and_the_last_state() -> None:
-    """The operator reads what was awaited, how long, and what was seen instead."""
     expected = "Primaire : toujours pas après 0 s (dernier état : démarre).\nVoir les journaux."
 
     with pytest.raises(CitadelleError, match=f"^{re.escape(expected)}$"):
@@ -40,7 +38,7 @@ def test_deadline_tells_what_and_the_last_state() -> None:
 
 
 def test_advice_is_optional() -> None:
-    """No empty line at the end."""
+    """Without advice, the message does not end with an empty line."""
     with pytest.raises(CitadelleError, match=r"démarre\)\.\Z"):
         wait_until(lambda: "démarre", "Primaire", 0)
 
@@ -52,7 +50,7 @@ def test_condition_is_looked_at_once_at_least() -> None:
 
 @pytest.mark.parametrize("hiccup", [60.0, 0.0])
 def test_one_question_without_an_answer(monkeypatch: pytest.MonkeyPatch, hiccup: float) -> None:
-    """It is asked again for a while; then its own error says more than the deadline would."""
+    """An error is retried during a grace period, then raised instead of a time-out."""
     monkeypatch.setattr(progress, "ERROR_GRACE_SECONDS", hiccup)
     seen = states("démarre", None)
     asked: list[str] = []
@@ -72,7 +70,7 @@ def test_one_question_without_an_answer(monkeypatch: pytest.MonkeyPatch, hiccup:
 
 
 def test_finished_step_is_recorded() -> None:
-    """With its duration, for the report at the end."""
+    """The final report lists each step with its duration."""
     steps = Steps()
     with steps.step("Livraison"):
         pass
@@ -81,7 +79,7 @@ def test_finished_step_is_recorded() -> None:
 
 
 def test_failed_step_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
-    """The last line says which step did not succeed; it is not counted."""
+    """The output names the failed step, and its duration is not recorded."""
     steps = Steps()
     with pytest.raises(CitadelleError), steps.step("Livraison"):
         raise CitadelleError("refus")

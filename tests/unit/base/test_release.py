@@ -13,7 +13,7 @@ from tests import operator
 
 @pytest.fixture
 def head(tmp_path):
-    """The only commit of a repository in ``tmp_path``."""
+    """Create a repository in ``tmp_path``, and return its only commit."""
     git = ["git", "-C", tmp_path, "-c", "user.name=a", "-c", "user.email=a@example.org"]
     (tmp_path / "file").write_text("1")
     for argv in (["init"], ["add", "."], ["commit", "--message=1"]):
@@ -22,7 +22,7 @@ def head(tmp_path):
 
 
 def test_checkout(tmp_path, head):
-    """The operator's own files are no change."""
+    """A modified tracked file makes the checkout dirty, and an untracked file does not."""
     (tmp_path / "site.crt").touch()
     assert commit.of(tmp_path) == head
 
@@ -31,7 +31,7 @@ def test_checkout(tmp_path, head):
 
 
 def test_unknown_commit(tmp_path, head):
-    """Neither an enclosing repository nor a damaged mark gives one."""
+    """The commit is taken neither from an enclosing repository nor from a damaged marker."""
     (root := tmp_path / "copy").mkdir()
     (root / commit.BUNDLE_MARK).write_text("{")
 
@@ -39,7 +39,7 @@ def test_unknown_commit(tmp_path, head):
 
 
 def test_invoke_keeps_its_output(tmp_path):
-    """Scripts may read it."""
+    """Scripts may parse Invoke's version on stdout, so ours goes to stderr."""
     done = operator.invoke(Home(tmp_path), "--version")
 
     assert done.stdout == f"Invoke {invoke.__version__}\n"
@@ -47,14 +47,14 @@ def test_invoke_keeps_its_output(tmp_path):
 
 
 def test_reports_name_it():
-    """In the page that all extend."""
+    """The version is in the base template, which every report extends."""
     page = pages.render("base/page.html.j2", pages.Head("essai", datetime.now(UTC), None, ""))
 
     assert f"Citadelle {release.current()}" in page
 
 
 def test_changelog_begins_with_it():
-    """A new number comes with its section."""
+    """The changelog's first section must be that of the current version."""
     sections = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")
 
     assert sections[1].startswith(f"{version()} (")

@@ -13,7 +13,7 @@ from citadelle.base import signals
 @pytest.mark.usefixtures("heard")
 @pytest.mark.parametrize("number", signals.TERMINATION_SIGNALS, ids=lambda number: number.name)
 def test_a_polite_kill_restores_too(number: signal.Signals) -> None:
-    """SIGTERM and SIGHUP, whose defaults end Python without a `finally`."""
+    """By default, SIGTERM and SIGHUP end Python without running `finally` blocks."""
     with pytest.raises(KeyboardInterrupt), signals.terminated_as_interrupted():
         os.kill(os.getpid(), number)
 
@@ -21,7 +21,7 @@ def test_a_polite_kill_restores_too(number: signal.Signals) -> None:
 
 
 def test_nohup_is_kept() -> None:
-    """Who wants to outlive his terminal does."""
+    """A command started with nohup keeps ignoring SIGHUP."""
     kept = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         with signals.terminated_as_interrupted():

@@ -19,7 +19,8 @@ PG1, PG2, HA2 = (
     LocatedName("c-haproxy2", SRV2),
 )
 DOCKER = '#!/bin/sh\necho "$@"\n'
-# Presses Ctrl-C, and takes longer than the quarter of a second that subprocess.run would wait.
+# This fake Compose sends Ctrl-C to its parent, then takes longer to exit than the 0.25 s that
+# subprocess.run would wait.
 COMPOSE = """#!/usr/bin/env python3
 import os, pathlib, signal, sys, time
 def end(*_):
@@ -34,8 +35,8 @@ while True:
 
 
 @pytest.fixture(autouse=True)
-def _fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A docker that repeats its arguments, and a socket for each machine."""
+def _fake_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Install a `docker` that echoes its arguments, and a socket path for each machine."""
     program = tmp_path / "docker"
     program.write_text(DOCKER)
     program.chmod(0o755)
@@ -45,21 +46,21 @@ def _fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_here() -> None:
-    """As ever, for names that are just names."""
+    """Plain names and local names go to the local engine."""
     assert (
         engine.cli.docker("restart", "c-pg1", LocatedName("c-pg2", HERE)) == "restart c-pg1 c-pg2\n"
     )
 
 
 def test_elsewhere() -> None:
-    """Where the container is."""
+    """The command goes to the engine that hosts the container."""
     assert (
         engine.cli.docker("restart", "-t", "5", PG1) == "--host=unix:///s/srv1 restart -t 5 c-pg1\n"
     )
 
 
 def test_several() -> None:
-    """Each engine hears of its own."""
+    """Each engine receives only the names of its own containers."""
     assert engine.cli.docker("stop", PG2, PG1, HA2).splitlines() == [
         "--host=unix:///s/srv2 stop c-pg2 c-haproxy2",
         "--host=unix:///s/srv1 stop c-pg1",
@@ -67,13 +68,13 @@ def test_several() -> None:
 
 
 def test_several_are_no_single_command() -> None:
-    """A terminal is on one machine."""
+    """A single command line can address only one engine."""
     with pytest.raises(CitadelleError, match="une machine à la fois, pas srv1, srv2"):
         engine.cli.command("logs", PG1, PG2)
 
 
 def test_inspect_keeps_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Callers match names with what they get."""
+    """Callers pair the names with the results by position."""
     names = [PG2, "c-tools", PG1, HA2]
     monkeypatch.setattr(engine.api, "call", lambda machine, path, **_: {path: machine})
 
@@ -83,7 +84,7 @@ def test_inspect_keeps_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_names_know_their_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is listed can be acted on."""
+    """A listed name can then be passed to a command, which goes to the right engine."""
     monkeypatch.setattr(engine.api, "list_objects", lambda *_: [{"Name": "c_data"}])
     found = engine.names("volume", [SRV1, SRV2], cluster="c")
 
@@ -91,13 +92,13 @@ def test_names_know_their_machine(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_json_of_a_placed_name() -> None:
-    """It is a text like any other."""
+    """A LocatedName is serialised as a plain string."""
     assert json.dumps({PG1: f"{PG1}-gw"}) == '{"c-pg1": "c-pg1-gw"}'
 
 
 @pytest.mark.usefixtures("heard")
 def test_interruption_lets_docker_end_what_it_began(tmp_path: Path) -> None:
-    """Killed, it would leave compose behind, that goes on beside the next command."""
+    """Killing the client would leave Compose running alongside the next command."""
     (tmp_path / "docker").write_text(COMPOSE)
     with pytest.raises(KeyboardInterrupt):
         engine.cli.docker("compose", "up")

@@ -13,14 +13,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.topology.inventory import HERE, Machine
 
-# Relative to tmp_path: the path of a socket has 107 bytes at most.
+# The paths are relative to tmp_path, because a socket's path is limited to 107 bytes.
 DOCKER, PODMAN = "./run/docker.sock", "./run/podman-citadelle.sock"
 ENDED, RUNS = {"Running": False, "ExitCode": 0}, {"Running": True, "ExitCode": None}
 both = pytest.mark.parametrize("api", [DOCKER, PODMAN], indirect=True)
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Answers by path, whatever the filters; a function takes the connection over."""
+    """A handler that answers by path and ignores filters; a callable answer gets the stream."""
 
     def do_GET(self):
         """Answer any request."""
@@ -37,7 +37,7 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def api(request, tmp_path, monkeypatch):
-    """Serve this machine's engine, Docker unless the test names another socket."""
+    """Serve a fake engine, on Docker's socket unless the test names another."""
     path = getattr(request, "param", DOCKER)
     (tmp_path / "run").mkdir()
     monkeypatch.chdir(tmp_path)
@@ -51,13 +51,13 @@ def api(request, tmp_path, monkeypatch):
 
 
 def frame(content, stream=1):
-    """Return a piece of a program's output."""
+    """Return one frame of a program's multiplexed output."""
     return struct.pack(">BxxxI", stream, len(content)) + content
 
 
 @both
 def test_output(api):
-    """Without the messages, even when one comes in the middle of a letter."""
+    """Standard error is left out, even when it arrives inside a UTF-8 character."""
     api.answers["/exec/1/start"] = lambda _: frame(b"cl\xc3") + frame(b"avis", 2) + frame(b"\xa9")
 
     assert engine.execute("pg1", "echo", "a b", user="902") == "clé"
@@ -67,7 +67,7 @@ def test_output(api):
 
 @pytest.mark.parametrize("size", [0, 2**21])
 def test_input_is_read_to_its_end(api, size):
-    """An empty one, and one larger than a socket's buffer."""
+    """The input is either empty or larger than a socket's buffer."""
     api.answers["/exec/1/start"] = lambda entry: frame(entry.read())
 
     assert engine.execute("pg1", "cat", stdin=b"x" * size) == "x" * size
@@ -76,7 +76,7 @@ def test_input_is_read_to_its_end(api, size):
 
 @pytest.mark.parametrize(("name", "said"), [("pg1", "a échoué : ERROR: non"), ("pg9", "No such")])
 def test_failure_has_its_reason(api, name, said):
-    """The program's, or the engine's."""
+    """The error quotes the program's message or the engine's."""
     api.answers["/exec/1/start"] = lambda _: frame(b"ERROR: non\n", 2)
     api.answers["/exec/1/json"] = ENDED | {"ExitCode": 3}
     with pytest.raises(CitadelleError, match=said):
@@ -84,7 +84,7 @@ def test_failure_has_its_reason(api, name, said):
 
 
 def test_program_that_does_not_end(api):
-    """It is silent until the client leaves."""
+    """The program prints nothing, so the client must time out."""
     api.answers["/exec/1/start"] = lambda entry: entry.read()
     with pytest.raises(CitadelleError, match="n'a pas fini en 1 s"):
         engine.execute("pg1", "sleep", seconds=1)
@@ -93,7 +93,7 @@ def test_program_that_does_not_end(api):
 @both
 @pytest.mark.parametrize(("kept", "state"), [(3, ENDED), (10, ENDED), (0, RUNS)])
 def test_cut_output_is_an_error(api, monkeypatch, kept, state):
-    """In a header, in a piece, or between two while the program goes on."""
+    """The stream ends inside a header, inside a frame, or while the program still runs."""
     monkeypatch.setattr(engine.cli, "ENDING_SECONDS", 0.05)
     api.answers["/exec/1/start"] = lambda _: frame(b"un") + frame(b"deux")[:kept]
     api.answers["/exec/1/json"] = state
@@ -109,7 +109,7 @@ def volume(name, **ours):
 
 @both
 def test_every_label_must_match(api):
-    """Podman takes one for enough: `destroy` would remove a namesake's volumes."""
+    """Podman matches any one label, so `destroy` could remove another cluster's volumes."""
     rows = [volume("ours", cluster="c", ca="1"), volume("namesake", cluster="c", ca="2")]
     api.answers["/volumes"] = {"Volumes": [*rows, volume("half", cluster="c"), volume("bare")]}
 
@@ -120,7 +120,7 @@ def test_every_label_must_match(api):
 
 @both
 def test_absent_volume_is_never_named(api, monkeypatch):
-    """Podman would remove the one whose name starts with it."""
+    """Podman would remove another volume whose name starts with the absent one's."""
     sent = []
     monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: sent.append(argv))
     api.answers["/volumes"] = {"Volumes": [volume("data-pg10"), volume("log-pg1")]}
@@ -146,7 +146,7 @@ def test_absent_volume_is_never_named(api, monkeypatch):
     indirect=["api"],
 )
 def test_refusals(api, found, wanted, said):
-    """Old, rootless, unprepared, or another than machines.yml asks for."""
+    """An engine is refused if it is old, rootless, unprepared or not the one declared."""
     product, version, *options = found.split()
     info = {"ServerVersion": version, "SecurityOptions": options or None}
     info |= {"BuildahVersion": "1.39"} if product == "Podman" else {}
@@ -169,7 +169,7 @@ def test_refusals(api, found, wanted, said):
     ],
 )
 def test_stop_is_read_back(api, monkeypatch, status, holder, down):
-    """Podman ignores every stop here: an error, unless no restart can come."""
+    """Podman ignores each stop here, which is an error unless the container cannot restart."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: "")
     monkeypatch.setattr(engine.containers, "SECONDS", 1)
     path = engine.api.LIBPOD + "/containers/{}/json"

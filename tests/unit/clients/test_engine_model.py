@@ -13,7 +13,7 @@ from tests.unit.composed import SERVICES, composed
 
 
 def test_engine_of_a_machine():
-    """Each has its own, or none; an unknown one is refused."""
+    """Each machine may name its engine, and an unknown engine is refused."""
     text = SEVERAL.replace("ssh: srv2,", "ssh: srv2, engine: Podman,")
 
     assert [one.engine for one in inventory.parse(text).machines][1:] == ["podman", ""]
@@ -23,7 +23,7 @@ def test_engine_of_a_machine():
 
 @pytest.mark.parametrize("for_podman", [False, True])
 def test_each_pod_has_its_selinux_level(for_podman):
-    """Its containers share Unix sockets, and keep their other options."""
+    """A pod's containers need the same level, because they share Unix sockets."""
     services = compose.adapt_model(composed(), for_podman=for_podman, selinux=True)["services"]
     levels = {}
     for name, one in services.items():
@@ -55,7 +55,7 @@ def test_plain_docker_has_the_model_as_it_is():
     ],
 )
 def test_tmpfs_of_podman(mount, from_root, options):
-    """What it would make writable by itself is closed, unless something is mounted there."""
+    """The paths that Podman makes writable by default are read-only, unless they are mounted."""
     assert sorted(podman.tmpfs([mount], ["/var/tmp"], from_root=from_root)) == [
         "/run/secrets:ro,noexec,notmpcopyup",
         "/run:ro,noexec,notmpcopyup",
@@ -64,7 +64,7 @@ def test_tmpfs_of_podman(mount, from_root, options):
 
 
 def test_only_clients_build_docker_commands():
-    """The audit prints one, for its reader to type."""
+    """The exception is the audit, which prints a command for its reader to type."""
     package = ROOT / "citadelle"
     found = [
         str(path.relative_to(package))

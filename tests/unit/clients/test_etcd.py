@@ -21,12 +21,12 @@ def range_of(text: str) -> tuple[bytes, bytes]:
 
 
 def test_prefix_is_the_cluster_s_own() -> None:
-    """It ends with a slash: else « prod » would also own the keys of « prod2 »."""
+    """Without the final slash, « prod » would also own the keys of « prod2 »."""
     assert etcd.prefix(factory.topology(CLUSTER_NAME="prod")) == "/service/prod/"
 
 
 def test_range_starts_at_the_prefix_and_ends_after_it() -> None:
-    """The last byte plus one: every key that starts with the prefix, no other."""
+    """Incrementing the last byte selects exactly the keys that start with the prefix."""
     assert range_of("/service/prod/") == (b"/service/prod/", b"/service/prod0")
 
 
@@ -50,8 +50,8 @@ def test_range_holds_this_cluster_only(key: str, *, inside: bool) -> None:
     assert (first <= key.encode() < end) is inside
 
 
-class Late:
-    """An etcd whose first answer was late: what is asked again is there already."""
+class RefusingEtcd:
+    """A fake etcd that refuses every request with a given message."""
 
     def __init__(self, message: str) -> None:
         self.message = message
@@ -63,14 +63,14 @@ class Late:
 
 @pytest.mark.parametrize("message", ["user name already exists", "role name already exists"])
 def test_answer_that_was_late_is_no_failure(message: str) -> None:
-    """The first attempt had done it."""
-    late = Late(f"etcdserver: {message}")
+    """A retry finds that the first attempt, which timed out, had succeeded."""
+    late = RefusingEtcd(f"etcdserver: {message}")
     etcd_users._add(late, "/auth/user/add", {})  # type: ignore[arg-type]  # asked only
 
 
 def test_any_other_refusal_is_one() -> None:
-    """A user that could not be added is not there."""
-    late = Late("etcdserver: permission denied")
+    """Any error other than « already exists » means that the user was not added."""
+    late = RefusingEtcd("etcdserver: permission denied")
     with pytest.raises(EtcdError, match="permission denied"):
         etcd_users._add(late, "/auth/user/add", {})  # type: ignore[arg-type]  # asked only
 

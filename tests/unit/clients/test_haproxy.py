@@ -17,7 +17,7 @@ from citadelle.clients.haproxy import (
 )
 from tests.laboratory import HAPROXY
 
-# As HAProxy 3.0 writes them, most columns left out.
+# These statistics are in the format of HAProxy 3.0, without most columns.
 PAGE = """# pxname,svname,scur,status
 rw,FRONTEND,3,OPEN
 rw_pool,FRONTEND,3,OPEN
@@ -44,14 +44,14 @@ rw,BACKEND,UP,0
 
 
 def routes(rw: str, ro: str) -> Routes:
-    """Return both load balancers of one opinion; nodes by their numbers."""
+    """Return the same routes for both load balancers, with nodes given by their digits."""
     sides = {haproxy.READ_WRITE: rw, haproxy.READ_ONLY: ro}
     one = {side: frozenset(f"pg{n}" for n in nodes) for side, nodes in sides.items()}
     return dict.fromkeys(HAPROXY, one)
 
 
 def test_servers_that_get_connections() -> None:
-    """Up, also on the way down; not coming up, not in maintenance, not another backend's."""
+    """A server counts while it is UP, even if it has started to fail its checks."""
     assert serving(PAGE) == {"rw": {"pg1"}, "ro": {"pg1", "pg2"}}
 
 
@@ -64,23 +64,22 @@ def test_servers_that_get_connections() -> None:
     ],
 )
 def test_connections_refused_lately(address: int, everybody: int, expected: Refusals) -> None:
-    """Not those that never were, nor those of long ago."""
+    """Only the refusals of the last ten minutes are reported."""
     assert refused(REFUSING.format(address=address, all=everybody)) == expected
 
 
 def test_right_writer() -> None:
-    """Writes go to the primary alone."""
     assert writes_elsewhere(routes("1", "23"), "pg1") is None
 
 
 @pytest.mark.parametrize("rw", ["", "2", "12"])
 def test_wrong_writer(rw: str) -> None:
-    """Nowhere, elsewhere, or still to the old one as well."""
+    """Writes go to no node, to another node, or to two nodes at once."""
     assert "écritures" in str(writes_elsewhere(routes(rw, "23"), "pg1"))
 
 
 def test_one_load_balancer_of_another_opinion() -> None:
-    """PgBouncer uses both by turns: the slower one counts."""
+    """PgBouncer may use either load balancer, so both must be right."""
     mixed = {**routes("2", "13"), HAPROXY[1]: routes("1", "23")[HAPROXY[1]]}
 
     assert str(writes_elsewhere(mixed, "pg2")).startswith(HAPROXY[1])
@@ -88,7 +87,7 @@ def test_one_load_balancer_of_another_opinion() -> None:
 
 @pytest.mark.parametrize("judge", [writes_elsewhere, reads_from, only_replica, routing_problem])
 def test_silent_load_balancer_is_not_right(judge: haproxy.RouteCheck) -> None:
-    """Nothing is known of it."""
+    """The routes of a load balancer that does not answer are unknown."""
     silent = routes("1", "23") | {HAPROXY[1]: {}}
 
     assert judge(silent, "pg1") == f"{HAPROXY[1]} ne répond pas"
@@ -96,16 +95,16 @@ def test_silent_load_balancer_is_not_right(judge: haproxy.RouteCheck) -> None:
 
 @pytest.mark.parametrize(("ro", "alone"), [("23", False), ("3", False), ("2", True), ("", True)])
 def test_only_reader(ro: str, *, alone: bool) -> None:
-    """Readers of a replica that leaves need another one."""
+    """Before a replica leaves, another one must be able to take its readers."""
     assert (only_replica(routes("1", ro), "pg2") is not None) is alone
 
 
 def test_primary_among_the_readers() -> None:
-    """Its readers' sessions would be cut a moment later."""
+    """Read-only sessions that reach the primary would be cut a moment later."""
     assert "lectures" in str(reads_from(routes("1", "12"), "pg1"))
 
 
 @pytest.mark.parametrize(("rw", "ro", "right"), [("1", "23", True), ("123", "123", False)])
 def test_load_balancer_that_starts_is_not_settled(rw: str, ro: str, right: bool) -> None:
-    """Until its first checks it counts every server in: writes would go to a replica."""
+    """Until its first checks HAProxy treats all servers as up, so writes could reach a replica."""
     assert (routing_problem(routes(rw, ro), "pg1") is None) == right

@@ -20,7 +20,7 @@ from citadelle.model.topology.inventory import Machine
     ids=["connection lost", "somebody else"],
 )
 def test_not_his_turn(monkeypatch: pytest.MonkeyPatch, answer: str, reason: str) -> None:
-    """Nor does what another account wrote drive the terminal."""
+    """The lock is refused, and control characters written by another account are escaped."""
     monkeypatch.setattr(operator_lock, "HOLD", answer)
 
     with pytest.raises(CitadelleError) as refused, operator_lock.acquire([Machine("srv1")], "up"):
@@ -29,7 +29,7 @@ def test_not_his_turn(monkeypatch: pytest.MonkeyPatch, answer: str, reason: str)
 
 
 def test_his_turn(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """This machine has no folder for it: any account's will do."""
+    """Without a dedicated folder, the lock is taken in the shared temporary one."""
     hold = operator_lock.HOLD.replace("place=/tmp", f"place={tmp_path}")
     monkeypatch.setattr(operator_lock, "HOLD", hold)
     here = [Machine("srv1")]

@@ -30,7 +30,7 @@ SHOWN = message(b"C", b"SHOW\0") + READY
 
 @pytest.fixture
 def ends() -> Iterator[Ends]:
-    """A console, and PgBouncer's end of its connection."""
+    """Yield a console, and PgBouncer's end of its connection."""
     here, there = socket.socketpair()
     here.settimeout(0.2)
     with closing(BatchConsole(here)) as console, there:
@@ -38,7 +38,7 @@ def ends() -> Iterator[Ends]:
 
 
 def test_pause_that_waits_holds_back_no_other(ends: Ends) -> None:
-    """Every command leaves although PgBouncer answers none of them yet."""
+    """All the commands are sent before PgBouncer has answered any of them."""
     console, pooler = ends
     pooler.sendall(SHOWN)
 
@@ -48,7 +48,7 @@ def test_pause_that_waits_holds_back_no_other(ends: Ends) -> None:
 
 
 def test_refusal_is_told(ends: Ends) -> None:
-    """In PgBouncer's words, even after the late answer to a PAUSE."""
+    """PgBouncer's error is returned, even after a late answer to a PAUSE."""
     console, pooler = ends
     refusal = message(b"E", b"SERROR\0C08P01\0Mno such database: app\0\0")
     pooler.sendall(message(b"C", b"PAUSE\0") + READY + refusal + READY + SHOWN)
@@ -57,7 +57,7 @@ def test_refusal_is_told(ends: Ends) -> None:
 
 
 def test_silence_has_a_limit(ends: Ends) -> None:
-    """The answer that comes too late is not taken for that of the next command."""
+    """The connection is closed, so that a late answer is not taken for the next command's."""
     console, _ = ends
     with pytest.raises(CitadelleError, match="timed out"):
         console.run("PAUSE", ["app"])
@@ -66,7 +66,6 @@ def test_silence_has_a_limit(ends: Ends) -> None:
 
 
 def test_closed_console_is_told(ends: Ends) -> None:
-    """The pooler has stopped."""
     console, pooler = ends
     pooler.shutdown(socket.SHUT_WR)
     with pytest.raises(CitadelleError, match="ne répond plus : connexion fermée"):
@@ -74,7 +73,7 @@ def test_closed_console_is_told(ends: Ends) -> None:
 
 
 def test_batches_fit_the_buffer_of_pgbouncer(ends: Ends) -> None:
-    """Even with the longest names, whose quotes are doubled."""
+    """The test uses the longest possible names, full of quotes that must be doubled."""
     console, pooler = ends
     names = [str(number).ljust(63, '"') for number in range(500)]
     found = [*batches(names)]
@@ -108,7 +107,7 @@ def test_password_is_never_sent_in_clear(ends: Ends) -> None:
     ],
 )
 def test_console_that_is_gone_is_an_operator_s_error(ask: Callable[[Any], object]) -> None:
-    """One line, not psycopg's traceback."""
+    """The operator gets one line instead of psycopg's traceback."""
 
     class Gone:
         def execute(self, _order: bytes) -> None:

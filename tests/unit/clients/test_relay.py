@@ -16,16 +16,16 @@ BEYOND_WINDOW = 3 * relay.FRAME_BYTES * relay.WINDOW_FRAMES
 
 
 class Echo(socketserver.StreamRequestHandler):
-    """Answers once the client has closed its half, as `docker exec` with an input."""
+    """An echo server that answers after the client's half-close, like `docker exec`."""
 
     def handle(self):
-        """Give it all back."""
+        """Send back everything that was received."""
         self.wfile.write(self.rfile.read())
 
 
 @pytest.fixture
 def machine(request, monkeypatch):
-    """One whose shell says something first."""
+    """Return a machine whose shell prints a banner first."""
     monkeypatch.setattr(
         ssh, "command_line", lambda _, command: ["sh", "-c", f"printf motd\n{command}"]
     )
@@ -35,7 +35,7 @@ def machine(request, monkeypatch):
 
 @pytest.fixture
 def target():
-    """Where `Echo` listens."""
+    """Start an `Echo` server and yield its address."""
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Echo) as server:
         server.daemon_threads, server.handle_error = True, lambda *_: None
         relay.spawn(server.serve_forever, 0.01)
@@ -44,7 +44,7 @@ def target():
 
 
 def sent(machine, target, data):
-    """Return the answer to some bytes, unread."""
+    """Send bytes through the relay, and return the stream of the answer."""
     with socket.socket(socket.AF_UNIX) as client:
         client.settimeout(60)
         client.connect(str(tunnel.path(machine, target)))
@@ -54,7 +54,7 @@ def sent(machine, target, data):
 
 
 def test_bytes_arrive_whole_beside_a_client_that_does_not_read(machine, target):
-    """And no connection is left behind, be it abandoned."""
+    """Afterwards no channel stays open, not even the abandoned one."""
 
     def echoed(size):
         data = random.Random(size).randbytes(size)  # noqa: S311  # seeded
@@ -68,13 +68,13 @@ def test_bytes_arrive_whole_beside_a_client_that_does_not_read(machine, target):
 
 
 def test_nobody_listens(machine, tmp_path):
-    """The client is closed, not left waiting."""
+    """When the target is not listening, the client is disconnected instead of left waiting."""
     with sent(machine, str(tmp_path / "absent"), b"") as answer:
         assert answer.read() == b""
 
 
 def test_session_is_opened_again(machine, target):
-    """After a reboot of the server."""
+    """The session is lost when the server reboots, for example."""
     link = tunnel._link(machine)
     link.sink.write(relay.HEADER.pack(relay.DATA, 0, 2**31))
     link.sink.flush()

@@ -18,14 +18,14 @@ SRV1 = Machine("srv1", ssh="admin@srv1")
 
 @pytest.fixture(autouse=True)
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where connections are kept: a folder of the test's own."""
+    """Keep the SSH connections in the test's own folder."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(ssh, "SILENT_SECONDS", 0)
     return tmp_path
 
 
 def failing(folder: Path, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Put an ``ssh`` first that fails as OpenSSH does."""
+    """Put first on PATH an ``ssh`` that fails as OpenSSH does."""
     program = folder / "ssh"
     program.write_text(f"#!/bin/sh\nprintf %s {shlex.quote(said)} >&2\nexit 255\n")
     program.chmod(0o755)
@@ -45,14 +45,14 @@ def failing(folder: Path, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )  # fmt: skip
 def test_advice(folder: Path, monkeypatch: pytest.MonkeyPatch, said: str, told: str) -> None:
-    """Why, and what to do next."""
+    """The error gives the cause and, where there is one, the next step."""
     failing(folder, said, monkeypatch)
     with pytest.raises(ssh.UnreachableError, match=told):
         ssh.run(SRV1, "true")
 
 
 def test_folder_of_somebody_else(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever could write there would be given the engine's commands."""
+    """An account that could write there could intercept the commands sent to the engine."""
     failing(folder, "", monkeypatch)
     own = folder / f"citadelle-{os.getuid()}"
     own.mkdir()
@@ -62,5 +62,5 @@ def test_folder_of_somebody_else(folder: Path, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_this_machine() -> None:
-    """Needs no server."""
+    """A command for the local machine runs without SSH."""
     assert ssh.run(Machine("ici"), "echo $((1 + 1))") == "2\n"

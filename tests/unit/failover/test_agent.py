@@ -13,7 +13,7 @@ from failover.others import GONE, PROBE_PASSED, WAL_RECEIVED
 from tests.unit.failover_lab import CONFIG, PREFIX, SYNC, Etcd
 
 MUTE, DEMOTED = "ne répond pas", "Patroni y répond 503"
-# What is left of a lease that its holder has just renewed, in whole seconds.
+# A lease that was just renewed has this many whole seconds left.
 FRESH = 18
 PREFERRED = {"tags": {"failover_priority": 200}}
 
@@ -28,31 +28,31 @@ class Lab:
         self.succession.turn()
 
     def ask(self, node: str, _path: str) -> str:
-        """Answer for a pod."""
+        """Return a node's current state."""
         return self.states[node]
 
     def suffer(self, state: str, seconds: float) -> None:
-        """Have the primary be so for a while."""
+        """Put the primary in this state, and run the agent for that many simulated seconds."""
         self.states["pg1"] = state
         for _ in range(round(seconds / DOUBT_SECONDS)):
             self.succession.turn()
 
     @property
     def holder(self) -> str:
-        """Who has the lock."""
+        """The node that holds the leader lock."""
         return self.etcd.value("leader")
 
 
 @pytest.fixture(autouse=True)
 def log(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
-    """What the pod's log shows."""
+    """Capture the agent's log."""
     caplog.set_level(logging.INFO)
     return caplog
 
 
 @pytest.mark.parametrize(("state", "patience"), [(MUTE, 2.0), (DEMOTED, 2.0), (GONE, 1.0)])
 def test_takes_the_lock(log: pytest.LogCaptureFixture, state: str, patience: float) -> None:
-    """Not before its time; half of it when nobody is there any more. One line, with evidence."""
+    """The agent waits for its delay, halved if nothing listens, and logs its evidence."""
     lab = Lab()
     lab.suffer(state, patience - 2 * DOUBT_SECONDS)
     assert lab.holder == "pg1"
@@ -67,7 +67,7 @@ def test_takes_the_lock(log: pytest.LogCaptureFixture, state: str, patience: flo
 
 
 def test_lock_ends_with_the_lease_of_its_own_patroni() -> None:
-    """Else it would outlive a successor that dies too."""
+    """Otherwise the lock would outlive a successor that also dies."""
     lab = Lab()
     lab.suffer(GONE, 2)
 
@@ -88,7 +88,7 @@ KEYS: dict[str, dict[str, object]] = {
 
 @pytest.mark.parametrize("keys", KEYS.values(), ids=KEYS)
 def test_leaves_it_to_the_lease(keys: dict[str, object]) -> None:
-    """Whatever the evidence, for as long as it lasts."""
+    """With these keys, the agent never takes the lock, however long the primary is down."""
     lab = Lab(**keys)
     lab.suffer(GONE, 30)
 
@@ -96,7 +96,7 @@ def test_leaves_it_to_the_lease(keys: dict[str, object]) -> None:
 
 
 def test_renewed_lease_is_a_sign_of_life(log: pytest.LogCaptureFixture) -> None:
-    """Only the link between the two is cut; said once, however long it takes."""
+    """Only the link between the two nodes is cut, which is logged once."""
     lab = Lab()
     lab.etcd.left = FRESH
     lab.suffer(MUTE, 30)
@@ -106,7 +106,7 @@ def test_renewed_lease_is_a_sign_of_life(log: pytest.LogCaptureFixture) -> None:
 
 
 def test_primary_that_serves_again(log: pytest.LogCaptureFixture) -> None:
-    """Nothing adds up from one silence to the next; one that nearly counted is told."""
+    """Short silences do not add up, and each one that comes near the limit is logged."""
     lab = Lab()
     for _ in range(10):
         lab.suffer(MUTE, 1.5)
@@ -117,7 +117,7 @@ def test_primary_that_serves_again(log: pytest.LogCaptureFixture) -> None:
 
 
 def test_own_sleep_is_no_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A frozen standby wakes up in the middle of a question that is an hour old."""
+    """A standby that was frozen for an hour must not count that time against the primary."""
     lab = Lab()
     hours = itertools.count(step=3600.0)
     monkeypatch.setattr(time, "monotonic", lambda: next(hours))
@@ -127,7 +127,7 @@ def test_own_sleep_is_no_silence(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_preferred_standby_goes_first(log: pytest.LogCaptureFixture) -> None:
-    """For a second: the far one takes over when the near one does not."""
+    """The other standby waits one more second, then takes over if the lock has not moved."""
     lab = Lab(sync={**SYNC, "sync_standby": "pg2,pg3"}, members_pg3=PREFERRED)
     lab.suffer(GONE, 1.8)
     assert lab.holder == "pg1"
@@ -147,7 +147,7 @@ def test_primary_never_seen_is_left() -> None:
 
 
 def test_standby_that_left_etcd_takes_nothing() -> None:
-    """Its Patroni has no lease that could carry the lock."""
+    """Its Patroni has no lease to attach the lock to."""
     lab = Lab()
     del lab.etcd.rows["members/pg2"]
     lab.suffer(GONE, 30)
@@ -167,7 +167,7 @@ def test_unfit_standby_takes_nothing(log: pytest.LogCaptureFixture) -> None:
 
 @pytest.mark.parametrize("name", ["leader", "sync"])
 def test_what_changed_meanwhile_is_left(log: pytest.LogCaptureFixture, name: str) -> None:
-    """Between the last look and the transaction; it is judged anew."""
+    """The transaction fails if the key has changed since the agent last read it."""
     lab = Lab()
 
     def ask(node: str, _path: str) -> str:
@@ -184,7 +184,7 @@ def test_what_changed_meanwhile_is_left(log: pytest.LogCaptureFixture, name: str
 
 
 def test_says_who_is_watched() -> None:
-    """By a key that lives as long as the process."""
+    """The agent publishes the name in a key that is attached to its own lease."""
     lab = Lab()
 
     assert lab.etcd.value("succession/pg2") == "pg1"
@@ -192,7 +192,7 @@ def test_says_who_is_watched() -> None:
 
 
 def test_little_is_asked_at_rest() -> None:
-    """One question to the primary and one to etcd each time; the sign is renewed now and then."""
+    """While the primary is healthy, each turn makes one request to etcd."""
     lab = Lab()
     lab.etcd.paths.clear()
     pauses = [lab.succession.turn() for _ in range(5)]
@@ -202,13 +202,13 @@ def test_little_is_asked_at_rest() -> None:
 
 
 def monitor_sees(monkeypatch, *paths):
-    """What this node's monitor has touched lately."""
+    """Make these files of the node's monitor look recently touched."""
     monkeypatch.setattr("failover.agent.touched_within", lambda path, _: path in paths)
 
 
 @pytest.mark.parametrize(("seen", "holder"), [([PROBE_PASSED], "pg2"), ([], "pg1")])
 def test_stalled_primary(monkeypatch, seen, holder):
-    """Although it answers and renews its lease; not by a standby that is as blocked."""
+    """A stalled primary is replaced despite its lease, if the standby's own probe passes."""
     monitor_sees(monkeypatch, *seen)
     lab = Lab(health_pg1={"stalled": "son disque n'écrit plus"})
     lab.etcd.left = FRESH
@@ -218,7 +218,7 @@ def test_stalled_primary(monkeypatch, seen, holder):
 
 
 def test_stall_that_ends_in_time(monkeypatch):
-    """What etcd says at the moment of the decision counts."""
+    """The agent uses the state that etcd holds when it decides."""
     monitor_sees(monkeypatch, PROBE_PASSED)
     lab = Lab(health_pg1={"stalled": "son disque n'écrit plus"})
     lab.etcd.left = FRESH
@@ -230,7 +230,7 @@ def test_stall_that_ends_in_time(monkeypatch):
 
 
 def test_silent_primary_that_still_commits(monkeypatch):
-    """Its lease may be late by five times the patience."""
+    """While WAL still arrives, the lease may be late by five times the usual delay."""
     monitor_sees(monkeypatch, WAL_RECEIVED)
     lab = Lab()
     lab.suffer(MUTE, 60)

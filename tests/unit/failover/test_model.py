@@ -22,14 +22,14 @@ STANDBYS = frozenset({"S", "T"})
 
 
 class Takeover(NamedTuple):
-    """A transaction in etcd: the keys that must not have changed, those written, in its order."""
+    """An etcd transaction: the keys that it compares, and those that it writes, in order."""
 
     compared: tuple[str, ...]
     written: tuple[str, ...]
 
 
-def real() -> Takeover:
-    """Return the one that docker/failover sends."""
+def real_takeover() -> Takeover:
+    """Return the transaction that docker/failover sends."""
     sent = Keys(PREFIX, [*Etcd().rows.values()]).takeover("pg2")
     names = [decoded(row["key"]).removeprefix(PREFIX) for row in sent["compare"]]
     puts = (row["request_put"]["key"] for row in sent["success"])
@@ -37,21 +37,21 @@ def real() -> Takeover:
 
 
 class State(NamedTuple):
-    """Everything that matters at one moment."""
+    """The state of the whole model at one moment."""
 
-    # In etcd: who holds the lock, and which standbys /sync lists.
+    # etcd stores the holder of the lock, and the standbys that /sync lists.
     lock: str = "P"
     listed: Names = STANDBYS
-    # P's Patroni: does it believe in its lock, does it know the revision of /sync, without which
-    # it cannot write that key, and what has it yet to learn from etcd?
+    # P's Patroni may believe that it holds the lock, and may know the revision of /sync, which it
+    # needs to write that key. ``unseen`` lists the changes that it has yet to learn.
     believes: bool = True
     current: bool = True
     unseen: tuple[str, ...] = ()
-    # P's PostgreSQL: whom commits wait for, and whom they will once Patroni has told it.
+    # P's commits wait for ``awaited``, and will wait for ``ordered`` once Patroni applies it.
     awaited: Names = STANDBYS
     ordered: Names | None = None
-    # The standbys: who receives from P, who has every acknowledged write, whose agent.py has
-    # read keys that are still the same, who was promoted.
+    # These standbys stream from P (fed), have every acknowledged write (complete), or have an agent
+    # that read keys which are still unchanged (ready).
     fed: Names = STANDBYS
     complete: Names = STANDBYS
     ready: Names = frozenset()
@@ -59,7 +59,7 @@ class State(NamedTuple):
 
 
 def primary(s: State, takeover: Takeover) -> Iterator[tuple[str, State]]:
-    """Yield what P may do next, and what is then."""
+    """Yield each possible step of P, with the resulting state."""
     if s.unseen:
         first, *rest = s.unseen
         lost, learnt = first == "leader", first == "sync"
@@ -98,7 +98,7 @@ def standby(name: str, s: State, takeover: Takeover) -> Iterator[tuple[str, Stat
         yield f"{name} is promoted", now._replace(unseen=(*s.unseen, "sync"))
 
 
-def loss(takeover: Takeover) -> list[str]:
+def steps_to_a_lost_write(takeover: Takeover) -> list[str]:
     """Return the shortest way to lose a write; empty when there is none."""
     before: dict[State, tuple[State, str] | None] = {State(): None}
     queue = deque(before)
@@ -125,8 +125,7 @@ def _story(before: dict[State, tuple[State, str] | None], end: State) -> list[st
 
 
 def test_nothing_is_lost() -> None:
-    """By the transaction as it is."""
-    assert loss(real()) == []
+    assert steps_to_a_lost_write(real_takeover()) == []
 
 
 WRONG = {
@@ -139,7 +138,7 @@ WRONG = {
 @pytest.mark.parametrize("takeover", WRONG.values(), ids=WRONG)
 def test_each_part_is_needed(takeover: Takeover) -> None:
     """Without it a failover candidate is promoted after P drops it and acknowledges alone."""
-    story = loss(takeover)
+    story = steps_to_a_lost_write(takeover)
 
     assert [what for what in story if "strikes" in what or "acknowledges" in what] != []
     assert story[-1].endswith("is promoted")

@@ -18,7 +18,7 @@ DISCONNECTED = http.client.RemoteDisconnected("")
 
 
 class Answers:
-    """Stands in for HTTPSConnection: each request takes the next answer, a status or an error."""
+    """A fake HTTPSConnection, in which each request gets the next scripted status or error."""
 
     def __init__(self, *answers: tuple[int, dict[str, Any]] | Exception) -> None:
         self.answers = list(answers)
@@ -47,7 +47,7 @@ Script = Callable[..., Answers]
 
 @pytest.fixture
 def answers(monkeypatch: pytest.MonkeyPatch) -> Script:
-    """Return how to say what the next requests are answered."""
+    """Return a function that scripts the answers to the next requests."""
 
     def script(*found: tuple[int, dict[str, Any]] | Exception) -> Answers:
         made = Answers(*found)
@@ -70,7 +70,7 @@ def port() -> Iterator[int]:
 
 
 def nodes(port: int) -> Nodes:
-    """Return pods whose PostgreSQL should listen there."""
+    """Return a client of nodes whose PostgreSQL is expected on this port."""
     place = {"connect_address": f"pg2:{port}"}
     tls = {"cacert": "", "certfile": "", "keyfile": ""}
     return Nodes({"restapi": place, "postgresql": place, "ctl": tls})
@@ -88,7 +88,7 @@ ANSWERED = {
     "ne sert plus": ((503, {}), "Patroni y répond 503"),
     "muet": (TimeoutError(), "ne répond pas"),
     "coupé": (BrokenPipeError(), "ne répond pas"),
-    # PostgreSQL listens: the gateway restarts, or Patroni alone is dead.
+    # PostgreSQL still listens, so either the gateway is restarting or only Patroni is dead.
     "passerelle morte": (ConnectionRefusedError(), "Patroni n'y tourne plus"),
     "Patroni mort": (DISCONNECTED, "Patroni n'y tourne plus"),
 }
@@ -96,7 +96,7 @@ ANSWERED = {
 
 @pytest.mark.parametrize(("answer", "expected"), ANSWERED.values(), ids=ANSWERED)
 def test_what_an_answer_means(answers: Script, port: int, answer: Any, expected: str) -> None:  # noqa: ANN401
-    """An answer is not a healthy answer; the gateway says nothing in the name of the dead."""
+    """Only status 200 is healthy, and the gateway hangs up when Patroni is dead."""
     answers(answer)
 
     assert nodes(port).ask("127.0.0.1", "/primary") == expected
@@ -104,7 +104,7 @@ def test_what_an_answer_means(answers: Script, port: int, answer: Any, expected:
 
 @pytest.mark.parametrize("answer", [ConnectionRefusedError(), DISCONNECTED])
 def test_nobody_is_there(answers: Script, answer: Any) -> None:  # noqa: ANN401
-    """Neither Patroni nor PostgreSQL."""
+    """A node is gone when neither Patroni nor PostgreSQL listens."""
     answers(answer)
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
@@ -113,7 +113,7 @@ def test_nobody_is_there(answers: Script, answer: Any) -> None:  # noqa: ANN401
 
 
 def test_next_member_when_one_dies(answers: Script) -> None:
-    """With the token that all of them know."""
+    """The same token is used, since every member knows it."""
     seen = answers((200, {"token": "t"}), (200, {}), ConnectionResetError(), (200, {"kvs": []}))
     client = etcd()
     client.call("/kv/range", {})
@@ -123,7 +123,7 @@ def test_next_member_when_one_dies(answers: Script) -> None:
 
 
 def test_refused_token_is_replaced(answers: Script) -> None:
-    """A member that came back knows none."""
+    """A member that has restarted has forgotten its tokens."""
     refused = (401, {"message": "etcdserver: invalid auth token"})
     answers((200, {"token": "old"}), refused, (200, {"token": "new"}), (200, {"kvs": []}))
 
@@ -133,7 +133,7 @@ def test_refused_token_is_replaced(answers: Script) -> None:
 def test_token_is_replaced_before_members_forget_it(
     answers: Script, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All but the one in use, after 300 s."""
+    """The members that the client does not use forget its token after 300 s."""
     seen = answers(*[(200, {"token": "t"}), (200, {})] * 2)
     client, now = etcd(), time.monotonic()
     client.call("/kv/range", {})
@@ -144,7 +144,7 @@ def test_token_is_replaced_before_members_forget_it(
 
 
 def test_no_member_at_all(answers: Script) -> None:
-    """Each is asked once; the last one's words are told."""
+    """Each member is tried once, and the last error is raised."""
     seen = answers(TimeoutError(), TimeoutError(), TimeoutError("le dernier"))
 
     with pytest.raises(TimeoutError, match="le dernier"):

@@ -30,7 +30,7 @@ UNARCHIVED = {CUT, SKIPPED, NEWEST, STRAY, NAMESAKE}
     ],
 )
 def test_segments_that_nobody_else_sends(monkeypatch, tmp_path, keys, sent, left):
-    """Also one whose push was killed halfway."""
+    """This includes a segment whose upload was killed halfway."""
     for file in (EXPIRED, ARCHIVED, LATER, *UNARCHIVED):
         (tmp_path / file).touch()
     listed, pushed, now = f"{ARCHIVED}a.zst {CUT}b.zst.pgbackrest.tmp {LATER}.zst", {}, 0

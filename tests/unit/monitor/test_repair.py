@@ -15,7 +15,7 @@ PRIMARY = {"role": "primary", "state": "running", "timeline": 3}
 
 
 class Stuck:
-    """pg3, which nothing repairs."""
+    """A fake replica, pg3, that stays broken whichever repair is tried."""
 
     archives = True
 
@@ -30,12 +30,12 @@ class Stuck:
         self.kill = lambda: self.done.append("restart")
 
     def fetch(self, timeline):
-        """Note the first time."""
+        """Record the first fetch."""
         if timeline and "fetch" not in self.done:
             self.done.append("fetch")
 
     def copy(self, _primary, *, delta):
-        """Patroni agrees."""
+        """Record the copy, and report that Patroni accepted it."""
         self.done.append("delta" if delta else "full")
         return True
 
@@ -47,7 +47,7 @@ class Stuck:
 
 
 def test_each_step_once_then_a_person():
-    """The cheapest first."""
+    """Repairs are tried from the cheapest up, then the node waits for an operator."""
     node = Stuck()
 
     assert node.wait() == ["fetch", "restart", "delta", "full"]
@@ -55,7 +55,7 @@ def test_each_step_once_then_a_person():
 
 
 def test_no_loop_across_restarts():
-    """Copies are counted in etcd."""
+    """The daily limit on copies survives restarts, because they are counted in etcd."""
     node = Stuck(copies_pg3={"times": [time.time() - 2 * repair.DAY_SECONDS] * 9})
     for _ in range(5):
         node.repair = repair.Repair("pg3", PREFIX, node.etcd.call, node)
@@ -81,13 +81,13 @@ def test_no_loop_across_restarts():
     ],
 )
 def test_data_are_kept(keys, done):
-    """Without a sound primary, while it may be promoted, or while another node is copied."""
+    """No copy starts without a sound primary, on a synchronous standby or beside another copy."""
     assert Stuck(**keys).wait() == done
 
 
 @pytest.mark.parametrize("seen", [{"broken": lambda: False}, {"unreadable": lambda _: "notes.bak"}])
 def test_no_copy_without_evidence_and_a_source(seen):
-    """Silence is none."""
+    """A copy needs proof that the replica is broken, and a primary whose files are readable."""
     node = Stuck()
     vars(node).update(seen)
 
@@ -96,7 +96,7 @@ def test_no_copy_without_evidence_and_a_source(seen):
 
 
 def test_pause_while_the_source_is_read():
-    """That takes hours on a large cluster."""
+    """Checking the source may take hours, during which an operator may pause Patroni."""
     node = Stuck()
     node.unreadable = lambda _: node.etcd.put("config", CONFIG | {"pause": True}) or ""
 
@@ -104,7 +104,7 @@ def test_pause_while_the_source_is_read():
 
 
 def test_wal_disk(monkeypatch, tmp_path):
-    """The copy of the WAL to it is work in progress; when it is full, no repair would help."""
+    """Moving the WAL to its disk counts as progress, and a full WAL disk blocks repairs."""
     info = {"name": "python3", "status": "sleeping", "create_time": 0}
     copying = SimpleNamespace(pid=7, info=info), "python3 -IS /usr/local/lib/citadelle/disks.py"
     states = SimpleNamespace(STATUS_RUNNING="r", STATUS_DISK_SLEEP="d", STATUS_STOPPED="t")
@@ -119,7 +119,7 @@ def test_wal_disk(monkeypatch, tmp_path):
 
 
 def test_primary_lost_at_the_last_moment():
-    """Between the last look and the claim."""
+    """The primary disappears between the last check and the claim to start a copy."""
     node = Stuck()
 
     def call(path, body):
@@ -142,7 +142,7 @@ def test_primary_lost_at_the_last_moment():
     ids=["replay", "long pg_rewind", "crash loop"],
 )
 def test_only_progress_is_waited_for(activity, copied):
-    """However long it takes."""
+    """A replica that makes progress is never recopied, but a crash loop is not progress."""
     node = Stuck()
     node.activity = map(activity, itertools.count()).__next__
 
@@ -160,7 +160,7 @@ def test_only_progress_is_waited_for(activity, copied):
     ],
 )
 def test_data_that_the_primary_never_had(identifier, timeline, position, kept):
-    """Another cluster's, or further on."""
+    """Data are kept if they belong to another cluster, or are ahead of the primary's."""
     local = {
         "Database system identifier": identifier,
         "Latest checkpoint's TimeLineID": "1",

@@ -17,25 +17,25 @@ from tests.unit.site_lab import Lab
 
 @pytest.fixture(scope="session")
 def issued(tmp_path_factory: pytest.TempPathFactory) -> Home:
-    """All certificates of a cluster, issued at NOW: read only."""
+    """Return a shared home with every certificate issued at NOW. Do not modify it."""
     return issue(tmp_path_factory.mktemp("home"))
 
 
 @pytest.fixture
 def home(issued: Home, tmp_path: Path) -> Home:
-    """Return the same, that the test may spoil."""
+    """Return a copy of ``issued`` that the test may damage."""
     shutil.copytree(issued.path, tmp_path, dirs_exist_ok=True)
     return Home(tmp_path)
 
 
 @pytest.fixture(scope="session")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Site:
-    """A site's authority."""
+    """Return a site's certificate authority."""
     return Site(tmp_path_factory.mktemp("site"))
 
 
 @pytest.fixture
 def lab(ready: Cluster, site: Site, tmp_path: Path) -> Lab:
-    """Return certificates that are valid today, for the test alone, and that authority."""
+    """Return a private copy of a cluster with valid certificates, and the site's CA."""
     shutil.copytree(ready.home.path, tmp_path / "home")
     return Lab(factory.cluster(Home(tmp_path / "home")), site)

@@ -51,7 +51,7 @@ def test_authority_with_valid_certificates_is_never_replaced(
 def test_refusal_comes_before_any_writing(
     home: Home, loss: Callable[[Home], object], text: str
 ) -> None:
-    """What is due on another plane is not issued either."""
+    """A certificate that is due on another plane is not issued either."""
     loss(home)
     (home.pki / "dcs-peer/etcd1.crt").unlink()
     before = contents(home)
@@ -74,7 +74,7 @@ def test_authority_is_replaced_once_its_certificates_expired(
 
 
 def test_authority_is_protected_by_certificates_out_of_the_inventory(home: Home) -> None:
-    """A certificate that the inventory forgot is still in someone's hands."""
+    """A certificate that has left the inventory may still be in use."""
     plane = home.pki / "rest"
     kept = (plane / "pg1.crt").read_bytes()
     for path in plane.iterdir():
@@ -86,7 +86,7 @@ def test_authority_is_protected_by_certificates_out_of_the_inventory(home: Home)
 
 
 def test_plane_moved_away_is_renewed_alone(home: Home) -> None:
-    """What the refusal advises works."""
+    """Moving the folder away is what the refusal advises."""
     (home.pki / "rest").rename(home.path / "ancien")
     found = pki.ensure(factory.cluster(home), NOW)
 
@@ -116,7 +116,7 @@ def test_authority_too_short_for_a_certificate_still_signs(home: Home) -> None:
 
 
 def test_authority_too_short_for_a_certificate_is_replaced_when_free(home: Home) -> None:
-    """No valid certificate depends on it: a plane that slept for years starts anew."""
+    """No valid certificate depends on the old authority any more."""
     pki.ensure(factory.cluster(home), END - timedelta(days=90))
 
     assert stored(home, "rest", "ca").not_valid_after_utc > END

@@ -22,7 +22,7 @@ PLANE = "server"
 
 @pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    """A cluster whose certificates are of today."""
+    """Return a cluster with certificates issued today."""
     found = factory.cluster(Home(tmp_path_factory.mktemp("home")))
     pki.ensure(found)
     return found
@@ -42,7 +42,7 @@ def signed_by(cluster: Cluster) -> list[int]:
 
 @contextmanager
 def cut_after(monkeypatch: pytest.MonkeyPatch, writes: int) -> Iterator[None]:
-    """Interrupt whoever writes one file more."""
+    """Raise KeyboardInterrupt once this many files have been written."""
     replace, number = files.replace, count(1)
 
     def cut(*arguments: object) -> None:
@@ -56,7 +56,7 @@ def cut_after(monkeypatch: pytest.MonkeyPatch, writes: int) -> Iterator[None]:
 
 
 def test_each_step_trusts_who_was_there_before(cluster: Cluster) -> None:
-    """Machines of the step before and of the step after work together."""
+    """Nodes that are one step apart must still accept each other's certificates."""
     home, identity = cluster.home, pki.fingerprint(cluster.home)
     (first,) = store.trusted(home, PLANE)
 
@@ -82,7 +82,7 @@ def test_each_step_trusts_who_was_there_before(cluster: Cluster) -> None:
 def test_announcement_cut_short_is_none(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, writes: int
 ) -> None:
-    """Nobody would trust what issues next."""
+    """Otherwise a CA that no node trusts could go on to issue certificates."""
     with cut_after(monkeypatch, writes), pytest.raises(KeyboardInterrupt):
         ca_rotation.announce(cluster, PLANE)
     ca_rotation.finish(cluster, PLANE)
@@ -94,7 +94,7 @@ def test_announcement_cut_short_is_none(
 
 
 def test_lost_key_makes_no_new_authority(cluster: Cluster) -> None:
-    """Certificates are not issued anew by one that nobody knows."""
+    """No running node would trust certificates from a new authority."""
     before = store.trusted(cluster.home, PLANE)
     (cluster.home.pki / PLANE / "ca.key").unlink()
     with pytest.raises(CitadelleError, match=r"ca\.key : absent"):
@@ -104,7 +104,7 @@ def test_lost_key_makes_no_new_authority(cluster: Cluster) -> None:
 
 
 def test_unreadable_authority_is_said(cluster: Cluster) -> None:
-    """In a sentence: it is an operator's file."""
+    """The operator gets a message instead of a traceback."""
     (cluster.home.pki / PLANE / "ca.crt").write_text("?")
     with pytest.raises(CitadelleError, match=r"ca\.crt illisible"):
         ca_rotation.stage(cluster.home, PLANE)
@@ -115,14 +115,14 @@ def test_unreadable_authority_is_said(cluster: Cluster) -> None:
 def test_handover_cut_short_is_finished(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, writes: int
 ) -> None:
-    """After any number of files; the old authority stays trusted throughout."""
+    """Wherever the handover is interrupted, the old authority stays trusted."""
     (old,) = store.trusted(cluster.home, PLANE)
     ca_rotation.announce(cluster, PLANE)
     with cut_after(monkeypatch, writes), pytest.raises(KeyboardInterrupt):
         ca_rotation.hand_over(cluster, PLANE)
     assert old in store.trusted(cluster.home, PLANE)
     ca_rotation.finish(cluster, PLANE)
-    if ca_rotation.stage(cluster.home, PLANE) is Stage.ANNOUNCED:  # nothing of it had begun
+    if ca_rotation.stage(cluster.home, PLANE) is Stage.ANNOUNCED:  # the handover had not begun
         ca_rotation.hand_over(cluster, PLANE)
 
     assert ca_rotation.stage(cluster.home, PLANE) is Stage.ISSUING

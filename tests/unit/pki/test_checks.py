@@ -41,7 +41,7 @@ def forge(home: Home, serial: int = 1, **changes: object) -> None:
     store.write(home, "rest", "pg1", policy.new_leaf(other, authority, validity, serial))
 
 
-def shift(path: Path) -> None:
+def replace_with_directory(path: Path) -> None:
     """Put a directory in the place of a file."""
     path.unlink()
     path.mkdir()
@@ -52,7 +52,7 @@ DAMAGE: dict[str, tuple[Callable[[Home], object], str]] = {
     "no key": (lambda h: (h.pki / "rest/pg1.key").unlink(), "pg1.key : absent"),
     "not PEM": (lambda h: (h.pki / "rest/pg1.crt").write_text("?"), "pg1.crt : illisible"),
     "not a key": (lambda h: (h.pki / "rest/pg1.key").write_text("?"), "pg1.key : illisible"),
-    "directory": (lambda h: shift(h.pki / "rest/pg1.key"), "pg1.key : illisible"),
+    "directory": (lambda h: replace_with_directory(h.pki / "rest/pg1.key"), "pg1.key : illisible"),
     "other key": (
         lambda h: copy(h, "rest/pg2.key", "rest/pg1.key"),
         "pg1.key : ne correspond pas à pg1.crt",
@@ -71,7 +71,6 @@ damaged = pytest.mark.parametrize(("damage", "text"), DAMAGE.values(), ids=DAMAG
 
 @damaged
 def test_damage_is_reported(home: Home, damage: Callable[[Home], object], text: str) -> None:
-    """The report names the file, and only that certificate."""
     damage(home)
     found = pki.problems(factory.cluster(home), 0, NOW)
 
@@ -97,8 +96,8 @@ def test_damage_is_repaired(home: Home, name: str) -> None:
 
 
 def test_unwritable_place_is_an_operator_error(home: Home) -> None:
-    """What the disk refuses is said without traceback."""
-    shift(home.pki / "rest/pg1.key")
+    """A write error is reported without a traceback."""
+    replace_with_directory(home.pki / "rest/pg1.key")
 
     with pytest.raises(CitadelleError, match=r"build/pki/rest : écriture impossible"):
         pki.ensure(factory.cluster(home), NOW)
@@ -115,7 +114,7 @@ def test_certificate_of_another_plane_is_refused_by_name(home: Home) -> None:
 
 
 def test_certificate_of_an_unknown_authority_is_refused(home: Home, tmp_path: Path) -> None:
-    """The same names, signed by the same plane of another installation."""
+    """The certificate has the right names, but comes from another installation."""
     other = issue(tmp_path / "autre")
     (home.pki / "rest/pg1.crt").write_bytes((other.pki / "rest/pg1.crt").read_bytes())
 
@@ -131,14 +130,13 @@ def test_exposed_key_is_reported(home: Home, name: str) -> None:
 
 
 def test_exposed_key_stops_up(home: Home) -> None:
-    """The refusal says how to close it."""
     (home.pki / "rest/pg1.key").chmod(0o644)
 
     assert "pg1.key : clé lisible par d'autres (droits 0644) : « chmod 600 »" in refusal(home)
 
 
 def test_exposed_key_is_not_replaced_silently(home: Home) -> None:
-    """Whether someone has read it is for the operator to say."""
+    """Only the operator can tell whether someone has read the key."""
     (home.pki / "rest/pg1.key").chmod(0o640)
 
     assert pki.ensure(factory.cluster(home), NOW) == []
@@ -156,7 +154,7 @@ def test_coming_expiry_is_reported(home: Home, days: int, reported: int) -> None
 
 
 def test_coming_expiry_does_not_stop_up(home: Home) -> None:
-    """The last second counts."""
+    """A certificate is accepted up to its last second."""
     pki.require(factory.cluster(home), NOW + timedelta(days=90, seconds=-1))
 
 
@@ -166,31 +164,29 @@ def test_expired_certificate_stops_up(home: Home) -> None:
 
 
 def test_certificate_of_the_future_stops_up(home: Home) -> None:
-    """A machine whose clock went back would present what nobody accepts."""
+    """This happens when the machine's clock has been set back."""
     assert "pas encore valide (dès le 2026-03-01 11:55 UTC)" in refusal(
         home, NOW - timedelta(hours=1)
     )
 
 
 def test_refusal_fits_on_a_screen(home: Home) -> None:
-    """A heading, five problems, how many more, the advice."""
+    """The message has a heading, five problems, the number of others and the advice."""
     assert len(refusal(home, NOW + timedelta(days=90)).splitlines()) == 8
 
 
 def test_up_without_certificates_says_what_to_run(tmp_path: Path) -> None:
-    """Nothing has been issued yet."""
     assert refusal(Home(tmp_path)).startswith("certificats absents : lancez « invoke certs »")
 
 
 def test_up_with_one_missing_file_names_it(home: Home) -> None:
-    """The rest is there."""
     (home.pki / "rest/pg1.key").unlink()
 
     assert refusal(home).endswith("« invoke certs » (build/pki/rest/pg1.key)")
 
 
 def test_up_with_missing_and_wrong_files_tells_the_wrong_ones(home: Home) -> None:
-    """A certificate put in the place of another must not pass for a forgotten run."""
+    """A misplaced certificate must not be reported as a forgotten `invoke certs`."""
     (home.pki / "rest/pg1.key").unlink()
     copy_pair(home, "tunnel/pg2", "rest/pg2")
 
@@ -198,7 +194,6 @@ def test_up_with_missing_and_wrong_files_tells_the_wrong_ones(home: Home) -> Non
 
 
 def test_list_shows_each_plane_with_its_authority_first(home: Home) -> None:
-    """Everything issued is listed."""
     rows = pki.rows(factory.cluster(home), NOW)
 
     assert len(rows) == len(ALL) + len(PLANES)
@@ -208,7 +203,6 @@ def test_list_shows_each_plane_with_its_authority_first(home: Home) -> None:
 
 
 def test_list_says_what_a_certificate_is(home: Home) -> None:
-    """One row, as the operator reads it."""
     found = next(
         r for r in pki.rows(factory.cluster(home), NOW) if (r.plane, r.name) == ("server", "pg1")
     )
@@ -231,21 +225,20 @@ def test_list_says_what_a_certificate_is(home: Home) -> None:
     ],
 )
 def test_end_of_certificates_is_announced(home: Home, days: int, said: str | None) -> None:
-    """From CERT_RENEW_DAYS on, and still named as the cause once it has come."""
+    """The warning starts CERT_RENEW_DAYS before the expiry, and remains after it."""
     found = pki.expiry(factory.cluster(home), NOW + timedelta(days=days))
 
     assert found == said if said is None else (found or "").startswith(said)
 
 
 def test_fingerprint_is_that_of_the_authority_of_servers(home: Home) -> None:
-    """What `openssl x509 -fingerprint -sha256` shows, its first 16 digits."""
+    """It is the first 16 digits of what `openssl x509 -fingerprint -sha256` shows."""
     der = stored(home, "server", "ca").public_bytes(Encoding.DER)
 
     assert pki.fingerprint(home) == hashlib.sha256(der).hexdigest()[:16]
 
 
 def test_fingerprint_without_certificates_says_what_to_run(tmp_path: Path) -> None:
-    """Nothing has been issued yet."""
     with pytest.raises(CitadelleError, match="certificats absents : lancez « invoke certs »"):
         pki.fingerprint(Home(tmp_path))
 
@@ -266,5 +259,4 @@ def test_certificate_is_never_named_like_an_authority() -> None:
 
 
 def test_certificate_goes_to_a_known_container() -> None:
-    """Each one is delivered to a container that reads it."""
     assert {c.container for c in ALL} <= {c.name for c in READERS}

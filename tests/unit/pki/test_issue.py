@@ -31,20 +31,18 @@ def every(*specs: CertificateSpec) -> pytest.MarkDecorator:
 
 
 def test_first_run_issues_everything(tmp_path: Path) -> None:
-    """Six authorities and the whole inventory."""
     found = pki.ensure(factory.cluster(Home(tmp_path)), NOW)
 
     assert names(found) == {*map(label, ALL), *(f"{plane}/ca" for plane in PLANES)}
 
 
 def test_what_is_issued_has_no_problem(issued: Home) -> None:
-    """What is issued and what is checked agree."""
     assert pki.problems(factory.cluster(issued), 0, NOW) == []
 
 
 @pytest.mark.parametrize("plane", PLANES)
 def test_authority_signs_leaves_only(issued: Home, plane: str) -> None:
-    """An authority cannot create another one: path length 0, critical."""
+    """A critical path length of 0 keeps an authority from creating another one."""
     found = stored(issued, plane, "ca").extensions.get_extension_for_class(x509.BasicConstraints)
 
     assert (found.critical, found.value) == (True, x509.BasicConstraints(ca=True, path_length=0))
@@ -58,7 +56,7 @@ def test_authority_is_named_after_cluster_and_plane(issued: Home, plane: str) ->
 
 @every(*SERVERS)
 def test_server_is_verified_under_each_of_its_names(issued: Home, spec: CertificateSpec) -> None:
-    """A path validator that is not ours accepts the chain, for DNS names and addresses."""
+    """An independent path validator accepts the chain for each DNS name and address."""
     store = v.Store([stored(issued, spec.plane, "ca")])
     subjects: list[x509.DNSName | x509.IPAddress] = [x509.DNSName(name) for name in spec.dns]
     subjects += [x509.IPAddress(ip_address(ip)) for ip in spec.ips]
@@ -69,7 +67,7 @@ def test_server_is_verified_under_each_of_its_names(issued: Home, spec: Certific
 
 @every(*CLIENTS)
 def test_client_is_verified_by_its_plane(issued: Home, spec: CertificateSpec) -> None:
-    """A path validator that is not ours accepts the chain, without subject as with one."""
+    """An independent path validator accepts the chain, with or without a subject."""
     store = v.Store([stored(issued, spec.plane, "ca")])
     verifier = v.PolicyBuilder().store(store).time(NOW).build_client_verifier()
 
@@ -98,13 +96,13 @@ def test_certificate_has_exactly_the_usages_of_the_inventory(
 
 @every(*(c for c in ALL if c.plane.startswith("dcs-")))
 def test_dcs_certificate_has_no_subject(issued: Home, spec: CertificateSpec) -> None:
-    """Etcd takes a client's CN for a login without password."""
+    """A client's CN would let it log in to etcd without a password."""
     assert list(stored(issued, spec.plane, spec.name).subject) == []
 
 
 @every(*ALL)
 def test_names_are_critical_only_without_subject(issued: Home, spec: CertificateSpec) -> None:
-    """RFC 5280, 4.2.1.6."""
+    """RFC 5280, 4.2.1.6 requires a critical SAN when the subject is empty."""
     certificate = stored(issued, spec.plane, spec.name)
     found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
 
@@ -129,26 +127,23 @@ def test_certificate_starts_before_now(issued: Home) -> None:
 
 
 def test_certificate_lasts_cert_days(issued: Home) -> None:
-    """CERT_DAYS is obeyed."""
     assert stored(issued, "server", "pg1").not_valid_after_utc == NOW + timedelta(days=90)
 
 
 def test_certificate_never_outlives_its_authority() -> None:
-    """The end of the authority bounds that of its certificates."""
     limit = NOW + timedelta(days=10)
 
     assert policy.Validity.of(NOW, 90, limit).end == limit
 
 
 def test_serials_are_unique_across_planes(issued: Home) -> None:
-    """A serial names one certificate of the cluster."""
     found = [c.serial_number for p in PLANES for _, c in pki_store.certificates(issued, p)]
 
     assert len(set(found)) == len(ALL) + len(PLANES)
 
 
 def test_serial_already_on_disk_is_not_reused(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Drawing a serial of another plane draws again."""
+    """A serial number that another plane already uses is drawn again."""
     (home.pki / "server/pg1.crt").unlink()
     draws = iter([stored(home, "rest", "pg1").serial_number, 42])
     monkeypatch.setattr(x509, "random_serial_number", lambda: next(draws))
@@ -159,13 +154,12 @@ def test_serial_already_on_disk_is_not_reused(home: Home, monkeypatch: pytest.Mo
 
 @every(*ALL)
 def test_key_is_for_its_owner_only(issued: Home, spec: CertificateSpec) -> None:
-    """Nobody else on the operator's machine reads a key."""
     assert (issued.pki / spec.plane / f"{spec.name}.key").stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.parametrize("folder", ["", *PLANES])
 def test_directory_is_for_its_owner_only(issued: Home, folder: str) -> None:
-    """Nobody else on the operator's machine replaces a file."""
+    """No other account on the operator's machine may replace a file."""
     assert (issued.pki / folder).stat().st_mode & 0o777 == 0o700
 
 
@@ -173,7 +167,7 @@ def test_directory_is_for_its_owner_only(issued: Home, folder: str) -> None:
 
 
 def test_second_run_writes_nothing(home: Home) -> None:
-    """Not even the same bytes."""
+    """Files are not even rewritten with the same content."""
     before = contents(home)
 
     assert pki.ensure(factory.cluster(home), NOW) == []
@@ -182,11 +176,11 @@ def test_second_run_writes_nothing(home: Home) -> None:
 
 @pytest.mark.parametrize(("left", "renewed"), [(31, 0), (30, len(ALL)), (-1, len(ALL))])
 def test_certificates_are_renewed_in_time(home: Home, left: int, renewed: int) -> None:
-    """CERT_RENEW_DAYS is 30; authorities stay."""
+    """CERT_RENEW_DAYS is 30 here, and the authorities are not renewed."""
     assert len(pki.ensure(factory.cluster(home), NOW + timedelta(days=90 - left))) == renewed
 
 
-# Those that applications and browsers see.
+# These are the certificates that applications and browsers see.
 PUBLISHED = {c for c in ALL if c.plane in ("server", "admin") and "localhost" in c.dns}
 
 
@@ -200,7 +194,7 @@ PUBLISHED = {c for c in ALL if c.plane in ("server", "admin") and "localhost" in
 def test_change_of_env_reissues_only_what_it_affects(
     home: Home, variable: str, value: str, affected: set[CertificateSpec]
 ) -> None:
-    """The rest keeps its bytes: no needless restart."""
+    """The other files are unchanged, so no container restarts needlessly."""
     before = contents(home)
     found = pki.ensure(factory.cluster(home, **{variable: value}), NOW)
     kept = {p: c for p, c in contents(home).items() if before[p] == c}
@@ -213,7 +207,7 @@ def test_change_of_env_reissues_only_what_it_affects(
 def test_interrupted_run_is_finished_by_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renames: int
 ) -> None:
-    """Interrupted before any file (keys and certificates alternate), nothing is half written."""
+    """An interruption leaves no partly written key or certificate."""
     rename, left = Path.replace, iter(range(renames))
 
     def interrupted(path: Path, target: Path) -> Path:

@@ -44,7 +44,7 @@ FORMS = {
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.lengthy
 def test_any_form_serves_the_site(lab: Lab, form: str) -> None:
-    """Whatever the order of the chain, a client with the root alone verifies each entrance."""
+    """Whatever the chain's order, a client that trusts only the root verifies each endpoint."""
     imports.run(lab.cluster, FORMS[form](lab.site, lab.site.answer(lab.ask(leaves=False))))
 
     assert set(lab.site_refusals()) == {""}
@@ -60,7 +60,7 @@ def refusal(lab: Lab, files: list[Path]) -> str:
 
 
 ALL = "DNS:localhost,IP:127.0.0.1,DNS:pgbouncer1,DNS:haproxy,DNS:haproxy1,DNS:haproxy2,DNS:pg1"
-# By what is said: whether leaves were asked for, openssl's options, its extensions.
+# Each expected message maps to whether leaves were requested, openssl's options and the extensions.
 WRONG = {
     "il lui manque les noms (SAN) pg1": (True, (), "subjectAltName=DNS:localhost"),
     "le nom d'un autre nœud (pgbouncer1)": (True, (), f"subjectAltName={ALL}"),
@@ -80,7 +80,7 @@ WRONG = {
 @pytest.mark.parametrize("said", WRONG)
 @pytest.mark.lengthy
 def test_wrong_answer_is_refused_with_its_cause(lab: Lab, said: str) -> None:
-    """Each would have been found out by a client, or by a replica."""
+    """A client or a replica would otherwise reject the certificate once it is in service."""
     leaves, options, extensions = WRONG[said]
     signed = lab.site.answer(lab.ask(leaves=leaves), *options, extensions=extensions)
 
@@ -88,7 +88,7 @@ def test_wrong_answer_is_refused_with_its_cause(lab: Lab, said: str) -> None:
 
 
 def test_what_is_missing_is_named(lab: Lab, tmp_path: Path) -> None:
-    """The root; the issuer, when another site's has its name; an entrance; any certificate."""
+    """The error says whether the root, the issuer or an endpoint's certificate is missing."""
     root, *signed, issuer = lab.site.answer(asked := lab.ask(leaves=True))
     namesake = Site(tmp_path / "autre")
 
@@ -100,14 +100,14 @@ def test_what_is_missing_is_named(lab: Lab, tmp_path: Path) -> None:
 
 
 def test_certificate_of_another_key_is_refused(lab: Lab) -> None:
-    """Its key is not here."""
+    """The cluster does not have the certificate's private key."""
     other, _ = lab.site.other_server("/CN=pg1", "DNS:pg1")
 
     assert "aucune demande de ce cluster" in refusal(lab, [other, lab.site.issuer, lab.site.root])
 
 
 def test_request_written_again_keeps_its_key(lab: Lab) -> None:
-    """The answer to the first one may come weeks later."""
+    """The site may answer the first request weeks later."""
     signed = lab.site.answer(lab.ask(leaves=True))
     lab.ask(leaves=True)
     imports.run(lab.cluster, signed)
@@ -117,7 +117,7 @@ def test_request_written_again_keeps_its_key(lab: Lab) -> None:
 
 @pytest.mark.parametrize("by", ["issuer", "root"])
 def test_leaves_that_name_their_signer_by_its_serial(lab: Lab, by: str) -> None:
-    """As easy-rsa writes them."""
+    """easy-rsa writes the authority key identifier in this way."""
     identifier = "authorityKeyIdentifier=keyid,issuer:always"
     imports.run(lab.cluster, lab.site.answer(lab.ask(leaves=True), extensions=identifier, by=by))
     lab.settle()

@@ -25,7 +25,7 @@ from citadelle.pki.site.folder import PLANES, Folder
 from tests.unit import factory
 from tests.unit.site_lab import Lab
 
-# Whether leaves are asked for, and what the site wants in the subject.
+# Each case says whether leaves are requested, and which subject the site requires.
 WAYS = {"intermediate": (False, ""), "renamed": (False, "O=CHU,C=FR"), "leaves": (True, "")}
 ways = pytest.mark.parametrize(("leaves", "subject"), WAYS.values(), ids=WAYS)
 
@@ -48,7 +48,7 @@ def assert_links_hold(lab: Lab, states: list[tuple[bytes, bytes]]) -> None:
 @ways
 @pytest.mark.lengthy
 def test_there_and_back_without_breaking_a_link(lab: Lab, leaves: bool, subject: str) -> None:
-    """Adopted, renewed with one more name, left: at the end, containers have what they had."""
+    """Adopting, renewing and then dropping the site's CA leaves the containers as they were."""
     states, before = [lab.inside()], delivery.digests(lab.cluster)
     for more in ("", "pg.chu.example"):
         lab.cluster = factory.cluster(lab.cluster.home, SERVER_EXTRA_NAMES=more)
@@ -68,7 +68,7 @@ def test_there_and_back_without_breaking_a_link(lab: Lab, leaves: bool, subject:
 
 
 def test_intermediate_restarts_nothing_and_keeps_former_clients(lab: Lab) -> None:
-    """They still have Citadelle's authority alone."""
+    """Those clients still trust only Citadelle's own authority."""
     before, authority = delivery.digests(lab.cluster), lab.inside()[1]
     lab.adopt(leaves=False)
 
@@ -78,7 +78,7 @@ def test_intermediate_restarts_nothing_and_keeps_former_clients(lab: Lab) -> Non
 
 @pytest.mark.lengthy
 def test_renewed_leaves_are_delivered_at_once(lab: Lab) -> None:
-    """Expired ones could not wait for a healthy cluster."""
+    """Replacing expired certificates cannot wait for the cluster to be healthy."""
     lab.adopt(leaves=True)
     server, trusted = lab.inside()
     imports.run(lab.cluster, lab.site.answer(lab.ask(leaves=True))[1:-1])
@@ -93,7 +93,7 @@ def test_renewed_leaves_are_delivered_at_once(lab: Lab) -> None:
 def test_another_machine_of_the_site_is_no_node(
     lab: Lab, leaves: bool, subject: str, flags: int
 ) -> None:
-    """Even with a node's names, as another cluster has them; nor is a load balancer PostgreSQL."""
+    """Another certificate of the site cannot pass for a node's, even with the same names."""
     before = {name: lab.files(name)["tls/ca-admin.crt"] for name in ("haproxy1", "pg1-metrics")}
     lab.adopt(leaves=leaves, subject=subject)
     certificate, key = lab.site.other_server("/CN=pg1", "DNS:pg1,DNS:haproxy,DNS:haproxy1")
@@ -136,7 +136,7 @@ def test_renewals_and_rotations_keep_the_site(lab: Lab, leaves: bool, subject: s
 @pytest.mark.parametrize("leaves", [False, True])
 @pytest.mark.lengthy
 def test_end_is_told_and_nothing_is_overwritten(lab: Lab, leaves: bool) -> None:
-    """An intermediate that has ended does not stop the renewal of the other planes."""
+    """An expired intermediate does not stop the renewal of the other planes."""
     lab.adopt(leaves=leaves)
     wanted = Folder(lab.cluster.home, "server").file("wanted")
     before, end = wanted.read_bytes(), datetime.now(UTC) + timedelta(days=365)
@@ -157,7 +157,7 @@ def test_end_is_told_and_nothing_is_overwritten(lab: Lab, leaves: bool) -> None:
 
 
 def test_new_name_that_the_site_has_not_signed_is_not_delivered(lab: Lab) -> None:
-    """Its clients would be refused."""
+    """Clients that connect by the new name would reject the certificate."""
     lab.adopt(leaves=True)
     cluster = factory.cluster(lab.cluster.home, SERVER_EXTRA_NAMES="pg.chu.example")
     pki.ensure(cluster)
@@ -180,7 +180,7 @@ def test_certificate_put_by_hand_stays(lab: Lab) -> None:
 
 
 def test_root_added_by_hand_fails_the_audit(lab: Lab) -> None:
-    """Components would take any machine of the site."""
+    """The components would accept any certificate that the site has signed."""
     with (lab.cluster.home.pki / "server/ca.crt").open("ab") as file:
         file.write(lab.site.root.read_bytes())
 
@@ -189,7 +189,7 @@ def test_root_added_by_hand_fails_the_audit(lab: Lab) -> None:
 
 @pytest.mark.lengthy
 def test_vault_brings_it_to_another_workstation(lab: Lab, tmp_path: Path) -> None:
-    """It delivers the same bytes from there."""
+    """The other workstation delivers the same files."""
     lab.adopt(leaves=True)
     vault.export(lab.cluster.home, "une phrase assez longue", tmp_path / "coffre")
     vault.restore(there := Home(tmp_path / "poste"), "une phrase assez longue", tmp_path / "coffre")

@@ -15,17 +15,17 @@ HAS = ReplicaProgress(received=1000, replayed=900, last_commit=NOON)
 
 
 def test_seconds_from_the_last_commit_to_the_end() -> None:
-    """Whatever is lost was committed between the two."""
+    """Any lost transaction was committed between those two times."""
     assert compute_bound(HAS, 1200, LATER).seconds == pytest.approx(4)
 
 
 def test_bytes_that_are_known_to_be_missing() -> None:
-    """The primary's noted position minus what arrived."""
+    """The figure is the primary's recorded position minus what the replica received."""
     assert compute_bound(HAS, 1200, LATER).missing_bytes == 200
 
 
 def test_more_received_than_noted() -> None:
-    """The note is a loop of Patroni old: not a proof that nothing is lost."""
+    """The recorded position may be one Patroni loop old, so later writes may still be lost."""
     found = compute_bound(HAS, 900, LATER)
 
     assert found.missing_bytes == 0
@@ -38,7 +38,7 @@ def test_more_received_than_noted() -> None:
     ids=["rien", "sans battement", "sans transaction"],
 )
 def test_unknown_is_said(has: ReplicaProgress, optime: int | None) -> None:
-    """One missing fact is enough."""
+    """A single missing fact makes the loss unknown."""
     found = compute_bound(has, optime, LATER)
 
     assert not found.known
@@ -46,7 +46,7 @@ def test_unknown_is_said(has: ReplicaProgress, optime: int | None) -> None:
 
 
 def test_site_that_nobody_saw_stop_has_no_bound() -> None:
-    """It may write on while the operator reads: seconds so far are no maximum."""
+    """The site may still be writing, so the time elapsed so far is not an upper bound."""
     found = compute_bound(HAS, 1200, LATER, ended=False)
 
     assert not found.known
@@ -54,7 +54,7 @@ def test_site_that_nobody_saw_stop_has_no_bound() -> None:
 
 
 def test_commits_later_than_the_end() -> None:
-    """Clocks differ: never a negative duration."""
+    """Clock skew must not give a negative duration."""
     assert compute_bound(HAS, 1200, NOON - timedelta(seconds=1)).seconds == 0
 
 

@@ -37,7 +37,7 @@ def fail_back(monkeypatch, home, restarting):
 
 
 def test_container_that_keeps_restarting_is_told(monkeypatch, tmp_path):
-    """No success that `status` would deny; the takeover is over, so `up` can repair."""
+    """The failback fails as `status` would, but ends the takeover so that `up` can repair."""
     home = Home(tmp_path)
 
     with pytest.raises(CitadelleError, match="pgbouncer1-metrics : redémarre"):

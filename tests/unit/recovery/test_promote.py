@@ -19,14 +19,14 @@ LATER = NOON + timedelta(hours=6)
 TOPOLOGY = factory.topology()
 
 
-def known() -> Takeover:
+def confirmed_takeover() -> Takeover:
     """Return a takeover confirmed at noon, of a site that was seen to stop then."""
     started = NOON.isoformat()
     return Takeover("pg3", "dc1", started, 2, "au plus 3 s", since=0.0, until=NOON.timestamp())
 
 
-def stopped(monkeypatch: pytest.MonkeyPatch, end: datetime | None) -> None:
-    """Have the engine say when the lost site ended."""
+def set_stop_time(monkeypatch: pytest.MonkeyPatch, end: datetime | None) -> None:
+    """Set the time at which the lost site is reported to have stopped."""
     monkeypatch.setattr(assessment, "stop_time", lambda _topology, _nodes: end)
 
 
@@ -34,10 +34,10 @@ def stopped(monkeypatch: pytest.MonkeyPatch, end: datetime | None) -> None:
 def test_a_site_that_wrote_since_is_confirmed_again(
     monkeypatch: pytest.MonkeyPatch, end: datetime | None, *, expected: bool
 ) -> None:
-    """It served hours after the sentence was typed: those hours were never agreed to."""
-    stopped(monkeypatch, end)
+    """The operator's confirmation did not cover the writes that the site accepted later."""
+    set_stop_time(monkeypatch, end)
 
-    assert promote._outlived(TOPOLOGY, known()) is expected
+    assert promote._outlived(TOPOLOGY, confirmed_takeover()) is expected
 
 
 @pytest.mark.parametrize(
@@ -46,9 +46,9 @@ def test_a_site_that_wrote_since_is_confirmed_again(
 def test_what_was_foreseen_grows_until_the_stop(
     monkeypatch: pytest.MonkeyPatch, end: datetime | None, said: str
 ) -> None:
-    """Once, however often the command is run again."""
-    stopped(monkeypatch, end)
-    found = known()
+    """The estimate is extended only once, however often the command is run."""
+    set_stop_time(monkeypatch, end)
+    found = confirmed_takeover()
     for _ in range(2):
         promote._extend_loss(TOPOLOGY, found)
 
@@ -60,7 +60,7 @@ def test_what_was_foreseen_grows_until_the_stop(
 def test_new_quorum_is_noted_before_it_is_made(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """A failback that took the old quorum for whole would cost the new one."""
+    """A failback that assumed the old quorum to be intact would destroy the new one."""
     home = Home(tmp_path)
 
     def fail(*_: object) -> None:
@@ -70,7 +70,7 @@ def test_new_quorum_is_noted_before_it_is_made(
     monkeypatch.setattr(assessment, "probe_lost_site", lambda *_: ())
     monkeypatch.setattr(quorum, "recreate", fail)
     with pytest.raises(CitadelleError, match="tué"):
-        promote._recreate_quorum(factory.cluster(home), known(), "etcd3")
+        promote._recreate_quorum(factory.cluster(home), confirmed_takeover(), "etcd3")
 
     found = dr_state.load(home)
     assert found is not None

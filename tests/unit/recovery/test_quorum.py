@@ -24,7 +24,7 @@ HOME = Home(factory.__file__)  # type: ignore[arg-type]  # never read
 
 @pytest.fixture(autouse=True)
 def _fingerprint(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No certificates on disk."""
+    """Fake the CA's fingerprint, since there are no certificates on disk."""
     monkeypatch.setattr(pki, "fingerprint", lambda _home: "empreinte")
 
 
@@ -60,14 +60,14 @@ def test_only_what_the_start_needs_differs() -> None:
 
 
 def test_a_rehearsal_has_its_own_data() -> None:
-    """In memory: the member's are mounted read-only."""
+    """The rehearsal works on a copy in memory, and mounts the member's data read-only."""
     assert (
         quorum.configuration(CLUSTER, "etcd3", copy=True)["data-dir"] == "/tmp/data"
-    )  # the container's
+    )  # a path inside the container
 
 
 def test_what_a_member_knows(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Members, users and roles; the primary's last noted position."""
+    """The rehearsal reads the members, users, roles and the primary's last recorded position."""
     commands = _engine(monkeypatch, ANSWERS)
     past = quorum.rehearse(CLUSTER, "etcd3")
 
@@ -79,7 +79,7 @@ def test_what_a_member_knows(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_no_password_on_a_command_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Root's goes through standard input."""
+    """Root's password is passed on standard input."""
     commands = _engine(monkeypatch, ANSWERS)
     quorum.rehearse(CLUSTER, "etcd3")
     secret = CLUSTER.settings.etcd_root_password.reveal()
@@ -88,7 +88,7 @@ def test_no_password_on_a_command_line(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_an_open_quorum_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a login, nobody may get an answer."""
+    """A request that is not authenticated must be refused."""
     _engine(monkeypatch, [{"users": ["root"]}, *ANSWERS[1:]])
     past = quorum.rehearse(CLUSTER, "etcd3")
 
@@ -97,7 +97,7 @@ def test_an_open_quorum_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("status", ["", "{", "{}", '{"optime": null}'])
 def test_no_position_is_unknown(monkeypatch: pytest.MonkeyPatch, status: str) -> None:
-    """Never zero."""
+    """A missing position must not be read as zero."""
     _engine(monkeypatch, [*ANSWERS[:-1], {"kvs": [row("status", status)]}])
 
     assert quorum.rehearse(CLUSTER, "etcd3").optime is None
@@ -106,7 +106,7 @@ def test_no_position_is_unknown(monkeypatch: pytest.MonkeyPatch, status: str) ->
 def _engine(
     monkeypatch: pytest.MonkeyPatch, answers: list[dict[str, Any]]
 ) -> list[tuple[str, ...]]:
-    """Answer the one start with these; return the commands as they come."""
+    """Make `docker run` print these answers, and return the list of recorded commands."""
     commands: list[tuple[str, ...]] = []
 
     def docker(*argv: str, **_options: Any) -> str:  # noqa: ANN401  # the engine's own

@@ -23,28 +23,28 @@ DEAD = tuple(LostNode(name, {name: "exited"}, "") for name in ("etcd1", "etcd2",
 
 
 def assessment(**changes: Any) -> Assessment:  # noqa: ANN401  # fields of Assessment
-    """Return what is seen when the preferred site is gone, but for ``changes``."""
+    """Return the assessment of a lost preferred site, with ``changes`` applied."""
     usual: dict[str, Any] = {"at": NOON + timedelta(seconds=9), "lost": DEAD, "remote": REMOTE}
     usual |= {"quorum": (), "etcd_state": PAST, "etcd_problem": "", "stopped": NOON}
     return Assessment(**usual | changes)
 
 
-def judged(**changes: Any) -> takeover_plan.PromotionPlan:  # noqa: ANN401  # fields of Assessment
+def plan_for(**changes: Any) -> takeover_plan.PromotionPlan:  # noqa: ANN401  # fields of Assessment
     """Return the plan for such an assessment."""
     return takeover_plan.plan(TOPOLOGY, "pg3", assessment(**changes))
 
 
 def test_a_lost_site() -> None:
-    """Nothing forbids it; the sentence says what the operator takes upon himself."""
-    found = judged()
+    """Nothing blocks the takeover, and the confirmation names the node and the lost site."""
+    found = plan_for()
 
     assert (found.blockers, found.living) == ([], [])
     assert found.sentence == "promouvoir pg3, dc1 est perdu"
 
 
 def test_a_site_that_nobody_saw_stop() -> None:
-    """It may write until it is stopped: no moment bounds what it acknowledges meanwhile."""
-    assert "perte inconnue" in judged(stopped=None).sentence
+    """The site may keep acknowledging writes, so the loss is unknown."""
+    assert "perte inconnue" in plan_for(stopped=None).sentence
 
 
 @pytest.mark.parametrize(
@@ -57,8 +57,8 @@ def test_a_site_that_nobody_saw_stop() -> None:
     ids=["quorum", "primaire", "figé"],
 )
 def test_a_living_site(changes: dict[str, Any]) -> None:
-    """Refused, unless overridden; the sentence then says so."""
-    found = judged(**changes)
+    """To override the refusal, the operator must confirm that the site still answers."""
+    found = plan_for(**changes)
 
     assert len(found.living) == 1
     assert found.sentence.endswith("bien que dc1 réponde")
@@ -73,8 +73,8 @@ def test_a_living_site(changes: dict[str, Any]) -> None:
     ids=["etcd", "PostgreSQL"],
 )
 def test_an_unknown_lag(changes: dict[str, Any]) -> None:
-    """It may be promoted all the same, but in so many words."""
-    found = judged(**changes)
+    """The takeover is allowed, but the confirmation states that the loss is unknown."""
+    found = plan_for(**changes)
 
     assert found.blockers == []
     assert "perte inconnue" in found.sentence
@@ -104,8 +104,8 @@ def test_an_unknown_lag(changes: dict[str, Any]) -> None:
     ],
 )
 def test_what_cannot_be_overridden(changes: dict[str, Any], said: str) -> None:
-    """The remote could not serve."""
-    assert said in " ".join(judged(**changes).blockers)
+    """In these cases the remote site could not take over, or already has."""
+    assert said in " ".join(plan_for(**changes).blockers)
 
 
 @pytest.mark.parametrize(
@@ -113,7 +113,6 @@ def test_what_cannot_be_overridden(changes: dict[str, Any], said: str) -> None:
     [("pg1", "est dans dc1"), ("pg9", "pas un PostgreSQL"), ("etcd3", "pas un PostgreSQL")],
 )
 def test_a_wrong_node(node: str, said: str) -> None:
-    """Before anybody is asked anything."""
     with pytest.raises(CitadelleError, match=said):
         takeover_plan.check_node(TOPOLOGY, node)
 
@@ -133,7 +132,7 @@ THREE = {"datacenters": ["dc1", "dc2", "dc3"]}
     ],
 )
 def test_a_layout_without_a_takeover(variables: dict[str, Any], said: str) -> None:
-    """Patroni would refuse it, or takes over by itself."""
+    """In these layouts, the remote node either cannot be promoted or is promoted automatically."""
     topology = factory.topology(**variables)
 
     with pytest.raises(CitadelleError, match=said):

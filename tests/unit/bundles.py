@@ -32,7 +32,7 @@ CONFIG = json.dumps({"rootfs": {"diff_ids": LAYERS}}).encode()
 DIGEST = hashlib.sha256(CONFIG).hexdigest()
 IMAGE = {"name": "citadelle-airgap/pod:0123456789ab", "id": f"sha256:{DIGEST}", "size": 4096}
 INSTALL_SECONDS = 60
-# What `docker` is there: it notes what it is asked, and has the image.
+# This fake `docker` logs its arguments and reports that the image is present.
 DOCKER = """#!/bin/sh
 echo "$@" >> "$0.log"
 if [ "$1" = load ]; then cat > /dev/null; echo "Loaded image: citadelle-airgap/ajout:1"; fi
@@ -86,26 +86,26 @@ def contents() -> dict[str, bytes]:
 
 @dataclass(frozen=True)
 class Bundle:
-    """A bundle on the disk, and who signed it."""
+    """A bundle on disk, with its signer."""
 
     folder: Path
     signer: Signer
     day: int = 20
 
     def sign(self) -> None:
-        """Write the manifest of what is there, and sign it."""
+        """Write and sign the manifest of the files that are now in the folder."""
         origin = manifest.Origin("citadelle-1.0.0-x86_64", "1.0.0", "c0ffee", moment(self.day))
         manifest.write(self.folder, origin, self.signer, ())
 
     def put(self, name: str, content: bytes) -> None:
-        """Write one of its files."""
+        """Write a file into the bundle."""
         path = self.folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
         path.chmod(0o644)
 
     def rewrite(self, change: Callable[[dict[str, Any]], object]) -> None:
-        """Sign a manifest that says something else."""
+        """Apply a change to the manifest, and sign it again."""
         found = json.loads((self.folder / manifest.NAME).read_text())
         change(found)
         self.sign_text(json.dumps(found), f"citadelle {found['version']} {found['created']}")
@@ -126,14 +126,14 @@ class Bundle:
         self, target: Path, *options: str, docker: Path, **environment: str
     ) -> subprocess.CompletedProcess[str]:
         """Run airgap-install, with that `docker` and this Python first on PATH."""
-        # Its last, empty element stands for the current folder: many a PATH has one.
+        # The trailing empty element means the current folder, and is common in a PATH.
         path = f"{docker.parent}:{Path(sys.executable).parent}:/usr/bin:/bin:"
         return self.run("airgap-install", f"--vers={target}", *options, PATH=path, **environment)
 
     def run(
         self, program: str, *options: str, **environment: str
     ) -> subprocess.CompletedProcess[str]:
-        """Run one of the two programs as the kernel would, by the Python that .venv is made of."""
+        """Run a script of the bundle with its shebang's flags and .venv's base interpreter."""
         path = self.folder / program
         _, *flags = path.read_text().partition("\n")[0].split()
         trust = ("--empreinte", self.signer.fingerprint)
@@ -161,9 +161,9 @@ def make(folder: Path, signer: Signer | None = None, day: int = 20) -> Bundle:
 
 
 def fake_docker(folder: Path) -> Path:
-    """Return a `docker` that notes what it is asked in ``docker.log`` and has the image."""
+    """Return a fake `docker` that logs its arguments to ``docker.log``."""
     (folder / "bin").mkdir()
-    # The real ones would install on this machine.
+    # The installers are faked too, because the real ones would install packages here.
     for name, text in (("docker", DOCKER), *((name, FAILING) for name in INSTALLERS)):
         (folder / "bin" / name).write_text(text)
         (folder / "bin" / name).chmod(0o755)
@@ -173,6 +173,6 @@ def fake_docker(folder: Path) -> Path:
 
 
 def has_image(docker: Path, identifier: str, layers: list[str]) -> None:
-    """Have the image that `docker` shows be this one."""
+    """Set the image ID and the layers that the fake `docker` reports."""
     found = [{"Id": identifier, "RootFS": {"Layers": layers}}]
     Path(f"{docker}.json").write_text(json.dumps(found))

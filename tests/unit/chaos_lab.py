@@ -29,17 +29,17 @@ SEEN = ProbeStats(samples=500, acknowledged=300, dual=0)
 
 
 def nothing(_context: FaultContext) -> None:
-    """Provoke, or restore, nothing."""
+    """Do nothing, as the injection or the restoration of a fault."""
 
 
 def fault(**changes: Any) -> Fault:  # noqa: ANN401  # fields of Fault
-    """Return a fault that does nothing but what ``changes`` say."""
+    """Return a fault that does nothing, with ``changes`` applied to its fields."""
     texts = {"name": "essai", "title": "Essai", "what": "Rien.", "expectation": "Rien."}
     return Fault(**{**texts, "inject": nothing, "restore": nothing, **changes})
 
 
 def outcome(**changes: Any) -> Outcome:  # noqa: ANN401  # fields of Outcome
-    """Return what is seen of a fault that is survived, but for ``changes``."""
+    """Return the outcome of a fault that the cluster survived, with ``changes`` applied."""
     usual: dict[str, Any] = {"fault": fault(), "started": "2026-11-22T00:00:00+00:00"}
     usual |= {"held_seconds": 1.0, "health_seconds": 5.0}
     usual |= {"pooled": QUIET, "direct": QUIET, "watch": SEEN}
@@ -56,7 +56,7 @@ def context(home: Home = factory.NOWHERE) -> FaultContext:
 def result(
     *, lost: int = 0, phantom: int = 0, gap: float = 0.2, errors: Mapping[str, int] | None = None
 ) -> Result:
-    """Return what a load of the stress package reports."""
+    """Return a result of the load generator."""
     return Result(
         plan=LoadPlan(),
         started="2026-11-22T00:00:00+00:00",
@@ -80,18 +80,18 @@ def result(
 
 
 class Engine:
-    """Stands in for ``docker``: notes every command, knows the state of each container."""
+    """A fake engine that records every command and holds the state of each container."""
 
     def __init__(self, **states: str) -> None:
         self.states = states  # by container without the cluster's name, "-" written "_"
         self.commands: list[tuple[str, ...]] = []
-        self.refused: tuple[str, ...] = ()  # words of commands that fail
+        self.refused: tuple[str, ...] = ()  # a command that has one of these words fails
         self.said: dict[str, str] = {}  # what a command prints, by one of its words
-        self.inputs: list[str] = []  # what commands were given to read
+        self.inputs: list[str] = []  # the standard input of the commands
         self.lines: dict[str, list[str]] = {}  # delay lines (engine's names) by owner
 
     def docker(self, *argv: str, stdin: bytes | None = None, **_options: Any) -> str:  # noqa: ANN401  # the engine's own
-        """Note a command; fail if it is one of the refused."""
+        """Record a command, and fail if it has a word of ``refused``."""
         self.commands.append(argv)
         if stdin is not None:
             self.inputs.append(stdin.decode())
@@ -100,11 +100,11 @@ class Engine:
         return next((text for word, text in self.said.items() if word in argv), "")
 
     def execute(self, container: str, *argv: str, **options: Any) -> str:  # noqa: ANN401
-        """Note a command run inside a container."""
+        """Record a command that is run inside a container."""
         return self.docker("exec", container, *argv, **options)
 
     def install(self, monkeypatch: pytest.MonkeyPatch) -> Engine:
-        """Answer in place of the real one; the certificates are not looked at."""
+        """Replace the real engine, and the fingerprint of the certificate authority."""
         monkeypatch.setattr(engine.cli, "docker", self.docker)
         monkeypatch.setattr(engine, "execute", self.execute)
         monkeypatch.setattr(engine, "names", self.names)
@@ -136,7 +136,7 @@ class Lab:
         self.health = list(health)
         self.journal: list[str] = []
         self.judge = SplitBrainDetector()
-        # A probe that nobody ever answers.
+        # The probe of this name, if any, never gets an answer.
         self.blind = ""
         self.loads = SimpleNamespace(
             mark=lambda _text: None,
@@ -146,19 +146,19 @@ class Lab:
         )
 
     def tools(self) -> run.Instruments:
-        """Return them as the runner takes them."""
+        """Return the instruments in the form that the runner takes."""
         return run.Instruments(
             self.problems, self.watching, self.loading, lambda _: None, lambda _: {}
         )
 
     def problems(self) -> list[str]:
-        """Answer once from the list, its last answer ever after."""
+        """Return the next health answer of the list; the last one is repeated."""
         self.journal.append("sain ?")
         return self.health.pop(0) if len(self.health) > 1 else self.health[0]
 
     @contextmanager
     def watching(self) -> Iterator[SplitBrainDetector]:
-        """See enough acknowledged writes at once."""
+        """Yield a detector that already has the baseline of acknowledged writes."""
         self.journal.append("veilleur")
         self.judge = judge = SplitBrainDetector((*PG, *HAPROXY))
         for n in range(run.BASELINE_WRITES):
@@ -174,7 +174,7 @@ class Lab:
 
     @contextmanager
     def loading(self) -> Iterator[Any]:
-        """Lend loads whose results are known."""
+        """Yield fake loads with fixed results."""
         self.journal.append("charges")
         try:
             yield self.loads
@@ -186,5 +186,5 @@ class Lab:
         return lambda *_: self.judge.add(sample)
 
     def note(self, word: str) -> Callable[[FaultContext], None]:
-        """Return an action that only notes that it was done."""
+        """Return an action that only adds a word to the journal."""
         return lambda _context: self.journal.append(word)

@@ -19,7 +19,7 @@ from tests.unit.traps import Trap
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the switch; pytest knows it when tests/unit is on its command line."""
+    """Add ``--write-golden``, which pytest knows when tests/unit is on its command line."""
     parser.addoption(
         "--write-golden",
         action="store_true",
@@ -29,7 +29,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.fixture(autouse=True)
 def _no_engine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep a call that no test has replaced away from this machine's engine."""
+    """Keep a call that a test forgot to mock from reaching the real engine."""
     monkeypatch.setenv("DOCKER_HOST", "unix:///nonexistent")
 
 
@@ -41,7 +41,7 @@ def write_golden(pytestconfig: pytest.Config) -> bool:
 
 @pytest.fixture(scope="session")
 def ready(tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    """Return factory's cluster with its ``.env`` and certificates valid today: read only."""
+    """Return a shared cluster with its ``.env`` and valid certificates. Do not modify it."""
     cluster = factory.cluster(Home(tmp_path_factory.mktemp("ready")))
     write_env(cluster.home.path)
     pki.ensure(cluster, datetime.now(UTC))
@@ -50,14 +50,14 @@ def ready(tmp_path_factory: pytest.TempPathFactory) -> Cluster:
 
 @pytest.fixture
 def trap(tmp_path: Path) -> Trap:
-    """Return a trap that is not laid yet."""
+    """Return a ``Trap`` whose files are not written yet."""
     (tmp_path / "piege").mkdir()
     return Trap(tmp_path / "piege")
 
 
 @pytest.fixture
 def heard() -> Iterator[None]:
-    """Hear interruptions as a terminal's program does: `nohup` and background jobs ignore some."""
+    """Restore the default signal handlers, since `nohup` and background jobs ignore some."""
     handlers: dict[signal.Signals, Any] = {
         signal.SIGINT: signal.default_int_handler,
         signal.SIGTERM: signal.SIG_DFL,

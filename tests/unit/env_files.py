@@ -9,7 +9,7 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from tests.unit import factory
 
-# Long enough, of safe letters, and worthless.
+# This secret has a valid length and valid characters, but is easy to guess.
 WEAK = "abababababababababababab"
 
 
@@ -23,7 +23,7 @@ def write_env(path: Path, **overrides: str) -> Path:
 
 
 def refusal(**overrides: object) -> str:
-    """Return the message with which these variables or places are refused."""
+    """Return the message with which these variables or inventory values are refused."""
     with pytest.raises(CitadelleError) as error:
         factory.topology(**overrides)
     return str(error.value)

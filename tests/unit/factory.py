@@ -1,7 +1,7 @@
 """Build valid settings and inventories for tests, without ``.env`` or ``machines.yml``.
 
-``factory.cluster(CERT_DAYS="90", pg3={"priority": 0})`` is a cluster like any other but for one
-variable of the first, and one value of the second.
+``factory.cluster(CERT_DAYS="90", pg3={"priority": 0})`` returns the default cluster with one
+variable of ``.env`` and one value of ``machines.yml`` replaced.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from citadelle.model.env import env_file
 from citadelle.model.topology import Topology, inventory
 
 NOWHERE = Home(Path(__file__).parent / "absent")
-# Where a kind cannot tell a value: its meaning binds it to others, or it has several uses.
+# These values cannot be derived from the variable's kind: they depend on other variables, or the
+# kind has several uses.
 VALUES = {
     "CLUSTER_NAME": "citadelle",
     "BASE_IMAGE": "registre.test/debian@sha256:" + "0" * 64,
@@ -44,7 +45,7 @@ VALUES = {
     "PG_PORT": "5432",
     "PATRONI_REST_PORT": "8008",
     "GATEWAY_PORT": "8443",
-    # Below those that sandbox.py takes: `invoke up` looks whether they are free.
+    # These ports are below those of sandbox.py, because `invoke up` checks that they are free.
     "HAPROXY_RW_PUBLISHED_PORTS": "19001,19011",
     "HAPROXY_RO_PUBLISHED_PORTS": "19002,19012",
     "HAPROXY_ADMIN_PUBLISHED_PORTS": "19003,19013",
@@ -122,7 +123,8 @@ VALUES = {
 
 NAMES = list(settings.FIELDS)
 EXAMPLE = env_.MACHINES.read_text(encoding="utf-8")
-# As in the example, under another name; and the preferred datacentre's PostgreSQL are equals.
+# The layout is the example's, except that the second datacentre is named dc2 and that pg1 and pg2
+# have the same priority.
 PLACES: dict[str, Any] = {
     "datacenters": ["dc1", "dc2"],
     "pg2": {"priority": 100},
@@ -161,12 +163,12 @@ def machines(**changes: object) -> str:
     return inventory.fill_example(EXAMPLE, merged)
 
 
-# What is described is frozen: most tests take the same few.
+# Topologies are immutable and most tests use the same few, so they are cached.
 _TOPOLOGIES: dict[str, Topology] = {}
 
 
 def topology(**overrides: object) -> Topology:
-    """Return what these variables (in capitals), places and ``databases`` describe."""
+    """Return the topology for these variables (in capitals), inventory values and ``databases``."""
     key = repr(overrides)
     if key not in _TOPOLOGIES:
         _TOPOLOGIES[key] = _parsed(overrides)
@@ -187,7 +189,7 @@ def cluster(home: Home = NOWHERE, **overrides: object) -> Cluster:
 
 
 CLUSTER = cluster()
-# Everything in one datacentre.
+# These overrides put every node in one datacentre.
 ONE_SITE: dict[str, Any] = {
     "datacenters": ["dc1"],
     **{node: {"datacenter": "dc1"} for node in CLUSTER.topology.nodes},

@@ -14,7 +14,7 @@ SYNC = {"leader": "pg1", "sync_standby": "pg2", "quorum": 0}
 
 
 class Etcd:
-    """Patroni's keys, with their revisions, and what may be asked of them."""
+    """A fake etcd that holds Patroni's keys and their revisions."""
 
     def __init__(self, **changes: object) -> None:
         members = {f"members/pg{n}": {"tags": {"failover_priority": 100}} for n in (1, 2, 3)}
@@ -24,7 +24,7 @@ class Etcd:
         given = {name.replace("_", "/"): value for name, value in changes.items()}
         for name, value in (usual | given).items():
             self.put(name, value)
-        self.left = 15  # of the primary's lease, in whole seconds
+        self.left = 15  # seconds left on the primary's lease
         self.paths: list[str] = []
 
     def put(self, name: str, value: object) -> None:

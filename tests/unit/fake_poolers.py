@@ -22,7 +22,7 @@ SESSIONS = {"name": "app_session", "port": "5000", "paused": "0", "pool_mode": "
 
 
 class Rows(list[dict[str, Any]]):
-    """What a console answers."""
+    """The rows that a console returns."""
 
     def fetchall(self) -> list[dict[str, Any]]:
         """Return every row, as a cursor does."""
@@ -31,13 +31,13 @@ class Rows(list[dict[str, Any]]):
 
 @dataclass
 class Scene:
-    """Every pooler; ``events`` in the order in which they happened, ``paused`` as they are."""
+    """The state of all the fake poolers, and the commands that they received, in order."""
 
     events: list[str] = field(default_factory=list)
     paused: set[tuple[str, str]] = field(default_factory=set)
-    # At each look: the database that is opening a connection, if any.
+    # Each poll takes one item, which names the database that is opening a connection, if any.
     logins: list[str] = field(default_factory=list)
-    # The databases in which a transaction lasts, and those whose connection a PAUSE closes.
+    # A busy database has a long transaction. An idle one has a connection that PAUSE closes.
     busy: set[tuple[str, str]] = field(default_factory=set)
     idle: set[tuple[str, str]] = field(default_factory=set)
     clients: list[int] = field(default_factory=list)
@@ -61,7 +61,7 @@ class Console:
     pooler: str
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, since there is no real connection."""
 
     def execute(self, order: str | bytes) -> Rows:
         """Answer as PgBouncer does."""
@@ -117,15 +117,15 @@ class Console:
 
 @dataclass(frozen=True)
 class Switch:
-    """A dead man's switch that tells when it is armed and disarmed."""
+    """A fake resume timer that records when it is disarmed."""
 
     scene: Scene
 
     def renew(self) -> None:
-        """Start it over."""
+        """Accept the renewal without recording it."""
 
     def disarm(self, _but: object = ()) -> None:
-        """Put it out."""
+        """Record that the timer was disarmed."""
         self.scene.events.append("disarm")
 
 

@@ -22,12 +22,12 @@ MAINT, INHERITED_MAINT, DRAIN, WEIGHTLESS = "0 1 1 1", "0 2 1 1", "2 8 1 1", "2 
 
 @dataclass
 class Sockets:
-    """Every proxy of a cluster whose primary is pg1, and what differs from its usual answer."""
+    """The sockets of a cluster whose primary is pg1; the fields override their answers."""
 
-    # By proxy and "backend/server".
+    # The keys are the proxy and "backend/server".
     servers: dict[tuple[str, str], str] = field(default_factory=dict)
     unchecked: set[tuple[str, str]] = field(default_factory=set)
-    # By proxy; the rows of STATISTICS.
+    # These are the rows under STATISTICS, for each proxy.
     statistics: dict[str, list[str]] = field(default_factory=dict)
     silent: set[str] = field(default_factory=set)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-# Of pgAudit's lines; of what a role says with RAISE LOG.
+# PostgreSQL logs these source files for pgAudit's lines and for a role's RAISE LOG.
 TRAIL, RAISED = "pgaudit.c", "pl_exec.c"
 
 

@@ -56,7 +56,7 @@ def udp(source: str, target: str, port: int, data: bytes = b"", source_port: int
 
 @dataclass
 class Talk:
-    """A TCP connection; ``frames`` are its packets so far."""
+    """A synthetic TCP connection, whose packets accumulate in ``frames``."""
 
     client: str
     server: str
@@ -99,7 +99,7 @@ class Talk:
         return self.send(True, FIN | ACK).send(False, FIN | ACK).send(True, ACK)
 
     def refuse(self) -> Talk:
-        """Add a SYN and the refusal."""
+        """Add a SYN and the RST that refuses it."""
         return self.send(True, SYN).send(False, RST | ACK)
 
     def tls(self, version: int = tls.TLS_1_3, suite: int = 0x1301) -> Talk:
@@ -108,7 +108,7 @@ class Talk:
         return self.up(finished() + data()).down(data())
 
     def postgres(self) -> Talk:
-        """The same behind PostgreSQL's negotiation."""
+        """Add the same exchange as ``tls``, with PostgreSQL's SSLRequest before the handshake."""
         self.open().up(bytes.fromhex("0000000804d2162f")).down(b"S")
         self.up(client_hello()).down(server_hello() + finished())
         return self.up(finished() + data()).down(data())
@@ -120,12 +120,12 @@ def record(kind: int, body: bytes, version: int = 0x0303) -> bytes:
 
 
 def data(size: int = 100) -> bytes:
-    """Return a record of application data; its content looks like nothing."""
+    """Return a record of application data with meaningless content."""
     return record(APPLICATION, bytes((7 * i) % 251 for i in range(size)))
 
 
 def finished() -> bytes:
-    """Return the end of a handshake under keys: it looks like application data."""
+    """Return an encrypted Finished message, which looks like application data."""
     return data(FINISHED_SIZES[0])
 
 
@@ -166,15 +166,15 @@ def server_hello(version: int = tls.TLS_1_3, suite: int = 0x1301, retry: bool = 
 
 
 def address(topology: Topology, node: str, network: str) -> str:
-    """Return a node's address; ``machine`` is the bridge, and where a collector may be."""
+    """Return a node's address; ``machine`` and ``collector2`` have that of the bridge."""
     if node in ("machine", "collector2"):
         return str(topology.gateway_address(network))
-    if network == "out" and node.startswith("pg"):  # who keeps its log has no fixed address
+    if network == "out" and node.startswith("pg"):  # the log keeper has no fixed address
         return neighbour(topology, network, 50)
     return str(topology.address(node, network))
 
 
 def neighbour(topology: Topology, network: str, last: int) -> str:
-    """Return the address of nobody in particular on a network."""
+    """Return the address at this offset in a network."""
     found: IPv4Address = topology.subnets[network][last]
     return str(found)

@@ -42,7 +42,7 @@ def stored(home: Home, plane: str, name: str) -> x509.Certificate:
 
 
 def contents(home: Home) -> dict[Path, tuple[int, bytes]]:
-    """Return what changes as soon as a file is written, even with the same bytes."""
+    """Return each file's mtime and content, so that even an identical rewrite shows."""
     files = [path for path in home.pki.rglob("*") if path.is_file()]
     return {path: (path.stat().st_mtime_ns, path.read_bytes()) for path in files}
 

@@ -14,7 +14,7 @@ from citadelle.pki.site import activation, csr, imports
 from citadelle.pki.site.folder import PLANES
 from tests.authority import Site
 
-# Each entrance's container, its file, and a name under which clients reach it.
+# Each endpoint has a container, a certificate file and a name that clients connect to.
 ENTRANCES = (
     ("pg1", "pg-server", "localhost"),
     ("pg3", "pg-server", "127.0.0.1"),
@@ -26,25 +26,25 @@ ENTRANCES = (
 
 @dataclass
 class Lab:
-    """Both, and what tests do with them."""
+    """A cluster and the site CA that signs its certificates."""
 
     cluster: Cluster
     site: Site
 
     def ask(self, *, leaves: bool, subject: str = "", planes=PLANES) -> Path:
-        """Write the requests, alone in their folder."""
+        """Write the signing requests into an emptied folder, and return that folder."""
         target = self.cluster.home.build / "demandes"
         shutil.rmtree(target, ignore_errors=True)
         csr.write(self.cluster, planes, target, subject, leaves=leaves)
         return target
 
     def adopt(self, *, leaves: bool, subject: str = "") -> None:
-        """Ask, sign, import, and take every step."""
+        """Request, sign, import and activate the site's certificates."""
         imports.run(self.cluster, self.site.answer(self.ask(leaves=leaves, subject=subject)))
         self.settle()
 
     def settle(self) -> int:
-        """Take the steps as `invoke up` does; return how many there were."""
+        """Run the activation steps as `invoke up` does, and return their number."""
         return sum(1 for _ in iter(lambda: activation.advance(self.cluster), False))
 
     def files(self, name: str) -> dict[str, bytes]:
@@ -77,10 +77,10 @@ class Lab:
         return ""
 
     def site_refusals(self) -> list[str]:
-        """Return, for each entrance, what a client that has the site's root alone says."""
+        """Return each endpoint's verification error for a client that trusts only the site."""
         root = self.site.root.read_bytes()
         return [self.refusal(self.server(c, file), root, name) for c, file, name in ENTRANCES]
 
     def inside(self) -> tuple[bytes, bytes]:
-        """Return what PostgreSQL shows, and what a pooler trusts."""
+        """Return PostgreSQL's chain and key, and the CA file that a pooler trusts."""
         return self.server("pg1"), self.files("pgbouncer1")["tls/ca-server.crt"]

@@ -31,7 +31,7 @@ class Clock:
     now: float = 100.0
 
     def __call__(self) -> float:
-        """Return the moment that it was told, in seconds."""
+        """Return the current fake time, in seconds."""
         return self.now
 
 
@@ -51,7 +51,7 @@ Step = Callable[[], object]
 
 @dataclass
 class Cluster:
-    """Connections whose requests take a second, each preceded by the next step of a script."""
+    """A fake cluster in which each request advances the clock and runs a step of ``script``."""
 
     clock: Clock
     script: Iterator[Step] = field(default_factory=lambda: itertools.repeat(lambda: None))
@@ -61,12 +61,12 @@ class Cluster:
 
     @contextmanager
     def borrow(self) -> Iterator[Connection]:
-        """Lend itself, as if it were a connection."""
+        """Yield this object as the connection."""
         next(self.connecting)()
         yield cast(Connection, self)
 
     def close(self) -> None:
-        """Keep nothing."""
+        """Do nothing, since there is no real connection."""
 
     def execute(self, order: str, key: tuple[uuid.UUID, int, int], *, prepare: bool) -> Cursor:
         """Let time pass, then write or read a row."""
@@ -90,14 +90,14 @@ def fail(error: Exception) -> Step:
 
 
 def client(plan: LoadPlan, cluster: Cluster, directory: Path) -> LedgerClient:
-    """Return the only client of a cluster, with a book of its own."""
+    """Return the only client of a cluster, with its own ledger file."""
     recorder = Recorder(writes=plan.writes, clock=cluster.clock)
     pace = Pace(plan, cluster.clock)
     return LedgerClient(pace, cluster, recorder, uuid.uuid4(), LedgerFile(directory / "book", 0))
 
 
 def result(**changes: Any) -> Result:  # noqa: ANN401  # passed on
-    """Return a clean run but for some of its fields."""
+    """Return the result of a clean run, with ``changes`` applied."""
     values: dict[str, Any] = {
         "plan": LoadPlan(),
         "started": "2026-11-22T10:00:00.000+00:00",

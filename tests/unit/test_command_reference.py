@@ -22,7 +22,7 @@ puis les autres choix.
 Le code de sortie vaut 0 en cas de succès, 1 si le cluster est malsain ou si un défaut est trouvé,
 2 si la demande est refusée ou si la machine n'est pas prête, et 130 après Ctrl-C.
 """
-# Before any test runs: Invoke empties the help of a task as it reads it.
+# The help is copied at import, because Invoke empties a task's help as it reads it.
 HELP = {name: {**namespace[name].help} for name in namespace.task_names}
 PROFILES = "simple mixte"
 CHOICES = {
@@ -63,7 +63,6 @@ def entry(name: str) -> str:
 
 
 def test_page_is_current(write_golden: bool) -> None:
-    """Every task and every option is listed, and nothing that went away."""
     jobs = usage.by_topic(namespace).items()
     expected = HEAD + "".join(f"\n## {job}\n\n{''.join(map(entry, names))}" for job, names in jobs)
     if write_golden:

@@ -10,8 +10,8 @@ from citadelle.base.workspace import ROOT
 
 CONFIG = ROOT / "config"
 TEMPLATES = sorted(path.relative_to(CONFIG).as_posix() for path in CONFIG.rglob("*.j2"))
-# How many settings one comment may speak for: a certificate and its key, TCP's timers, the
-# connection of a role (user, password, TLS), all that a hostile /config could have Patroni run.
+# One comment may cover this many related settings, such as a certificate and its key, TCP's timers,
+# a role's connection, or the commands that a hostile /config could make Patroni run.
 GROUPS = {
     "etcd/etcd.yml.j2": 3,
     "haproxy/haproxy.cfg.j2": 4,
@@ -21,7 +21,7 @@ GROUPS = {
 
 
 def is_comment(line: str) -> bool:
-    """Tell a comment from a setting; a rule between sections explains nothing."""
+    """Tell whether a line is a comment other than a separator between sections."""
     return line.lstrip().startswith(("#", ";;", "--")) and "---" not in line
 
 
@@ -46,7 +46,6 @@ def explained(paragraph: list[str], index: int, group: int) -> bool:
 
 @pytest.mark.parametrize(("name", "group"), GROUPS.items())
 def test_every_setting_has_a_comment(name: str, group: int) -> None:
-    """An operator who reads a line finds its reason a few lines up."""
     paragraphs = (CONFIG / name).read_text(encoding="utf-8").split("\n\n")
     bare = [
         line
@@ -60,11 +59,10 @@ def test_every_setting_has_a_comment(name: str, group: int) -> None:
 
 @pytest.mark.parametrize("name", TEMPLATES)
 def test_template_starts_with_a_comment(name: str) -> None:
-    """The first line says what the file is."""
     assert is_comment((CONFIG / name).read_text(encoding="utf-8").splitlines()[0])
 
 
 @pytest.mark.parametrize("name", TEMPLATES)
 def test_template_writes_no_address(name: str) -> None:
-    """Addresses come from the topology: one source."""
+    """The topology is the only source of addresses."""
     assert "10.209." not in (CONFIG / name).read_text(encoding="utf-8")

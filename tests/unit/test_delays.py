@@ -48,9 +48,9 @@ def _value(text: str, pattern: str) -> str:
     return str(found.pop())
 
 
-# A line of its own, or a word of the health checks' line.
+# A timer of HAProxy is on its own line or on the `default-server check` line.
 CHECKS = r"^ +(?:default-server check .*)?\b{} (\d+)(?:m?s)?\b"
-# Where each component says the value of one of its timers.
+# These functions read a timer from the configuration of each component.
 SPELLED: dict[str, Callable[[str], str]] = {
     "etcd": lambda name: _value(_file(Role.ETCD, "etcd.yml"), rf"^{name}: (\d+)$"),
     "Patroni": lambda name: _value(render.dynamic_configuration(TOPOLOGY), rf"^{name}: (\d+)$"),
@@ -74,7 +74,7 @@ TIMERS = [
 
 @pytest.mark.parametrize(("name", "value", "unit", "place"), TIMERS)
 def test_timer_is_the_configuration_s(name: str, value: str, unit: str, place: str) -> None:
-    """To the unit that the component counts in; HAProxy writes whole seconds as such."""
+    """The page uses each component's unit, but HAProxy may write milliseconds as seconds."""
     said = SPELLED[place](name)
     whole_seconds = (place, unit) == ("HAProxy", "ms")
     expected = {value, str(int(value) // 1000)} if whole_seconds else {value}
@@ -90,16 +90,17 @@ def seconds(name: str, place: str) -> float:
 
 TTL, LOOP, SILENCE = (seconds(n, "Patroni") for n in ("ttl", "loop_wait", "succession_seconds"))
 ELECTION = seconds("election-timeout", "etcd")
-# How the lock goes, for the words after the colon.
+# These are the shortest and longest detection times, keyed by the page's text after the colon.
 DETECTION = {
     "Patroni constate la panne à son prochain cycle": (0.0, LOOP),
     "plus rien n'écoute sur le primaire": (SILENCE / 2, SILENCE / 2 + REST_SECONDS),
-    # Renewed up to a round before the end, the lease is too old a second after the next round.
+    # The lease was renewed up to one loop before the failure, and is overdue one second after the
+    # next loop.
     "le primaire ne répond plus, et son bail est en retard": (
         SILENCE,
         max(SILENCE + REST_SECONDS, LOOP + LATE_SECONDS),
     ),
-    # A member waits once to twice its timeout; the silence is over by then.
+    # An etcd member waits one to two election timeouts, by which time SILENCE has elapsed.
     "etcd doit d'abord élire un leader": (ELECTION, 2 * ELECTION),
 }
 ROWS = [
@@ -110,7 +111,7 @@ ROWS = [
 
 
 def test_primary_outlasts_an_election_of_etcd():
-    """Patroni gives each member an equal share of its time, and the dead leader's is lost."""
+    """Patroni splits retry_timeout among the members, and loses the dead leader's share."""
     members = len(TOPOLOGY.etcd)
 
     assert seconds("retry_timeout", "Patroni") * (members - 1) / members > 2 * ELECTION
@@ -127,7 +128,7 @@ every_row = pytest.mark.parametrize("row", ROWS, ids=lambda row: str(row[0]))
 
 @every_row
 def test_sum_is_right(row: tuple[str, ...]) -> None:
-    """The least of every term, and the most."""
+    """The bounds of the total are the sums of the terms' lower and upper bounds."""
     terms = [interval(cell.partition(" : ")[0]) for cell in row[1:5]]
     total = tuple(round(sum(ends), 1) for ends in zip(*terms, strict=True))
 
@@ -136,7 +137,7 @@ def test_sum_is_right(row: tuple[str, ...]) -> None:
 
 @every_row
 def test_terms_are_those_of_the_timers(row: tuple[str, ...]) -> None:
-    """Derived: what changes in a configuration changes here."""
+    """A change to a timer must also be made in the page's sums."""
     span, _, words = row[1].partition(" : ")
 
     assert interval(span) == DETECTION[words]
@@ -146,7 +147,7 @@ def test_terms_are_those_of_the_timers(row: tuple[str, ...]) -> None:
 
 @every_row
 def test_fault_exists_and_its_target_is_possible(row: tuple[str, ...]) -> None:
-    """A target that the timers cannot meet would be a promise broken from the start."""
+    """The fault's target must be at least the midpoint of the range that the timers give."""
     (fault,) = named(row[0].strip("`"))
     low, high = interval(row[5])
 
@@ -155,10 +156,10 @@ def test_fault_exists_and_its_target_is_possible(row: tuple[str, ...]) -> None:
 
 
 def test_a_stop_is_no_silence() -> None:
-    """A primary that stops for a second and a half has time to answer before it is judged."""
+    """A primary that freezes for 1.5 seconds has time to answer before it is declared dead."""
     assert STOP_SECONDS + ANSWER_SECONDS <= SILENCE
 
 
 def test_nobody_waits_for_the_lease() -> None:
-    """The most of each row is far below what is left of a lease."""
+    """The slowest failover takes less than half the time that is left on the lease."""
     assert max(interval(row[5])[1] for row in ROWS) < (TTL - LOOP) / 2

@@ -29,7 +29,7 @@ every_release = pytest.mark.parametrize("release", RELEASES.values(), ids=list(R
 
 @every_release
 def test_tasks_and_flags(release):
-    """Short flags too: Invoke hands them out in the order of the parameters."""
+    """Short flags are checked too, because Invoke assigns them in the order of the parameters."""
     today = {name: task for task in namespace.to_contexts() for name in (task.name, *task.aliases)}
     assert release["tasks"].keys() - today.keys() == set()
     changed = []
@@ -46,7 +46,7 @@ def test_tasks_and_flags(release):
 
 @every_release
 def test_nox_sessions(release):
-    """Schedulers call them by name."""
+    """Schedulers call the sessions by name."""
     assert {*release["sessions"]} - registry.get().keys() == set()
 
 
@@ -60,21 +60,20 @@ def keys(value, prefix=""):
 
 @every_release
 def test_status_keys(release):
-    """At any depth."""
     status = replace(seen(replica()), etcd=[Member("etcd1", True, True)])
 
     assert {*release["status"]} - {*keys(status.as_json())} == set()
 
 
 def test_fencer_answers(tmp_path):
-    """A systemd unit of c34f391 still calls it."""
+    """A systemd unit installed by c34f391 still calls this task."""
     done = invoke(Home(tmp_path), "fencer")
 
     assert (done.returncode, "pods" in done.stdout) == (0, True)
 
 
 def home_of(release, path, without=""):
-    """Return a home that a release has deployed, possibly a line of ``.env`` missing."""
+    """Return a home as a release deployed it, without the variable named by ``without``."""
     home = Home(path)
     lines = [f"{line}\n" for line in release["env"] if not line.startswith(f"{without}=")]
     home.env_file.touch(0o600)
@@ -99,7 +98,7 @@ def home_of(release, path, without=""):
     ids=str,
 )
 def test_format_1_means_the_same_before_and_after_its_migration(tmp_path, tuned):
-    """Reading it changes no file."""
+    """Loading the old format must not modify any file."""
     home = home_of(FORMAT_1, tmp_path)
     change_env(home, PG1_PRIORITY="70", HAPROXY2_RW_PUBLISHED_PORT="6010", **tuned)
     text, read = home.env_file.read_text(), Cluster.load(home)
@@ -116,7 +115,7 @@ def test_format_1_means_the_same_before_and_after_its_migration(tmp_path, tuned)
 
 @pytest.mark.parametrize("name", ["PG_SETTINGS", "LOG_DAYS", "WATCH_PUBLISHED_PORTS"])
 def test_missing_variable_takes_its_default(tmp_path, name):
-    """Without `invoke env`."""
+    """The default applies even before `invoke env` has migrated the file."""
     home = home_of(FORMAT_2, tmp_path, without=name)
     read = Cluster.load(home)
 
@@ -125,7 +124,7 @@ def test_missing_variable_takes_its_default(tmp_path, name):
 
 
 def test_missing_variable_can_be_changed(tmp_path):
-    """As `invoke db.add` does."""
+    """`invoke db.add` changes a variable that an older file may lack."""
     home = home_of(FORMAT_2, tmp_path, without="EXTRA_DATABASES")
     env.change(home, {"EXTRA_DATABASES": "dossiers"})
 
@@ -134,7 +133,7 @@ def test_missing_variable_can_be_changed(tmp_path):
 
 @pytest.mark.parametrize("name", env_file.NO_DEFAULT)
 def test_secret_in_use_is_never_drawn_again(tmp_path, name):
-    """Nor does the cluster get another name."""
+    """A missing secret or cluster name is an error, since a new one would not match the cluster."""
     home = home_of(FORMAT_2, tmp_path, without=name)
     text = home.env_file.read_text()
     for command in (Cluster.load, env.migrate):
@@ -145,7 +144,7 @@ def test_secret_in_use_is_never_drawn_again(tmp_path, name):
 
 
 def test_format_1_put_back_over_a_cluster_with_backups(tmp_path):
-    """Another BACKUP_KEY would not open them."""
+    """The file is refused, because a new BACKUP_KEY would not open the existing backups."""
     home = home_of(FORMAT_2, tmp_path)
     home.env_file.write_text(env.fill_example("\n".join(FORMAT_1["env"]), {}))
     for command in (Cluster.load, env.migrate):

@@ -16,7 +16,7 @@ from tests.unit.traps import Trap
 
 TOOLS = ROOT / "scripts" / "install_local_tools.sh"
 PATH = "/usr/local/bin:/usr/bin:/bin"
-SECONDS = 60  # a busy machine
+SECONDS = 60  # allows for a busy machine
 
 
 def run(*argv: str | Path, cwd: Path, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -40,7 +40,7 @@ def run(*argv: str | Path, cwd: Path, **environment: str) -> subprocess.Complete
     ],
 )
 def test_tools_look_nowhere_near(trap: Trap, option: str, path: str) -> None:
-    """Neither for programs nor for Python's modules."""
+    """The script takes neither programs nor Python modules from the current directory."""
     done = run("bash", TOOLS, option, cwd=trap.lay(trap.folder), PATH=path)
 
     assert trap.sprung() == "", done.stdout + done.stderr
@@ -56,13 +56,13 @@ def test_server_has_the_engine_alone(tmp_path: Path) -> None:
 
 
 def test_bootstrap_uses_the_lock_alone(trap: Trap, tmp_path: Path) -> None:
-    """PYTHONPATH would put anything before what was checked by its hash."""
+    """PYTHONPATH could override the packages that were checked against their hashes."""
     lock, venv = tmp_path / "requirements.lock", tmp_path / ".venv"
     lock.write_text("")
     (venv / "bin").mkdir(parents=True)
     (venv / "bin" / "python").symlink_to(Path(sys.executable).resolve())
     stamp = f"{hashlib.sha256(lock.read_bytes()).hexdigest()}  - {venv}\n"
-    (venv / ".lock-sha256").write_text(stamp)  # ready: nothing is to be installed
+    (venv / ".lock-sha256").write_text(stamp)  # marks the environment as up to date
     shutil.copy(ROOT / "bootstrap", tmp_path)
     here = trap.lay(trap.folder)
     options = {"CITADELLE_NO_ENGINE": "1", "PYTHONPATH": str(here)}
@@ -72,7 +72,7 @@ def test_bootstrap_uses_the_lock_alone(trap: Trap, tmp_path: Path) -> None:
     assert done.stdout == "là\n", done.stderr
 
 
-# Stands for Python: makes an environment whose pip notes how it is called.
+# This fake Python creates an environment whose pip logs its arguments.
 PYTHON = """#!/bin/sh
 case "$*" in
     "-m venv "*) mkdir -p "$3/bin"; cp "$0" "$3/bin/python"; cp "$0" "$3/bin/patronictl" ;;
@@ -90,7 +90,7 @@ def test_what_builds_patronictl_is_pinned_too(tmp_path: Path) -> None:
         (tools / name).symlink_to("/bin/true")
     (tools / "python3.13").write_text(PYTHON)
     (tools / "python3.13").chmod(0o755)
-    # Anybody but root gets it in his own folder.
+    # For a user other than root, the script installs patronictl in the home directory.
     somebody = ["unshare", "--user"] if os.geteuid() == 0 else []
     done = run(*somebody, "bash", TOOLS, "--yes", cwd=tmp_path, PATH=f"{tools}:{PATH}")
 
@@ -101,7 +101,7 @@ def test_what_builds_patronictl_is_pinned_too(tmp_path: Path) -> None:
 
 
 def test_activated_environment_is_rebuilt(tmp_path):
-    """After a new lock, by another Python than its own."""
+    """When the lock file changes, a Python from outside the environment must rebuild it."""
     for folder in (".venv/bin", "bin"):
         (tmp_path / folder).mkdir(parents=True)
         (tmp_path / folder / "python3.13").write_text(PYTHON)

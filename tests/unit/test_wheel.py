@@ -24,11 +24,12 @@ from tests.unit import bundles
 
 pytestmark = pytest.mark.lengthy
 
-# Notes what the engine's client is asked.
+# This fake `docker` logs its arguments.
 DOCKER = """#!/bin/sh
 echo "$*" >> "$0.log"
 """
-# `citadelle`, with what is asked of an engine before anything starts; AUTHORITY has a cluster.
+# This script runs `citadelle` with a fake engine, which holds a cluster whose CA has the
+# fingerprint AUTHORITY.
 WITH_ENGINE = """
 import os, types
 from citadelle.clients import engine
@@ -41,13 +42,13 @@ main()
 
 
 def state(folder):
-    """Return the date of everything below a folder."""
+    """Return the modification time of everything below a folder."""
     return {path: path.stat().st_mtime_ns for path in folder.rglob("*")}
 
 
 @pytest.fixture(scope="module")
 def docker(tmp_path_factory):
-    """The only engine of these tests."""
+    """Return the fake `docker` that these tests use."""
     path = tmp_path_factory.mktemp("bin") / "docker"
     path.write_text(DOCKER)
     path.chmod(0o755)
@@ -57,7 +58,7 @@ def docker(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory, docker):
-    """The wheel, installed; whatever the tests run, nothing is written beside it."""
+    """Install the wheel, and check afterwards that no test wrote into the installation."""
     found = wheel.install(tmp_path_factory.mktemp("wheel"))
     before = state(found.path)
     with pytest.MonkeyPatch.context() as patch:
@@ -71,7 +72,7 @@ def installed(tmp_path_factory, docker):
 
 @pytest.fixture(scope="module")
 def site(installed, tmp_path_factory):
-    """A folder that was empty but for a stranger's tasks.py, after `citadelle certs`."""
+    """Run `citadelle certs` in a folder that holds only an unrelated tasks.py."""
     folder = tmp_path_factory.mktemp("sites") / "2 Hôpital d'Été"
     folder.mkdir()
     (folder / "tasks.py").write_text("raise SystemExit('tasks.py du dossier')")
@@ -87,7 +88,6 @@ def refusal(done):
 
 @pytest.mark.essential
 def test_renders_what_the_checkout_renders(installed, site):
-    """Every file of every container."""
     rendered = installed.succeed(site.home.path, "render")
 
     assert f"scope: {site.name}" in rendered.replace('"', "")
@@ -96,7 +96,7 @@ def test_renders_what_the_checkout_renders(installed, site):
 
 
 def test_images_are_the_checkouts(installed, site, tmp_path):
-    """The same tag, from the same files with the same modes."""
+    """The wheel and the checkout give the same image tag, file names and modes."""
     code = """if True:
         import pathlib, sys
         from citadelle.base.workspace import home
@@ -117,7 +117,7 @@ def test_images_are_the_checkouts(installed, site, tmp_path):
 
 
 def test_messages_name_the_installed_command(installed, tmp_path):
-    """In the wrong folder, where nothing is left."""
+    """The command is run outside a site, and must leave no file there."""
     said = refusal(installed.run(tmp_path, "up"))
 
     assert f"{tmp_path}/.env absent" in said
@@ -126,7 +126,7 @@ def test_messages_name_the_installed_command(installed, tmp_path):
 
 
 def test_home_variable_wins(installed, site, tmp_path):
-    """For reports too."""
+    """CITADELLE_HOME overrides the current folder, for the reports too."""
     home = {"CITADELLE_HOME": str(site.home.path)}
     code = "from citadelle.base.pages import REPORTS; print(REPORTS)"
     reports = installed.succeed(tmp_path, "-c", code, program="python", **home)
@@ -137,12 +137,12 @@ def test_home_variable_wins(installed, site, tmp_path):
 
 
 def test_version(installed, tmp_path):
-    """The project's, not Invoke's."""
+    """The version printed is Citadelle's rather than Invoke's."""
     assert installed.succeed(tmp_path, "--version") == f"citadelle {release.current()}\n"
 
 
 def test_completion_in_bash(installed, tmp_path):
-    """The printed script, asked as bash asks it."""
+    """The printed script is sourced, then called as bash calls it."""
     script = """source <(citadelle --print-completion-script bash)
         COMP_WORDS=(citadelle status --js); _complete_citadelle citadelle --js; echo $COMPREPLY"""
     path = {"PATH": f"{installed.path}/bin:/usr/bin:/bin"}
@@ -151,7 +151,7 @@ def test_completion_in_bash(installed, tmp_path):
 
 
 def test_second_folder_is_another_cluster(installed, site, tmp_path):
-    """Even with the same folder name, and the first cluster stopped."""
+    """This holds even if the folders have the same name and the first cluster is stopped."""
     folder = tmp_path / site.home.path.name
     folder.mkdir()
     code = """if True:
@@ -170,7 +170,7 @@ def test_second_folder_is_another_cluster(installed, site, tmp_path):
 
 
 def test_copied_env_does_not_reach_the_first_cluster(installed, site, docker, tmp_path):
-    """`restart` goes by the containers' names."""
+    """`restart` finds containers by name, so it would restart the first cluster's."""
     for file in (site.home.env_file, site.home.machines):
         shutil.copy(file, tmp_path)
     first = {"AUTHORITY": pki.fingerprint(site.home), "program": "python"}
@@ -195,7 +195,7 @@ def test_copied_folder_is_refused_and_a_moved_one_is_not(installed, site, tmp_pa
 
 
 def test_site_accepts_its_own_deviations(installed, tmp_path):
-    """Beside the project's, or in their place."""
+    """The site's entries add to the project's, or replace those for the same control."""
     entry = {"justification": "ici", "relu_par": "RSSI"}
     lines = [
         f"- {{controle: {name}, le: 2026-01-01, revoir_avant: 2099-01-01, {json.dumps(entry)[1:]}"
@@ -213,7 +213,7 @@ def test_site_accepts_its_own_deviations(installed, tmp_path):
 
 @pytest.fixture(scope="module")
 def bundle(installed, site):
-    """A bundle of the project alone: the other parts need an engine."""
+    """Export a bundle with only the repository, since the other parts need an engine."""
     argv = ("-c", WITH_ENGINE, "airgap.export", "--only=repository")
     installed.succeed(site.home.path, *argv, program="python")
     (folder,) = (site.home.path / "dist").iterdir()
@@ -221,7 +221,6 @@ def bundle(installed, site):
 
 
 def test_bundle_verifies(bundle, site):
-    """With the site's key."""
     key = site.home.signing_key.with_suffix(".pub")
     argv = [sys.executable, "-I", bundle / "airgap-verify", f"--cle={key}"]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
@@ -230,7 +229,7 @@ def test_bundle_verifies(bundle, site):
 
 
 def test_bundle_names_the_commit(bundle):
-    """That of the wheel, unless its files were not the commit's."""
+    """A wheel built from modified files gives a hash instead of a commit."""
     said = json.loads((bundle / "MANIFEST.json").read_text())["commit"]
     built = release.current().commit
 
@@ -238,7 +237,7 @@ def test_bundle_names_the_commit(bundle):
 
 
 def test_bundle_holds_the_repository(bundle):
-    """What git has, with its modes, and nothing that the checkout's operator or Python made."""
+    """The archive has every tracked file with its mode, and no private or generated file."""
     content = io.BytesIO((bundle / "repository" / "citadelle.tar").read_bytes())
     with tarfile.open(fileobj=content) as tar:
         held = {one.name: (tar.extractfile(one).read(), one.mode) for one in tar}
@@ -253,7 +252,7 @@ def test_bundle_holds_the_repository(bundle):
 
 
 def test_bundle_installs_as_a_checkout(bundle, site, tmp_path):
-    """By the real airgap-install, beside other parts that are made up; the result runs."""
+    """The real airgap-install installs the real repository; the other parts are fake."""
     whole = bundles.make(tmp_path / "bundle")
     whole.put("repository/citadelle.tar", (bundle / "repository" / "citadelle.tar").read_bytes())
     whole.sign()
@@ -272,7 +271,7 @@ def test_bundle_installs_as_a_checkout(bundle, site, tmp_path):
 
 
 def test_changed_installation_is_not_exported(installed, site, tmp_path):
-    """As a checkout that differs from its commit."""
+    """A checkout that differs from its commit is refused in the same way."""
     shutil.copytree(installed.package.parent, tmp_path / "lib")
     (tmp_path / "lib/citadelle/_project/bootstrap").write_text("autre chose")
     argv = ("-c", WITH_ENGINE, "airgap.export", "--only=repository", f"--to={tmp_path / 'dist'}")

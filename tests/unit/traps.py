@@ -10,15 +10,16 @@ from citadelle.base.workspace import ROOT
 
 PROGRAMS = ("airgap-verify", "airgap-install")
 IMPORT = re.compile(r"^(?:import|from) (\w+)", re.MULTILINE)
-# What Python looks for when it starts, and what our programs ask other Pythons for.
+# Python imports these modules at startup, or our scripts run them in another interpreter.
 STARTING = {"__future__", "encodings", "sitecustomize", "usercustomize", "venv", "ensurepip", "pip"}
-# What our programs call and a machine may lack: a PATH that ends with « . » finds it there.
+# Our scripts call these programs. If one is not installed, a PATH that ends with "." finds it in
+# the current directory.
 MISSING = ("python3.14", "python3.13", "python3.12", "etcdctl", "patronictl", "mmdebstrap")
 SITE = f"lib/python{sys.version_info[0]}.{sys.version_info[1]}/site-packages"
 
 
 class Trap:
-    """Modules and programs under every name that ours could look for."""
+    """Planted modules and programs, under the names that our scripts may look up."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -27,7 +28,7 @@ class Trap:
         self.modules = sorted(STARTING.union(*map(IMPORT.findall, texts)))
 
     def lay(self, folder: Path) -> Path:
-        """Put them in a folder, and return it."""
+        """Write the modules and programs into a folder, and return that folder."""
         folder.mkdir(parents=True, exist_ok=True)
         for name in self.modules:
             text = f"open({str(self.log)!r}, 'a').write('{name}\\n')\n"
@@ -39,5 +40,5 @@ class Trap:
         return folder
 
     def sprung(self) -> str:
-        """Return who was run."""
+        """Return the names of the planted files that were run."""
         return self.log.read_text() if self.log.exists() else ""

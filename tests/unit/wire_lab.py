@@ -17,9 +17,10 @@ TOPOLOGY = factory.topology()
 CANARY = b"valeur-secrete-du-canari"
 CANARIES = {"le canari": CANARY}
 WITNESS_PORT = 9999
-# Two nodes of each kind suffice: a node does not talk to itself.
+# A flow goes from node 1 of its source to node 2 of its target, so that no node talks to itself.
+# These sources run on the machine instead.
 FIRST = {"client": "machine", "tools": "machine"}
-# ... of which there is only one.
+# These targets have only one node.
 SECOND = {"backup": "backup1", "watch": "watch1"}
 
 
@@ -31,7 +32,7 @@ def talk(network: str, source: str, target: str, port: str | int, client_port: i
 
 
 def exercise(flow: Flow, client_port: int = EPHEMERAL + 1) -> list[bytes]:
-    """Return one correct stream of a row of the table."""
+    """Return the frames of one correct stream of a flow."""
     source = FIRST.get(flow.source, f"{flow.source}1")
     t = talk(
         flow.network, source, SECOND.get(flow.target, f"{flow.target}2"), flow.port, client_port
@@ -61,7 +62,7 @@ def judged(
     frames: Mapping[str, list[bytes]] | None = None,
     expected: Sequence[Flow] = OBSERVED_FLOWS,
 ) -> Result:
-    """Return the verdict on these frames, by default a correct cluster's, and some more."""
+    """Analyse ``frames``, by default a correct cluster's, with the frames of ``more`` added."""
     base = correct() if frames is None else frames
     paths = {
         network: pcaps.write(

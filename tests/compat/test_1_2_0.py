@@ -18,7 +18,7 @@ from tests.compat._data import READ, WRITE, account, now, restore_table, secrets
 from tests.operator import change_env
 
 RELEASE, VERSION = "a7af30de", "1.2.0"
-NOT_PRODUCT = ("tests", "docs", ".ci", "*.md")
+NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
 FILE = """
 databases:
   DPI-Prod: {owner: dpi, connection_limit: 50, reuse_sessions: oui}

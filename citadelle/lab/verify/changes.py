@@ -22,6 +22,7 @@ TABLE = {
     "docs/*": "",
     "LICENSE": "",
     ".ci/*": "",
+    ".github/*": "",
     ".gitignore": "",
     # The test lab.
     "citadelle/lab/verify/*": "",

@@ -69,7 +69,8 @@ class Sources:
         self.product = {
             name
             for name in self.digests
-            if not name.startswith(("tests/", "docs/", ".ci/")) and not name.endswith(".md")
+            if not name.startswith(("tests/", "docs/", ".ci/", ".github/"))
+            and not name.endswith(".md")
         }
         self._helpers = functools.cache(lambda name: {*self._find_helpers(name)})
 

@@ -32,6 +32,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file, keyring
+from citadelle.model.parsing import backup_keys
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.observe.operations import upgrade_state
@@ -171,6 +172,34 @@ def record(cluster: Cluster, only: str = "") -> None:
     if only and before:
         now, environment = {**before.inputs, only: now[only]}, dict(before.environment)
         version = before.version
+    _record(cluster, before, now, environment, version)
+
+
+def record_backup_keys(cluster: Cluster) -> None:
+    """Record the backup keys alone, here and in etcd: any other change stays pending."""
+    s, before, now = cluster.settings, read(cluster), inputs(cluster)
+    if before is None:
+        record(cluster)
+    elif problem := conflict(cluster, before):
+        raise CitadelleError(problem)
+    else:
+        own = {name: now[name] for name in (backup_keys.CURRENT, backup_keys.OTHERS)}
+        environment = compose.with_backup_key(s, before.environment)
+        _record(
+            cluster, before, _rekeyed(cluster, before.inputs) | own, environment, before.version
+        )
+    if local := compose.read_env(cluster.home.compose_env):
+        text = compose.env_file(compose.with_backup_key(s, local))
+        files.replace(cluster.home.compose_env, text.encode())
+
+
+def _record(
+    cluster: Cluster,
+    before: Record | None,
+    now: dict[str, str],
+    environment: dict[str, str],
+    version: str,
+) -> None:
     wanted = (now, environment, version)
     if before is None or (before.inputs, before.environment, before.version) != wanted:
         history = [*before.history] if before else []

@@ -20,7 +20,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import compose, delivery, images, reloadable
+from citadelle.deploy import compose, containers, delivery, reloadable
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring
@@ -40,15 +40,18 @@ def rotate(cluster: Cluster, steps: Steps) -> None:
     backups.require_running(cluster)
     applied.refuse_older(cluster)
     found = _state(cluster)
-    if not keys.unfinished(cluster.settings, found):
-        _check(cluster, found, steps)
+    begun = keys.unfinished(cluster.settings, found)
+    # Once .env has switched, nothing may hold up the rest: `up` waits for it.
+    if not begun or cluster.settings.backup_stanza != max(cluster.settings.backup_keys):
+        with steps.step("Vérification du cluster et de la place au dépôt"):
+            _check(cluster, found)
+    keys.refuse_dropped(cluster, _image(cluster))
+    if not begun:
         name = backup_keys.next_stanza([*cluster.settings.backup_keys, *found.locked])
         drawn = {name: Secret(f"{name}.{env.generate_secret()}")}
         with steps.step("Nouvelle clé écrite dans .env, et relue"):
             cluster = _store(cluster, cluster.settings.backup_keys | drawn)
-        cluster = _switch(cluster, steps)
-    elif not _switched(cluster, found):
-        _check(cluster, found, steps)
+    if not _switched(cluster, found):
         cluster = _switch(cluster, steps)
     _back_up(cluster, steps)
 
@@ -72,25 +75,21 @@ def _switched(cluster: Cluster, found: Repository) -> bool:
     return {found.stanza, s.backup_stanza, *recorded} == {max(s.backup_keys)}
 
 
-def _check(cluster: Cluster, found: Repository, steps: Steps) -> None:
-    """Refuse pending changes, which would be recorded as applied, and a lack of space."""
-    s = cluster.settings
-    with steps.step("Vérification de l'archivage et de la place au dépôt"):
-        stanza = credentials.recorded_stanza(s, _recorded(cluster)) or s.backup_stanza
-        plan = planner.make(cluster.with_settings(backup_key=s.backup_keys[stanza]))
-        if pending := [
-            one
-            for one in plan.changes
-            if one.kind is not Kind.DELIVER or not all(map(reloadable.is_pgbackrest, one.files))
-        ]:
-            raise CitadelleError(
-                f"Des changements attendent ({planner.targets(pending)}) : appliquez-les par "
-                f"« invoke up », ou annulez-les, puis relancez {keys.ROTATE}."
-            )
-        keys.refuse_dropped(cluster, images.name(cluster.topology, "pod"))
-        if found.stanza != max(s.backup_keys) or not keys.unfinished(s, found):
-            _refuse_full(cluster, found)
-        backups.flush_and_check(cluster)
+def _check(cluster: Cluster, found: Repository) -> None:
+    """Refuse pending changes, a lack of space, and a replica that would need the former stanza."""
+    plan = planner.make(cluster)
+    plan.observed.health.require()
+    if pending := [
+        one
+        for one in plan.changes
+        if one.kind is not Kind.DELIVER or not all(map(reloadable.is_pgbackrest, one.files))
+    ]:
+        raise CitadelleError(
+            f"Des changements attendent ({planner.targets(pending)}) : appliquez-les par "
+            f"« invoke up », puis relancez {keys.ROTATE}."
+        )
+    _refuse_full(cluster, found)
+    backups.flush_and_check(cluster)
 
 
 def _refuse_full(cluster: Cluster, found: Repository) -> None:
@@ -116,10 +115,16 @@ def _store(cluster: Cluster, known: Mapping[str, Secret], current: str = "") -> 
     return Cluster.load(cluster.home)
 
 
+def _image(cluster: Cluster) -> str:
+    """Return an image that the repository's machine has, even if newer ones are not built yet."""
+    pause = cluster.topology.container(f"{cluster.topology.backup[0]}-net")
+    return engine.containers.get(pause).image_id
+
+
 def _deliver(cluster: Cluster) -> None:
     topology = cluster.topology
     holders = [c for c in topology.consumers if backup_keys.CURRENT in credentials.held_by(c.role)]
-    delivery.deliver(cluster, images.name(topology, "pod"), holders)
+    delivery.deliver(cluster, _image(cluster), holders, reloadable.is_pgbackrest)
 
 
 def _switch(cluster: Cluster, steps: Steps) -> Cluster:
@@ -130,7 +135,7 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
         with pgbackrest.backups_held(topology):
             report("")
             if cluster.settings.backup_stanza != name:
-                applied.record(cluster)  # from now on, a folder without this key is refused
+                applied.record_backup_keys(cluster)  # a folder without this key is now refused
                 _deliver(cluster)
                 pgbackrest.new_stanza(topology, "create", name)
                 cluster = _store(cluster, cluster.settings.backup_keys, name)
@@ -140,8 +145,7 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
                 pgbackrest.new_stanza(topology, "inherit", name)
                 _deliver(cluster)
                 time.sleep(HANDSHAKE_SECONDS)  # nothing shows such a connection
-            applied.record(cluster)
-            compose.write(cluster)
+            applied.record_backup_keys(cluster)
     return cluster
 
 
@@ -182,7 +186,9 @@ def check_plan(cluster: Cluster, plan: Plan) -> None:
         for node in cluster.topology.backup:
             if pause := seen.containers.get(f"{node}-net"):
                 keys.refuse_dropped(cluster, pause.image)
-    if s.backup_other_keys and seen.health.leader and not seen.health.problems():
+    servers = (name for node in cluster.topology.backup for name in (node, f"{node}-jobs"))
+    running = [seen.health.containers[name] in containers.RUNNING for name in servers]
+    if s.backup_other_keys and seen.health.leader and running and all(running):
         recorded = credentials.recorded_stanza(s, seen.environment)
         if recorded and recorded < s.backup_stanza:
             raise CitadelleError(

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from hashlib import sha256
 
 from citadelle.backup import vault
-from citadelle.backup.repository import Repository
+from citadelle.backup.repository import Repository, observe
 from citadelle.base.errors import CitadelleError
+from citadelle.clients import pgbackrest
 from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
@@ -15,11 +17,14 @@ from citadelle.model.parsing import backup_keys
 from citadelle.model.settings import Settings
 
 ROTATE = "« invoke rotate --backup-key »"
-# This prints the stanzas that exist and whose key was delivered, as far as the current one.
+# This prints the stanzas that exist and whose key was delivered, as far as the current one, each
+# with the SHA-256 of that key's line.
 IN_USE = """
 cd /conf; current=$(grep -s '^repo1-path=' pgbackrest.conf | grep -o 'main-.*' || echo main)
 for name in $(LC_ALL=C ls /backup); do
-  if [ -e "pgbackrest-$name.conf" ] && [ -e "/backup/$name/backup.info" ]; then echo "$name"; fi
+  if [ -e "pgbackrest-$name.conf" ] && [ -e "/backup/$name/backup.info" ]; then
+    echo "$name $(sed -n 's/^repo1-cipher-pass=//p' "pgbackrest-$name.conf" | sha256sum)"
+  fi
   [ "$name" != "$current" ] || break
 done
 """
@@ -38,13 +43,26 @@ def refuse_dropped(cluster: Cluster, image: str) -> None:
         mounts = [Volume(conf, "/conf", read_only=True), Volume(data, "/backup", read_only=True)]
         there = topology.there(image, node)
         reader = Confined(there, user=0, rights=["DAC_OVERRIDE"], mounts=mounts)
-        for name in reader.run("sh", "-c", IN_USE).split():
-            if name not in s.backup_keys or name > s.backup_stanza:
+        for name, digest, _ in map(str.split, reader.run("sh", "-c", IN_USE).splitlines()):
+            if (
+                name not in s.backup_keys
+                or name > s.backup_stanza
+                or _altered(cluster, name, digest)
+            ):
                 raise CitadelleError(
                     f"Le dépôt des sauvegardes emploie la clé de {name}, que ces fichiers lui "
                     f"retireraient : ils datent sans doute d'avant {ROTATE}. Faites « git pull », "
                     "ou prenez un coffre plus récent (docs/sauvegardes.md). Rien n'a été touché."
                 )
+
+
+def _altered(cluster: Cluster, name: str, digest: str) -> bool:
+    """Tell whether .env has another value for a former key, unless the delivered one is wrong."""
+    line = f"{cluster.settings.backup_keys[name].reveal()}\n"
+    if name == cluster.settings.backup_stanza or sha256(line.encode()).hexdigest() == digest:
+        return False
+    found = observe(cluster.topology, seconds=pgbackrest.READ_SECONDS)
+    return not (found and name in found.locked)
 
 
 def unfinished(s: Settings, found: Repository) -> bool:

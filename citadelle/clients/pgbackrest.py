@@ -122,6 +122,8 @@ def _held(container: str, lock: str, seconds: int) -> Iterator[None]:
         if not holder.stdout or holder.stdout.readline() != b"held\n":
             raise CitadelleError(f"{container} ne répond pas : voir « invoke status ».")
         yield
+        if holder.poll() is not None:
+            raise CitadelleError(f"{container} a rendu son verrou trop tôt : relancez la commande.")
 
 
 def running_backup(topology: Topology) -> dict[str, Any]:

@@ -188,6 +188,18 @@ def recorded_values(topology: Topology, authorities: Mapping[str, str]) -> dict[
     }
 
 
+def with_backup_key(settings: Settings, recorded: Mapping[str, str]) -> dict[str, str]:
+    """Return recorded values as they are once BACKUP_KEY, and nothing else, has changed."""
+    secrets = settings.secrets()
+    found = {**recorded, "BACKUP_KEY": credentials.digest(settings, "BACKUP_KEY")}
+    for key in settings.backup_keys.values():
+        if found.get(INTERNAL_SECRETS) == credentials.internal_digest(
+            secrets | {"BACKUP_KEY": key}
+        ):
+            found[INTERNAL_SECRETS] = credentials.internal_digest(secrets)
+    return found
+
+
 def recorded_dns_name(settings: Settings, server: dns_names.NamedServer) -> str:
     """Return the recorded form of a DNS name: the name and the DNS servers that resolved it."""
     return "@".join((server.name, *settings.dns_servers))

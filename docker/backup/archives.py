@@ -52,12 +52,12 @@ def info() -> dict[str, Any]:
     """Return the backups of every stanza, oldest first, and the versions of PostgreSQL.
 
     Each stanza numbers its versions from 1: ``stanzas`` gives what is added to its numbers to make
-    one sequence. ``locked`` lists the other stanzas than the current one that do not open.
+    one sequence. ``locked`` lists the stanzas that do not open, when there are several.
     """
     current = stanzas.current()
     found: dict[str, Any] = {"backup": [], "db": [], "stanzas": {}, "locked": []}
-    for name in sorted({*stanzas.having(), current}):
-        if name > current and not any(stanzas.archive(name).glob("*/*/*")):
+    for name in (names := sorted({*stanzas.present(), current})):
+        if name > current and not stanzas.has_wal(name):
             continue  # a rotation has prepared it, and nothing was written to it
         try:
             own = stanzas.info(name)
@@ -68,6 +68,8 @@ def info() -> dict[str, Any]:
             continue
         if own["db"]:
             _append(found, name, own)
+        elif names[1:] and stanzas.has_wal(name):
+            found["locked"].append(name)
     found["backup"].sort(key=lambda backup: backup["label"].rpartition("_")[2])
     return found
 

@@ -154,9 +154,10 @@ class Pass:
 def copy(kind: str, keep_days: int) -> dict[str, object]:
     """Bring the copy up to date; a repository that is made anew has a folder of its own."""
     # A stanza that has lost its lists is left as it is in the copy: only an expired one is deleted.
-    whole = [n for n in stanzas.having() if all(path.exists() for path in essential(REPOSITORY, n))]
-    if stanzas.having()[-1:] != whole[-1:]:
-        raise OSError("archive.info manque au dépôt")
+    present = stanzas.present()
+    whole = [name for name in present if all(path.exists() for path in essential(REPOSITORY, name))]
+    if present[-1:] != whole[-1:]:
+        raise OSError(f"archive.info ou backup.info manque dans {present[-1]}")
     expired = stanzas.expired()
     with tempfile.TemporaryDirectory() as lists:
         for name, content in repository_files.lists().items():

@@ -29,7 +29,7 @@ def folders(names: Iterable[str]) -> list[str]:
 
 def lists() -> dict[str, bytes]:
     """Return the info files. A copy reads them first and writes them last, to stay consistent."""
-    patterns = (f"{one}/*.info{end}" for one in folders(stanzas.having()) for end in ("", ".copy"))
+    patterns = (f"{one}/*.info{end}" for one in folders(stanzas.present()) for end in ("", ".copy"))
     found = (path for pattern in patterns for path in REPOSITORY.glob(pattern))
     return {str(p.relative_to(REPOSITORY)): p.read_bytes() for p in found if not p.is_symlink()}
 
@@ -43,7 +43,7 @@ def unfinished() -> list[str]:
 def contents() -> Iterator[Path]:
     """Yield the files of finished backups and of the WAL archive; they never change."""
     skipped = {REPOSITORY / folder for folder in unfinished()}
-    parents = (REPOSITORY / one for one in (*folders(stanzas.having()), DUMPS))
+    parents = (REPOSITORY / one for one in (*folders(stanzas.present()), DUMPS))
     for top in sorted({path for one in parents for path in one.glob("*")} - skipped):
         for folder, _, names in () if top.is_symlink() else os.walk(top):
             paths = (Path(folder, name) for name in sorted(names) if not name.endswith(".tmp"))

@@ -2,7 +2,6 @@
 
 PostgreSQL takes any ordinary failure for the end of the WAL. So failures are retried, and FOLDER
 is told why the replay ended: `END` past the plan's last segment, `FAILED` or `OUTAGE` before.
-Without FOLDER, it tries once to get a file for the data in the current directory.
 """
 
 from __future__ import annotations
@@ -32,25 +31,17 @@ class OutageError(OSError):
     """The repository does not answer."""
 
 
-def _with_key() -> list[str]:
-    found = [name for name in stanzas.having() if stanzas.configuration(name).exists()]
-    return found or [stanzas.current()]
-
-
 def _answers() -> bool:
-    argv = read_command(stanzas.archive(_with_key()[-1]) / "archive.info")
+    names = [name for name in stanzas.having() if stanzas.configuration(name).exists()]
+    argv = read_command(stanzas.archive(max(names, default=stanzas.FIRST)) / "archive.info")
     return subprocess.run(argv, capture_output=True, check=False).returncode == 0
 
 
-def get(name: str, place: Path) -> int:
-    """Get a file from the stanza that has it, and return pgBackRest's exit code."""
-    if (names := _with_key())[1:]:
-        folder = Path("PG_VERSION").read_text().strip() + "-*"
-        file = name if name.endswith(".history") else f"{name[:16]}/{name}-*"
-        # If none has the file, one that knows this version says whether it is really absent.
-        for pattern in (folder, f"{folder}/{file}"):
-            names = [one for one in names if any(stanzas.archive(one).glob(pattern))] or names[-1:]
-    for one in names:
+def _get(names: list[str], name: str, place: Path) -> int:
+    """Get a file from the first of these stanzas that has it; return pgBackRest's exit code."""
+    file = f"*/{name}" if name.endswith(".history") else f"*/{name[:16]}/{name}-*"
+    # The last one says whether the file is really absent.
+    for one in (*(one for one in names[:-1] if any(stanzas.archive(one).glob(file))), names[-1]):
         argv = [*stanzas.command(one), f"--pg1-path={Path.cwd()}", "archive-get", name, str(place)]
         if (code := subprocess.run(argv, stdout=sys.stderr, check=False).returncode) == FOUND:
             break
@@ -78,9 +69,10 @@ def patiently(read: Callable[[], T]) -> T:
 def fetch(folder: Path, name: str, place: Path) -> int:
     """Get one file; return the exit code for PostgreSQL."""
     history = name.endswith(".history")
+    names = json.loads((folder / PLAN).read_bytes()).get("stanzas", [stanzas.FIRST])
 
     def read() -> int:
-        code = get(name, place)
+        code = _get(names, name, place)
         # An absent history file is how PostgreSQL finds a free timeline.
         if history and code in (FOUND, ABSENT):
             return code
@@ -115,5 +107,4 @@ def main(folder: Path, name: str, place: Path) -> int:
 
 
 if __name__ == "__main__":
-    *told, wanted, target = sys.argv[1:]
-    sys.exit(main(Path(*told), wanted, Path(target)) if told else get(wanted, Path(target)))
+    sys.exit(main(Path(sys.argv[1]), sys.argv[2], Path(sys.argv[3])))

@@ -27,8 +27,8 @@ SOUGHT_SEGMENTS = 64
 # A segment may arrive this long after the next one: the replay waits for it.
 IN_FLIGHT_SECONDS = 20
 NO_KEY = (
-    "le dépôt {} ne s'ouvre avec aucune clé de .env, qui date sans doute d'avant « invoke rotate "
-    "--backup-key » : prenez un coffre plus récent, ou faites « git pull »"
+    "le dépôt {} ne s'ouvre avec aucune clé de .env. Si ce fichier date d'avant « invoke rotate "
+    "--backup-key », prenez un coffre plus récent ou faites « git pull » ; sinon ce dépôt est abîmé"
 )
 
 
@@ -144,7 +144,10 @@ def _from(
         end = wal_index.name(timeline, last)
         reason = f"aucun commit lisible ne suit ce moment, jusqu'au dernier segment ({end})"
         _refuse_past(known, backup, branch, last, target, reason)
+    folders = archives.arrived(known["stanzas"], f"{backup['version']}-*")
+    holders = (path.parent.name for version, path, _ in folders if version == backup["database"])
     return {
+        "stanzas": sorted({stanzas.of_backup(backup["label"]), *holders}),
         **{name: backup[name] for name in ("label", "stop", "size", "version")},
         "damaged_pages": backup["error"],
         "timeline": "current" if own == timeline else str(timeline),

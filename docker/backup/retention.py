@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import configparser
+import contextlib
 import shutil
 import subprocess
 import time
@@ -48,15 +49,24 @@ def expire() -> None:
         partial = {*repository_files.unfinished()} - {*listed}
         for folder in (*partial, *reversed(listed[:count])):
             shutil.rmtree(stanzas.ROOT / folder, ignore_errors=True)
-    # A stanza after that of the oldest kept backup holds its WAL, even without a backup of its own.
-    needed = min([known["stanza"], *(one["stanza"] for one in kept)])
-    for name in (name for name in known["stanzas"] if old and name < needed):
-        (stanzas.backups(name) / "backup.info").replace(stanzas.backups(name) / stanzas.EXPIRED)
+    for name in _unneeded(known, kept) if old else ():
+        marker = stanzas.backups(name) / stanzas.EXPIRED
+        with contextlib.suppress(FileNotFoundError):  # renaming needs no free space
+            marker.with_name("backup.info").replace(marker)
+        marker.touch()
     for name in stanzas.expired():
         _erase(name)
     # In any other stanza, pgBackRest would delete the WAL that precedes its first backup.
     if old and (name := kept[0]["stanza"]) in (one["stanza"] for one in old):
         _expire(name, sum((one["stanza"], one["type"]) == (name, "full") for one in kept))
+
+
+def _unneeded(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> set[str]:
+    """Return the stanzas that hold nothing from the oldest kept backup on."""
+    # A stanza after that backup's holds its WAL, even without a backup of its own.
+    needed = min([known["stanza"], *(one["stanza"] for one in kept)])
+    locked = (name for name, until in known["locked"].items() if 0 < until < kept[0]["start"])
+    return {*(name for name in known["stanzas"] if name < needed), *locked} - {known["stanza"]}
 
 
 def _erase(name: str) -> None:

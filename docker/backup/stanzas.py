@@ -39,9 +39,20 @@ def backups(name: str) -> Path:
 
 
 def having(file: str = "backup.info") -> list[str]:
-    """Return the stanzas whose backup folder has a file, oldest first; by default, all of them."""
+    """Return the stanzas whose backup folder has a file, oldest first."""
     names = (path.parent.name for path in ROOT.glob(f"backup/*/{file}"))
     return sorted(filter(NAME.fullmatch, names))
+
+
+def has_wal(name: str) -> bool:
+    """Tell whether a stanza has received a segment."""
+    return any(archive(name).glob("*/*/*"))
+
+
+def present() -> list[str]:
+    """Return the stanzas, oldest first, with those that have WAL but have lost their lists."""
+    names = filter(NAME.fullmatch, (path.name for path in ROOT.glob("backup/*")))
+    return sorted({*having(), *filter(has_wal, names)} - {*expired()})
 
 
 def expired() -> list[str]:

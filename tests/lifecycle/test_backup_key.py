@@ -24,7 +24,6 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import compose
 from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import encryption
@@ -247,7 +246,7 @@ def test_lack_of_space_is_refused_before_a_key_is_drawn(site, monkeypatch):
 
 
 def test_interruptions_and_a_failover_leave_no_gap(site, rotated):
-    cuts = [(backup_key, "_deliver"), (pgbackrest, "archiving_held"), (compose, "write")]
+    cuts = [(backup_key, "_deliver"), (pgbackrest, "archiving_held"), (backup_key, "_back_up")]
     with site.writing():
         for module, name in cuts:
             with pytest.MonkeyPatch.context() as patch:

@@ -213,7 +213,7 @@ def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, day
     monkeypatch.setattr(stanzas, "CONFIGURATION", tmp_path / "conf")
     stanzas.CONFIGURATION.write_text(f"[global]\nrepo1-retention-full={days}\n")
     calls = []
-    monkeypatch.setattr(retention, "state", lambda: known)
+    monkeypatch.setattr(retention, "state", lambda: STATE | known)
     monkeypatch.setattr(retention, "full", lambda: False)
     monkeypatch.setattr(retention, "_expire", lambda *call: calls.append(call))
 
@@ -221,3 +221,17 @@ def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, day
 
     assert stanzas.having() == sorted(path.name for path in tmp_path.glob("archive/*")) == left
     assert (calls, {*stanzas.expired()}) == (trimmed, known["stanzas"].keys() - left)
+
+
+def test_stanza_that_lost_its_lists_refuses_the_latest_restore(monkeypatch):
+    """The restore would otherwise end at the rotation, and report success."""
+    for at, name in enumerate(("main", SECOND), 1):
+        arrive(1, at, 100 + at, stanza=name)
+        stanzas.backups(name).mkdir(parents=True)
+    rows = {"main": [{"id": 1}], SECOND: []}
+    monkeypatch.setattr(stanzas, "info", lambda name: {"db": rows[name], "backup": []})
+    locked = {name: archives._last_arrival(name) for name in archives.info()["locked"]}
+    known = STATE | {"archived": 101, "backups": [EARLY], "gaps": [], "locked": locked}
+
+    with pytest.raises(RestoreError, match=SECOND):
+        restore_plan.plan(known, None)

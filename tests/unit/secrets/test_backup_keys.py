@@ -17,7 +17,7 @@ from tests import team
 
 STANZA = "main-20261231-180000"
 KEYS = {
-    "main": Secret("""typed, by; hand %41 #'"$HOME\\ end"""),
+    "main": Secret("""typed, by; hand %41 #$HOME end"""),
     STANZA: Secret(f"{STANZA}.{env.ALPHABET[:32]}"),
 }
 

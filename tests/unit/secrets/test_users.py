@@ -82,7 +82,7 @@ def test_bundles_are_signed_with_an_encrypted_key(home, tmp_path, monkeypatch):
     assert minisign.load(home.signing_key).fingerprint == first.fingerprint
 
 
-def test_vault_outlives_every_identity(home, model, carole, tmp_path, monkeypatch):
+def test_vault_outlives_every_identity(home, model, tmp_path, monkeypatch):
     """A known operator gets the same bytes; a new one is added; nobody gets a secret in clear."""
     monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, _: data)
     monkeypatch.setattr(pyrage.passphrase, "decrypt", lambda data, _: data)
@@ -101,6 +101,7 @@ def test_vault_outlives_every_identity(home, model, carole, tmp_path, monkeypatc
     with pytest.raises(CitadelleError, match="Il faut votre clé privée"):
         vault.restore(new, PHRASE, file)
     assert not new.path.exists()
+    carole = team.with_ssh_key(tmp_path, "carole")  # an age key has no comment
     carole.acts(monkeypatch)
     vault.restore(new, PHRASE, file)
     vault.restore(new, PHRASE, file)

@@ -16,7 +16,7 @@ from citadelle.observe import status
 
 
 def _wait_steady(cluster):
-    """Wait for three healthy rounds of Patroni: after a fault, etcd may hold an older state."""
+    """Wait for three healthy Patroni loops, since etcd may hold a stale state after a fault."""
     since = time.monotonic()
 
     def unsteady():
@@ -33,9 +33,10 @@ def _wait_steady(cluster):
 def raised(
     purpose: str, places: Mapping[str, object] | None = None, /, **variables: str
 ) -> Iterator[Cluster]:
-    """Bring one up with these variables and places, and remove it whatever happens.
+    """Start a cluster with these variables and this placement, and always remove it.
 
-    The one under test will do when it was made to be broken: `nox -s verify` has such a one.
+    If neither is given and the cluster under test is disposable, as the one that `nox -s verify`
+    creates is, that cluster is used and left running.
     """
     if not (places or variables) and os.environ.get(DISPOSABLE_VARIABLE):
         shared = Cluster.load(home())

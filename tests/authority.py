@@ -9,13 +9,13 @@ AUTHORITY = "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign,cR
 
 
 def openssl(*arguments: object) -> None:
-    """Run it; its complaint is the failure's message."""
+    """Run openssl, and fail with its error output if it does not succeed."""
     done = subprocess.run(["openssl", *map(str, arguments)], capture_output=True, check=False)
     assert done.returncode == 0, done.stderr.decode()
 
 
 class Site:
-    """``root`` is all that its clients trust; ``issuer`` signs the requests."""
+    """A site's authorities: clients trust only ``root``, and ``issuer`` signs the requests."""
 
     def __init__(self, path: Path) -> None:
         path.mkdir(parents=True, exist_ok=True)
@@ -34,7 +34,7 @@ class Site:
     def sign(
         self, request: Path, *options: object, extensions: str = "", by: str = "issuer"
     ) -> Path:
-        """Sign a request as it is, but for these options of `openssl x509` and extensions."""
+        """Sign a request, adding the given `openssl x509` options and extensions."""
         self.count += 1
         out = self.path / f"{self.count}-{request.stem}.crt"
         (self.path / "more.ext").write_text(f"subjectKeyIdentifier=hash\n{extensions}")
@@ -48,13 +48,13 @@ class Site:
     def answer(
         self, requests: Path, *options: object, extensions: str = "", by: str = "issuer"
     ) -> list[Path]:
-        """Sign every request of a folder; return the certificates, the chain among them."""
+        """Sign every request in a folder, and return the certificates with their chain."""
         asked = sorted(requests.glob("*.csr"))
         signed = [self.sign(one, *options, extensions=extensions, by=by) for one in asked]
         return [self.root, *signed, self.issuer]
 
     def pkcs7(self, certificates: list[Path], form: str = "DER") -> Path:
-        """Return them as one PKCS #7 file."""
+        """Write the certificates to one PKCS #7 file, and return its path."""
         out = self.path / f"answer-{form}.p7b"
         files = (word for one in certificates for word in ("-certfile", one))
         openssl("crl2pkcs7", "-nocrl", *files, "-outform", form, "-out", out)

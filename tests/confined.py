@@ -11,7 +11,7 @@ from citadelle.clients.oneoff import confined
 
 @dataclass(frozen=True)
 class Confined(confined.Confined):
-    """``options`` come after its own."""
+    """A confined container whose ``options`` are appended to those that the product sets."""
 
     options: Sequence[str] = ()
 

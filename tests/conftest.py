@@ -28,7 +28,7 @@ from citadelle.model.topology import Topology
 
 @functools.cache
 def _secrets() -> dict[str, str]:
-    """The secrets of the cluster under test by value; none when there is no ``.env``."""
+    """Map each secret of the cluster to its variable's name, or return {} without a ``.env``."""
     try:
         found = env_file.load(current_home().env_file).secrets()
     except CitadelleError:
@@ -59,7 +59,7 @@ def home() -> Home:
 
 @pytest.fixture(scope="session")
 def cluster(home: Home) -> Cluster:
-    """The cluster under test; a session without a running one stops at once, saying so."""
+    """The cluster under test. The session stops with a message if it is not running."""
     try:
         found = Cluster.load(home)
         containers.require_running(found)
@@ -70,7 +70,7 @@ def cluster(home: Home) -> Cluster:
 
 @pytest.fixture(scope="session")
 def topology(cluster: Cluster) -> Topology:
-    """Its machines and networks."""
+    """The machines and networks of the cluster under test."""
     return cluster.topology
 
 
@@ -101,7 +101,7 @@ class Containers:
     def __call__(self, name: str, account: int | None = None) -> Host:
         """Return the container ``name`` (``etcd1``, ``pg1-gw``, ...) as a testinfra host.
 
-        Entered as the image's own account, unless another is given.
+        Commands run as the image's default account, unless another is given.
         """
         who = "" if account is None else f"{account}@"
         return testinfra.get_host(f"docker://{who}{self.topology.container(name)}")

@@ -1,12 +1,8 @@
 """Simulate a machine on this host, with its own processes, mounts, devices and engine.
 
-All of them are removed when the machine ends.
-
-It has no network until somebody gives it one.
-
-Its processes share nothing with this machine but the kernel and, unless it has a system of its own,
-what is installed in /usr. They all die with the first one, whatever happens to the tests: that is
-what a PID namespace does.
+The machine has no network until a test adds one. It uses the host's kernel and, unless it has its
+own system, the programs in the host's /usr. It runs in a PID namespace, so all its processes end
+with the first one, whatever happens to the tests.
 """
 
 from __future__ import annotations
@@ -26,16 +22,16 @@ from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.lab.sandbox import LOG_LINES
 
-# Named deadlines, in seconds, for a loaded machine of two cores.
+# These timeouts allow for a loaded host with two cores.
 MACHINE_SECONDS = 30
 ENGINE_SECONDS = 120
 COMMAND_SECONDS = 1200
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# Where a folder of this machine is plugged in, to be read.
+# A folder of the host is mounted here, read-only.
 PLUGGED = "/mnt"
-# Of this machine's engine, nothing: its settings may name its data.
+# The host's daemon.json is not used, because it may point to the data of the host's engine.
 SETTINGS = "/run/daemon.json"
-# Hidden as well: this one's checkout, home, containers, and whatever says how names are resolved.
+# This script also hides the host's checkout, home folders, containers and resolver settings.
 BOOT = """
 set -eu
 plugged=$1 state=$2 checkout=$3 system=$4 settings=$5
@@ -81,15 +77,15 @@ def save_logs(path: Path) -> None:
 
 @dataclass
 class Machine:
-    """Sees the folder ``plugged``, and has a disk of its own below ``state``, empty at first."""
+    """A machine that reads the host's folder ``plugged`` and has a new disk under ``state``."""
 
     plugged: Path
     state: Path
-    # The root of another Debian, whose programs it runs instead of this machine's.
+    # The root of another Debian system, whose programs replace those of the host.
     system: Path | None = field(default=None, kw_only=True)
     # Its engine's daemon.json.
     settings: Mapping[str, object] = field(default_factory=dict, kw_only=True)
-    # Waits for the machine's first process, through which every other one enters.
+    # The unshare process, which is the parent of the machine's first process.
     init: subprocess.Popen[str] = field(init=False)
     engine: subprocess.Popen[str] | None = field(default=None, init=False)
 
@@ -100,7 +96,7 @@ class Machine:
 
     @property
     def pid(self) -> int:
-        """The machine's first process, as this one counts them."""
+        """The PID, on the host, of the machine's first process."""
         return child(self.init.pid)
 
     @property
@@ -110,11 +106,11 @@ class Machine:
 
     @property
     def cgroup(self) -> str:
-        """Where its containers are counted, apart from those of this machine's own engine."""
+        """The cgroup that separates the machine's containers from those of the host."""
         return f"citadelle-{self.state.name}"
 
     def power_on(self) -> None:
-        """Start the first process, and wait until it has laid out what the machine sees."""
+        """Start the first process, and wait until it has set up the machine's mounts."""
         places = map(str, (self.plugged, self.state, ROOT, self.system or ""))
         layout = ["sh", "-c", BOOT, "sh", *places, json.dumps(self.settings)]
         self.init = held(["--mount", "--net", "--pid", "--ipc", "--uts"], layout)
@@ -123,7 +119,7 @@ class Machine:
     def run(
         self, *argv: str, cwd: str = "/", seconds: float = COMMAND_SECONDS
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command there, in an environment as empty as after a login."""
+        """Run a command on the machine, with a minimal environment."""
         clean = ["env", "-i", f"PATH={PATH}", "HOME=/root", "LC_ALL=C.UTF-8"]
         shell = ["sh", "-c", 'cd "$1" && shift && exec "$@"', "sh", cwd]
         return subprocess.run(
@@ -162,20 +158,20 @@ class Machine:
     def cut_power(self) -> None:
         """End every process at once; the disk stays as it is."""
         POWERED.pop(self.state, None)
-        # Its first process: unshare, which waits for it, ends once the whole machine is gone.
+        # Kill the first process. Its parent, unshare, exits once all the others have ended.
         os.kill(self.pid, signal.SIGKILL)
         for process in (self.init, *([self.engine] if self.engine else [])):
             process.wait(MACHINE_SECONDS)
         if self.init.stdout:
             self.init.stdout.close()
         root = Path("/sys/fs/cgroup")
-        # One hierarchy, or one for each controller.
+        # cgroup v2 has one hierarchy, and cgroup v1 has one for each controller.
         for top in (*root.glob(self.cgroup), *root.glob(f"*/{self.cgroup}")):
             for folder in sorted((*top.rglob("*/"), top), reverse=True):
                 folder.rmdir()
 
     def wipe(self) -> None:
-        """Give it another disk, empty, while the power is off."""
+        """Empty the machine's disk. The power must be off."""
         shutil.rmtree(self.state)
         self.state.mkdir()
 
@@ -186,16 +182,15 @@ class Machine:
         self.start_engine()
 
     def stop(self) -> None:
-        """Cut the power, then forget the disk."""
+        """Cut the power, then delete the disk."""
         self.cut_power()
         shutil.rmtree(self.state)
 
 
 def held(spaces: list[str], layout: list[str]) -> subprocess.Popen[str]:
-    """Start a process in namespaces of its own, and wait until it says « ready ».
+    """Start a process in new namespaces, and wait until it prints "ready".
 
-    It ends with the thread that starts it, and these tests even when they are killed: so do the
-    namespaces, and whatever is in them.
+    The process and its namespaces end with the calling thread, even if the tests are killed.
     """
     outside = ["setpriv", "--pdeathsig=KILL", "unshare", *spaces, "--fork", "--kill-child"]
     init = subprocess.Popen([*outside, *layout], stdout=subprocess.PIPE, text=True)

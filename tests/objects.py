@@ -10,8 +10,8 @@ LABEL = "fr.citadelle.cluster"
 def named(kind: str, cluster: str) -> list[str]:
     """Return the names of the containers, networks or volumes that begin with a cluster's name.
 
-    By name, because who looks by label does not see what was made without one. A cluster whose
-    name is this one's and a dash more is another: its objects say so.
+    A search by label would miss the objects created without one. The label only serves to exclude
+    another cluster whose name begins with this one's.
     """
     everything = ["--all"] if kind == "container" else []
     field = "Names" if kind == "container" else "Name"

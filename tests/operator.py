@@ -18,7 +18,7 @@ def environment(home: Home, **variables: str) -> dict[str, str]:
 
 
 def change_env(home: Home, **variables: str) -> None:
-    """Give variables of ``.env`` other values, as an editor would."""
+    """Change the values of existing variables in ``.env``."""
     lines = home.env_file.read_text().splitlines(keepends=True)
     for number, line in enumerate(lines):
         name = line.partition("=")[0]
@@ -41,7 +41,7 @@ def invoke(
     **variables: str,
 ) -> subprocess.CompletedProcess[str]:
     """Run one Invoke task on the cluster of ``home`` and return how it ended."""
-    return subprocess.run(  # our own tasks
+    return subprocess.run(
         argv(*task),
         cwd=ROOT,
         env=environment(home, **variables),
@@ -54,13 +54,13 @@ def invoke(
 
 
 class Started:
-    """A task that runs, whose output is read as it comes."""
+    """A running task, whose output is read line by line."""
 
     def __init__(self, process):
         self.process, self.said = process, ""
 
     def until(self, words):
-        """Read up to the line that has these words."""
+        """Read the output up to the first line that contains these words."""
         for line in self.process.stdout:
             self.said += line
             if words in line:
@@ -68,7 +68,7 @@ class Started:
         raise AssertionError(f"« {words} » jamais dit :\n{self.said}")
 
     def end(self):
-        """Return its exit code."""
+        """Wait for the task to end, and return its exit code."""
         self.said += self.process.communicate(timeout=COMMAND_SECONDS)[0]
         print(self.said)
         return self.process.returncode

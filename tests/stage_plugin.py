@@ -86,7 +86,7 @@ class FailureLogs:
         self.folder, self.saved = folder, set()
 
     def pytest_runtest_logreport(self, report):
-        """Save them before the test's fixtures repair or remove the cluster."""
+        """Save the logs before the test's fixtures repair or remove the cluster."""
         module = _module(report.nodeid)
         if report.failed and module not in self.saved and not module.startswith("tests/unit/"):
             self.saved.add(module)

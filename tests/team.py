@@ -14,7 +14,7 @@ from citadelle.deploy import secret_scan
 from citadelle.model.env import identity
 from citadelle.model.env.identity import Recipient
 
-# Whatever the machine's own git settings are, and with those that would harm a site folder.
+# Git ignores the host's settings here. core.autocrlf is on because it could damage a site folder.
 GIT = (
     *("git", "-c", "user.name=x", "-c", "user.email=x@x", "-c", "pull.rebase=false"),
     *("-c", "core.autocrlf=true", "-c", "init.defaultBranch=main"),

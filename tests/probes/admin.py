@@ -18,7 +18,7 @@ def ask(
     auth: tuple[str, str] | None = None,
     page: str = "admin",
 ) -> httpx.Response:
-    """Send one request to the page, at its published port."""
+    """Send one request to the page, on its published port."""
     point, context = (
         cluster.topology.endpoint(page, balancer),
         tls.context(cluster.home, LISTENER.server_plane),

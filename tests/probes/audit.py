@@ -5,12 +5,13 @@ from unittest import mock
 from citadelle.audit import runner
 from citadelle.model.cluster import Cluster
 
-# They read every image and git's history, which such a test leaves alone; tests/security has them.
+# These controls read the images and the git history, which the callers do not change. The tests in
+# tests/security run them.
 UNCHANGED = ("SE-01", "SE-06")
 
 
 def assert_clean(cluster):
-    """Put every other control to it, as its files describe it now."""
+    """Reload the cluster's files, and assert that no control outside ``UNCHANGED`` fails."""
     areas = [
         (name, [one for one in controls if one.identifier not in UNCHANGED])
         for name, controls in runner.AREAS

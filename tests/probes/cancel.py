@@ -12,12 +12,12 @@ import psycopg
 
 Session = psycopg.Connection[Any]
 
-# A statement starts in milliseconds, and says so; not cancelled, it ends by itself.
+# The statement raises a notice when it starts, and ends by itself if it is not cancelled.
 START_SECONDS = 5.0
 STATEMENT = b"DO $$ BEGIN RAISE NOTICE 'started'; PERFORM pg_sleep(3); END $$"
 CANCELLED = "57014", "canceling statement due to user request"
 FINISHED = "", ""
-# In clear: psql, JDBC, libpq before 17. Under TLS: libpq 17, if asked to.
+# psql, JDBC and libpq before 17 cancel in clear text. libpq 17 uses TLS if it is asked to.
 WAYS: dict[str, Callable[[Session], None]] = {
     "clear": lambda session: session.cancel(),
     "tls": lambda session: session.cancel_safe(timeout=START_SECONDS),
@@ -25,7 +25,7 @@ WAYS: dict[str, Callable[[Session], None]] = {
 
 
 def outcome(session: Session, cancel: Callable[[Session], None]) -> tuple[str, str]:
-    """Cancel a statement that sleeps; return its SQLSTATE and message, both empty if it went on."""
+    """Cancel a sleeping statement, and return its SQLSTATE and message (empty if it finished)."""
     started: list[object] = []
     session.add_notice_handler(started.append)
     session.pgconn.send_query(STATEMENT)
@@ -44,7 +44,7 @@ def outcome(session: Session, cancel: Callable[[Session], None]) -> tuple[str, s
 
 
 def guess(session: Session) -> None:
-    """Ask to cancel a session whose number is known, with a key that is not its own."""
+    """Send a cancel request with the session's real PID and a wrong key."""
     info = session.info
     with socket.create_connection((info.hostaddr, info.port), START_SECONDS) as other:
         other.sendall(struct.pack("!IIII", 16, 80877102, session.pgconn.backend_pid, 1))

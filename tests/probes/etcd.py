@@ -14,12 +14,12 @@ from citadelle.model.topology.credentials import PATRONI_USER
 from tests.laboratory import ETCD
 from tests.probes import https
 
-# Etcd's own words for what a user may not do, and their status.
+# The status and message with which etcd refuses a user who lacks a permission.
 DENIED = (httpx.codes.FORBIDDEN, "etcdserver: permission denied")
 
 
 class Caller:
-    """One user of etcd; answers are looked at whatever their status."""
+    """An etcd client for one user, which returns error responses instead of raising."""
 
     def __init__(self, etcd: Etcd) -> None:
         self.etcd = etcd
@@ -40,23 +40,23 @@ class Caller:
         )
 
     def message(self, path: str, body: dict[str, object]) -> tuple[int, str]:
-        """Return the status and etcd's own words."""
+        """Send a request, and return the HTTP status and etcd's message."""
         answer = self.post(path, body)
         return answer.status_code, str(answer.json().get("message", ""))
 
 
 def nobody(cluster: Cluster) -> Caller:
-    """Return who has a good certificate, and no user."""
+    """Return a caller that has a valid certificate and has not logged in."""
     return Caller(Etcd(cluster))
 
 
 def root(cluster: Cluster) -> Caller:
-    """Return the administrator."""
+    """Return a caller logged in as etcd's root user."""
     return _user(cluster, "root", cluster.settings.etcd_root_password.reveal())
 
 
 def patroni(cluster: Cluster) -> Caller:
-    """Return what Patroni is."""
+    """Return a caller logged in as Patroni's user."""
     return _user(cluster, PATRONI_USER, cluster.settings.etcd_patroni_password.reveal())
 
 
@@ -67,18 +67,18 @@ def _user(cluster: Cluster, user: str, password: str) -> Caller:
 
 
 def key(text: str) -> str:
-    """Return a key or value as the API spells it."""
+    """Encode a key or value in base64, as the API expects."""
     return base64.b64encode(text.encode()).decode()
 
 
 def value(cluster: Cluster, name: str) -> Any:  # noqa: ANN401  # JSON
-    """Return one of the cluster's own keys, as it lies in etcd."""
+    """Return the decoded value of one of the cluster's keys in etcd."""
     body: dict[str, object] = {"key": key(prefix(cluster.topology) + name)}
     [found] = patroni(cluster).post("/kv/range", body).json()["kvs"]
     return json.loads(base64.b64decode(found["value"]))
 
 
 def write(cluster: Cluster, name: str, content: object) -> None:
-    """Write one of these keys as a thief of Patroni's password would."""
+    """Write one of the cluster's keys, as an attacker with Patroni's password would."""
     place, text = key(prefix(cluster.topology) + name), key(json.dumps(content))
     patroni(cluster).post("/kv/put", {"key": place, "value": text}).raise_for_status()

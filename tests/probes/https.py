@@ -6,8 +6,8 @@ from functools import partial
 
 from citadelle.clients import https
 
-# The product gives up sooner, to ask another node. A test asks one listener and wants its answer,
-# also from a machine that is busy with other clusters.
+# The product times out sooner, because it can try another node. A test needs the answer of one
+# listener, even on a machine that is busy with other clusters.
 SECONDS = 10.0
 
 request = partial(https.request, seconds=SECONDS)

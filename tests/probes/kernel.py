@@ -15,8 +15,8 @@ from tests.conftest import Containers
 
 Place = tuple[str, int]
 
-# A process may end between its listing and its reading: it is then not there any more. Process 1,
-# which must be, is looked for below.
+# Read errors are ignored, because a process may exit after it is listed. processes() checks that
+# process 1 was read.
 STATUSES = 'for file in /proc/[0-9]*/status; do cat "$file" 2>/dev/null; done; true'
 CAPABILITIES = ("CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb")
 
@@ -25,12 +25,12 @@ CAPABILITIES = ("CapInh", "CapPrm", "CapEff", "CapBnd", "CapAmb")
 def processes(container: Containers, name: str) -> tuple[dict[str, str], ...]:
     """Return /proc/<pid>/status of the container's own processes, process 1 first.
 
-    Those of this very command are not among them.
+    The processes of the command that reads them are left out.
     """
     text = container(name).check_output(STATUSES)
     found = [_fields(part) for part in ("\n" + text).split("\nName:")[1:]]
     (main,) = [fields for fields in found if fields["Pid"] == "1"]
-    # By name too: what a health check leaves behind for a moment is also a child of process 1.
+    # The name is compared too, because a health check's orphans become children of process 1.
     return (main, *(f for f in found if (f["PPid"], f["Name"]) == ("1", main["Name"])))
 
 
@@ -40,7 +40,7 @@ def _fields(text: str) -> dict[str, str]:
 
 
 def listeners(host: Host) -> set[Place]:
-    """Return the TCP addresses that something listens on, the engine's own resolver aside."""
+    """Return the listening TCP addresses, except that of the engine's DNS resolver."""
     found = set()
     for row in host.check_output("cat /proc/net/tcp").splitlines()[1:]:
         local, _, state = row.split()[1:4]
@@ -51,9 +51,9 @@ def listeners(host: Host) -> set[Place]:
 
 
 def ipv6_sockets(host: Host) -> str:
-    """Return the lines of the kernel's IPv6 tables: empty when nothing uses IPv6.
+    """Return the lines of the kernel's IPv6 socket tables, which are empty if IPv6 is unused.
 
-    A kernel without IPv6 has no such table; one that is there and cannot be read is a failure.
+    A missing table is accepted, since the kernel may lack IPv6. An unreadable one is an error.
     """
     tables = "/proc/net/tcp6 /proc/net/udp6"
     read = 'if [ -e "$table" ]; then tail -n +2 "$table"; fi'
@@ -61,15 +61,15 @@ def ipv6_sockets(host: Host) -> str:
 
 
 def strays(host: Host, owner: int) -> list[str]:
-    """Return the delivered files that are not 0400, or not the owner's."""
+    """Return the delivered files whose mode is not 0400 or whose owner is not ``owner``."""
     query = "find /etc/citadelle -type f '(' -not -perm 0400 -o -not -uid %s ')'"
     return str(host.check_output(query, str(owner))).split()
 
 
 def writable(host: Host, places: Iterable[str]) -> list[str]:
-    """Return the directories that take a file, whoever asks.
+    """Return those of the directories that are not on a read-only file system.
 
-    Only the words "Read-only file system" count as a refusal, anything else reports the place.
+    A directory counts as writable unless the attempt fails with "Read-only file system".
     """
     files = {place: f"{place.rstrip('/')}/probe" for place in places}
     lines = host.run(f"touch {' '.join(files.values())}").stderr.splitlines()

@@ -10,14 +10,14 @@ from citadelle.clients import engine
 from citadelle.model.topology import Topology
 from citadelle.observe import show
 
-# The engine writes a container's line within milliseconds; a busy machine within seconds.
+# The engine usually logs a line within milliseconds, but may take seconds on a busy machine.
 SECONDS = 10.0
 
 
 def since(topology: Topology, container: str, start: datetime) -> list[str]:
-    """Return a container's lines since then, as `invoke logs` shows them.
+    """Return a container's log lines since ``start``, as `invoke logs` shows them.
 
-    Compose joins both its outputs, Docker does not.
+    Compose is used because it merges stdout and stderr, which `docker logs` does not.
     """
     options = ["--no-color", "--no-log-prefix", "--since", start.isoformat()]
     argv = ["compose", "--project-name", topology.settings.cluster_name]
@@ -26,7 +26,7 @@ def since(topology: Topology, container: str, start: datetime) -> list[str]:
 
 
 def wait(topology: Topology, containers: Iterable[str], start: datetime, *needles: str) -> str:
-    """Wait for a line of one of these containers, written since then, that holds all the strings.
+    """Wait for a line that contains all the strings, logged by a container since ``start``.
 
     Raises:
         CitadelleError: when there is none.

@@ -23,7 +23,7 @@ from tests.probes import tls
 def client(
     plane: str, common_name: str, dns: tuple[str, ...] = ("probe",), *, server: bool = False
 ) -> CertificateSpec:
-    """Return what a client's certificate of no component says; a server's too, if asked."""
+    """Return the specification of a client certificate, optionally valid for a server too."""
     return CertificateSpec(plane, "probe", common_name, dns, (), server, True, "", "")
 
 
@@ -35,26 +35,26 @@ def authority(home: Home, plane: str) -> Pair:
 
 
 def leaf(spec: CertificateSpec, issuer: Pair, validity: Validity | None = None) -> Pair:
-    """Return a certificate and its key, valid today unless said otherwise."""
+    """Return a new certificate and its key, valid for one day by default."""
     validity = validity or Validity.of(datetime.now(UTC), days=1)
     return policy.new_leaf(spec, issuer, validity, x509.random_serial_number())
 
 
 def issued(home: Home, spec: CertificateSpec) -> Pair:
-    """Return a certificate by its own plane's authority, and its key."""
+    """Return a certificate signed by the authority of its plane, and its key."""
     return leaf(spec, authority(home, spec.plane))
 
 
 def pem(pair: Pair) -> bytes:
-    """Return a certificate, then its key."""
+    """Return a certificate followed by its key, in PEM format."""
     key = pair.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return pair.certificate.public_bytes(Encoding.PEM) + key
 
 
 def context(home: Home, trusted: str, pair: Pair) -> ssl.SSLContext:
-    """Return a context that trusts one plane and shows a made certificate."""
+    """Return a TLS context that trusts one plane and presents a forged certificate."""
     found = tls.context(home, trusted)
-    # OpenSSL reads files only; this one is memory, and gone when it is closed.
+    # The ssl module loads keys only from files, so the key goes to a file in memory.
     with os.fdopen(os.memfd_create("minted"), "wb") as stream:
         stream.write(pem(pair))
         stream.flush()

@@ -15,8 +15,8 @@ from tests.probes.kernel import Place
 
 NOBODY = 65534
 
-# Tries all at once, prints those that answer. An allowed connection takes milliseconds; a packet
-# that is dropped is never answered.
+# This script tries all the addresses at once and prints those that answer. An allowed connection
+# takes milliseconds, so a timeout means that the packet was dropped.
 SCRIPT = """
 import asyncio, sys
 
@@ -35,7 +35,7 @@ asyncio.run(main())
 
 
 def reached(topology: Topology, container: str, listen_addresses: Iterable[Place]) -> set[Place]:
-    """Return the places that a TCP connection from a container's own network reaches."""
+    """Return the addresses that accept a TCP connection from a container's network namespace."""
     network = f"container:{topology.container(container)}"
     inside = Confined(images.name(topology, "log"), network, user=NOBODY)
     words = (f"{address}:{port}" for address, port in listen_addresses)
@@ -63,6 +63,6 @@ def entrances(topology: Topology) -> set[Place]:
 
 
 def bridge() -> str:
-    """Return an address of this machine that is not loopback, and stays without any cluster."""
+    """Return the host's address on the default bridge, which exists without any cluster."""
     (found,) = engine.api.inspect("network", "bridge")
     return str(ip_network(found["IPAM"]["Config"][0]["Subnet"])[1])

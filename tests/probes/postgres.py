@@ -18,7 +18,8 @@ from citadelle.model.topology import Topology
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
 GSS_REQUEST = struct.pack("!II", 8, 80877104)
 PROTOCOL = 196608  # version 3.0
-# The password goes by standard input to a file of the container's memory: no argv, no env.
+# The password goes through standard input to a temporary file in the container, so that it appears
+# neither in argv nor in the environment.
 PSQL = """
 umask 077; file=$(mktemp); trap 'rm -f "$file"' EXIT; cat > "$file"
 PGPASSFILE="$file" psql --no-password --no-psqlrc --tuples-only --no-align --command "$2" "$1"
@@ -33,22 +34,22 @@ def startup(user: str, database: str, options: str = "") -> bytes:
 
 
 def direct(cluster: Cluster, node: str) -> dict[str, Any]:
-    """Return libpq's parameters for a node's own address and name, past the load balancers."""
+    """Return libpq's parameters for a direct connection to a node, bypassing HAProxy."""
     port = cluster.settings.pg_port
     place = {"host": node, "hostaddr": str(cluster.topology.address(node, "pg")), "port": port}
     return connect.parameters(cluster, "rw") | place
 
 
 def rows(topology: Topology, node: str, sql: str, *, database: str = "postgres") -> list[str]:
-    """Run SQL as superuser by a node's socket; one text per row, columns parted by ``|``."""
+    """Run SQL as superuser on a node's socket, and return rows with ``|`` between columns."""
     return run_sql(topology, node, sql, database=database).splitlines()
 
 
 def psql(topology: Topology, container: str, login: tuple[str, str], options: str, sql: str) -> str:
-    """Run SQL from inside a container, as a user by his password, over the network it is on.
+    """Run psql inside a container, logging in over the network with a user and a password.
 
     Raises:
-        CitadelleError: when psql fails, in its own words.
+        CitadelleError: with psql's message, when psql fails.
     """
     user, password = login
     name, line = topology.container(container), f"*:*:*:{user}:{passwords.pgpass(password)}\n"

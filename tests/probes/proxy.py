@@ -16,7 +16,7 @@ def header(command: int, family: int, block: bytes) -> bytes:
 
 
 def claim(source: str) -> bytes:
-    """Return a PROXY v2 header that says: this TCP connection comes from ``source``."""
+    """Return a PROXY v2 header that gives ``source`` as the client's address."""
     address = ip_address(source)
     family = TCP4 if isinstance(address, IPv4Address) else TCP6
     target = IPv4Address(1) if family == TCP4 else IPv6Address(1)

@@ -9,7 +9,7 @@ from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
 from tests.probes import https
 
-# HAProxy's own words for its 403, which Patroni does not use.
+# These words are in the 403 page of the gateway's HAProxy, and never in Patroni's.
 GUARD = "administrative rules"
 
 
@@ -23,7 +23,7 @@ def ask(
     auth: tuple[str, str] | None = None,
     seconds: float = https.SECONDS,
 ) -> httpx.Response:
-    """Send an order (``POST /path``) to one pod's guard."""
+    """Send a request such as ``POST /path`` to a node's gateway."""
     method, path = order.split()
     return https.request(
         clients_https.context(cluster.home, "rest", certificate),
@@ -39,5 +39,5 @@ def ask(
 
 
 def denied(answer: httpx.Response) -> bool:
-    """Tell whether the guard itself refused: its 403, and not one of Patroni's."""
+    """Tell whether the response is a 403 from the gateway rather than from Patroni."""
     return answer.status_code == httpx.codes.FORBIDDEN and GUARD in answer.text

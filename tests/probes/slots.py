@@ -11,20 +11,20 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 
 SECONDS = 180
-# Else it would wait for a machine without power for a quarter of an hour.
+# Without these timeouts, the consumer would wait 15 minutes for a machine that has lost power.
 TIMEOUTS = {"keepalives_idle": 2, "keepalives_interval": 1, "tcp_user_timeout": 5000}
 PEEK = "SELECT data FROM pg_logical_slot_peek_changes(%s, NULL, NULL)"
 INSERT = re.compile(r"INSERT: n\[integer\]:(\d+)")
 
 
 class Consumer:
-    """``rows`` has the first column, ``n``, of each inserted row that it has received."""
+    """A slot consumer that collects in ``rows`` the first column, ``n``, of inserted rows."""
 
     def __init__(self, cluster, slot):
         self.cluster, self.slot, self.rows, self.error = cluster, slot, set(), ""
 
     def read(self):
-        """Take what is new; confirm it only once it is received."""
+        """Read the new changes, and advance the slot only after they are received."""
         place = connect.parameters(self.cluster, "rw") | TIMEOUTS
         try:
             with psycopg.connect(**place, autocommit=True) as session:
@@ -36,7 +36,7 @@ class Consumer:
             self.error = str(error)
 
     def wait_for(self, rows):
-        """Wait until it has them all."""
+        """Wait until all these rows have been received."""
 
         def missing():
             return f"{lacking} {self.error}" if (lacking := rows - self.rows) else None
@@ -46,7 +46,7 @@ class Consumer:
 
 @contextmanager
 def consuming(cluster, slot):
-    """Yield one that reads meanwhile, as the cluster's application account."""
+    """Yield a consumer that reads in a thread, as the cluster's application account."""
     consumer, stop = Consumer(cluster, slot), threading.Event()
 
     def follow():

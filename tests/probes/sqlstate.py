@@ -14,9 +14,9 @@ from psycopg import conninfo, pq
 ENTERED = "00000"
 NOT_ALLOWED = "28000"  # invalid_authorization_specification: pg_hba.conf
 WRONG_PASSWORD = "28P01"
-PROTOCOL_VIOLATION = "08P01"  # PgBouncer gives all its refusals this one
+PROTOCOL_VIOLATION = "08P01"  # PgBouncer uses this code for all its refusals
 DENIED = "42501"  # insufficient_privilege
-# Not a SQLSTATE: the connection ended without a word of the protocol.
+# This value replaces the SQLSTATE when the connection closes without an error message.
 CUT = "coupé"
 # A refusal comes in milliseconds.
 ANSWER_SECONDS = 5.0
@@ -25,21 +25,21 @@ ERROR = re.compile(r'\tErrorResponse\t.* C "(?P<code>\w{5})" M "(?P<words>.*?)" 
 
 @dataclass(frozen=True)
 class Answer:
-    """What a listener said: a code of its protocol, and its own words."""
+    """A listener's response, as a protocol code and a message."""
 
     code: str
     words: str = ""
 
 
 def attempt(parameters: Mapping[str, object]) -> Answer:
-    """Connect once with libpq's parameters, close, and return what the server said.
+    """Connect once with libpq's parameters, close, and return the server's response.
 
     Raises:
-        TimeoutError: when it says nothing.
+        TimeoutError: when the server does not answer.
     """
     wanted = {key: str(value) for key, value in parameters.items()}
     connection = pq.PGconn.connect_start(conninfo.make_conninfo(**wanted).encode())
-    # In the trace a password is only ever SCRAM's proof, made with this connection's nonce.
+    # The trace holds no password, only a SCRAM proof tied to this connection's nonce.
     with tempfile.TemporaryFile("w+") as trace:
         connection.trace(trace.fileno())
         try:
@@ -56,7 +56,7 @@ def attempt(parameters: Mapping[str, object]) -> Answer:
 
 
 def _finish(connection: pq.abc.PGconn) -> bool:
-    """Drive the connection to its end; tell whether it opened (libpq manual, PQconnectPoll)."""
+    """Poll the connection attempt until it ends (PQconnectPoll), and tell whether it opened."""
     while connection.status != pq.ConnStatus.BAD:
         state = connection.connect_poll()
         if state == pq.PollingStatus.OK:

@@ -18,23 +18,23 @@ from tests.probes import postgres
 T = TypeVar("T")
 R = TypeVar("R")
 
-# A refusal comes in milliseconds; a listener that neither answers nor closes for this long is open.
+# A refusal takes milliseconds, so a connection that stays silent this long counts as open.
 ANSWER_SECONDS = 4.0
-# How long a counter-proof listens before it says that no refusal came: milliseconds are enough for
-# one, a second on a busy machine. No listener cuts who says nothing in less than five.
+# A certificate counts as accepted after this long without an alert. A refusal takes a second on a
+# busy machine, and no listener closes an idle connection in less than five.
 SILENCE_SECONDS = 2.0
 
 
 def named(name: str) -> Listener:
-    """Return a listener of the table."""
+    """Return the entry of ``LISTENERS`` that has this name."""
     (found,) = [listener for listener in LISTENERS if listener.name == name]
     return found
 
 
 def context(home: Home, trusted: str, shown: Path | None = None) -> ssl.SSLContext:
-    """Return a context that trusts one plane and shows any certificate.
+    """Return a TLS context that trusts one plane and optionally presents a certificate.
 
-    ``shown`` is the path of a certificate and its key, without suffix.
+    ``shown`` is the path of the certificate and its key, without the suffix.
     """
     tls = https.context(home, trusted, None)
     if shown is not None:
@@ -68,7 +68,7 @@ def answer(
 
 @contextlib.contextmanager
 def reached(listener: Listener, place: ListenAddress) -> Iterator[socket.socket]:
-    """Connect, up to where TLS begins."""
+    """Yield a connected socket that is ready for the TLS handshake."""
     with socket.create_connection((place.host, place.port), ANSWER_SECONDS) as raw:
         if listener.protocol is Protocol.POSTGRES:
             raw.sendall(postgres.SSL_REQUEST)
@@ -80,7 +80,7 @@ def reached(listener: Listener, place: ListenAddress) -> Iterator[socket.socket]
 def inside(
     tls: ssl.SSLContext, listener: Listener, place: ListenAddress
 ) -> Iterator[ssl.SSLSocket]:
-    """Do the client's part of the handshake, the node's own name verified."""
+    """Yield a TLS connection whose server certificate was verified against the node's name."""
     with (
         reached(listener, place) as raw,
         tls.wrap_socket(raw, server_hostname=place.node) as connection,
@@ -91,11 +91,11 @@ def inside(
 def judgement(
     tls: ssl.SSLContext, listener: Listener, place: ListenAddress, seconds: float = ANSWER_SECONDS
 ) -> str:
-    """Return the alert that answers the client's certificate (RFC 8446, 6.2), "" when none comes.
+    """Return the TLS alert that refuses the client's certificate (RFC 8446, 6.2), or "".
 
-    The server judges after the client's handshake is over (RFC 8446, 4.4.2): only reading shows
-    it. Nothing is written, because bytes under way when the server closes would turn its alert
-    into a mere reset. Any other failure than a server's alert is raised.
+    The server checks the certificate after the client has finished its handshake (RFC 8446, 4.4.2),
+    so only a read shows the result. Nothing is written, because data in flight when the server
+    closes would turn the alert into a TCP reset. Any other failure is raised.
     """
     try:
         with inside(tls, listener, place) as connection:
@@ -111,12 +111,12 @@ def judgement(
 
 
 def passes(tls: ssl.SSLContext, listener: Listener, place: ListenAddress) -> bool:
-    """Tell whether a certificate is taken: no alert in the time in which a refusal brings one."""
+    """Tell whether the listener accepts a certificate, that is, sends no alert in time."""
     return not judgement(tls, listener, place, SILENCE_SECONDS)
 
 
 def at_once(question: Callable[[T], R], items: Iterable[T]) -> dict[T, R]:
-    """Ask about all the items at the same time: silence takes its whole time for each."""
+    """Call ``question`` on all the items in parallel, since each call may wait for a timeout."""
     asked = tuple(items)
     with ThreadPoolExecutor(len(asked)) as pool:
         return dict(zip(asked, pool.map(question, asked), strict=True))

@@ -14,7 +14,7 @@ SECONDS = 20.0
 
 
 def until(cluster: Cluster, since: datetime, last: str) -> tuple[Event, ...]:
-    """Return all acts since then, once there is one whose statement is the last."""
+    """Wait until the statement ``last`` is in the trail, and return the events from ``since``."""
     found: list[Event] = []
 
     def missing() -> str | None:

@@ -18,7 +18,7 @@ SECONDS = 30
 
 
 def message(kind, *parts):
-    """Return one message; text is terminated."""
+    """Encode one protocol message, ending each string with a null byte."""
     body = b"".join(part.encode() + b"\0" if isinstance(part, str) else part for part in parts)
     return kind + struct.pack("!I", len(body) + 4) + body
 
@@ -32,7 +32,7 @@ def parse(name, text):
 
 
 def bind(name, values=()):
-    """Return a Bind: bytes are binary values, and so are the results."""
+    """Return a Bind that sends ``bytes`` values in binary and asks for binary results."""
     count = struct.pack("!H", len(values))
     formats = b"".join(struct.pack("!H", isinstance(one, bytes)) for one in values)
     raw = (one if isinstance(one, bytes) else one.encode() for one in values)
@@ -42,7 +42,7 @@ def bind(name, values=()):
 
 @dataclass
 class Answer:
-    """All up to ReadyForQuery; ``status`` is empty when the connection ended instead."""
+    """The server's messages up to ReadyForQuery. ``status`` is empty if the connection ended."""
 
     columns: list = field(default_factory=list)
     parameters: bytes = b""
@@ -89,7 +89,7 @@ class Client:
         return self.trust.wrap_socket(raw, server_hostname=self.address[0])
 
     def _log_in(self, password):
-        """SCRAM-SHA-256 (RFC 5802)."""
+        """Authenticate with SCRAM-SHA-256 (RFC 5802)."""
         assert self.read()[0] == b"R"
         first = f"n=,r={secrets.token_hex()}".encode()
         opening = (struct.pack("!I", len(first) + 3), b"n,,", first)
@@ -105,7 +105,7 @@ class Client:
         assert answer.status == "I", answer
 
     def close(self):
-        """Leave."""
+        """Close the connection."""
         self.stream.close()
         self.socket.close()
 
@@ -118,7 +118,7 @@ class Client:
         return head[:1], self.stream.read(int.from_bytes(head[1:]) - 4) if head else b""
 
     def ask(self, *messages):
-        """Send these, and return the next answer."""
+        """Send the messages, and return the next answer."""
         self.socket.sendall(b"".join(messages))
         answer = Answer()
         while (found := self.read())[0] not in (b"Z", b""):
@@ -149,11 +149,11 @@ class Client:
         return self.ask(parse(name, text), message(b"D", "S" + name), SYNC)
 
     def execute(self, name, *values, describe=False):
-        """Run a statement; without ``describe``, a driver decodes by what it remembers."""
+        """Run a prepared statement, by default without a Describe, as caching drivers do."""
         return self.ask(bind(name, values), DESCRIBE_PORTAL * describe, EXECUTE, SYNC)
 
     def cancelled(self):
-        """Cancel a statement once it runs."""
+        """Start a long statement, cancel it, and return the server's answer."""
         sleep = "DO $$ BEGIN RAISE WARNING 'started'; PERFORM pg_sleep(20); END $$"
         self.socket.sendall(message(b"Q", sleep))
         if self.read()[0] == b"N":

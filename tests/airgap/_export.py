@@ -22,18 +22,18 @@ FILES = {
 
 @dataclass(frozen=True)
 class Project:
-    """The checkout, the operator's home and key, and where bundles go."""
+    """A folder with a checkout, an operator's home, a signing key and the exported bundles."""
 
     folder: Path
 
     @property
     def checkout(self) -> Path:
-        """What is exported."""
+        """The git checkout that is exported."""
         return self.folder / "depot"
 
     @property
     def request(self) -> Request:
-        """An export of the repository alone: neither Docker nor a network is needed."""
+        """A request to export only the repository, which needs neither Docker nor a network."""
         cluster = factory.cluster(Home(self.folder / "home"))
         key = self.folder / "cle" / "citadelle.key"
         return Request(cluster, ("repository",), self.folder / "dist", key=key)
@@ -50,12 +50,12 @@ class Project:
         self.git("commit", "--quiet", "--message=essai")
 
     def git(self, *argv: str) -> None:
-        """Run git as somebody."""
+        """Run git in the checkout with a test identity."""
         who = ["-c", "user.name=essai", "-c", "user.email=essai@example.org"]
         subprocess.run(["git", "-C", str(self.checkout), *who, *argv], check=True)
 
     def export(self, **changes: object) -> Bundle:
-        """Export it."""
+        """Export the project, with these changes to the request."""
         return export.run(replace(self.request, **changes), Steps())  # type: ignore[arg-type]  # by name
 
 

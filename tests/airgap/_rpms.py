@@ -10,7 +10,7 @@ from pathlib import Path
 
 from citadelle.clients import engine
 
-# The .repo file is filled in as its first lines tell.
+# This script fills in the .repo file as the comment at the top of that file instructs.
 HOST = """
 cd "$1" && shift
 host=$(mktemp -d)
@@ -39,7 +39,7 @@ class Spec:
 
     @property
     def file(self) -> str:
-        """Return rpm's file name."""
+        """The name of the RPM file."""
         return f"{self.name}-{self.version}-1.{self.arch}.rpm"
 
     def text(self, source: Path) -> str:
@@ -53,7 +53,7 @@ class Spec:
 
 
 class Workshop:
-    """A container of the dnf image, without a network, that sees one folder of this machine."""
+    """A container of the dnf image that has no network and mounts one folder of the host."""
 
     def __init__(self, image: str, folder: Path) -> None:
         self.folder = folder
@@ -66,16 +66,16 @@ class Workshop:
         return engine.execute(self.container, *map(str, argv))
 
     def index(self, folder: Path, *options: str) -> None:
-        """Write (again) a repository's metadata."""
+        """Write or refresh a repository's metadata."""
         self.run("createrepo_c", "--quiet", *options, folder)
 
     def install(self, repository: Path, *packages: str) -> list[str]:
-        """Install on an empty host that knows this repository alone; return what it then has."""
+        """Install packages from this repository into an empty root, and list what is there."""
         argv = ["exec", "--user=0", self.container, "sh", "-ec", HOST, "sh", str(repository)]
         return sorted(engine.cli.docker(*argv, *packages).split())
 
     def rewrite(self, folder: Path, changes: dict[str, str]) -> None:
-        """Change the list of packages and the index that vouches for it, as a hostile mirror."""
+        """Edit the package list and recompute its index, as a hostile mirror would."""
         self.index(folder, "--general-compress-type=gz")
         text = gzip.decompress(next(folder.glob("repodata/*primary.xml.gz")).read_bytes()).decode()
         for old, new in changes.items():
@@ -88,15 +88,15 @@ class Workshop:
         self.run("modifyrepo_c", "--mdtype=primary", folder / "primary.xml", folder / "repodata")
 
     def close(self) -> None:
-        """Remove it."""
+        """Remove the container."""
         engine.cli.docker("rm", "--force", self.container)
 
 
 class Signer:
-    """A GnuPG key of the tests' own, without passphrase, in the workshop."""
+    """A GnuPG test key without a passphrase, kept in the tool container."""
 
     def __init__(self, workshop: Workshop, name: str, *options: str) -> None:
-        self.workshop, self.home = workshop, f"/tmp/{name}"  # the container's own
+        self.workshop, self.home = workshop, f"/tmp/{name}"  # a path in the container
         workshop.run("mkdir", "--mode=0700", self.home)
         identity = f"{name} <{name}@example.invalid>"
         drawn = ("--quick-generate-key", identity, "rsa2048", "sign", "never")
@@ -127,13 +127,13 @@ class Signer:
 
 @dataclass
 class Forge:
-    """Builds each RPM once, signs it once per key."""
+    """A cache that builds each RPM once and signs it once for each key."""
 
     workshop: Workshop
     _built: dict[tuple[Spec, str], Path] = field(default_factory=dict)
 
     def build(self, spec: Spec, signer: Signer | None = None) -> Path:
-        """Return the RPM, unsigned or signed; not to be changed: copy it."""
+        """Return the path of the cached RPM. Copy the file before changing it."""
         key = (spec, signer.fingerprint if signer else "")
         if key not in self._built:
             place = self.workshop.folder / "forge" / str(len(self._built))

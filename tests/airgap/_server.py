@@ -13,9 +13,10 @@ from urllib.parse import unquote
 
 @dataclass
 class Mirror:
-    """Serves a folder on 127.0.0.1; ``statuses`` are the files that it refuses, and how.
+    """An HTTP server for one folder, on 127.0.0.1.
 
-    With a ``login`` (``user:password``), it serves nobody else.
+    ``statuses`` maps file names to the error status to return. If ``login`` (``user:password``) is
+    set, every request must carry it.
     """
 
     folder: Path
@@ -31,7 +32,7 @@ class Mirror:
                 mirror.answer(self)
 
             def log_message(self, *_: object) -> None:
-                """Say nothing: ``requests`` has it."""
+                """Log nothing, since ``requests`` records each path."""
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.05,))

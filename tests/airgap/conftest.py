@@ -23,7 +23,7 @@ from tests.unit import factory
 
 @pytest.fixture(scope="session")
 def image() -> str:
-    """The image of `invoke airgap.rpms`, made from Debian's packages if it is not there."""
+    """The image of `invoke airgap.rpms`, built from Debian's packages if it is missing."""
     try:
         engine.require()
     except CitadelleError as error:
@@ -33,7 +33,7 @@ def image() -> str:
 
 @pytest.fixture(scope="session")
 def workshop(image: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Workshop]:
-    """Where RPMs, keys and repositories are made."""
+    """The container in which RPMs, keys and repositories are built."""
     found = Workshop(image, tmp_path_factory.getbasetemp())
     yield found
     found.close()
@@ -41,25 +41,25 @@ def workshop(image: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[W
 
 @pytest.fixture(scope="session")
 def forge(workshop: Workshop) -> Forge:
-    """Build RPMs, each once a session."""
+    """The RPM builder that all tests share."""
     return Forge(workshop)
 
 
 @pytest.fixture(scope="session")
 def signer(workshop: Workshop) -> Signer:
-    """The publisher of the repositories."""
+    """The signing key of the repositories' publisher."""
     return Signer(workshop, "editeur")
 
 
 @pytest.fixture(scope="session")
-def stranger(workshop: Workshop) -> Signer:
-    """Someone whose key nobody has pinned."""
+def untrusted_signer(workshop: Workshop) -> Signer:
+    """A signing key that is not pinned."""
     return Signer(workshop, "inconnu")
 
 
 @dataclass
 class Upstream:
-    """Repositories below one folder, and what asks them for packages."""
+    """Test repositories under one folder, with methods to resolve and download from them."""
 
     image: str
     folder: Path
@@ -88,7 +88,7 @@ class Upstream:
         return place
 
     def request(self) -> Request:
-        """Write the YAML files; return what the operator asks for."""
+        """Write the YAML files, and return the download request."""
         content = {
             "cles": {"k": {"source": "cle.asc", "empreintes": [self.signer.fingerprint]}},
             "depots": {
@@ -107,12 +107,12 @@ class Upstream:
         return rpms.run(self.request(), self.image, fetch=False)
 
     def names(self) -> list[str]:
-        """Return what is chosen, as ``name-version.arch``."""
+        """Return the resolved packages as ``name-version.arch``."""
         chosen = self.resolve().packages
         return [f"{p['name']}-{p['evr'][2:].removesuffix('-1')}.{p['arch']}" for p in chosen]
 
     def download(self) -> Path:
-        """Choose and fetch; return the repository that is made."""
+        """Resolve and download the packages, and return the resulting repository."""
         request = self.request()
         rpms.run(request, self.image, fetch=True)
         return request.repository

@@ -34,12 +34,12 @@ def run(*argv: str | Path) -> str:
 
 
 class Mirror:
-    """A mirror with an engine, what it needs, something else, and Compose."""
+    """A Debian mirror with an engine, its dependency, an unrelated package and Compose."""
 
     def __init__(self, folder: Path, signer: Signer) -> None:
         self.folder, self.signer = folder, signer
         folder.mkdir()
-        self.add("moteur", "1:2.0", "Depends: bibliotheque")  # an epoch, as Debian's own has
+        self.add("moteur", "1:2.0", "Depends: bibliotheque")  # with an epoch, as in Debian
         for name in ("bibliotheque", "autre", "docker-compose"):
             self.add(name, "1.0")
         self.publish()
@@ -70,7 +70,7 @@ class Mirror:
 
 @pytest.fixture
 def mirror(
-    tmp_path: Path, signer: Signer, stranger: Signer, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, signer: Signer, untrusted_signer: Signer, monkeypatch: pytest.MonkeyPatch
 ) -> Mirror:
     """The only mirror that apt sees."""
     found = Mirror(tmp_path / "miroir", signer)
@@ -84,7 +84,7 @@ def mirror(
 
 @pytest.fixture
 def gather(mirror: Mirror, tmp_path: Path) -> Callable[[], Path]:
-    """Write the part, anew; return the suite's folder."""
+    """A function that exports the Debian packages afresh and returns the suite's folder."""
 
     def call() -> Path:
         target = tmp_path / "sortie"
@@ -96,18 +96,18 @@ def gather(mirror: Mirror, tmp_path: Path) -> Callable[[], Path]:
 
 
 def archives(gather: Callable[[], Path], tmp_path: Path) -> Path:
-    """Return where packages are kept from one export to the next."""
+    """Export once, and return the folder that caches packages between exports."""
     gather()
     return tmp_path / "cache" / SUITE / "archives"
 
 
-def test_what_is_needed_comes_along(gather: Callable[[], Path]) -> None:
-    """And nothing else; names have no epoch, which a URL would have to quote."""
+def test_only_the_package_and_its_dependencies_are_exported(gather: Callable[[], Path]) -> None:
+    """The file names omit the epoch, whose colon would need quoting in a URL."""
     assert {path.name for path in gather().glob("*.deb")} == FILES
 
 
-def test_compose_lies_apart(gather: Callable[[], Path]) -> None:
-    """Out of the index: Debian 12 could not install it."""
+def test_compose_is_exported_outside_the_index(gather: Callable[[], Path]) -> None:
+    """Debian 12 could not install this package."""
     folder = gather()
 
     assert (folder / "compose" / "docker-compose_1.0_all.deb").is_file()
@@ -115,7 +115,7 @@ def test_compose_lies_apart(gather: Callable[[], Path]) -> None:
 
 
 def test_folder_is_a_repository(gather: Callable[[], Path], tmp_path: Path) -> None:
-    """The other side's apt chooses from it, by the index beside the files."""
+    """The offline machine's apt resolves packages from the index beside the files."""
     folder = gather()
     apt = debs.Apt(SUITE, tmp_path / "apt")
     for name in ("lists/partial", "archives/partial"):
@@ -129,7 +129,7 @@ def test_folder_is_a_repository(gather: Callable[[], Path], tmp_path: Path) -> N
 
 
 def test_mirror_password_reaches_no_file(gather, tmp_path, monkeypatch):
-    """The mirror gets it all the same."""
+    """The mirror requires the password, so the download proves that it was sent."""
 
     class Guarded(SimpleHTTPRequestHandler):
         def do_GET(self):
@@ -158,10 +158,9 @@ def test_mirror_password_reaches_no_file(gather, tmp_path, monkeypatch):
     assert [path for path in written if b"sesame" in bytes(path) + path.read_bytes()] == []
 
 
-def test_second_export_needs_the_index_alone(
+def test_second_export_reuses_the_cached_packages(
     gather: Callable[[], Path], mirror: Mirror, tmp_path: Path
 ) -> None:
-    """Packages that are there, and right, are not fetched again."""
     gather()
     for path in mirror.folder.glob("*.deb"):
         path.unlink()
@@ -170,7 +169,7 @@ def test_second_export_needs_the_index_alone(
 
 
 def test_spoilt_package_is_fetched_again(gather: Callable[[], Path], tmp_path: Path) -> None:
-    """Same name, same size: only the digest tells."""
+    """The damaged file keeps its name and size, so only its digest reveals the change."""
     (path,) = archives(gather, tmp_path).glob("bibliotheque*.deb")
     good = path.read_bytes()
     path.write_bytes(good[:-1] + bytes([good[-1] ^ 1]))
@@ -179,7 +178,7 @@ def test_spoilt_package_is_fetched_again(gather: Callable[[], Path], tmp_path: P
 
 
 def test_replaced_package_is_refused(gather: Callable[[], Path], mirror: Mirror) -> None:
-    """The mirror has another content than its signed index says."""
+    """The package on the mirror differs from the one in the signed index."""
     mirror.add("bibliotheque", "1.0", content="mal")
 
     with pytest.raises(CitadelleError, match="apt-get a échoué"):
@@ -187,20 +186,19 @@ def test_replaced_package_is_refused(gather: Callable[[], Path], mirror: Mirror)
 
 
 def test_other_signature_is_refused(
-    gather: Callable[[], Path], mirror: Mirror, stranger: Signer
+    gather: Callable[[], Path], mirror: Mirror, untrusted_signer: Signer
 ) -> None:
-    """Whoever writes the index chooses what root will install."""
-    mirror.signer = stranger
+    """An attacker who can write the index chooses what root installs."""
+    mirror.signer = untrusted_signer
     mirror.publish()
 
     with pytest.raises(CitadelleError, match="apt-get a échoué"):
         gather()
 
 
-def test_package_of_an_earlier_index_leaves(
+def test_superseded_package_leaves_the_cache_and_the_export(
     gather: Callable[[], Path], mirror: Mirror, tmp_path: Path
 ) -> None:
-    """It is neither kept nor carried."""
     kept = archives(gather, tmp_path)
     (mirror.folder / "bibliotheque_1.0_all.deb").unlink()
     mirror.add("bibliotheque", "1.1")

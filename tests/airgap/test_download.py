@@ -20,7 +20,7 @@ LIB = Spec("lib+extra", "1.0~rc1")
 
 @pytest.fixture
 def place(upstream: Upstream) -> Path:
-    """A repository with a package and what it needs."""
+    """A repository with one package and its dependency."""
     return upstream.add("base", APP, LIB)
 
 
@@ -31,7 +31,7 @@ def tree(folder: Path) -> dict[str, str]:
 
 
 def test_addresses_one_per_line(upstream: Upstream, place: Path, mirror: Mirror) -> None:
-    """As wget --input-file and curl read them."""
+    """This is the format that `wget --input-file` reads."""
     upstream.resolve()
 
     assert upstream.request().urls.read_text().splitlines() == [
@@ -41,7 +41,7 @@ def test_addresses_one_per_line(upstream: Upstream, place: Path, mirror: Mirror)
 
 
 def test_listing_says_what_rpm_says(upstream: Upstream, place: Path) -> None:
-    """And what proves the file: size in bytes, digest, pinned key."""
+    """The listing also gives the size, digest and pinned key needed to verify the file."""
     upstream.resolve()
     rpm = place / APP.file
     form = "%{NAME}|%{EPOCHNUM}:%{VERSION}-%{RELEASE}|%{ARCH}"
@@ -60,10 +60,10 @@ def test_listing_says_what_rpm_says(upstream: Upstream, place: Path) -> None:
     }
 
 
-def test_interrupted_download_is_gone_on_with(
+def test_interrupted_download_resumes_to_the_same_result(
     upstream: Upstream, place: Path, mirror: Mirror, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """What is there is kept, dnf cannot take it for whole, and the end is the same to the byte."""
+    """The partial folder has no metadata, so dnf cannot mistake it for a full repository."""
     undisturbed = tree(upstream.download())
     upstream.request().repository.rename(tmp_path_factory.mktemp("avant") / "depot")
     mirror.statuses[LIB.file] = 503
@@ -78,10 +78,10 @@ def test_interrupted_download_is_gone_on_with(
     assert f"/base/{APP.file}" not in mirror.requests
 
 
-def test_killed_download_holds_nobody_up(
+def test_lock_of_a_killed_download_does_not_block_the_next(
     upstream: Upstream, place: Path, mirror: Mirror, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its container's process 1 left dnf's lock; there is a process 1 in every container."""
+    """The stale lock names PID 1, which exists in every container and so looks alive."""
     dnf.CACHE.mkdir()
     (dnf.CACHE / "download_lock.pid").write_text("1")
     monkeypatch.setattr(dnf, "_SECONDS", 60)
@@ -92,7 +92,6 @@ def test_killed_download_holds_nobody_up(
 def test_unchanged_metadata_are_fetched_once(
     upstream: Upstream, place: Path, mirror: Mirror
 ) -> None:
-    """A second call costs the mirror one small file at most."""
     upstream.resolve()
     mirror.requests.clear()
     upstream.resolve()
@@ -101,7 +100,6 @@ def test_unchanged_metadata_are_fetched_once(
 
 
 def test_update_replaces_the_older_package(upstream: Upstream, place: Path) -> None:
-    """Dnf is not offered what is no longer chosen."""
     upstream.download()
     newer = Spec("app", "4.0", tags=("Epoch: 3",))
     upstream.add("base", newer)
@@ -109,8 +107,9 @@ def test_update_replaces_the_older_package(upstream: Upstream, place: Path) -> N
     assert [path.name for path in upstream.download().rglob("*.rpm")] == [newer.file]
 
 
-def test_lack_of_room_is_told_before(upstream: Upstream, place: Path) -> None:
-    """How much is needed, before anything is fetched."""
+def test_lack_of_disk_space_is_reported_with_the_size_needed(
+    upstream: Upstream, place: Path
+) -> None:
     size = f'package="{(place / APP.file).stat().st_size}"'
     upstream.forge.workshop.rewrite(place, {size: 'package="9000000000000000"'})
 
@@ -119,16 +118,16 @@ def test_lack_of_room_is_told_before(upstream: Upstream, place: Path) -> None:
 
 
 @pytest.mark.parametrize("netrc", ["machine 127.0.0.1 login moi password secret", ""])
-def test_mirror_that_asks_for_a_login(
+def test_mirror_login_is_read_from_netrc(
     upstream: Upstream, place: Path, mirror: Mirror, monkeypatch: pytest.MonkeyPatch, netrc: str
 ) -> None:
-    """For its index and for its key, ~/.netrc has it; without it, nothing is read."""
+    """Both the index and the key need the login."""
     mirror.login = "moi:secret"
     upstream.top["cles"] = {
         "k": {"source": f"{mirror.url}/cle.asc", "empreintes": [upstream.signer.fingerprint]}
     }
     (upstream.folder / ".netrc").write_text(netrc)
-    (upstream.folder / ".netrc").chmod(0o600)  # Python reads no other
+    (upstream.folder / ".netrc").chmod(0o600)  # Python refuses a file that others can read
     monkeypatch.setenv("HOME", str(upstream.folder))
 
     if netrc:
@@ -138,8 +137,9 @@ def test_mirror_that_asks_for_a_login(
         upstream.names()
 
 
-def test_wrong_address_is_told(upstream: Upstream, place: Path, mirror: Mirror) -> None:
-    """Which repository, and where to fix it."""
+def test_unreadable_repository_is_named_with_the_file_to_fix(
+    upstream: Upstream, place: Path, mirror: Mirror
+) -> None:
     (place / "repodata" / "repomd.xml").unlink()
 
     with pytest.raises(CitadelleError, match=r"(?s)Dépôt illisible.*'base'.* dans depots\.yml"):

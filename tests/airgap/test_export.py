@@ -41,36 +41,34 @@ def content(folder: Path) -> dict[str, bytes]:
     return {path.relative_to(folder).as_posix(): path.read_bytes() for path in files}
 
 
-def described(folder: Path) -> dict[str, Any]:
+def read_manifest(folder: Path) -> dict[str, Any]:
     """Return the manifest of a bundle."""
     found: dict[str, Any] = json.loads((folder / manifest.NAME).read_text(encoding="utf-8"))
     return found
 
 
-def left(project: Project) -> set[str]:
-    """Return what lies where bundles go."""
+def exported_names(project: Project) -> set[str]:
+    """Return the names of the entries in the export folder."""
     return {path.name for path in project.request.folder.glob("*")}
 
 
 def test_bundle_holds_the_commit(project: Project) -> None:
-    """The whole repository, as git has it."""
     with tarfile.open(project.export().folder / "repository" / source.ARCHIVE) as archive:
         files = {member.name for member in archive if member.isfile()}
 
     assert files == set(_export.FILES)
 
 
-def test_two_exports_differ_in_their_moment_alone(
+def test_two_exports_of_a_commit_differ_only_in_name_and_date(
     project: Project, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The same commit on two days: both stay, and every digest is the same."""
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "0")
-    first = described(project.export().folder)
+    first = read_manifest(project.export().folder)
     monkeypatch.setenv("SOURCE_DATE_EPOCH", EPOCH)
-    second = described(project.export().folder)
+    second = read_manifest(project.export().folder)
 
     assert first["commit"][:7] in first["name"]
-    assert sorted(left(project)) == [first.pop("name"), second.pop("name")]
+    assert sorted(exported_names(project)) == [first.pop("name"), second.pop("name")]
     assert first.pop("created") != second.pop("created")
     assert first == second
 
@@ -78,7 +76,7 @@ def test_two_exports_differ_in_their_moment_alone(
 def test_two_exports_at_one_moment_are_the_same(
     project: Project, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Manifest, signature and single file too."""
+    """The comparison includes the manifest, the signature and the tar file."""
     monkeypatch.setenv("SOURCE_DATE_EPOCH", EPOCH)
     project.export(tar=True)
     first = content(project.request.folder)
@@ -87,8 +85,7 @@ def test_two_exports_at_one_moment_are_the_same(
     assert content(project.request.folder) == first
 
 
-def test_single_file_holds_the_bundle(project: Project) -> None:
-    """Programs stay executable."""
+def test_tar_file_holds_the_bundle_and_keeps_programs_executable(project: Project) -> None:
     folder = project.export(tar=True).folder
     with tarfile.open(folder.with_name(f"{folder.name}.tar")) as archive:
         modes = {member.name: member.mode for member in archive}
@@ -97,8 +94,9 @@ def test_single_file_holds_the_bundle(project: Project) -> None:
     assert modes[f"{folder.name}/airgap-verify"] == 0o755
 
 
-def test_umask_changes_nothing(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The manifest's modes are the files' own, and others can read them."""
+def test_file_modes_match_the_manifest_under_a_strict_umask(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
     real = source.archive
 
     def private(folder: Path) -> None:
@@ -112,32 +110,32 @@ def test_umask_changes_nothing(project: Project, monkeypatch: pytest.MonkeyPatch
     finally:
         os.umask(before)
 
-    for row in described(folder)["files"]:
+    for row in read_manifest(folder)["files"]:
         assert f"{(folder / row['path']).stat().st_mode & 0o777:04o}" == row["mode"], row["path"]
 
 
 def test_secret_stops_the_export(project: Project) -> None:
-    """One that was committed by mistake: named, with its file, and no bundle."""
+    """The secret was committed by mistake, and the error names its variable and its file."""
     name, secret = next(iter(project.request.cluster.settings.secrets().items()))
     project.write("docs/notes.md", f"mot de passe : {secret.reveal()}\n")
     project.commit()
 
     with pytest.raises(CitadelleError, match=f"{name} trouvé dans repository/.*notes"):
         project.export()
-    assert {name.rpartition(".")[2] for name in left(project)} == {"partial"}
+    assert {name.rpartition(".")[2] for name in exported_names(project)} == {"partial"}
 
 
 def test_uncommitted_file_is_refused(project: Project) -> None:
-    """It would be missing on the other side."""
+    """The file would be missing from the bundle, which holds only the commit."""
     project.write("docs/nouveau.md", "x")
 
     with pytest.raises(CitadelleError, match="docs/"):
         project.export()
-    assert left(project) == set()
+    assert exported_names(project) == set()
 
 
-def test_other_side_s_programs_are_needed(project: Project) -> None:
-    """A bundle that nobody can verify is none."""
+def test_export_requires_the_verification_script(project: Project) -> None:
+    """Without it, the receiving machine could not verify the bundle."""
     project.git("rm", "--quiet", "scripts/airgap-verify")
     project.commit()
 
@@ -145,8 +143,8 @@ def test_other_side_s_programs_are_needed(project: Project) -> None:
         project.export()
 
 
-def test_not_a_repository_is_told(project: Project, tmp_path: Path) -> None:
-    """For instance the checkout that a bundle has made."""
+def test_export_outside_a_git_repository_is_refused(project: Project, tmp_path: Path) -> None:
+    """A project that was installed from a bundle has no git repository."""
     (project.checkout / ".git").rename(tmp_path / "ailleurs")
 
     with pytest.raises(CitadelleError, match="depuis un dépôt git"):
@@ -157,7 +155,7 @@ def test_not_a_repository_is_told(project: Project, tmp_path: Path) -> None:
 def test_interrupted_export_leaves_the_last_bundle(
     project: Project, monkeypatch: pytest.MonkeyPatch, error: BaseException
 ) -> None:
-    """It is replaced when the next one is whole."""
+    """The previous bundle is replaced only when the new one is complete."""
     monkeypatch.setenv("SOURCE_DATE_EPOCH", EPOCH)
     folder = project.export().folder
     first = content(folder)
@@ -172,13 +170,15 @@ def test_interrupted_export_leaves_the_last_bundle(
             project.export()
 
     assert content(folder) == first
-    assert left(project) == {folder.name, PARTIAL}
+    assert exported_names(project) == {folder.name, PARTIAL}
     assert content(project.export().folder) == first
-    assert left(project) == {folder.name}
+    assert exported_names(project) == {folder.name}
 
 
-def test_what_travels_apart_is_told(project: Project, capsys: pytest.CaptureFixture[str]) -> None:
-    """The key's fingerprint, and the digests of the two programs that run before any check."""
+def test_report_gives_the_key_fingerprint_and_the_script_digests(
+    project: Project, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The scripts run before any check, so the operator sends these values separately."""
     bundle = project.export()
     export.report(bundle, Steps())
     said = capsys.readouterr().out
@@ -188,26 +188,25 @@ def test_what_travels_apart_is_told(project: Project, capsys: pytest.CaptureFixt
         assert hashlib.sha256((bundle.folder / name).read_bytes()).hexdigest() in said
 
 
-def test_only_inventory_is_refused(project: Project) -> None:
-    """It has nothing to describe."""
+def test_sbom_alone_is_refused(project: Project) -> None:
+    """Without wheels or images, the SBOM has nothing to describe."""
     with pytest.raises(CitadelleError, match="ajoutez « wheels » ou « images »"):
         project.export(parts=("sbom",))
-    assert left(project) == set()
+    assert exported_names(project) == set()
 
 
-def test_absent_rpms_are_told(
+def test_absent_rpms_are_reported_on_screen_and_in_the_manifest(
     project: Project, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """On the screen and in the manifest."""
     monkeypatch.setattr(parts, "RPMS", project.folder / "aucun")
-    found = described(project.export(parts=("repository", "rpms")).folder)
+    found = read_manifest(project.export(parts=("repository", "rpms")).folder)
 
     assert found["parts"]["rpms"] == {"files": 0, "bytes": 0}
     assert "Pas de RPM" in capsys.readouterr().out
 
 
 def test_full_disk_at_the_last_step(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The single file does not fit: neither it nor the folder gets its name."""
+    """If the tar file does not fit, neither it nor the folder gets its final name."""
 
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -215,7 +214,7 @@ def test_full_disk_at_the_last_step(project: Project, monkeypatch: pytest.Monkey
     monkeypatch.setattr(archives, "pack", full)
     with pytest.raises(CitadelleError, match="Disque plein"):
         project.export(tar=True)
-    assert {name.rpartition(".")[2] for name in left(project)} == {"partial"}
+    assert {name.rpartition(".")[2] for name in exported_names(project)} == {"partial"}
 
 
 # --- A small disk, seen by one process alone ------------------------------------------------------
@@ -239,8 +238,8 @@ for path in project.request.folder.iterdir():
 """
 
 
-def export_apart(project: Project, size: str, mode: str) -> str:
-    """Export in a mount namespace where ``dist`` is a disk of ``size``; return what was said."""
+def export_to_small_disk(project: Project, size: str, mode: str) -> str:
+    """Export in a mount namespace where ``dist`` is a tmpfs of ``size``; return the output."""
     project.request.folder.mkdir()
     script = project.folder / "essai.py"
     script.write_text(SCRIPT, encoding="utf-8")
@@ -256,19 +255,19 @@ def export_apart(project: Project, size: str, mode: str) -> str:
     return result.stdout
 
 
-def test_lack_of_room_is_told_before(project: Project) -> None:
-    """How much is needed, how much is free; nothing is written."""
-    said = export_apart(project, "1m", "look")
+def test_lack_of_disk_space_is_reported_before_anything_is_written(project: Project) -> None:
+    said = export_to_small_disk(project, "1m", "look")
 
     assert "ERREUR Disque plein : 88 Mo à écrire dans" in said
     assert "RESTE" not in said
 
 
-def test_disk_that_fills_up_is_told(project: Project) -> None:
-    """Only the growing folder is left, whose name says what it is."""
+def test_disk_that_fills_up_is_reported_and_leaves_only_the_partial_folder(
+    project: Project,
+) -> None:
     project.write("gros", "x" * 2_000_000)
     project.commit()
-    said = export_apart(project, "1m", "lie")
+    said = export_to_small_disk(project, "1m", "lie")
 
     assert "ERREUR Disque plein en écrivant" in said
     left_over = [line for line in said.splitlines() if line.startswith("RESTE")]

@@ -38,11 +38,11 @@ class Images:
         return archives.rewrite_images(folder / "brut", folder / "net")
 
     def remove(self) -> None:
-        """Take them away from the engine, layers included."""
+        """Remove the images and their layers from the engine."""
         engine.cli.docker("image", "rm", "--force", *self.names)
 
     def rewritten(self, folder: Path, order: tuple[str, ...]) -> Path:
-        """Save them in some order and rewrite the archive."""
+        """Save the images in the given order, and return the rewritten archive."""
         folder.mkdir()
         engine.cli.docker("save", f"--output={folder / 'brut'}", *order)
         archives.rewrite_images(folder / "brut", folder / "net")
@@ -51,7 +51,7 @@ class Images:
 
 @pytest.fixture
 def images(tmp_path: Path) -> Iterator[Images]:
-    """Images of a few bytes, under names of this test's own."""
+    """Tiny images whose names are unique to this test."""
     try:
         engine.require()
     except CitadelleError as error:
@@ -70,16 +70,14 @@ def images(tmp_path: Path) -> Iterator[Images]:
     found.remove()
 
 
-def test_two_archives_are_the_same(images: Images, tmp_path: Path) -> None:
-    """In whatever order the images are asked for."""
+def test_archive_does_not_depend_on_the_order_of_images(images: Images, tmp_path: Path) -> None:
     first = images.rewritten(tmp_path / "1", images.names)
     second = images.rewritten(tmp_path / "2", images.names[::-1])
 
     assert first.read_bytes() == second.read_bytes()
 
 
-def test_loaded_images_are_the_same(images: Images, tmp_path: Path) -> None:
-    """The engine gives them the names and the identifiers that they had."""
+def test_loaded_images_keep_their_names_and_identifiers(images: Images, tmp_path: Path) -> None:
     before = images.identifiers(tmp_path)
     archive = images.rewritten(tmp_path / "1", images.names)
     images.remove()
@@ -88,8 +86,9 @@ def test_loaded_images_are_the_same(images: Images, tmp_path: Path) -> None:
     assert images.identifiers(tmp_path) == before
 
 
-def test_loaded_image_is_whole(images: Images, tmp_path: Path) -> None:
-    """Its own files, and those of the base below it."""
+def test_loaded_image_has_its_own_files_and_those_of_its_base(
+    images: Images, tmp_path: Path
+) -> None:
     archive = images.rewritten(tmp_path / "1", images.names)
     images.remove()
     engine.cli.docker("load", f"--input={archive}")

@@ -14,7 +14,7 @@ from tests.airgap.conftest import Upstream
 
 APP = Spec("app", tags=("Requires: perl", "Recommends: luxury"))
 PERL = Spec("perl", "5.16")
-# Packages of a module bear its label, as the distribution's builders give it.
+# The distribution's build system gives this label to the packages of a module.
 OLD, NEW = (
     Spec("perl", version, tags=(f"ModularityLabel: perl:{version}:1:c0ffee",))
     for version in ("5.26", "5.30")
@@ -22,7 +22,7 @@ OLD, NEW = (
 
 
 def stream(spec: Spec) -> dict[str, object]:
-    """Return the stream of modules.yaml that has a package."""
+    """Return the modules.yaml document of a stream that contains this package."""
     data = {
         "name": spec.name,
         "stream": spec.version,
@@ -39,7 +39,7 @@ def stream(spec: Spec) -> dict[str, object]:
 
 @pytest.fixture
 def modular(upstream: Upstream) -> Path:
-    """A repository of EL 8: two streams of a module, the older one open by default."""
+    """An EL 8 repository with two streams of a module, of which the older is the default."""
     place = upstream.add("base", APP, OLD, NEW, Spec("luxury"))
     default = {"module": "perl", "stream": OLD.version, "profiles": {}}
     documents = [stream(OLD), stream(NEW)]
@@ -50,25 +50,25 @@ def modular(upstream: Upstream) -> Path:
     return place
 
 
-def test_what_is_chosen_installs(upstream: Upstream, modular: Path) -> None:
-    """Signatures checked, and nothing else comes with it; the newest stream is not open."""
+def test_downloaded_packages_install(upstream: Upstream, modular: Path) -> None:
+    """With signature checks on, dnf installs from the default stream rather than the newest."""
     repository = upstream.download()
 
     assert upstream.forge.workshop.install(repository, "app") == ["app-1.0", "perl-5.26"]
 
 
 def test_dnf_needs_the_module_description(upstream: Upstream, modular: Path) -> None:
-    """The test above would fail without it: here it is taken away."""
+    """This shows that the test above depends on the exported modules.yaml."""
     repository = upstream.download()
     (repository / "modules.yaml").unlink()
-    shutil.rmtree(repository / "repodata")  # createrepo_c would keep what it has of modules
+    shutil.rmtree(repository / "repodata")  # createrepo_c would keep the old module metadata
     upstream.forge.workshop.index(repository)
 
     with pytest.raises(CitadelleError, match=r"(?i)no available modular metadata"):
         upstream.forge.workshop.install(repository, "app")
 
 
-def test_disabled_module_makes_way(upstream: Upstream, modular: Path) -> None:
+def test_disabled_module_hides_no_package(upstream: Upstream, modular: Path) -> None:
     """The distribution's PostgreSQL module would hide PGDG's packages of the same names."""
     upstream.add("pgdg", PERL)
     assert upstream.names() == ["app-1.0.noarch", "perl-5.26.noarch"]
@@ -77,12 +77,14 @@ def test_disabled_module_makes_way(upstream: Upstream, modular: Path) -> None:
     assert upstream.names() == ["app-1.0.noarch", "perl-5.16.noarch"]
 
 
-def test_produced_repository_checks_signatures(upstream: Upstream, stranger: Signer) -> None:
-    """On the other side too, a package signed by someone else is refused by dnf."""
+def test_produced_repository_checks_signatures(
+    upstream: Upstream, untrusted_signer: Signer
+) -> None:
+    """The offline machine's dnf must refuse a package that was replaced after the export."""
     upstream.add("base", PERL)
     upstream.wanted = ["perl"]
     repository = upstream.download()
-    shutil.copyfile(upstream.forge.build(PERL, stranger), next(repository.rglob(PERL.file)))
+    shutil.copyfile(upstream.forge.build(PERL, untrusted_signer), next(repository.rglob(PERL.file)))
     upstream.forge.workshop.index(repository)
 
     with pytest.raises(CitadelleError, match="GPG check FAILED"):

@@ -13,7 +13,7 @@ from tests.unit import factory
 
 @pytest.fixture
 def cluster(tmp_path):
-    """Never started; the images under its name are removed."""
+    """A cluster that is never started, and whose images are removed after the test."""
     name = f"essai-{secrets.token_hex(4)}"
     yield factory.cluster(Home(tmp_path)).with_settings(cluster_name=name)
     engine.cli.docker("image", "rm", *engine.images.identifiers(f"{name}/pg"))

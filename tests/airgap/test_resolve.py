@@ -26,8 +26,8 @@ WORLD = (
 
 
 @pytest.mark.parametrize("arch", ["x86_64", "aarch64"])
-def test_closure(upstream: Upstream, arch: str) -> None:
-    """Newest versions, capabilities, files, obsoletes and architecture count; Recommends do not."""
+def test_dependencies_are_resolved_as_dnf_would(upstream: Upstream, arch: str) -> None:
+    """Versions, capabilities, files, Obsoletes and architecture count; Recommends does not."""
     upstream.add("base", *WORLD)
     upstream.arch, upstream.wanted = arch, ["app >= 2", "/usr/share/lib/data", "old"]
 
@@ -46,8 +46,7 @@ def test_priority_wins_over_version(upstream: Upstream) -> None:
     assert upstream.names() == ["app-1.0.noarch"]
 
 
-def test_excluded_name_is_not_there(upstream: Upstream) -> None:
-    """A repository's exclusion leaves its other packages."""
+def test_exclusion_hides_only_the_matching_packages_of_its_repository(upstream: Upstream) -> None:
     upstream.add("base", Spec("app", "3.0"), Spec("lib"))
     upstream.add("other", Spec("app", "1.0"))
     upstream.depots["base"]["exclure"] = ["ap*"]
@@ -57,7 +56,7 @@ def test_excluded_name_is_not_there(upstream: Upstream) -> None:
 
 
 def test_all_missing_packages_are_named(upstream: Upstream) -> None:
-    """One message for all, with the roles and the repositories that were read."""
+    """A single message lists them with their roles and the repositories that were read."""
     upstream.add("base", Spec("app"), Spec("old32", arch="i686"))
     upstream.wanted = ["app >= 2", "ghost", "old32"]
     missing = "".join(f"\n  {one} (rôle test)" for one in upstream.wanted)
@@ -66,8 +65,7 @@ def test_all_missing_packages_are_named(upstream: Upstream) -> None:
         upstream.resolve()
 
 
-def test_optional_package_may_miss(upstream: Upstream) -> None:
-    """It is reported, not refused."""
+def test_missing_optional_package_is_only_reported(upstream: Upstream) -> None:
     upstream.add("base", Spec("app"))
     upstream.wanted = ["app", {"paquet": "ghost", "facultatif": True}]
 
@@ -75,7 +73,7 @@ def test_optional_package_may_miss(upstream: Upstream) -> None:
 
 
 def test_no_solution_is_explained(upstream: Upstream) -> None:
-    """Which package lacks what, and what to do; no list is written, as if it were whole."""
+    """No package list is written, since a partial one could be mistaken for a complete one."""
     upstream.add("base", Spec("app", tags=("Requires: libghost >= 3",)))
 
     reason = r"installés ensemble :.*libghost >= 3 needed by app-1\.0.*\nAjoutez le dépôt"

@@ -16,7 +16,7 @@ from tests.airgap._rpms import Signer, Spec, Workshop
 from tests.airgap.conftest import Flip, Upstream
 
 APP = Spec("app", "2.0", content="contenu" * 1000)
-# A public key of OpenPGP's version 6, which GnuPG does not read, in its shortest form.
+# This is a minimal OpenPGP version 6 public key, which GnuPG cannot read.
 TOO_NEW = base64.b64encode(b"\xc6\x06\x06\x00\x00\x00\x00\x1b").decode()
 
 
@@ -27,17 +27,17 @@ def place(upstream: Upstream) -> Path:
 
 
 def drop_signature(rpm: Path, upstream: Upstream, _stranger: Signer, _flip: Flip) -> None:
-    """Serve the package as it was before its signature."""
+    """Replace the package with an unsigned one."""
     shutil.copyfile(upstream.forge.build(APP), rpm)
 
 
-def sign_otherwise(rpm: Path, upstream: Upstream, stranger: Signer, _flip: Flip) -> None:
-    """Serve it signed by a key that nobody has pinned."""
-    shutil.copyfile(upstream.forge.build(APP, stranger), rpm)
+def sign_otherwise(rpm: Path, upstream: Upstream, untrusted_signer: Signer, _flip: Flip) -> None:
+    """Replace the package with one signed by a key that is not pinned."""
+    shutil.copyfile(upstream.forge.build(APP, untrusted_signer), rpm)
 
 
 def sign_weakly(rpm: Path, upstream: Upstream, _stranger: Signer, _flip: Flip) -> None:
-    """Serve it signed on its SHA-1: another package with the same one can be made."""
+    """Sign the package with SHA-1, for which an attacker can build a collision."""
     shutil.copyfile(upstream.forge.build(APP), rpm)
     upstream.signer.sign(rpm, "sha1")
 
@@ -48,7 +48,7 @@ def change_payload(rpm: Path, _upstream: Upstream, _stranger: Signer, flip: Flip
 
 
 def change_header(rpm: Path, _upstream: Upstream, _stranger: Signer, flip: Flip) -> None:
-    """Change what the package says of itself: a script would be there."""
+    """Change the package's header, which is where installation scripts are stored."""
     flip(rpm, rpm.read_bytes().rindex(b"share/app"))
 
 
@@ -65,13 +65,13 @@ def change_header(rpm: Path, _upstream: Upstream, _stranger: Signer, flip: Flip)
 def test_unproven_package_is_refused(
     upstream: Upstream,
     place: Path,
-    stranger: Signer,
+    untrusted_signer: Signer,
     flip: Flip,
     change: Callable[[Path, Upstream, Signer, Flip], None],
     reason: str,
 ) -> None:
-    """A mirror that rewrites its index makes digests match, not signatures; nothing stays."""
-    change(place / APP.file, upstream, stranger, flip)
+    """A hostile mirror can make the digests of its index match, but cannot forge signatures."""
+    change(place / APP.file, upstream, untrusted_signer, flip)
     upstream.forge.workshop.index(place)
 
     with pytest.raises(CitadelleError, match=f"{APP.file} .*refusé et effacé : .*{reason}"):
@@ -79,8 +79,8 @@ def test_unproven_package_is_refused(
     assert not list(upstream.request().repository.rglob("*.rpm"))
 
 
-def test_silent_verifier_vouches_for_nothing(image: str) -> None:
-    """`rpmkeys` may be killed before it has said anything."""
+def test_rpmkeys_failure_without_output_is_a_refusal(image: str) -> None:
+    """`rpmkeys` may be killed before it prints anything."""
     silent = r"printf '#!/bin/sh\nexit 137\n' > /tmp/rpmkeys; chmod +x /tmp/rpmkeys"
     ask = "import fetch; print(fetch.unsigned('/app.rpm', 'key'))"
     script = f'{silent}; cd /usr/local/lib/citadelle; PATH=/tmp:$PATH python3 -c "{ask}"'
@@ -92,7 +92,7 @@ def test_silent_verifier_vouches_for_nothing(image: str) -> None:
 
 
 def test_older_version_under_a_new_name_is_refused(upstream: Upstream, place: Path) -> None:
-    """Signed, but vulnerable: a mirror that lies on the version is found out."""
+    """A mirror could serve a vulnerable older version, whose signature is valid."""
     genuine = place / APP.file
     older = upstream.forge.build(Spec("app", "1.0"), upstream.signer)
     facts = {f'package="{genuine.stat().st_size}"': f'package="{older.stat().st_size}"'}
@@ -104,22 +104,22 @@ def test_older_version_under_a_new_name_is_refused(upstream: Upstream, place: Pa
         upstream.download()
 
 
-def test_unsigned_repository_when_told_so(upstream: Upstream) -> None:
-    """A company's own repository over file://, with gpgcheck: false."""
+def test_unsigned_repository_is_accepted_with_gpgcheck_false(upstream: Upstream) -> None:
+    """A company's internal repository may be unsigned."""
     upstream.add("base", APP, signed=False)
     upstream.depots["base"]["gpgcheck"] = False
 
     assert "gpgcheck=0" in next(upstream.download().glob("*.repo")).read_text()
 
 
-def test_other_pinned_key_does_not_count(upstream: Upstream, stranger: Signer) -> None:
-    """EPEL's key does not vouch for PostgreSQL: a key is bound to its repositories."""
+def test_other_pinned_key_does_not_count(upstream: Upstream, untrusted_signer: Signer) -> None:
+    """Each key is bound to its repositories, so EPEL's key cannot sign a PGDG package."""
     upstream.add("base", APP)
     upstream.add("other", Spec("other"))
-    (upstream.folder / "autre.asc").write_text(stranger.public)
+    (upstream.folder / "autre.asc").write_text(untrusted_signer.public)
     upstream.top["cles"] = {
         "k": {"source": "cle.asc", "empreintes": [upstream.signer.fingerprint]},
-        "autre": {"source": "autre.asc", "empreintes": [stranger.fingerprint]},
+        "autre": {"source": "autre.asc", "empreintes": [untrusted_signer.fingerprint]},
     }
     upstream.depots["base"]["cle"] = "autre"
 
@@ -127,21 +127,27 @@ def test_other_pinned_key_does_not_count(upstream: Upstream, stranger: Signer) -
         upstream.download()
 
 
-def test_key_with_another_fingerprint_is_refused(upstream: Upstream, stranger: Signer) -> None:
-    """The key's address was taken over: what is there is not what was pinned."""
+def test_key_with_another_fingerprint_is_refused(
+    upstream: Upstream, untrusted_signer: Signer
+) -> None:
+    """An attacker who controls the key's URL can serve another key."""
     upstream.add("base", APP)
-    (upstream.folder / "cle.asc").write_text(stranger.public)
+    (upstream.folder / "cle.asc").write_text(untrusted_signer.public)
 
-    expected = f"empreinte attendue {upstream.signer.fingerprint}, trouvée {stranger.fingerprint}"
+    expected = (
+        f"empreinte attendue {upstream.signer.fingerprint}, trouvée {untrusted_signer.fingerprint}"
+    )
     with pytest.raises(CitadelleError, match=expected):
         upstream.resolve()
 
 
-def test_pinned_key_alone_is_taken_from_a_file(upstream: Upstream, stranger: Signer) -> None:
-    """Another one beside it is not delivered; one too new for GnuPG is not in its way."""
+def test_pinned_key_alone_is_taken_from_a_file(
+    upstream: Upstream, untrusted_signer: Signer
+) -> None:
+    """The file also holds an unpinned key and a key too recent for GnuPG to read."""
     upstream.add("base", APP)
     new = f"-----BEGIN PGP PUBLIC KEY BLOCK-----\n\n{TOO_NEW}\n-----END PGP PUBLIC KEY BLOCK-----\n"
-    (upstream.folder / "cle.asc").write_text(stranger.public + new + upstream.signer.public)
+    (upstream.folder / "cle.asc").write_text(untrusted_signer.public + new + upstream.signer.public)
     delivered = upstream.download() / "cles" / "RPM-GPG-KEY-k"
 
     said = upstream.forge.workshop.run("gpg", "--with-colons", "--show-keys", delivered)
@@ -150,8 +156,10 @@ def test_pinned_key_alone_is_taken_from_a_file(upstream: Upstream, stranger: Sig
     ]
 
 
-def test_key_that_signed_itself_weakly(upstream: Upstream, workshop: Workshop) -> None:
-    """Its pinned fingerprint vouches for it, not its SHA-1 signature of itself (EPEL 8)."""
+def test_pinned_key_with_a_sha1_self_signature_is_accepted(
+    upstream: Upstream, workshop: Workshop
+) -> None:
+    """EPEL 8 has such a key. Trust comes from the pinned fingerprint."""
     upstream.signer = Signer(workshop, "ancien", "--cert-digest-algo=sha1")
     (upstream.folder / "cle.asc").write_text(upstream.signer.public)
     upstream.add("base", APP)
@@ -164,41 +172,43 @@ def sign_index(index: Path, upstream: Upstream, _stranger: Signer) -> None:
     upstream.signer.detach(index)
 
 
-def tamper(index: Path, upstream: Upstream, stranger: Signer) -> None:
+def tamper(index: Path, upstream: Upstream, untrusted_signer: Signer) -> None:
     """Change the index after its signature."""
-    sign_index(index, upstream, stranger)
+    sign_index(index, upstream, untrusted_signer)
     index.write_text(index.read_text() + "\n")
 
 
-def sign_as_another(index: Path, _upstream: Upstream, stranger: Signer) -> None:
+def sign_as_another(index: Path, _upstream: Upstream, untrusted_signer: Signer) -> None:
     """Sign the index with a key that nobody has pinned."""
-    stranger.detach(index)
+    untrusted_signer.detach(index)
 
 
 def leave(_index: Path, _upstream: Upstream, _stranger: Signer) -> None:
     """Leave the index without signature."""
 
 
-def test_signed_index(upstream: Upstream, place: Path, stranger: Signer) -> None:
-    """The index of PGDG proves where it comes from."""
-    sign_index(place / "repodata" / "repomd.xml", upstream, stranger)
+def test_signed_index_is_accepted(
+    upstream: Upstream, place: Path, untrusted_signer: Signer
+) -> None:
+    sign_index(place / "repodata" / "repomd.xml", upstream, untrusted_signer)
     upstream.depots["base"]["repo_gpgcheck"] = True
 
     assert upstream.names() == ["app-2.0.noarch"]
 
 
-def test_key_of_another_day_does_not_count(
-    upstream: Upstream, place: Path, stranger: Signer
+def test_index_signed_by_a_formerly_pinned_key_is_refused(
+    upstream: Upstream, place: Path, untrusted_signer: Signer
 ) -> None:
-    """Once it is no longer pinned, an index that it signs is refused."""
-    publisher, upstream.signer = upstream.signer, stranger
+    publisher, upstream.signer = upstream.signer, untrusted_signer
     upstream.depots["base"]["repo_gpgcheck"] = True
-    upstream.top["cles"] = {"k": {"source": "tout.asc", "empreintes": [stranger.fingerprint]}}
-    (upstream.folder / "tout.asc").write_text(stranger.public + publisher.public)
-    stranger.detach(place / "repodata" / "repomd.xml")
+    upstream.top["cles"] = {
+        "k": {"source": "tout.asc", "empreintes": [untrusted_signer.fingerprint]}
+    }
+    (upstream.folder / "tout.asc").write_text(untrusted_signer.public + publisher.public)
+    untrusted_signer.detach(place / "repodata" / "repomd.xml")
     upstream.resolve()
     upstream.add("base", Spec("app", "3.0"))
-    stranger.detach(place / "repodata" / "repomd.xml")
+    untrusted_signer.detach(place / "repodata" / "repomd.xml")
     upstream.top["cles"] = {"k": {"source": "tout.asc", "empreintes": [publisher.fingerprint]}}
 
     with pytest.raises(CitadelleError, match="index non prouvé"):
@@ -209,11 +219,11 @@ def test_key_of_another_day_does_not_count(
 def test_unproven_index_is_refused(
     upstream: Upstream,
     place: Path,
-    stranger: Signer,
+    untrusted_signer: Signer,
     change: Callable[[Path, Upstream, Signer], None],
 ) -> None:
-    """A mirror cannot hide an update where the index is signed."""
-    change(place / "repodata" / "repomd.xml", upstream, stranger)
+    """A mirror could otherwise edit the index to hide an update."""
+    change(place / "repodata" / "repomd.xml", upstream, untrusted_signer)
     upstream.depots["base"]["repo_gpgcheck"] = True
 
     with pytest.raises(CitadelleError, match="index non prouvé"):

@@ -16,8 +16,8 @@ from citadelle.deploy.images import image_build
 NAME = "essai-1.0-cp312-cp312-manylinux_2_17_x86_64.whl"
 
 
-def make(folder: Path, name: str, content: str = "") -> Path:
-    """Write the smallest wheel that pip takes."""
+def write_wheel(folder: Path, name: str, content: str = "") -> Path:
+    """Write the smallest wheel that pip accepts."""
     folder.mkdir(exist_ok=True)
     project, version, *tags = name.removesuffix(".whl").split("-")
     info = f"{project}-{version}.dist-info"
@@ -35,27 +35,27 @@ def digest(path: Path) -> str:
     return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
-class Place:
-    """An index, a lock that asks it for one wheel, the cache, and where the set is written."""
+class WheelFolders:
+    """A local index, a lock file that requires one wheel, the cache and the output folder."""
 
     def __init__(self, folder: Path) -> None:
         self.index = folder / "index"
         self.cache = folder / "cache" / "x86_64" / "py3.12"
         self.lock = folder / "lock"
         self.target = folder / "sortie"
-        self.wheel = make(self.index, NAME)
+        self.wheel = write_wheel(self.index, NAME)
         self.lock.write_text(f"essai==1.0 --hash=sha256:{digest(self.wheel)}\n")
 
     def gather(self) -> None:
-        """Write the set."""
+        """Export the wheel set to the output folder."""
         one = WheelSet("py3.12", "3.12", self.lock, "requirements.lock")
         wheels._gather(one, self.target, "x86_64")
 
 
 @pytest.fixture
-def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
-    """Pip sees this index alone, as with a company's mirror."""
-    found = Place(tmp_path)
+def folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> WheelFolders:
+    """The test's folders, with pip restricted to the local index as with a company's mirror."""
+    found = WheelFolders(tmp_path)
     monkeypatch.setattr(wheels, "CACHE", tmp_path / "cache")
     monkeypatch.setattr(image_build, "WHEELS", tmp_path / "patroni")
     monkeypatch.setenv("PIP_CONFIG_FILE", "/dev/null")
@@ -64,65 +64,64 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
     return found
 
 
-def test_wheel_of_another_python_is_taken(place: Place) -> None:
-    """With the lock that pip needs on the other side."""
-    place.gather()
+def test_wheel_of_another_python_is_taken(folders: WheelFolders) -> None:
+    """The export also writes the lock file that pip needs on the offline machine."""
+    folders.gather()
 
-    assert (place.target / NAME).read_bytes() == place.wheel.read_bytes()
-    expected = f"essai==1.0 --hash=sha256:{digest(place.wheel)}\n"
-    assert (place.target / "requirements.lock").read_text() == expected
-
-
-def test_wheel_that_is_there_is_kept(place: Place, tmp_path: Path) -> None:
-    """An interrupted export goes on without the index."""
-    place.cache.mkdir(parents=True)
-    place.wheel.rename(place.cache / NAME)
-    place.gather()
-
-    assert (place.target / NAME).is_file()
+    assert (folders.target / NAME).read_bytes() == folders.wheel.read_bytes()
+    expected = f"essai==1.0 --hash=sha256:{digest(folders.wheel)}\n"
+    assert (folders.target / "requirements.lock").read_text() == expected
 
 
-def test_spoilt_wheel_is_fetched_again(place: Place) -> None:
-    """What lies in the cache proves nothing."""
-    place.cache.mkdir(parents=True)
-    (place.cache / NAME).write_bytes(place.wheel.read_bytes()[:-1])
-    place.gather()
+def test_cached_wheel_is_reused(folders: WheelFolders, tmp_path: Path) -> None:
+    """An interrupted export can resume without the index."""
+    folders.cache.mkdir(parents=True)
+    folders.wheel.rename(folders.cache / NAME)
+    folders.gather()
 
-    assert (place.target / NAME).read_bytes() == place.wheel.read_bytes()
+    assert (folders.target / NAME).is_file()
 
 
-def test_altered_wheel_is_refused(place: Place) -> None:
-    """The index has a wheel of this name, but not the one that the lock knows."""
-    make(place.index, NAME, "mal()")
+def test_spoilt_wheel_is_fetched_again(folders: WheelFolders) -> None:
+    folders.cache.mkdir(parents=True)
+    (folders.cache / NAME).write_bytes(folders.wheel.read_bytes()[:-1])
+    folders.gather()
+
+    assert (folders.target / NAME).read_bytes() == folders.wheel.read_bytes()
+
+
+def test_altered_wheel_is_refused(folders: WheelFolders) -> None:
+    """The index has a wheel of this name, but its hash differs from the lock file's."""
+    write_wheel(folders.index, NAME, "mal()")
 
     with pytest.raises(CitadelleError, match=r"Python 3\.12"):
-        place.gather()
-    assert not place.target.exists()
+        folders.gather()
+    assert not folders.target.exists()
 
 
-def test_wheel_of_an_earlier_lock_leaves(place: Place) -> None:
-    """Pip on the other side would choose among both."""
-    place.cache.mkdir(parents=True)
-    old = make(place.cache, NAME.replace("1.0", "0.9"))
-    place.gather()
+def test_wheel_of_an_earlier_lock_is_removed(folders: WheelFolders) -> None:
+    """The offline machine's pip would otherwise have two versions to choose from."""
+    folders.cache.mkdir(parents=True)
+    old = write_wheel(folders.cache, NAME.replace("1.0", "0.9"))
+    folders.gather()
 
     assert not old.exists()
 
 
-def test_sdist_comes_from_the_images(place: Place, tmp_path: Path) -> None:
-    """What has no wheel on the index was built once, for the images, and runs anywhere."""
-    built = make(tmp_path / "patroni", "essai-1.0-py3-none-any.whl")
-    place.lock.write_text(f"essai==1.0 --hash=sha256:{'0' * 64}\n")  # the sdist's
-    place.gather()
+def test_sdist_comes_from_the_images(folders: WheelFolders, tmp_path: Path) -> None:
+    """A package with no wheel on the index uses the portable wheel built for the images."""
+    built = write_wheel(tmp_path / "patroni", "essai-1.0-py3-none-any.whl")
+    folders.lock.write_text(f"essai==1.0 --hash=sha256:{'0' * 64}\n")  # the hash of the sdist
+    folders.gather()
 
-    assert digest(built) in (place.target / "requirements.lock").read_text()
+    assert digest(built) in (folders.target / "requirements.lock").read_text()
 
 
-def test_wheel_for_a_newer_host_is_refused(place: Place) -> None:
+def test_wheel_for_a_newer_host_is_refused(folders: WheelFolders) -> None:
     """RHEL 8's glibc would not load it."""
-    place.wheel.unlink()
-    newer = make(place.index, NAME.replace("2_17", "2_34"))
-    place.lock.write_text(f"essai==1.0 --hash=sha256:{digest(newer)}\n")
+    folders.wheel.unlink()
+    newer = write_wheel(folders.index, NAME.replace("2_17", "2_34"))
+    folders.lock.write_text(f"essai==1.0 --hash=sha256:{digest(newer)}\n")
 
     with pytest.raises(CitadelleError, match="pip n'a pas obtenu"):
-        place.gather()
+        folders.gather()

@@ -17,9 +17,9 @@ from citadelle.lab import sandbox
 from tests import operator
 from tests.machine import PLUGGED, Machine
 
-# Wheels and packages come from a mirror, images may have to be built: named for a slow line.
+# This allows for downloading wheels and packages and building images over a slow link.
 EXPORT_SECONDS = 3600
-# Not build/airgap: the operator's own signing key lies there.
+# The name avoids build/airgap, which holds the operator's own signing key.
 PURPOSE = "offline"
 STATE = sandbox.home(PURPOSE).path
 TARGET = "/opt/citadelle"
@@ -73,7 +73,7 @@ def bundle() -> Iterator[Bundle]:
 
 @pytest.fixture(scope="session")
 def machine(bundle: Bundle) -> Iterator[Machine]:
-    """A machine without a network that has an engine, and nothing in it."""
+    """A machine that has no network, and whose engine is empty."""
     found = Machine(bundle.folder, STATE / "machine")
     try:
         found.start_engine()
@@ -84,19 +84,19 @@ def machine(bundle: Bundle) -> Iterator[Machine]:
 
 @pytest.fixture(scope="session")
 def images_at_first(machine: Machine) -> str:
-    """What the engine has before anything is installed."""
+    """The engine's images before the installation."""
     return machine.run("docker", "image", "ls", "--quiet").stdout
 
 
 @pytest.fixture(scope="session")
 def install(bundle: Bundle) -> list[str]:
-    """The command that installs."""
+    """The installation command."""
     return [f"{BUNDLE}/airgap-install", "--vers", TARGET, "--empreinte", bundle.fingerprint]
 
 
 @pytest.fixture(scope="session")
 def installed(machine: Machine, install: list[str], images_at_first: str) -> str:
-    """Install, killed once while images are loaded, then run again; return what it said."""
+    """Kill the installation while it loads images, run it again, and return its output."""
     killed = machine.run("python3", "-c", INTERRUPT, *install).stdout
     assert "… Images" in killed, killed
     assert "Prêt" not in killed
@@ -108,7 +108,7 @@ def installed(machine: Machine, install: list[str], images_at_first: str) -> str
 
 @pytest.fixture(scope="session")
 def running(machine: Machine, installed: str) -> str:
-    """Bring the cluster up as the operator does; return what it said."""
+    """Start the cluster with `invoke certs up`, and return the command's output."""
     done = machine.run("./bootstrap", "invoke", "certs", "up", cwd=TARGET)
     print(done.stdout)
     assert done.returncode == 0, done.stdout

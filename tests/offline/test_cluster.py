@@ -13,9 +13,10 @@ from citadelle.deploy.images import STAGES, VERIFIED_FILE
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET
 
-# One layer shows that the tests run here; these have their own stages.
+# The etcd layer shows that tests run here. These others have their own stages, so they are
+# variants.
 LAYERS = ("types", "unit", "patroni", "haproxy", "pgbouncer")
-# What the application says through the pooler, and what it is answered.
+# This script runs a statement as the application through the pooler, and prints the first row.
 SQL = """
 import sys
 from citadelle.base.workspace import home
@@ -25,13 +26,13 @@ with connect.connection(Cluster.load(home()), "pooled") as connection:
     done = connection.execute(sys.argv[1])
     print(*(done.fetchone() or ()) if done.description else "")
 """
-# An edition after any other, and what its image of haproxy says of its package.
+# This edition is later than any real one, and its HAProxy image claims a newer package.
 EDITION = "20990101-0000"
 NEWER = """\
 USER 0
 RUN sed -i '/^Package: haproxy$/,/^$/ s/^Version: .*/&.1/' /var/lib/dpkg/status
 """
-# From the engine's answer to a healthy cluster: a lease to expire, an election, crash recoveries.
+# After the engine starts, the cluster needs a lease expiry, an election and crash recovery.
 POWER_SECONDS = 180
 
 
@@ -42,16 +43,15 @@ def images(machine: Machine, *options: str) -> set[str]:
 
 
 def identities(machine: Machine) -> set[str]:
-    """Return what each name of an image stands for."""
+    """Return each image name with its identifier."""
     form = "{{.Repository}}:{{.Tag}} {{.ID}}"
     return set(
         machine.run("docker", "image", "ls", "--no-trunc", "--format", form).stdout.split("\n")
     )
 
 
-# First: a later bundle removes these images.
+# This test runs first, because a later bundle removes these images.
 def test_images_are_those_signed(machine: Machine, installed: str) -> None:
-    """Each by its identifier."""
     listed = json.loads(machine.run("cat", f"{BUNDLE}/images/images.json").stdout)
     shown = machine.run("docker", "image", "ls", "--no-trunc", "--format", "{{json .}}").stdout
     rows = map(json.loads, shown.splitlines())
@@ -60,23 +60,21 @@ def test_images_are_those_signed(machine: Machine, installed: str) -> None:
     assert {image["name"]: image["id"] for image in listed.values()}.items() <= known.items()
 
 
-def test_up(running: str) -> None:
-    """From the bundle's images: no base image is looked for."""
+def test_up_uses_the_images_of_the_bundle(running: str) -> None:
     assert "Prêt en" in running
     assert "Image de base" not in running
 
 
 @pytest.mark.parametrize("stage", STAGES)
 def test_image_is_the_cluster_s(machine: Machine, running: str, stage: str) -> None:
-    """Its name and its labels: that is how `destroy --images` finds it."""
+    """`destroy --images` finds an image by its name and labels."""
     assert f"citadelle/{stage}" in images(machine, "--filter=label=fr.citadelle.cluster=citadelle")
 
 
 @pytest.mark.parametrize(
     "layer", ["etcd", *(pytest.param(one, marks=pytest.mark.variant) for one in LAYERS)]
 )
-def test_layer(machine: Machine, running: str, layer: str) -> None:
-    """The same session of Nox as anywhere."""
+def test_nox_session_of_a_layer_passes(machine: Machine, running: str, layer: str) -> None:
     done = machine.run("./bootstrap", "nox", "-s", layer, cwd=TARGET)
     print(done.stdout[-3000:])
 
@@ -85,7 +83,7 @@ def test_layer(machine: Machine, running: str, layer: str) -> None:
 
 
 def test_tests_change_no_image(machine: Machine, running: str) -> None:
-    """What they leave in the checkout is no source of an image: none is built again."""
+    """The files that tests leave in the checkout must not cause an image to be rebuilt."""
     before = identities(machine)
     done = machine.run("./bootstrap", "invoke", "build", cwd=TARGET)
 
@@ -96,7 +94,7 @@ def test_tests_change_no_image(machine: Machine, running: str) -> None:
 def test_install_again_over_a_running_cluster(
     machine: Machine, running: str, install: list[str]
 ) -> None:
-    """Its settings and its containers stay."""
+    """The cluster keeps its .env and its containers."""
     before = machine.run("sh", "-c", f"docker ps --quiet; cat {TARGET}/.env").stdout
     done = machine.run(*install)
 
@@ -106,7 +104,7 @@ def test_install_again_over_a_running_cluster(
 
 
 def sql(machine: Machine, query: str) -> str:
-    """Run a statement as the application; return the first row that it is answered."""
+    """Run a statement as the application, and return the first row."""
     done = machine.run("./bootstrap", "python", "-c", SQL, query, cwd=TARGET)
     assert done.returncode == 0, done.stdout
     return done.stdout.strip()
@@ -129,9 +127,9 @@ def test_backups_and_monitoring(machine, running):
 
 
 def test_power_cut(machine: Machine, running: str) -> None:
-    """All processes of all nodes die at once: the cluster comes back by itself, its data with it.
+    """The cluster comes back with its data after all its processes are killed at once.
 
-    But for what the engine did not manage to start, which `start` does; a machine's unit runs it.
+    `start` starts the containers that the engine failed to. On a server, a systemd unit runs it.
     """
     sql(machine, "CREATE TABLE kept AS SELECT 42 AS answer")
     machine.restart()
@@ -151,8 +149,8 @@ def test_power_cut(machine: Machine, running: str) -> None:
 
 
 @pytest.fixture
-def later(machine: Machine, running: str) -> str:
-    """Images of a later edition, as the next bundle brings them, one package newer than here."""
+def later_edition(machine: Machine, running: str) -> str:
+    """Images of a later edition, as a new bundle would bring, with one newer package."""
     verified = f"{TARGET}/{VERIFIED_FILE.name}"
     noted = {}
     for name in json.loads(machine.run("cat", verified).stdout):
@@ -169,8 +167,8 @@ def later(machine: Machine, running: str) -> str:
 
 
 @pytest.mark.slow
-def test_later_bundle_reaches_every_machine(machine: Machine, later: str) -> None:
-    """`update` without a mirror: what changes is told, then carried, and the old images go."""
+def test_later_bundle_reaches_every_machine(machine: Machine, later_edition: str) -> None:
+    """Without a mirror, `update` lists the changes, applies them and removes the old images."""
     told = machine.run("./bootstrap", "invoke", "update", "--check", cwd=TARGET)
     done = machine.run("./bootstrap", "invoke", "update", cwd=TARGET)
     print(told.stdout, done.stdout)
@@ -179,13 +177,13 @@ def test_later_bundle_reaches_every_machine(machine: Machine, later: str) -> Non
     assert told.returncode == 1, told.stdout
     assert " haproxy " in told.stdout
     assert done.returncode == 0, done.stdout
-    assert [name for name in used if not name.endswith(f"-{later}")] == []
+    assert [name for name in used if not name.endswith(f"-{later_edition}")] == []
     assert "Anciennes images supprimées" in done.stdout
 
 
 @pytest.fixture
-def other(machine: Machine, running: str) -> Iterator[str]:
-    """Another image under the name of the bundle's, and its identifier; the bundle's afterwards."""
+def substituted_image(machine: Machine, running: str) -> Iterator[str]:
+    """Put another image under the name of a bundle's image, and yield its identifier."""
     listed = ("docker", "image", "ls", "citadelle-airgap/pod", "--no-trunc", "--format")
     name, first = machine.run(*listed, "{{.Repository}}:{{.Tag}} {{.ID}}").stdout.split()
     later = f"echo 'FROM {name}' | docker build --quiet --label=essai=1 --tag={name} -"
@@ -195,8 +193,9 @@ def other(machine: Machine, running: str) -> Iterator[str]:
     assert machine.run("docker", "image", "tag", first, name).returncode == 0
 
 
-def test_image_that_nobody_has_verified(machine: Machine, other: str) -> None:
-    """It has the right name, nothing more."""
+def test_unverified_image_with_the_right_name_is_refused(
+    machine: Machine, substituted_image: str
+) -> None:
     done = machine.run("./bootstrap", "invoke", "build", cwd=TARGET)
 
     assert done.returncode == 2, done.stdout
@@ -204,17 +203,17 @@ def test_image_that_nobody_has_verified(machine: Machine, other: str) -> None:
 
 
 @pytest.fixture
-def refreshed(machine: Machine, other: str) -> Iterator[None]:
-    """The same, noted by airgap-install as the image of a later bundle."""
+def refreshed(machine: Machine, substituted_image: str) -> Iterator[None]:
+    """Record the substituted image as verified, as airgap-install does for a later bundle."""
     noted = f"{TARGET}/{VERIFIED_FILE.name}"
-    change = f"sed -i.avant '/pod:/s/sha256:[0-9a-f]*/{other}/' {noted}"
+    change = f"sed -i.avant '/pod:/s/sha256:[0-9a-f]*/{substituted_image}/' {noted}"
     assert machine.run("sh", "-c", change).returncode == 0
     yield
     machine.run("mv", f"{noted}.avant", noted)
 
 
 def test_refreshed_image(machine: Machine, refreshed: None) -> None:
-    """A later bundle replaces an image under the same name: the cluster takes it."""
+    """The cluster uses an image that a later bundle has replaced under the same name."""
     done = machine.run("./bootstrap", "invoke", "build", cwd=TARGET)
 
     assert done.returncode == 0, done.stdout
@@ -223,11 +222,11 @@ def test_refreshed_image(machine: Machine, refreshed: None) -> None:
     assert "citadelle/pod" in images(machine, "--filter=label=essai=1")
 
 
-def test_destroy_leaves_what_was_carried(machine: Machine, running: str) -> None:
-    """The cluster's images go, the bundle's stay for the next cluster."""
+def test_destroy_keeps_the_images_of_the_bundle(machine: Machine, running: str) -> None:
+    """The next cluster needs them."""
     done = machine.run(*("./bootstrap", "invoke", "destroy", "--yes", "--images"), cwd=TARGET)
 
     assert done.returncode == 0, done.stdout
-    # But for the layers of an image whose name another one has taken (test_refreshed_image).
+    # Dangling images are ignored, because test_refreshed_image leaves one.
     left = images(machine, "--filter=dangling=false")
     assert left == {f"citadelle-airgap/{stage}" for stage in (*STAGES, "base")}

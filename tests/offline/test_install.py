@@ -9,7 +9,7 @@ import pytest
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET, Bundle
 
-# A bundle that can be written, over the one that cannot.
+# This script lays a writable overlay on the read-only bundle, and changes one byte of a file.
 WRITABLE = """
 set -e
 mkdir -p /run/over/up /run/over/work /run/over/bundle
@@ -21,7 +21,7 @@ printf X | dd of=/run/over/bundle/"$1" bs=1 seek=100 conv=notrunc status=none
 
 @pytest.mark.essential
 def test_verify(machine: Machine, bundle: Bundle) -> None:
-    """By the program that came with it, and nothing but Python."""
+    """The bundle's own script verifies it, and needs only Python."""
     done = machine.run(f"{BUNDLE}/airgap-verify", "--empreinte", bundle.fingerprint)
     print(done.stdout)
 
@@ -30,8 +30,9 @@ def test_verify(machine: Machine, bundle: Bundle) -> None:
 
 
 @pytest.mark.parametrize("name", ["repository/citadelle.tar", "images/images.json"])
-def test_altered(machine: Machine, bundle: Bundle, name: str) -> None:
-    """One byte: refused by name, nothing installed, nothing loaded."""
+def test_altered_file_is_named_and_nothing_is_installed(
+    machine: Machine, bundle: Bundle, name: str
+) -> None:
     before = image_ids(machine)
     assert machine.run("sh", "-c", WRITABLE, "sh", name).returncode == 0
     install = "/run/over/bundle/airgap-install"
@@ -44,7 +45,7 @@ def test_altered(machine: Machine, bundle: Bundle, name: str) -> None:
 
 
 def test_debian_without_an_engine(machine: Machine, installed: str, install: list[str]) -> None:
-    """A bare Debian gets Docker, Compose and venv out of the bundle; it has no daemon to start."""
+    """A bare Debian installs Docker, Compose and venv from the bundle; no daemon runs here."""
     tools = images_named(machine, "citadelle-airgap/tools")
     there = f"{shlex.join(install)}; dockerd --version; docker compose version; python3 -m venv /v"
     done = machine.run(
@@ -61,7 +62,7 @@ def test_debian_without_an_engine(machine: Machine, installed: str, install: lis
 
 
 def image_ids(machine: Machine) -> list[str]:
-    """Return the engine's images; it lists those of one second in any order."""
+    """Return the image IDs, sorted because the engine's order varies within one second."""
     return sorted(machine.run("docker", "image", "ls", "--quiet").stdout.split())
 
 
@@ -72,7 +73,7 @@ def images_named(machine: Machine, repository: str) -> str:
 
 
 def test_missing_wheel(machine: Machine, installed: str) -> None:
-    """Said with the package's name and what to do: no wait for an index that does not answer."""
+    """The error names the package and the remedy, instead of waiting for an unreachable index."""
     machine.run(
         "sh", "-c", f"cp -r {TARGET} /opt/sans && rm -r /opt/sans/.venv /opt/sans/wheels/rich-*"
     )

@@ -7,14 +7,14 @@ import pytest
 from tests.machine import Machine
 from tests.offline.conftest import TARGET
 
-# As long as the whole of it may take on a slow machine.
+# This allows for the whole verification on a slow machine.
 VERIFY_SECONDS = 5400
 
 
 @pytest.mark.slow
 @pytest.mark.variant
 def test_verify(machine: Machine, installed: str) -> None:
-    """`nox -s verify`: it brings a cluster of its own up from the bundle's images."""
+    """`nox -s verify` starts its own cluster from the bundle's images."""
     done = machine.run("./bootstrap", "nox", "-s", "verify", cwd=TARGET, seconds=VERIFY_SECONDS)
     print(done.stdout)
 

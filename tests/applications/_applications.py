@@ -14,13 +14,13 @@ import httpx
 from tests.applications._server import CA, SECONDS, Server, free_port
 
 PYPI = "/opt/pypi/bin"
-# Of the accounts inside the applications, which serve this machine alone, for the time of a test.
+# The password of the applications' own accounts, which exist only during the tests.
 PASSWORD = "essai-des-applications"
 
 
 @dataclass(frozen=True, repr=False)
 class Login:
-    """What `invoke db.password` shows: its first address, that of the poolers."""
+    """The password and the first address (PgBouncer's) that `invoke db.password` prints."""
 
     user: str
     password: str
@@ -35,13 +35,13 @@ class Login:
         return cls(user, re.findall(r"seule fois : (\S+)", shown)[0], poolers, address.path[1:])
 
     def uri(self, database: str) -> str:
-        """Return it for libpq, with the password."""
+        """Return a libpq URI that includes the password."""
         account = f"{self.user}:{quote(self.password, safe='')}"
         tls = f"sslmode=verify-full&sslrootcert={CA}"
         return f"postgresql://{account}@{self.poolers}/{database}?{tls}"
 
     def keywords(self) -> dict[str, str]:
-        """Return the same as libpq's keywords."""
+        """Return the login as libpq keywords."""
         hosts, ports = zip(*(one.split(":") for one in self.poolers.split(",")), strict=True)
         where = {"host": ",".join(hosts), "port": ",".join(ports), "dbname": self.database}
         tls = {"sslmode": "verify-full", "sslrootcert": CA}
@@ -49,7 +49,10 @@ class Login:
 
 
 class Application:
-    """``name`` is that of its database; `store` writes a word, and `stored` finds them all."""
+    """An application whose database is ``name``.
+
+    In each subclass, `store` writes a word, and `stored` returns all the words written.
+    """
 
     name: str
 
@@ -60,24 +63,24 @@ class Application:
         self.web = httpx.Client(base_url=address, headers=fresh, timeout=SECONDS, trust_env=False)
 
     def serve(self, *argv: str) -> None:
-        """Start it, and wait until it answers."""
+        """Start the application, and wait until it answers."""
         self.server.serve(self.log, *argv)
         self.server.wait(self.log, self.web, "/")
 
     def ask(self, method: str, path: str, body: object = None, **headers: str):
-        """Return its JSON answer; a failure shows its log."""
+        """Send a request and return the JSON answer, or fail with the application's log."""
         answer = self.web.request(method, path, json=body, headers=headers)
         assert answer.is_success, f"{answer.text[:500]}\n{self.server.tail(self.log)}"
         return answer.json()
 
 
 class Orthanc(Application):
-    """Its index and its files are both in PostgreSQL (Orthanc Book, "PostgreSQL plugins")."""
+    """Orthanc, with its index and files in PostgreSQL (Orthanc Book, "PostgreSQL plugins")."""
 
     name = "orthanc"
 
     def install(self, login: Login) -> None:
-        """Start it: it makes its tables."""
+        """Start Orthanc, which creates its tables."""
         plugins = "/usr/share/orthanc/plugins/libOrthancPostgreSQL"
         postgresql = {"EnableIndex": True, "EnableStorage": True, "IndexConnectionsCount": 5}
         settings = {
@@ -103,12 +106,12 @@ class Orthanc(Application):
 
 
 class Synapse(Application):
-    """One user in one room (Synapse's manual, "Installation" and "Using Postgres")."""
+    """Synapse, with one user in one room (its manual, "Installation" and "Using Postgres")."""
 
     name = "synapse"
 
     def install(self, login: Login) -> None:
-        """Start it, register a user, and have him create a room."""
+        """Start Synapse, register a user and create a room."""
         first, ours = f"{self.home}/homeserver.yaml", f"{self.home}/local.yaml"
         listener = {"port": self.port, "bind_addresses": ["127.0.0.1"], "type": "http"}
         settings = {
@@ -118,7 +121,7 @@ class Synapse(Application):
             },
             "listeners": [listener | {"resources": [{"names": ["client"]}]}],
             "rc_message": {"per_second": 100, "burst_count": 100},
-            # It calls no other server, and logs to its standard error.
+            # Synapse contacts no other server, and logs to standard error.
             "trusted_key_servers": [],
             "federation_domain_whitelist": [],
             "log_config": None,
@@ -150,12 +153,12 @@ class Synapse(Application):
 
 
 class Tryton(Application):
-    """Its administrator creates groups of users (trytond's manual, "How to setup a database")."""
+    """Tryton, whose administrator creates user groups (its manual, "How to setup a database")."""
 
     name = "tryton"
 
     def install(self, login: Login) -> None:
-        """Initialise its database, start it, and log in."""
+        """Initialise the database, start Tryton and log in."""
         conf, self.path = f"{self.home}/trytond.conf", f"/{login.database}/"
         lines = ("[database]", f"uri = {login.uri('')}", f"path = {self.home}")
         self.server.write(conf, "\n".join((*lines, "[web]", f"listen = 127.0.0.1:{self.port}")))
@@ -176,7 +179,7 @@ class Tryton(Application):
         return answer["result"]
 
     def databases(self) -> list[str]:
-        """Return what its login screen offers."""
+        """Return the databases that the login screen offers."""
         return self.call("/", "common.db.list")
 
     def _groups(self, method: str, *parameters: object):
@@ -198,23 +201,23 @@ class Django(Application):
     name = "django"
 
     def install(self, login: Login) -> None:
-        """Migrate, and start it."""
+        """Run the migrations and start the server."""
         project = Path(__file__).with_name("project")
         for path in project.rglob("*.py"):
             self.server.write(f"{self.home}/{path.relative_to(project)}", path.read_text())
         self.server.write(f"{self.home}/login.json", json.dumps(login.keywords()))
         django, ours = (f"{PYPI}/python", "-m", "django"), f"--pythonpath={self.home}"
         self.server.run(*django, "migrate", ours, "--settings=settings")
-        # One thread: its connection lasts from one request to the next.
+        # With a single thread, the database connection is kept between requests.
         alone = ("--noreload", "--nothreading", f"127.0.0.1:{self.port}")
         self.serve(*django, "runserver", ours, "--settings=settings", *alone)
 
     def store(self, word: str, vector=(1, 0, 0), position=(2.35, 48.85)) -> None:
-        """Create a place; in Paris, unless it is said otherwise."""
+        """Create a place, in Paris by default."""
         self.ask("POST", "/create", {"name": word, "vector": vector, "position": position})
 
     def stored(self) -> set[str]:
-        """Find those in Paris."""
+        """Return the names of the places in Paris."""
         return set(self.ask("POST", "/around", (2.34, 48.86)))
 
 

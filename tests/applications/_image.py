@@ -16,12 +16,12 @@ from citadelle.model.settings import Settings
 
 SOURCES = Path(__file__).with_name("image")
 RECIPE = ("Dockerfile", "requirements.lock")
-# Those of Debian 13; pip takes no older manylinux than those that are named.
+# These match Debian 13. Each manylinux tag is listed, because pip does not infer the older ones.
 PYTHON, PLATFORMS = "3.13", ("manylinux2014", "manylinux_2_28", "manylinux_2_34")
 
 
 def ensure(settings: Settings) -> str:
-    """Have it, and return its name."""
+    """Build the image if it is missing, and return its name."""
     recipe = b"".join((SOURCES / name).read_bytes() for name in RECIPE)
     digest = hashlib.sha256(settings.base_image.encode() + recipe).hexdigest()
     image = f"citadelle-applications:{digest[:12]}"

@@ -14,7 +14,7 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from tests.confined import Confined
 
-# An application makes its tables, or answers, beside a cluster and three others on two cores.
+# This allows for four applications that create their tables beside a cluster, on two cores.
 SECONDS = 600
 CA = "/tmp/ca.crt"
 
@@ -26,7 +26,7 @@ class Server:
     name: str
 
     def write(self, path: str, text: str) -> None:
-        """Write a file, by standard input: it may hold a password."""
+        """Write a file through standard input, since it may contain a password."""
         script = 'mkdir -p "${0%/*}" && cat > "$0"'
         engine.cli.docker("exec", "-i", self.name, "sh", "-c", script, path, stdin=text.encode())
 
@@ -35,12 +35,12 @@ class Server:
         return engine.cli.docker("exec", self.name, *argv, seconds=SECONDS)
 
     def serve(self, log: str, *argv: str) -> None:
-        """Start a program that stays; the last line of its log tells if it has ended."""
+        """Start a program in the background; its exit code is appended to its log if it ends."""
         script = '"$@" > "$0" 2>&1; echo "ended: $?" >> "$0"'
         engine.cli.docker("exec", "--detach", self.name, "sh", "-c", script, log, *argv)
 
     def wait(self, log: str, web: httpx.Client, path: str) -> None:
-        """Wait until that program answers a request."""
+        """Wait until the program answers an HTTP request, and fail at once if it has exited."""
 
         def silent() -> str | None:
             try:
@@ -59,7 +59,7 @@ class Server:
 
 
 def free_port() -> int:
-    """Return a port of the loopback that nobody has."""
+    """Return a free port on the loopback interface."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return probe.getsockname()[1]
@@ -67,7 +67,7 @@ def free_port() -> int:
 
 @contextmanager
 def running(name: str, image: str, ca: Path) -> Iterator[Server]:
-    """Have one for the time of a block, in place of what an interrupted run left."""
+    """Run the container during the block, replacing any that an interrupted run left."""
     options = ("--init", "--tmpfs=/tmp", "--env=HOME=/tmp")
     engine.cli.docker("rm", "--force", name)
     try:

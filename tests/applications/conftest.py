@@ -20,7 +20,7 @@ from tests.arena import raised
 
 @pytest.fixture(scope="session")
 def arena() -> Iterator[Cluster]:
-    """It already runs when it gets the file."""
+    """A cluster that is started first, and then given the example databases.yml."""
     sandbox.home("applications").databases.unlink(missing_ok=True)
     with raised("applications", PG_EXTENSIONS="postgis-3") as cluster:
         shutil.copy(ROOT / "docs" / "exemples" / "databases.yml", cluster.home.databases)
@@ -30,14 +30,14 @@ def arena() -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def installed(arena: Cluster) -> Iterator[dict[str, Future[Application]]]:
-    """Each application by name; one that could not be installed raises when it is asked for."""
+    """A future for each application, whose result raises if the installation failed."""
     image, ca = _image.ensure(arena.settings), arena.home.pki / "server" / "ca.crt"
     logins = {one: Login.read(succeed(arena, "db.password", one.name)) for one in ALL}
     with _server.running(f"{arena.name}-applications", image, ca) as server:
 
         def install(kind: type[Application]) -> Application:
             application = kind(server)
-            # In the mode that databases.yml gives it.
+            # The plain database name selects the pool mode that databases.yml declares.
             application.install(replace(logins[kind], database=kind.name))
             return application
 

@@ -20,22 +20,22 @@ from tests.probes import audit
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 every_application = pytest.mark.parametrize("name", [one.name for one in ALL])
 
-# Between two writes of an application: each writes several times while the primary changes.
+# At this interval, each application writes several times during the switchover.
 PACE_SECONDS = 0.5
-# For an application in session mode to replace the connections that it has lost.
+# An application in session mode has this long to replace its lost connections.
 RECONNECT_SECONDS = 120
 
 
 @dataclass
 class Writes:
-    """What an application was asked to store: acknowledged, or refused with an error."""
+    """The acknowledged writes and the errors of one application."""
 
     application: Application
     acknowledged: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
 
     def one(self) -> str | None:
-        """Ask once; return the error, if any."""
+        """Write one word, and return the error if there is one."""
         word = f"mot{len(self.acknowledged) + len(self.errors)}"
         try:
             self.application.store(word)
@@ -46,7 +46,7 @@ class Writes:
         return None
 
     def until(self, done: threading.Event) -> None:
-        """Ask again and again."""
+        """Keep writing until ``done`` is set."""
         while not done.wait(PACE_SECONDS):
             self.one()
 
@@ -71,7 +71,6 @@ def switched(arena, installed) -> dict[str, Writes]:
 
 @every_application
 def test_application_stores_and_finds(installed, name):
-    """A DICOM instance, a registered user's message, a logged-in user's record, a place."""
     application = installed[name].result()
     application.store("premier")
 
@@ -79,7 +78,7 @@ def test_application_stores_and_finds(installed, name):
 
 
 def test_tryton_lists_its_database(installed):
-    """It tries every database of the cluster: the others refuse it."""
+    """Tryton tries every database of the cluster, and the others must refuse it."""
     assert installed["tryton"].result().databases() == ["tryton"]
 
 
@@ -95,27 +94,26 @@ def test_django_searches_by_vector_and_by_distance(installed):
 
 @pytest.mark.parametrize("name", ["synapse", "django"])
 def test_transaction_mode_sees_no_error(switched, name):
-    """Its requests only wait."""
+    """PgBouncer holds the application's requests during the switchover."""
     assert switched[name].errors == []
     assert len(switched[name].acknowledged) > 1
 
 
 @every_application
 def test_application_goes_on_after_a_switchover(switched, name):
-    """Without a restart, and with all that it has acknowledged."""
+    """The application is not restarted, and must still have every acknowledged write."""
     writes = switched[name]
-    wait_until(lambda: _served(writes), name, RECONNECT_SECONDS, poll=PACE_SECONDS)
+    wait_until(lambda: _first_write_error(writes), name, RECONNECT_SECONDS, poll=PACE_SECONDS)
 
     assert writes.application.stored() >= set(writes.acknowledged)
 
 
-def _served(writes: Writes) -> str | None:
-    """Return an error until it has written more times in a row than it keeps connections."""
+def _first_write_error(writes: Writes) -> str | None:
+    """Write eight times, to go through the kept connections, and return the first error."""
     return next(filter(None, (writes.one() for _ in range(8))), None)
 
 
 def test_audit_is_clean_afterwards(arena, switched):
-    """With what the applications have created."""
     audit.assert_clean(arena)
 
     assert switched.keys() == {one.name for one in ALL}

@@ -32,7 +32,7 @@ DB_RETRIES = 1
 
 
 def _variables(arena, login, database):
-    """Both know one host."""
+    """Return libpq's variables for the first pooler, since both programs accept one host."""
     host, port = login.poolers.split(",")[0].split(":")
     ca = str(arena.home.pki / "server" / "ca.crt")
     place = {"PGHOST": host, "PGPORT": port, "PGDATABASE": database, "PGSSLMODE": "verify-full"}
@@ -52,8 +52,7 @@ def _advice(arena, name):
     return " ".join(line for line in lines if f"Base {name}, rôle {name}," in line)
 
 
-def test_gitea(arena, tmp_path):
-    """It makes its tables, stores a user and finds it."""
+def test_gitea_works_in_session_mode_and_doctor_explains_transaction_mode(arena, tmp_path):
     login = Login.read(succeed(arena, "db.add", "gitea"))
     program = (conda.program("gitea", "gitea=1.25.5"), "-w", tmp_path, "-c", tmp_path / "app.ini")
 
@@ -72,7 +71,7 @@ def test_gitea(arena, tmp_path):
 
 
 def test_two_migrations_at_once_apply_it_once(arena, tmp_path):
-    """node-pg-migrate keeps the second one out by an advisory lock."""
+    """node-pg-migrate uses an advisory lock to exclude the second run."""
     login = Login.read(succeed(arena, "db.add", "migree"))
     shutil.copytree(Path(__file__).with_name("node"), tmp_path, dirs_exist_ok=True)
     assert _run(tmp_path, dict(os.environ), "npm", "ci", "--ignore-scripts")[0] == 0

@@ -12,9 +12,9 @@ FILE = Path(__file__).with_name("differences.yml")
 
 @dataclass(frozen=True)
 class Difference:
-    """One of them: what comes out of a piece of work, by driver.
+    """A workload step whose result differs from plain PostgreSQL's.
 
-    ``told`` is its sentence in docs/connexion.md.
+    ``got`` gives the result for each driver, and ``told`` the sentence of docs/connexion.md.
     """
 
     entrance: str
@@ -22,16 +22,16 @@ class Difference:
     reason: str
     told: str
     got: dict[str, str]
-    # Where session state is refused, that error comes instead.
+    # If true, the result is SQLSTATE 0A000 when the pooler refuses session state.
     refused: bool = False
 
 
 def known() -> list[Difference]:
-    """Return them all."""
+    """Return all the documented differences."""
     return [Difference(**row) for row in yaml.safe_load(FILE.read_text(encoding="utf-8"))]
 
 
 def expected(entrance: str, driver: str, *, refuses: bool) -> dict[str, str]:
-    """Return what comes out of a driver's work at an entrance, where plain PostgreSQL says else."""
+    """Return a driver's results at an endpoint, for the steps that are known to differ."""
     rows = (row for row in known() if row.entrance == entrance and driver in row.got)
     return {row.work: "0A000" if refuses and row.refused else row.got[driver] for row in rows}

@@ -20,7 +20,7 @@ from tests.clients._readme import Place
 from tests.confined import Confined
 
 PROGRAMS = Path(__file__).with_name("drivers")
-# All of a driver's work, its time-outs included; three entrances at once on two cores.
+# This covers a whole workload, timeouts included, at three endpoints at once on two cores.
 PROGRAM_SECONDS = 180
 JARS = ":".join(
     f"/usr/share/java/{name}.jar" for name in ("postgresql", "HikariCP", "slf4j-api", "slf4j-nop")
@@ -29,14 +29,14 @@ JARS = ":".join(
 
 @dataclass(frozen=True)
 class Driver:
-    """One driver: what the README gives for it, and the program that works with it."""
+    """A driver, the marker of its example in docs/connexion.md, and its workload's command."""
 
     name: str
     text: str
     argv: tuple[str, ...]
 
 
-# This one runs by our own interpreter: it needs no image, and a network without Internet has it.
+# psycopg runs in the tests' interpreter, so it needs no image and also works offline.
 PSYCOPG = Driver("psycopg", "postgresql://", (sys.executable, str(PROGRAMS / "with_psycopg.py")))
 PACKAGED = (
     Driver("asyncpg", "postgresql://", ("python3", "with_asyncpg.py")),
@@ -51,12 +51,12 @@ PACKAGED = (
 
 
 def work(cluster: Cluster, driver: Driver, place: Place, image: str) -> dict[str, str]:
-    """Do all of a driver's work at one entrance; return what came out of each piece."""
+    """Run a driver's workload at one endpoint, and return the result of each step."""
     ca = cluster.home.pki / "server" / "ca.crt"
     inside = "/ca.crt" if image else str(ca)
     with _schema(cluster, place) as schema:
         password = cluster.settings.app_password.reveal()
-        text = _readme.aimed(_readme.shown(driver.text), cluster, place, inside)
+        text = _readme.adapt(_readme.example(driver.text), cluster, place, inside)
         orders = f"{password}\n{text}".encode()
         if image:
             said = _container(image, cluster, ca).run(
@@ -69,7 +69,7 @@ def work(cluster: Cluster, driver: Driver, place: Place, image: str) -> dict[str
 
 
 def _container(image: str, cluster: Cluster, ca: Path) -> Confined:
-    """Return an application's machine, which is this one: published ports, as the README says."""
+    """Return a container on the host's network, which reaches the published ports."""
     mount = f"--mount=type=bind,source={ca},target=/ca.crt,readonly"
     user = f"--env=APP_USER={cluster.settings.app_user}"
     options = (mount, user, "--tmpfs=/tmp", "--env=HOME=/tmp")
@@ -90,7 +90,7 @@ def _process(driver: Driver, schema: str, orders: bytes) -> str:
 
 @contextmanager
 def _schema(cluster: Cluster, place: Place) -> Iterator[str]:
-    """Give a program a schema of its own, and leave nothing of it."""
+    """Create a schema for one workload, and drop it afterwards."""
     name = "clients_" + hashlib.sha256(repr(place).encode()).hexdigest()[:8]
     there = {"host": place.host, "port": place.ports[0]}
     parameters = connect.parameters(cluster, "rw") | there

@@ -17,12 +17,12 @@ from citadelle.model.topology.roles import UID, Role
 from tests.confined import Confined, labels
 from tests.probes import minted
 
-# Even a killed run leaves nothing for long.
+# The container exits after this long, even if the tests are killed.
 LIFE_SECONDS = 3600
-# Each step ends in seconds; a busy machine starts a PostgreSQL in ten.
+# A step takes seconds; starting PostgreSQL takes about ten on a busy machine.
 STEP_SECONDS = 120
 PORT = 5432
-# Databases besides the application's own: from where a dump leaves, and where it comes back.
+# The dump tests use these two extra databases as their source and their final target.
 DUMPED, RESTORED = "ici", "retour"
 START = """
 initdb --pgdata=/tmp/plain --username=postgres --auth-local=trust --locale=C.UTF-8 > /tmp/initdb.log
@@ -36,7 +36,7 @@ psql --host=/tmp --username=postgres --quiet --set=ON_ERROR_STOP=1
 
 
 class Plain:
-    """The server, and PostgreSQL's programs beside it."""
+    """The container that holds the stock server and PostgreSQL's client programs."""
 
     def __init__(self, cluster: Cluster, container: str) -> None:
         self._container = container
@@ -46,18 +46,18 @@ class Plain:
 
     def put(self, name: str, content: bytes) -> None:
         """Write a file that only the server's account reads."""
-        script = ("sh", "-c", 'umask 077; cat > "$0"', f"/tmp/{name}")  # a tmpfs of its own
+        script = ("sh", "-c", 'umask 077; cat > "$0"', f"/tmp/{name}")  # a private tmpfs
         engine.execute(self._container, *script, stdin=content)
 
     def run(self, script: str, stdin: str = "") -> str:
-        """Run a shell script and return all that it said; CitadelleError when a step fails."""
+        """Run a shell script and return its output; raise CitadelleError if a command fails."""
         argv = ("bash", "-euc", f"exec 2>&1\nexport PGPASSFILE=/tmp/pgpass\n{script}")
         return engine.execute(self._container, *argv, stdin=stdin.encode(), seconds=STEP_SECONDS)
 
 
 @contextmanager
 def running(cluster: Cluster) -> Iterator[Plain]:
-    """Start one with the application's role, password and database, and remove it afterwards."""
+    """Run the server during the block, with the application's role, password and database."""
     name = cluster.topology.container("plain")
     if engine.cli.docker("container", "ls", "--all", "--quiet", f"--filter=name=^{name}$").strip():
         engine.cli.docker("rm", "--force", name)

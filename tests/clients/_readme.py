@@ -11,12 +11,12 @@ from citadelle.model.topology import Topology
 from tests.clients import _plain
 
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-# Where the page's text leads: the pooler, with the values of .env.example.
+# The page's examples use the PgBouncer ports of .env.example.
 PORTS = ("6432", "6442")
 
 
-def shown(what: str) -> str:
-    """Return the page's only block in a language, or the only line of code that begins so."""
+def example(what: str) -> str:
+    """Return the page's only block in language ``what``, or only code line with that prefix."""
     blocks = BLOCK.findall((ROOT / "docs" / "connexion.md").read_text(encoding="utf-8"))
     lines = [line for _, block in blocks for line in block.splitlines()]
     found = [block for language, block in blocks if language == what]
@@ -26,7 +26,7 @@ def shown(what: str) -> str:
 
 @dataclass(frozen=True)
 class Place:
-    """Where a client enters: one host, the two ports of a service."""
+    """A host, the two ports of a service, and the suffix of the database name."""
 
     host: str
     ports: tuple[int, int]
@@ -41,12 +41,12 @@ def entrance(topology: Topology, service: str) -> Place:
 
 
 def plain(server: _plain.Plain) -> Place:
-    """Return the plain server, which is both hosts."""
+    """Return the stock server's address, with its port given twice."""
     return Place(server.address, (_plain.PORT, _plain.PORT))
 
 
-def aimed(text: str, cluster: Cluster, place: Place, ca: str) -> str:
-    """Return the page's text with this cluster's names, and this entrance's ports."""
+def adapt(text: str, cluster: Cluster, place: Place, ca: str) -> str:
+    """Rewrite an example with this cluster's names and this endpoint's ports."""
     s = cluster.settings
     values = {
         **dict(zip(PORTS, map(str, place.ports), strict=True)),

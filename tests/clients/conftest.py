@@ -12,7 +12,7 @@ from tests.clients import _plain
 
 @pytest.fixture(scope="session")
 def plain(cluster: Cluster) -> Iterator[_plain.Plain]:
-    """Have it for the whole session."""
+    """The stock PostgreSQL server, which runs for the whole session."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     with _plain.running(cluster) as found:

@@ -15,7 +15,6 @@ pytestmark = pytest.mark.essential
 
 @pytest.mark.parametrize("one", _differences.known(), ids=lambda one: f"{one.entrance}-{one.work}")
 def test_difference_is_documented(one: Difference) -> None:
-    """By its own sentence, whatever its lines."""
     page = (ROOT / "docs" / "connexion.md").read_text(encoding="utf-8")
 
     assert one.told in re.sub(r"\s+", " ", page)

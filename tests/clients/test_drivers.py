@@ -21,7 +21,7 @@ from tests.clients._plain import Plain
 
 ENTRANCES = {"5000": "rw", "6432": "pooled", "session": "pooled_session"}
 PLAIN = "plain"
-# What each driver's own pool reads; the same error at every entrance would otherwise pass.
+# These results are stated, because the same error at every endpoint would otherwise pass.
 POOLED = {
     "psycopg": "{('Asia/Tokyo',)}",
     "asyncpg": "True",
@@ -36,7 +36,7 @@ pytestmark = pytest.mark.usefixtures("needs_forgotten")
 
 @pytest.fixture(scope="module")
 def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
-    """What came out of a driver's work, by entrance: all of them at once, once for each driver."""
+    """A function that runs a driver's workload at all endpoints and caches the results."""
     places = {name: _readme.entrance(cluster.topology, svc) for name, svc in ENTRANCES.items()}
     places[PLAIN] = _readme.plain(plain)
 
@@ -61,7 +61,7 @@ def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
 def test_work_is_as_with_plain_postgresql(
     cluster: Cluster, outcomes: Outcomes, driver: Driver, entrance: str
 ) -> None:
-    """But for what the documentation tells."""
+    """Only the documented differences are allowed."""
     found = outcomes(driver)
     plain, here = found[PLAIN], found[entrance]
     if entrance == "session":

@@ -15,7 +15,7 @@ from tests.laboratory import HAPROXY
 
 pytestmark = pytest.mark.essential
 
-# In a schema of its own: the running cluster's application may have real data beside it.
+# The objects have their own schema, because the application's database may hold real data.
 OBJECTS = """
 CREATE SCHEMA dump_of_a_test;
 SET search_path = dump_of_a_test;
@@ -35,7 +35,7 @@ EXPECTED = "1000|Pédiatrie 999|1000\n"
 
 
 class Databases:
-    """The application's databases, as PostgreSQL's programs beside the plain server reach them."""
+    """Connection strings for both servers, used from the stock server's container."""
 
     def __init__(self, cluster: Cluster, server: Plain) -> None:
         s, topology = cluster.settings, cluster.topology
@@ -54,7 +54,7 @@ class Databases:
 
 @pytest.fixture(scope="module")
 def databases(cluster: Cluster, plain: Plain) -> Iterator[Databases]:
-    """Fill the plain one; leave no object of the tests in the cluster."""
+    """Fill the stock server's database, and drop the test schema from the cluster afterwards."""
     found = Databases(cluster, plain)
     found.sql(f"{found.plain}{DUMPED}", OBJECTS)
     try:
@@ -64,8 +64,8 @@ def databases(cluster: Cluster, plain: Plain) -> Iterator[Databases]:
 
 
 @pytest.mark.parametrize("options", ["--format=custom", "--format=directory --jobs=2"])
-def test_there_and_back(databases: Databases, options: str) -> None:
-    """Twice, so that ``--clean`` has something to replace."""
+def test_dump_restores_to_the_cluster_and_back(databases: Databases, options: str) -> None:
+    """The dump is restored twice, so that ``--clean`` has something to replace."""
     jobs = " ".join(word for word in options.split() if "jobs" in word)
     moved = f"""
     rm -rf /tmp/aller /tmp/retour
@@ -81,7 +81,6 @@ def test_there_and_back(databases: Databases, options: str) -> None:
     assert databases.sql(f"{databases.plain}{RESTORED}", ROWS) == EXPECTED
 
 
-def test_whole_database_is_the_application_s(databases: Databases) -> None:
-    """Nothing in it that its own role may not save: the definitions of everything there is."""
+def test_application_role_can_dump_the_schema_of_its_whole_database(databases: Databases) -> None:
     saved = f"pg_dump --schema-only --file=/tmp/definitions '{databases.cluster}'"
     assert databases.run(saved) == ""

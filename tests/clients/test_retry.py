@@ -22,7 +22,7 @@ END = "SELECT pg_terminate_backend(pg_backend_pid())"
 
 @pytest.fixture(scope="module")
 def example() -> ModuleType:
-    """The example, as its reader imports it."""
+    """The example, imported as a module."""
     spec = importlib.util.spec_from_file_location("reprise", ROOT / "docs/exemples/reprise.py")
     assert spec is not None
     assert spec.loader is not None
@@ -33,7 +33,7 @@ def example() -> ModuleType:
 
 @pytest.fixture
 def bills(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
-    """Have a table whose rows may be written once only."""
+    """A connection, and a test table whose unique column prevents duplicates."""
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DROP TABLE IF EXISTS bills_of_a_test")
         connection.execute("CREATE TABLE bills_of_a_test (operation int UNIQUE)")
@@ -51,7 +51,7 @@ def test_lost_transaction_counts_once(
     *,
     committed: bool,
 ) -> None:
-    """Whether its server died before the commit, or only before it could say so."""
+    """The connection is lost either before the commit or just after it."""
     tries = []
 
     def bill(connection: psycopg.Connection[Any]) -> int:
@@ -64,12 +64,12 @@ def test_lost_transaction_counts_once(
         return len(tries)
 
     enter = partial(psycopg.connect, **connect.parameters(cluster, service))
-    assert example.replay(enter, bill) == 2  # the first is lost
+    assert example.replay(enter, bill) == 2  # the first attempt is lost
     assert bills.execute("SELECT count(*) FROM bills_of_a_test").fetchone() == (1,)
 
 
 def test_error_of_the_work_itself_is_raised(cluster: Cluster, example: ModuleType) -> None:
-    """Playing it again would change nothing."""
+    """Retrying a syntax error would not help."""
     enter = partial(psycopg.connect, **connect.parameters(cluster, "rw"))
     with pytest.raises(psycopg.errors.SyntaxError):
         example.replay(enter, lambda connection: connection.execute("SELEC 1"))

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.essential
 def test_service_connects(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, suffix: str, *, replica: bool
 ) -> None:
-    """To the primary, to a replica, by the pooler; only the password is missing."""
+    """The file gives everything but the password, for the primary, a replica and the pooler."""
     monkeypatch.setenv("PGSERVICEFILE", str(operator_files.write_pg_service(cluster)))
     target = f"service={cluster.name}{suffix}"
     with psycopg.connect(target, password=cluster.settings.app_password.reveal()) as connection:

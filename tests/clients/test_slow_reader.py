@@ -9,23 +9,22 @@ from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 
 SERVICES = ("rw", "ro", "pooled", "pooled_ro")
-# Longer than any component waits for an acknowledgement (tcp_retries2: 13 s).
+# This is longer than any component waits for a TCP acknowledgement (tcp_retries2: 13 s).
 STOPPED_SECONDS = 20
-# More than lies between PostgreSQL and its client: it must wait.
+# This exceeds the buffers between PostgreSQL and its client, so the server has to wait.
 BYTES = 150_000_000
 LONG = "COPY (SELECT repeat('x', 100000) FROM generate_series(1, 1500)) TO STDOUT"
 
 
 def _read(cluster: Cluster, service: str) -> int:
-    """Read some, stop, read on; return the length of it all."""
+    """Read one row, pause, read the rest, and return the number of bytes."""
     with connect.connection(cluster, service) as session, session.cursor().copy(LONG) as rows:
         read = len(next(iter(rows)))
-        time.sleep(STOPPED_SECONDS)  # what this is about: a client that is there and does not read
+        time.sleep(STOPPED_SECONDS)  # the pause is the subject of the test
         return read + sum(map(len, rows))
 
 
-def test_slow_reader_is_not_cut(cluster: Cluster) -> None:
-    """By every entrance, at the same time."""
+def test_slow_reader_is_not_disconnected_at_any_endpoint(cluster: Cluster) -> None:
     with ThreadPoolExecutor(len(SERVICES)) as pool:
         found = dict(zip(SERVICES, pool.map(lambda s: _read(cluster, s), SERVICES), strict=True))
 

@@ -24,14 +24,14 @@ PROGRAM_SECONDS = 120
 
 @pytest.fixture(scope="module")
 def seen(cluster: Cluster) -> dict[str, Any]:
-    """What the example printed; it gets no environment but PATH."""
+    """The JSON that the example prints when it runs with only PATH in its environment."""
     argv = [
         sys.executable,
         str(ROOT / "docs/exemples/application.py"),
         "--home",
         str(cluster.home.path),
     ]
-    done = subprocess.run(  # our own example
+    done = subprocess.run(
         argv,
         env={"PATH": os.environ["PATH"]},
         capture_output=True,
@@ -45,18 +45,15 @@ def seen(cluster: Cluster) -> dict[str, Any]:
 
 
 def test_loads_many_rows_by_copy(seen: dict[str, Any]) -> None:
-    """COPY through 5000 carries more than 100,000 rows."""
     assert seen["lignes_chargees"] > MANY_ROWS
 
 
 @pytest.mark.parametrize("path", ["5001", "pooler"])
 def test_reads_every_row_back(seen: dict[str, Any], path: str) -> None:
-    """What was loaded through 5000 is there on a replica and through PgBouncer."""
     assert seen[f"lignes_relues_{path}"] == seen["lignes_chargees"]
 
 
 def test_prepared_statements_survive_pooling(seen: dict[str, Any]) -> None:
-    """Prepared statements give the right rows through transaction pooling."""
     assert seen["noms_prepares"][1] == "LATIN SMALL LETTER E WITH ACUTE"
 
 
@@ -65,7 +62,7 @@ def test_prepared_statements_survive_pooling(seen: dict[str, Any]) -> None:
     ["pg_trgm", "pgcrypto", "unaccent", "citext", "hstore", "btree_gin", "uuid-ossp"],
 )
 def test_application_creates_its_extensions(cluster: Cluster, name: str) -> None:
-    """Without a superuser: PostgreSQL trusts them."""
+    """These are trusted extensions, which need no superuser."""
     with (
         connect.connection(cluster, "rw") as session,
         session.transaction(force_rollback=True),
@@ -74,7 +71,7 @@ def test_application_creates_its_extensions(cluster: Cluster, name: str) -> None
 
 
 def test_application_uses_a_superuser_s_extension(cluster: Cluster, leader: str) -> None:
-    """Created by `invoke db.extension`; the audit has nothing against it."""
+    """The extension is created as `invoke db.extension` does, and the audit must accept it."""
     database = cluster.settings.app_database
     owner = cluster.settings.app_user
     extensions.create(cluster.topology, leader, database, owner, [Extension("vector")])
@@ -89,8 +86,7 @@ def test_application_uses_a_superuser_s_extension(cluster: Cluster, leader: str)
         postgres.run_sql(cluster.topology, leader, drop, database=database)
 
 
-def test_sorts_as_its_readers_do(cluster: Cluster) -> None:
-    """By default in French: neither capitals nor accents come first or last."""
+def test_default_collation_is_french(cluster: Cluster) -> None:
     order = "SELECT array_agg(n ORDER BY n) FROM unnest(ARRAY['Zoé', 'emma', 'zèbre', 'Élodie']) n"
     with connect.connection(cluster, "pooled") as connection:
         assert connection.execute(order).fetchone() == (["Élodie", "emma", "zèbre", "Zoé"],)
@@ -98,5 +94,5 @@ def test_sorts_as_its_readers_do(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("port", ["5000", "5001"])
 def test_sees_its_own_address(seen: dict[str, Any], topology: Topology, port: str) -> None:
-    """PostgreSQL sees the client's address, not a proxy's: here the bridge of network front."""
+    """Here the client's address is the gateway of the `front` network."""
     assert seen[f"adresse_vue_{port}"] == str(topology.gateway_address("front"))

@@ -12,11 +12,11 @@ from citadelle.lab.bench.result import Measure
 from citadelle.lab.bench.workloads import BenchPlan
 from citadelle.model.cluster import Cluster
 
-# Minutes of pgbench: on demand (« nox -s e2e -- -m slow »).
+# These tests run pgbench for minutes, so they run only on demand (`nox -s e2e -- -m slow`).
 pytestmark = pytest.mark.slow
 
 CLIENTS = 4
-# What must have worked on each path of a short query; idle components work a little too.
+# The components that a short query goes through on each path. Idle ones also use a little CPU.
 ON_THE_WAY = {
     "direct (TLS)": (),
     "HAProxy simple": ("HAProxy simple",),
@@ -27,7 +27,7 @@ ON_THE_WAY = {
 
 @dataclass(frozen=True)
 class Run:
-    """What was asked, and what came of it."""
+    """A benchmark's plan and its measurements."""
 
     plan: BenchPlan
     measures: list[Measure]
@@ -40,7 +40,7 @@ def usual(cluster: Cluster) -> Run:
 
 
 def test_every_measure_has_a_rate(usual: Run) -> None:
-    """Every workload on every path, each once; the peers have no standby, so no writes."""
+    """The peers' layout has no standby, so writes are not measured on it."""
     wanted = {(w.name, p.name) for w in usual.plan.workloads for p in usual.plan.paths}
     wanted.remove(("écritures", "autobase, Pigsty"))
 
@@ -51,7 +51,7 @@ def test_every_measure_has_a_rate(usual: Run) -> None:
 
 @pytest.mark.parametrize("path", ON_THE_WAY)
 def test_processor_time_is_where_the_path_goes(usual: Run, path: str) -> None:
-    """Each component on the way works more for a query than when it is not on the way."""
+    """A component on the path uses at least twice the CPU that it uses when it is bypassed."""
     short = {m.path: m.cpu for m in usual.measures if m.workload == workloads.SHORT.name}
 
     assert short[path]["primaire"] > 1
@@ -60,8 +60,7 @@ def test_processor_time_is_where_the_path_goes(usual: Run, path: str) -> None:
     assert [part for part in ON_THE_WAY[path] if short[path][part] < 2 * idle[part]] == []
 
 
-def test_nothing_is_left(usual: Run, cluster: Cluster) -> None:
-    """No container, no table."""
+def test_no_container_or_table_is_left(usual: Run, cluster: Cluster) -> None:
     assert usual.measures
     names = engine.cli.docker("ps", "--all", "--format", "{{.Names}}").split()
     assert [name for name in names if name.startswith(cluster.topology.container("bench"))] == []
@@ -70,8 +69,7 @@ def test_nothing_is_left(usual: Run, cluster: Cluster) -> None:
         assert found.fetchone() == (0,)
 
 
-def test_crowd_gets_in(cluster: Cluster) -> None:
-    """2,000 clients at the poolers, as shipped: no bound and no memory limit is in the way."""
+def test_poolers_accept_2000_clients_with_the_default_limits(cluster: Cluster) -> None:
     asked, measures = benchmark.many(cluster, 1, 1)
 
     assert len(measures) == len(asked.workloads) * len(asked.paths)

@@ -31,7 +31,7 @@ SELECT setval('doctor_test.patient_id_seq', 2147000000), setval('doctor_test.cou
 
 @pytest.fixture
 def neglected(cluster: Cluster) -> Iterator[None]:
-    """A serial column near its end, and an index whose making has failed."""
+    """A serial column that is nearly exhausted, and an invalid index left by a failed build."""
     with connect.connection(cluster, "rw") as connection:
         connection.execute(NEGLECT)
         try:
@@ -45,8 +45,7 @@ def neglected(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("neglected")
-def test_names_what_was_left(cluster: Cluster) -> None:
-    """Each with its remedy; nothing is changed, and it ends well."""
+def test_names_a_nearly_exhausted_sequence_and_an_invalid_index(cluster: Cluster) -> None:
     done = invoke(cluster.home, "doctor")
 
     assert done.returncode == 0, done.stderr
@@ -57,7 +56,7 @@ def test_names_what_was_left(cluster: Cluster) -> None:
 
 
 def test_names_narrow_columns(cluster: Cluster) -> None:
-    """An int that refers to a bigint key, and an int fed by a sequence that it does not own."""
+    """One int refers to a bigint key, and another is fed by a sequence that it does not own."""
     with connect.connection(cluster, "rw") as connection:
         connection.execute(NARROW)
         try:
@@ -70,7 +69,7 @@ def test_names_narrow_columns(cluster: Cluster) -> None:
 
 
 def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
-    """They are a few seconds old."""
+    """The transactions are reported although they are only a few seconds old."""
     if cluster.settings.transaction_pooling == "non":
         pytest.skip("TRANSACTION_POOLING=non : PGBOUNCER_POOL_SIZE ne borne aucune entrée")
     [pooler, *_] = (one for one in cluster.topology.endpoints if one.service == "pooled")
@@ -88,7 +87,7 @@ def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
 
 
 def test_cluster_has_no_drift_of_its_own(cluster: Cluster, leader: str) -> None:
-    """What is expected of the cluster's roles, proxies and poolers is what `up` gave them."""
+    """Drift detection must expect exactly what `up` gave the roles, proxies and poolers."""
     assert [str(one) for one in drift.read(cluster, leader) if one.repair is Repair.UP] == []
     seen = drift.runtime(cluster.topology)
     assert (seen.drift, seen.silent) == ([], {})

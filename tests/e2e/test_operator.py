@@ -20,21 +20,20 @@ from tests.objects import named
 from tests.operator import change_env, invoke
 
 PROMOTABLE = "promotable_without_loss"
-# Nobody writes, and every node is on one machine: a lag beyond would be a wrong measure.
+# The cluster is idle and on one machine, so a greater lag would be a measurement error.
 AT_REST_SECONDS = 5
-# A lag is unknown for a moment (citadelle/clients/postgres.py): while something is left to replay
-# and none was ever measured, or when a busy primary did not tell in time.
+# A lag may be briefly unknown (citadelle/clients/postgres.py), either before the first measurement
+# while WAL remains to replay, or when a busy primary answers late.
 LAGS_SECONDS = 15.0
 
 
-def started(topology: Topology) -> dict[str, str]:
+def start_times(topology: Topology) -> dict[str, str]:
     """Return when each container started."""
     names = [topology.container(name) for name in NAMES]
     return {c["Name"]: c["State"]["StartedAt"] for c in engine.api.inspect("container", *names)}
 
 
 def test_status_json_is_healthy(cluster: Cluster) -> None:
-    """`status --json` exits 0, says healthy and names the primary."""
     done = invoke(cluster.home, "status", "--json")
     seen = json.loads(done.stdout)
     assert (done.returncode, seen["healthy"]) == (0, True)
@@ -43,7 +42,7 @@ def test_status_json_is_healthy(cluster: Cluster) -> None:
 
 @pytest.mark.lengthy
 def test_status_json_keys(cluster: Cluster) -> None:
-    """The JSON interface is stable: these keys, these nested keys."""
+    """Scripts rely on these keys."""
     seen = json.loads(invoke(cluster.home, "status", "--json").stdout)
     keys = {"healthy", "leader", "members", "etcd", "endpoints", "ca", "succession", "warnings"}
     keys |= {
@@ -69,7 +68,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
 
 @pytest.mark.lengthy
 def test_status_knows_who_could_take_over(cluster: Cluster) -> None:
-    """The synchronous standby and nobody else, and how late each node is, at rest."""
+    """Only the synchronous standby can be promoted without loss, and each node has a lag."""
     members = json.loads(invoke(cluster.home, "status", "--json").stdout)["members"]
     assert [m["role"] for m in members if m[PROMOTABLE]] == ["sync_standby"]
 
@@ -85,7 +84,7 @@ def test_status_knows_who_could_take_over(cluster: Cluster) -> None:
 
 @pytest.mark.lengthy
 def test_status_announces_the_end_of_certificates(cluster: Cluster, tmp_path: Path) -> None:
-    """From CERT_RENEW_DAYS on, here longer than they have left, in another home's .env."""
+    """A copy of .env sets CERT_RENEW_DAYS above the certificates' remaining lifetime."""
     for file in (cluster.home.env_file, cluster.home.machines):
         shutil.copy2(file, tmp_path)
     (tmp_path / "build").symlink_to(cluster.home.build)
@@ -96,15 +95,13 @@ def test_status_announces_the_end_of_certificates(cluster: Cluster, tmp_path: Pa
 
 
 def test_up_again_restarts_nothing(cluster: Cluster) -> None:
-    """`up` on a running cluster leaves every container alone."""
-    before = started(cluster.topology)
+    before = start_times(cluster.topology)
     done = invoke(cluster.home, "up")
     assert done.returncode == 0, done.stderr
-    assert started(cluster.topology) == before
+    assert start_times(cluster.topology) == before
 
 
 def test_render_shows_no_secret(cluster: Cluster) -> None:
-    """`render` shows what containers read, without any secret of .env."""
     shown = invoke(cluster.home, "render").stdout
     assert "scope: " + cluster.name in shown
     assert not [n for n, s in cluster.settings.secrets().items() if s.reveal() in shown]
@@ -113,7 +110,7 @@ def test_render_shows_no_secret(cluster: Cluster) -> None:
 @pytest.mark.parametrize("path", ["pooled", "pooled_ro", "rw", "ro", "superuser"])
 @pytest.mark.lengthy
 def test_psql_connects(cluster: Cluster, path: str) -> None:
-    """`psql` reaches every path; only the superuser's is the superuser."""
+    """Every path but `superuser` logs in as the application's role."""
     orders = "\\pset format unaligned\n\\t\nSELECT 'je suis ' || current_user;\n"
     done = invoke(cluster.home, "psql", f"--path={path}", stdin=orders)
     s = cluster.settings
@@ -122,7 +119,7 @@ def test_psql_connects(cluster: Cluster, path: str) -> None:
 
 
 def test_etcdctl_reads_the_leader_key(cluster: Cluster) -> None:
-    """`etcdctl` speaks as user patroni, with the operator's certificate."""
+    """The task logs in as the user patroni, with the operator's certificate."""
     key = f"/service/{cluster.name}/leader"
     done = invoke(cluster.home, "etcdctl", "--arguments", f"get --print-value-only {key}")
     assert done.stdout.strip() in PG, done.stderr
@@ -130,19 +127,17 @@ def test_etcdctl_reads_the_leader_key(cluster: Cluster) -> None:
 
 @pytest.mark.lengthy
 def test_patronictl_lists_members(cluster: Cluster) -> None:
-    """`patronictl list` shows the three nodes."""
     shown = invoke(cluster.home, "patronictl").stdout
     assert all(node in shown for node in PG)
 
 
 def test_certificates_are_in_order(cluster: Cluster) -> None:
-    """`certs.check` finds nothing to say about what `certs` has issued."""
     done = invoke(cluster.home, "certs.check")
     assert done.returncode == 0, done.stdout
 
 
-def expected(cluster: Cluster) -> dict[str, list[str]]:
-    """Return the names of all that a cluster at rest is made of, by kind."""
+def expected_objects(cluster: Cluster) -> dict[str, list[str]]:
+    """Return the names of an idle cluster's containers, networks and volumes."""
     return {
         "container": sorted(cluster.topology.container(name) for name in NAMES),
         "network": sorted(f"{cluster.name}_{name}" for name in NETWORKS),
@@ -152,15 +147,14 @@ def expected(cluster: Cluster) -> dict[str, list[str]]:
 
 @pytest.mark.parametrize("kind", ["container", "network", "volume"])
 def test_everything_carries_the_labels(cluster: Cluster, kind: str) -> None:
-    """What bears this name is what is expected, and all of it bears this authority's label."""
+    """A search by name and a search by label must both find exactly the expected objects."""
     ca = pki.fingerprint(cluster.home)
-    wanted = expected(cluster)[kind]
+    wanted = expected_objects(cluster)[kind]
     assert named(kind, cluster.name) == wanted
     assert engine.names(kind, cluster=cluster.name, ca=ca) == wanted
 
 
 def test_no_secret_in_containers_definitions(cluster: Cluster) -> None:
-    """`docker inspect` of every container shows none of the secrets of .env."""
     names = engine.names("container", cluster=cluster.name)
     shown = json.dumps(engine.api.inspect("container", *names))
     secrets = cluster.settings.secrets()

@@ -17,7 +17,7 @@ from citadelle.model.cluster import Cluster
 from tests.conftest import Containers
 
 LATER = "99:1"
-# An archive of one package, that apt reads as Debian's own of security.
+# This script builds a one-package archive that apt takes for Debian's security archive.
 DEPOT = r"""
 mkdir /depot && cd /depot
 printf 'Package: %s\nVersion: {later}\nArchitecture: amd64\nFilename: a\nSize: 1\nSHA256: %064d\n' \
@@ -31,8 +31,8 @@ CURL = Package("deb", "curl", "8.14.1-2+deb13u6", "amd64", "curl")
 
 
 @pytest.fixture(scope="module")
-def judge(cluster: Cluster) -> Iterator[str]:
-    """The image that asks apt, with an archive of its own."""
+def apt_image(cluster: Cluster) -> Iterator[str]:
+    """An image whose apt reads only the test archive."""
     name = f"{cluster.name}-essai/depot:1"
     order = json.dumps(["sh", "-euc", DEPOT.replace("{later}", LATER)])
     text = f"FROM {images.name(cluster.topology, 'etcd')}\nUSER 0\nRUN {order}\n"
@@ -41,24 +41,22 @@ def judge(cluster: Cluster) -> Iterator[str]:
     engine.cli.docker("image", "rm", name)
 
 
-def test_correction_is_seen(judge: str) -> None:
-    """The later version, where it comes from, and nothing about what has none."""
-    found = packages.find_updates(judge, [OPENSSL, CURL]).updates
+def test_security_update_is_found_only_for_its_package(apt_image: str) -> None:
+    found = packages.find_updates(apt_image, [OPENSSL, CURL]).updates
 
     assert found == {Update("openssl", OPENSSL.version, LATER, security=True)}
 
 
-def test_latest_version_is_silent(judge: str) -> None:
-    """After the update."""
+def test_up_to_date_package_is_not_reported(apt_image: str) -> None:
     held = Package("deb", "openssl", LATER, "amd64", "openssl")
 
-    assert packages.find_updates(judge, [held, CURL]).updates == set()
+    assert packages.find_updates(apt_image, [held, CURL]).updates == set()
 
 
-def test_missing_archive_is_no_good_news(judge: str) -> None:
-    """Apt itself would end well without it, and find nothing newer."""
-    name = judge.replace(":1", ":2")
-    text = f"FROM {judge}\nUSER 0\nRUN rm -r /depot\n"
+def test_missing_archive_is_an_error(apt_image: str) -> None:
+    """By itself, apt would succeed without the archive and find no update."""
+    name = apt_image.replace(":1", ":2")
+    text = f"FROM {apt_image}\nUSER 0\nRUN rm -r /depot\n"
     engine.cli.docker("build", f"--tag={name}", "-", stdin=text.encode())
     try:
         with pytest.raises(CitadelleError, match="n'ont pas répondu"):
@@ -71,7 +69,7 @@ def test_missing_archive_is_no_good_news(judge: str) -> None:
 def test_packages_are_on_record(
     cluster: Cluster, container: Containers, node: str, package: str
 ) -> None:
-    """What runs can be told by the name of its image, later too."""
+    """The record is named after the image's tag, so the versions can be looked up later."""
     host: Host = container(node)
     tag = str(
         engine.api.inspect("container", cluster.topology.container(node))[0]["Config"]["Image"]

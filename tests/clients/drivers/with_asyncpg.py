@@ -16,7 +16,7 @@ Work = Callable[[asyncpg.Connection], Awaitable[object]]
 
 
 def session(**options: Any) -> Callable[[Work], Callable[[], object]]:  # noqa: ANN401
-    """Give a piece of work its connection, made from the README's text."""
+    """Decorate a step so that it receives a connection opened with the documented example."""
 
     def prepare(work: Work) -> Callable[[], object]:
         async def run() -> object:
@@ -33,20 +33,20 @@ def session(**options: Any) -> Callable[[Work], Callable[[], object]]:  # noqa: 
 
 @session()
 async def connected(connection: asyncpg.Connection) -> object:
-    """Enter."""
+    """Connect, and return the current user."""
     return await connection.fetchval("SELECT current_user")
 
 
 @session()
 async def prepared(connection: asyncpg.Connection) -> object:
-    """Prepare more statements than the driver keeps, twice over."""
+    """Prepare more statements than the driver caches, then run them all again."""
     queries = [f"SELECT $1::int + {n}" for n in range(150)] * 2
     return sum([await connection.fetchval(query, 1) for query in queries])
 
 
 @session()
 async def transaction(connection: asyncpg.Connection) -> object:
-    """Commit one row; a savepoint that is undone leaves none."""
+    """Commit one row, and roll back another to a savepoint."""
     await connection.execute(f"CREATE TABLE {SCHEMA}.work (n int)")
     async with connection.transaction():
         await connection.execute(f"INSERT INTO {SCHEMA}.work VALUES (1)")
@@ -67,7 +67,7 @@ async def copied(connection: asyncpg.Connection) -> object:
 
 @session()
 async def cancelled(connection: asyncpg.Connection) -> object:
-    """Give up waiting: the driver cancels, and the connection is free again."""
+    """Let a query time out, and check that the driver cancels it and frees the connection."""
     await connection.fetchval("SELECT 1")  # the client now has its backend
     start = time.monotonic()
     try:
@@ -85,7 +85,7 @@ async def bounded(connection: asyncpg.Connection) -> object:
 
 @session()
 async def notified(connection: asyncpg.Connection) -> object:
-    """Hear what another session notifies."""
+    """Receive a notification from another session."""
     heard: asyncio.Future[str] = asyncio.get_running_loop().create_future()
     await connection.add_listener(SCHEMA, lambda *said: heard.set_result(said[-1]))
     other = await asyncpg.connect(TEXT, password=PASSWORD)

@@ -25,21 +25,21 @@ class Stay(models.Model):
     ward = models.TextField()
 
     class Meta:
-        """Where its table is."""
+        """The location of the model's table."""
 
         app_label = "stays"
         db_table = f'"{SCHEMA}"."stays"'
 
 
 def connected() -> object:
-    """Enter with the README's settings."""
+    """Connect with the documented settings."""
     with connection.cursor() as cursor:
         cursor.execute("SELECT current_user")
         return cursor.fetchone()
 
 
 def transaction() -> object:
-    """Commit a hundred objects; a savepoint that is undone leaves none."""
+    """Commit a hundred objects, and roll back another to a savepoint."""
     with connection.cursor() as cursor:
         cursor.execute(f'CREATE TABLE "{SCHEMA}".stays (id bigserial PRIMARY KEY, ward text)')
     with atomic.atomic():
@@ -51,7 +51,7 @@ def transaction() -> object:
 
 
 def streamed() -> object:
-    """Read by pieces, with queries between them."""
+    """Read in chunks, running other queries between them."""
     return sum(Stay.objects.filter(pk=stay.pk).exists() for stay in Stay.objects.iterator(10))
 
 

@@ -16,13 +16,13 @@ connect = partial(psycopg.connect, TEXT, password=PASSWORD, autocommit=True)
 
 
 def connected() -> object:
-    """Enter with the README's text."""
+    """Connect with the documented example."""
     with connect() as connection:
         return connection.execute("SELECT current_user").fetchone()
 
 
 def prepared() -> object:
-    """Prepare more statements than the driver keeps, twice over: it closes the oldest."""
+    """Prepare more statements than the driver caches, twice, so that it closes the oldest."""
     with connect() as connection:
         queries = [f"SELECT %s::int + {n}" for n in range(150)] * 2
         rows = [connection.execute(query, [1], prepare=True).fetchone() for query in queries]
@@ -30,7 +30,7 @@ def prepared() -> object:
 
 
 def transaction() -> object:
-    """Commit one row; a savepoint and a whole transaction that are undone leave none."""
+    """Commit one row, then check that a rolled-back savepoint and transaction add none."""
     with connect() as connection:
         connection.execute(f"CREATE TABLE {SCHEMA}.work (n int)")
         insert = f"INSERT INTO {SCHEMA}.work VALUES (1)"
@@ -55,12 +55,12 @@ def copied() -> object:
 
 
 def cancelled() -> object:
-    """Ctrl-C of psql, cancel() of most drivers: a request in clear."""
+    """Cancel with a clear-text request, as Ctrl-C in psql and most drivers do."""
     return _cancelled(psycopg.Connection.cancel)
 
 
 def cancelled_by_tls() -> object:
-    """The same as libpq 17 can also send it."""
+    """Cancel over TLS, as libpq 17 can."""
     return _cancelled(psycopg.Connection.cancel_safe)
 
 
@@ -81,7 +81,7 @@ def bounded() -> object:
 
 
 def alone() -> object:
-    """Find none of the settings that the session before made."""
+    """Read two settings that the previous session changed, to show whether they leak."""
     settings = "SELECT current_setting('statement_timeout'), current_setting('work_mem')"
     with connect() as connection:
         connection.execute("SET statement_timeout = '77s'")
@@ -102,7 +102,7 @@ def kept() -> object:
 
 
 def notified() -> object:
-    """Hear what another session notifies."""
+    """Receive a notification from another session."""
     with connect() as connection, connect() as other:
         connection.execute(f"LISTEN {SCHEMA}")
         other.execute(f"NOTIFY {SCHEMA}, 'heard'")
@@ -139,6 +139,6 @@ do(
     *(connected, prepared, transaction, copied, cancelled, cancelled_by_tls, bounded, alone, kept),
     notified,
     pooled,
-    # A session entry makes it wait: tests/pgbouncer/test_sessions.py.
+    # In session mode the extra clients would wait: see tests/pgbouncer/test_sessions.py.
     *([] if "_session?" in TEXT else [crowd]),
 )

@@ -23,13 +23,13 @@ class Stay(Base):
 
 
 def connected() -> object:
-    """Enter with the README's text."""
+    """Connect with the documented example."""
     with engine.connect() as connection:
         return connection.scalar(select(func.current_user()))
 
 
 def transaction() -> object:
-    """Commit a hundred objects; a savepoint that is undone leaves none."""
+    """Commit a hundred objects, and roll back another to a savepoint."""
     Base.metadata.create_all(engine)
     with Session(engine) as session, session.begin():
         session.add_all(Stay(ward=f"Pédiatrie {n}") for n in range(100))
@@ -41,13 +41,13 @@ def transaction() -> object:
 
 
 def streamed() -> object:
-    """Read by a cursor of the server's."""
+    """Read through a server-side cursor."""
     with engine.connect().execution_options(yield_per=10) as connection:
         return sum(1 for _ in connection.execute(select(Stay.id)))
 
 
 def reflected() -> object:
-    """See one's own tables in the database, and none of somebody else's."""
+    """List the workload's tables and the views of the public schema."""
     found = inspect(engine)
     return found.get_table_names(SCHEMA), found.get_view_names("public")
 

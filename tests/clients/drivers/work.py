@@ -15,7 +15,7 @@ SCHEMA = sys.argv[1]
 
 
 def outcome(error: BaseException | None) -> str:
-    """Return the SQLSTATE that a driver or its ORM wrapped; without one, the kind of error."""
+    """Return the SQLSTATE inside a driver's or ORM's exception, or else the exception's class."""
     first = error
     while error is not None:
         if state := getattr(error, "sqlstate", None):
@@ -25,10 +25,10 @@ def outcome(error: BaseException | None) -> str:
 
 
 def do(*works: Callable[[], object]) -> None:
-    """Do each, whatever became of the one before, and say what came out."""
+    """Run each step, even if the previous one failed, and print its result."""
     for work in works:
         try:
             got = str(work())
         except Exception as error:  # noqa: BLE001  # what it is, is the result
             got = outcome(error)
-        print(json.dumps({"work": work.__name__, "got": got}), flush=True)  # the result
+        print(json.dumps({"work": work.__name__, "got": got}), flush=True)

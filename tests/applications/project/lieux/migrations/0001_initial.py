@@ -7,7 +7,7 @@ from pgvector.django import HnswIndex, VectorExtension, VectorField
 
 
 class Migration(migrations.Migration):
-    """The first one."""
+    """The initial migration."""
 
     operations = (
         CreateExtension("postgis"),

@@ -11,17 +11,17 @@ from tests.probes.etcd import Caller
 
 @pytest.fixture(scope="session")
 def nobody(cluster: Cluster) -> Caller:
-    """A good certificate, no user."""
+    """A caller that has a valid certificate and has not logged in."""
     return etcd.nobody(cluster)
 
 
 @pytest.fixture(scope="session")
 def root(cluster: Cluster) -> Caller:
-    """The administrator."""
+    """A caller logged in as etcd's root user."""
     return etcd.root(cluster)
 
 
 @pytest.fixture(scope="session")
 def patroni(cluster: Cluster) -> Caller:
-    """What Patroni is."""
+    """A caller logged in as Patroni's user."""
     return etcd.patroni(cluster)

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.parametrize("node", ETCD)
 
 
 def test_listens_only_where_intended(container: Containers, topology: Topology, node: str) -> None:
-    """Peers, clients and who measures on the dcs network, clients on loopback: no debug port."""
+    """Any other listener, such as a debug port, fails the test."""
     s, address = topology.settings, str(topology.address(node, "dcs"))
     assert kernel.listeners(container(node)) == {
         (address, s.etcd_peer_port),
@@ -36,13 +36,13 @@ def _certificate(container: Containers, node: str, name: str) -> x509.Certificat
 
 @pytest.mark.parametrize("name", ["dcs-server", "dcs-peer"])
 def test_certificate_has_no_common_name(container: Containers, node: str, name: str) -> None:
-    """The JSON gateway calls etcd with the server's certificate: a CN would be a login."""
+    """The JSON gateway calls etcd with the server's certificate, so a CN would log it in."""
     subject = _certificate(container, node, name).subject
     assert subject.get_attributes_for_oid(NameOID.COMMON_NAME) == []
 
 
 def test_peer_certificate_carries_the_peers_name(container: Containers, node: str) -> None:
-    """Besides its own name, the only one that peers accept."""
+    """Members accept a peer only if its certificate has the shared peer name."""
     names = _certificate(container, node, "dcs-peer").extensions.get_extension_for_class(
         x509.SubjectAlternativeName
     )

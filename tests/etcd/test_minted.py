@@ -17,21 +17,23 @@ from tests.probes import minted, tls
 PEERS = tls.named("etcd-peer")
 
 
-def _shown(home: Home, *names: str) -> ssl.SSLContext:
-    """Return what shows a certificate of the peers' own authority, of these names."""
+def _peer_context(home: Home, *names: str) -> ssl.SSLContext:
+    """Return a TLS context with a certificate of the peer authority for these names."""
     spec = minted.client("dcs-peer", "", names, server=True)
     return minted.context(home, "dcs-peer", minted.issued(home, spec))
 
 
 @pytest.mark.parametrize("names", [("etcd1",), ("peer.etcd", "etcd-peer2")])
 def test_peer_without_the_peers_name_is_refused(cluster: Cluster, names: tuple[str, ...]) -> None:
-    """The right authority is not enough to speak Raft: the name must be there."""
+    """A certificate of the right authority must not be enough to take part in Raft."""
     place = PEERS.listen_addresses(cluster.topology)[0]
-    assert tls.judgement(_shown(cluster.home, *names), PEERS, place) == "BAD_CERTIFICATE"
+    assert tls.judgement(_peer_context(cluster.home, *names), PEERS, place) == "BAD_CERTIFICATE"
 
 
 def test_minted_peer_with_the_name_passes_tls(cluster: Cluster) -> None:
-    """The counter-proof of the test above: only the name differs, and TLS takes it."""
+    """This is the control for the test above: only the name differs."""
     assert tls.passes(
-        _shown(cluster.home, ETCD_PEER_NAME), PEERS, PEERS.listen_addresses(cluster.topology)[0]
+        _peer_context(cluster.home, ETCD_PEER_NAME),
+        PEERS,
+        PEERS.listen_addresses(cluster.topology)[0],
     )

@@ -16,7 +16,7 @@ from tests.conftest import Containers
 from tests.laboratory import ETCD
 from tests.probes import tls
 
-# Without a DNS in network `dcs`, looking a name up takes etcd five seconds.
+# The `dcs` network has no DNS server, so each name lookup takes etcd five seconds.
 LOOKUP_SECONDS = 60.0
 
 
@@ -27,7 +27,7 @@ def _get(
     node: str,
     seconds: float = tls.ANSWER_SECONDS,
 ) -> str:
-    """Ask for what both listeners answer to whoever passes their TLS; return its first line."""
+    """Request /version, which both listeners serve after TLS, and return the status line."""
     request = f"GET /version HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n\r\n".encode()
     place = str(topology.address(node, "dcs"))
     answer = tls.answer(place, port, request, context, node, seconds)
@@ -35,16 +35,17 @@ def _get(
 
 
 @pytest.mark.parametrize("node", ETCD)
-def test_client_enters(cluster: Cluster, node: str) -> None:
-    """A certificate of the plane is served: what follows is refused for its own reason."""
+def test_client_certificate_is_served(cluster: Cluster, node: str) -> None:
+    """This shows that the refusal below does not come from the way the request is made."""
     context = tls.context(cluster.home, "dcs-client", cluster.home.pki / "dcs-client" / "operator")
     port = cluster.settings.etcd_client_port
     assert _get(cluster.topology, port, context, node) == "HTTP/1.1 200 OK"
 
 
 @pytest.mark.parametrize("node", ETCD)
-def test_member_enters(container: Containers, topology: Topology, node: str) -> None:
-    """A member's certificate, from that member, is served by the others."""
+def test_member_is_served_by_another_member(
+    container: Containers, topology: Topology, node: str
+) -> None:
     own = "/etc/citadelle/tls"
     command = (
         f"curl --silent --http1.1 --max-time 5 --cacert {own}/ca-dcs-peer.crt"
@@ -56,11 +57,11 @@ def test_member_enters(container: Containers, topology: Topology, node: str) -> 
 
 
 def test_stolen_member_certificate_is_useless_elsewhere(cluster: Cluster) -> None:
-    """A member's certificate from another address than the member's is not served.
+    """A member's certificate is refused when it comes from another address.
 
-    Etcd looks the certificate's names up, once the handshake is over, and closes when none is the
-    caller's address: the request is still on its way, or was not read. A port where nobody listens,
-    or that keeps quiet, is no refusal.
+    After the handshake, etcd resolves the certificate's names and closes the connection if none
+    gives the caller's address. The client sees an end of file or a reset. A closed port or a
+    timeout does not count as a refusal.
     """
     context = tls.context(cluster.home, "dcs-peer", cluster.home.pki / "dcs-peer" / ETCD[1])
     try:

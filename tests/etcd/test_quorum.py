@@ -13,9 +13,9 @@ from citadelle.model.topology import Topology
 from tests.laboratory import ETCD
 from tests.probes.etcd import Caller
 
-# etcd 3.5.30 closed the last way round its RBAC that is known for reads (its CHANGELOG-3.5).
+# etcd 3.5.30 fixed the last known RBAC bypass for reads (its CHANGELOG-3.5).
 OLDEST_SAFE = (3, 5, 30)
-# What etcd itself says at start-up that it runs with; its YAML silently ignores unknown keys.
+# These are read from etcd's start-up log, because it silently ignores unknown YAML keys.
 EFFECTIVE = {
     "auto-compaction-mode": "periodic",
     "auto-compaction-retention": "1h0m0s",
@@ -32,37 +32,35 @@ EFFECTIVE = {
 
 @pytest.mark.parametrize("node", ETCD)
 def test_member_is_healthy(cluster: Cluster, node: str) -> None:
-    """Each member answers that it can serve."""
     assert Etcd(cluster).member(node).healthy
 
 
 def test_one_leader(cluster: Cluster) -> None:
-    """Exactly one member leads."""
     assert sum(m.leader for m in Etcd(cluster).members()) == 1
 
 
 def test_members_are_those_of_the_topology(root: Caller) -> None:
-    """No other machine has joined: it would hold every key and could take the majority."""
+    """An extra member would hold every key and would vote in elections."""
     members = root.post("/cluster/member/list", {}).json()["members"]
     assert sorted(m["name"] for m in members) == sorted(ETCD)
 
 
 def test_no_alarm(root: Caller) -> None:
-    """Neither out of space (read-only) nor corrupt."""
+    """An alarm means that etcd is corrupt, or out of space and read-only."""
     assert root.post("/maintenance/alarm", {"action": "GET"}).json().get("alarms", []) == []
 
 
 @pytest.mark.parametrize("node", ETCD)
 def test_version_has_the_security_fixes(cluster: Cluster, node: str) -> None:
-    """An older etcd lets an authenticated user read outside his role."""
+    """An older etcd lets an authenticated user read keys outside the user's role."""
     metrics = Etcd(cluster)._get(node, "/metrics").text
     version = metrics.split('etcd_server_version{server_version="')[1].split('"')[0]
     assert tuple(int(part) for part in version.split(".")) >= OLDEST_SAFE
 
 
 @pytest.fixture(scope="module")
-def started(topology: Topology) -> dict[str, dict[str, object]]:
-    """What each member logged of its configuration when it last started."""
+def logged_settings(topology: Topology) -> dict[str, dict[str, object]]:
+    """The configuration that each member logged when it last started."""
     return {node: _last_start(topology.container(node)) for node in ETCD}
 
 
@@ -78,6 +76,8 @@ def _last_start(container: str) -> dict[str, object]:
 
 @pytest.mark.parametrize("node", ETCD)
 @pytest.mark.parametrize("name", EFFECTIVE)
-def test_effective_setting(started: dict[str, dict[str, object]], node: str, name: str) -> None:
-    """Compaction (else the quota fills: read-only), corruption checks and timers are in force."""
-    assert started[node][name] == EFFECTIVE[name]
+def test_effective_setting(
+    logged_settings: dict[str, dict[str, object]], node: str, name: str
+) -> None:
+    """Without compaction, for example, the quota fills up and etcd becomes read-only."""
+    assert logged_settings[node][name] == EFFECTIVE[name]

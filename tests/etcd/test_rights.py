@@ -16,7 +16,7 @@ from tests.probes.etcd import DENIED, Caller, key
 
 
 def _range(topology: Topology, name: str) -> dict[str, object]:
-    """Return the range that a test's word stands for."""
+    """Return the key range that has this name."""
     scope = topology.settings.cluster_name
     ranges: dict[str, dict[str, object]] = {
         "own prefix": etcd.range_of(etcd.prefix(topology)),
@@ -27,13 +27,11 @@ def _range(topology: Topology, name: str) -> dict[str, object]:
 
 
 def test_patroni_reads_its_prefix(patroni: Caller, topology: Topology) -> None:
-    """Patroni sees the cluster's keys, the leader among them."""
     kvs = patroni.post("/kv/range", _range(topology, "own prefix")).json()["kvs"]
     assert key(etcd.prefix(topology) + "leader") in [kv["key"] for kv in kvs]
 
 
 def test_patroni_writes_its_prefix(patroni: Caller, topology: Topology) -> None:
-    """What it writes below its prefix is there, then gone again."""
     name: dict[str, object] = {"key": key(f"{etcd.prefix(topology)}test-{uuid.uuid4().hex}")}
     try:
         assert patroni.message("/kv/put", name | {"value": key("x")}) == (httpx.codes.OK, "")
@@ -42,7 +40,7 @@ def test_patroni_writes_its_prefix(patroni: Caller, topology: Topology) -> None:
     assert removed["deleted"] == "1"
 
 
-# The edges of the range: tests/security/test_etcd_user.py.
+# The boundaries of the range are tested in tests/security/test_etcd_user.py.
 @pytest.mark.parametrize("name", ["prefix without slash", "other scope"])
 def test_patroni_reads_nothing_else(patroni: Caller, topology: Topology, name: str) -> None:
     """A stolen Patroni password does not reach another cluster in the same etcd."""
@@ -51,13 +49,13 @@ def test_patroni_reads_nothing_else(patroni: Caller, topology: Topology, name: s
 
 @pytest.mark.parametrize("name", ["/service/other/probe", "/probe", "/service/{}2/probe"])
 def test_patroni_writes_nothing_else(patroni: Caller, topology: Topology, name: str) -> None:
-    """... nor can it take that cluster over."""
+    """A stolen Patroni password must not allow the takeover of another cluster."""
     place = name.format(topology.settings.cluster_name)
     assert patroni.message("/kv/put", {"key": key(place), "value": ""}) == DENIED
 
 
 def test_patroni_cannot_hide_a_key_in_a_transaction(patroni: Caller) -> None:
-    """A nested operation is judged as if it stood alone (CVE-2026-33343)."""
+    """A nested operation must be authorised like any other (CVE-2026-33343)."""
     inner = {"request_put": {"key": key("/probe"), "value": ""}}
     nested = {"request_txn": {"success": [inner]}}
     assert patroni.message("/kv/txn", {"success": [nested]}) == DENIED
@@ -78,19 +76,17 @@ ADMINISTRATION: dict[str, dict[str, object]] = {
 
 @pytest.mark.parametrize("path", ADMINISTRATION)
 def test_patroni_administers_nothing(patroni: Caller, path: str) -> None:
-    """A stolen Patroni password gives no rights, no user, no copy of the data, no member."""
+    """A stolen Patroni password must not grant rights, add users or members, or take snapshots."""
     answer = patroni.post(path, ADMINISTRATION[path])
     assert "permission denied" in answer.text
 
 
-def test_users(root: Caller) -> None:
-    """Root and patroni are the only users."""
+def test_root_and_patroni_are_the_only_users(root: Caller) -> None:
     assert root.post("/auth/user/list", {}).json()["users"] == [PATRONI_USER, "root"]
 
 
 @pytest.mark.parametrize(("user", "role"), [("root", "root"), (PATRONI_USER, PATRONI_ROLE)])
 def test_user_has_one_role(root: Caller, user: str, role: str) -> None:
-    """Each user holds its own role and no other."""
     assert root.post("/auth/user/get", {"name": user}).json()["roles"] == [role]
 
 

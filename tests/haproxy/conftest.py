@@ -35,8 +35,8 @@ def entrance(topology: Topology, balancer: str, service: str) -> Endpoint:
 
 
 @pytest.fixture
-def enter(cluster: Cluster, entrance: Endpoint) -> Connect:
-    """Connect as the application by this entrance alone; libpq's parameters can be changed."""
+def open_session(cluster: Cluster, entrance: Endpoint) -> Connect:
+    """A function that connects as the application through this endpoint, with libpq overrides."""
 
     def opened(**changes: str) -> psycopg.Connection[Any]:
         common = connect.parameters(cluster, entrance.service)

@@ -22,7 +22,7 @@ Ask = Callable[..., httpx.Response]
 
 
 @pytest.fixture
-def right(topology: Topology) -> tuple[str, str]:
+def credentials(topology: Topology) -> tuple[str, str]:
     """The administrator's credentials."""
     s = topology.settings
     return s.haproxy_admin_user, s.haproxy_admin_password.reveal()
@@ -34,42 +34,43 @@ def ask(cluster: Cluster, balancer: str) -> Ask:
     return partial(admin.ask, cluster, balancer)
 
 
-def test_right_credentials_open_the_page(ask: Ask, right: tuple[str, str]) -> None:
-    """The operator sees the state of every server."""
-    answer = ask(auth=right)
+def test_right_credentials_open_the_page(ask: Ask, credentials: tuple[str, str]) -> None:
+    answer = ask(auth=credentials)
     assert (answer.status_code, "Statistics Report" in answer.text) == (200, True)
 
 
 @pytest.mark.parametrize("password", [None, "", "wrong", "admin"])
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_others_are_refused(
-    ask: Ask, right: tuple[str, str], method: str, password: str | None
+    ask: Ask, credentials: tuple[str, str], method: str, password: str | None
 ) -> None:
-    """Whoever reaches the port learns nothing of the cluster, whatever the method."""
-    auth = None if password is None else (right[0], password)
+    """An unauthenticated client must learn nothing about the cluster, whatever the method."""
+    auth = None if password is None else (credentials[0], password)
     assert ask(method, auth=auth).status_code == 401
 
 
 @pytest.mark.parametrize("user", ["admin", "haproxy", "root", ""])
-def test_the_password_opens_for_its_user_only(ask: Ask, right: tuple[str, str], user: str) -> None:
-    """No second account, no default one."""
-    assert ask(auth=(user, right[1])).status_code == 401
+def test_the_password_opens_for_its_user_only(
+    ask: Ask, credentials: tuple[str, str], user: str
+) -> None:
+    """The page must have no second or default account."""
+    assert ask(auth=(user, credentials[1])).status_code == 401
 
 
 def test_version_is_hidden(
-    ask: Ask, right: tuple[str, str], container: Callable[[str], Host], balancer: str
+    ask: Ask, credentials: tuple[str, str], container: Callable[[str], Host], balancer: str
 ) -> None:
     """A version tells an attacker which flaws to try."""
     version = container(balancer).check_output("haproxy -v").split()[2]
-    assert version.split("-")[0] not in ask(auth=right).text
+    assert version.split("-")[0] not in ask(auth=credentials).text
 
 
 def test_file_holds_a_hash_only(
-    container: Callable[[str], Host], right: tuple[str, str], balancer: str
+    container: Callable[[str], Host], credentials: tuple[str, str], balancer: str
 ) -> None:
-    """A stolen configuration does not open the page: SHA-512 crypt, and not the password."""
+    """A stolen configuration file must not reveal the password."""
     text = container(balancer).file("/etc/citadelle/haproxy.cfg").content_string
-    assert (f"user {right[0]} password $6$" in text, right[1] in text) == (True, False)
+    assert (f"user {credentials[0]} password $6$" in text, credentials[1] in text) == (True, False)
 
 
 @pytest.mark.parametrize(
@@ -79,11 +80,11 @@ def test_file_holds_a_hash_only(
 def test_stats_socket_only_reads(
     container: Callable[[str], Host], balancer: str, order: str
 ) -> None:
-    """What asks for statistics cannot cut the cluster off by that socket."""
+    """A process that reads the statistics must not be able to disable servers or frontends."""
     command = f"echo %s | socat - {SOCKET}"
     assert container(balancer).check_output(command, order).strip() == "Permission denied"
 
 
 def test_stats_socket_answers(container: Callable[[str], Host], balancer: str) -> None:
-    """The refusals above come from a living socket."""
+    """This shows that the refusals above come from a working socket."""
     assert "Name: HAProxy" in container(balancer).check_output(f"echo show info | socat - {SOCKET}")

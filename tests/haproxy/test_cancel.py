@@ -13,28 +13,28 @@ from tests.probes import cancel
 
 
 @pytest.fixture(autouse=True)
-def lenient(topology: Topology) -> None:
-    """Most of these requests come in clear, which .env may refuse."""
+def skip_if_strict(topology: Topology) -> None:
+    """Skip the test if .env refuses clear-text cancel requests, which most of these use."""
     if topology.settings.cancel_requests == "strict":
         pytest.skip("CANCEL_REQUESTS=strict")
 
 
-def test_statement_is_cancelled(enter: Connect) -> None:
-    """Ctrl-C in psql, a driver's time-out; by 5001 on whichever replica has the session."""
-    with enter() as first, enter() as second:
+def test_statement_is_cancelled(open_session: Connect) -> None:
+    """Through port 5001, the request must reach whichever replica has the session."""
+    with open_session() as first, open_session() as second:
         found = [cancel.outcome(session, cancel.WAYS["clear"]) for session in (first, second)]
     assert found == [cancel.CANCELLED] * 2
 
 
 @pytest.mark.parametrize("service", ["rw"])
-def test_statement_is_cancelled_under_tls(enter: Connect) -> None:
-    """What libpq 17 can do: HAProxy sees no key, and PostgreSQL ends that TLS too."""
-    with enter() as session:
+def test_statement_is_cancelled_under_tls(open_session: Connect) -> None:
+    """When libpq 17 cancels over TLS, HAProxy does not see the key."""
+    with open_session() as session:
         assert cancel.outcome(session, cancel.WAYS["tls"]) == cancel.CANCELLED
 
 
 @pytest.mark.lengthy
-def test_another_key_cancels_nothing(enter: Connect) -> None:
-    """Numbers of sessions are no secret (pg_stat_activity); their keys are."""
-    with enter() as session:
+def test_another_key_cancels_nothing(open_session: Connect) -> None:
+    """A session's PID is visible in pg_stat_activity, so only its key protects it."""
+    with open_session() as session:
         assert cancel.outcome(session, cancel.guess) == cancel.FINISHED

@@ -17,23 +17,23 @@ from citadelle.observe import status
 from tests.laboratory import HAPROXY
 from tests.probes import cancel, frontends, logs, postgres
 
-# PostgreSQL answers each that is let in within milliseconds; all of them at once take longer.
+# PostgreSQL answers one connection in milliseconds, but many at once take longer.
 ANSWER_SECONDS = 20.0
-# A closed session ends once PostgreSQL's process has.
+# HAProxy counts a closed session until its PostgreSQL process has exited.
 FREED_SECONDS = 20.0
 BALANCER = HAPROXY[1]
 
 
-def _busy(cluster: Cluster) -> str | None:
-    """Tell how many direct sessions are still there: one that its client has closed lingers."""
+def _remaining_sessions(cluster: Cluster) -> str | None:
+    """Describe the direct sessions that HAProxy still counts, or return None."""
     left = frontends.total(cluster.topology, BALANCER, "scur", "rw", "ro")
     return f"{left} sessions" if left else None
 
 
 def _answers(cluster: Cluster, stack: contextlib.ExitStack, count: int) -> list[bytes]:
-    """Open connections that ask for TLS and hold their places; return the first byte of each.
+    """Open connections that request TLS, keep them open, and return each answer's first byte.
 
-    None from a connection that is cut, whichever way.
+    A connection that was closed or reset gives an empty answer.
     """
     point = cluster.topology.endpoint("rw", BALANCER)
     clients = [socket.create_connection((point.host, point.port)) for _ in range(count)]
@@ -50,8 +50,8 @@ def _answers(cluster: Cluster, stack: contextlib.ExitStack, count: int) -> list[
 
 
 def test_refusal_is_explained(cluster: Cluster) -> None:
-    """In `invoke status`, and in the load balancer's log with the client's address."""
-    wait_until(lambda: _busy(cluster), "Places rendues", FREED_SECONDS, poll=0.05)
+    """The reason appears in `invoke status`, and in HAProxy's log with the client's address."""
+    wait_until(lambda: _remaining_sessions(cluster), "Places rendues", FREED_SECONDS, poll=0.05)
     most, start = cluster.topology.direct_per_address, datetime.now(UTC)
     with contextlib.ExitStack() as stack:
         assert _answers(cluster, stack, most + 1) == [b"", *[b"S"] * most]
@@ -64,7 +64,7 @@ def test_refusal_is_explained(cluster: Cluster) -> None:
 
 
 def test_full_application_still_cancels(cluster: Cluster) -> None:
-    """When it has taken all its places, a statement that must end is the way out."""
+    """An application at its connection limit may need to cancel a statement to recover."""
     if cluster.settings.cancel_requests == "strict":
         pytest.skip("CANCEL_REQUESTS=strict")
     point = cluster.topology.endpoint("rw", BALANCER)

@@ -19,9 +19,9 @@ from tests.haproxy.conftest import Connect
 from tests.laboratory import HAPROXY
 from tests.probes import postgres, proxy, tls
 
-# inspect-delay is 5 s; the rest is a slow machine.
+# HAProxy's inspect-delay is 5 s, and the rest is a margin for a slow machine.
 CUT_SECONDS = 8.0
-# What a client can start with and never finish.
+# A client sends one of these openings and never completes it.
 UNFINISHED = {
     "silence": b"",
     "half an SSLRequest": postgres.SSL_REQUEST[:4],
@@ -35,19 +35,21 @@ REFUSED = {
 
 
 def test_ssl_request_is_answered(entrance: Endpoint) -> None:
-    """PostgreSQL itself agrees to TLS (and the refusals below are not a dead port)."""
+    """This shows that the refusals below do not come from a dead port."""
     assert tls.answer(entrance.host, entrance.port, postgres.SSL_REQUEST) == b"S"
 
 
 @pytest.mark.parametrize("payload", REFUSED.values(), ids=REFUSED)
 def test_anything_but_tls_is_cut_without_an_answer(entrance: Endpoint, payload: bytes) -> None:
-    """User names and statements in clear, or attacks on the server, stop at the listener."""
+    """Neither clear-text logins nor attacks in another protocol may reach PostgreSQL."""
     assert tls.answer(entrance.host, entrance.port, payload) == b""
 
 
 @pytest.fixture(scope="module")
-def mute(topology: Topology) -> Iterator[dict[tuple[str, str, str], tuple[socket.socket, float]]]:
-    """One client per entrance and way of keeping quiet, all at once: they wait together."""
+def stalled_clients(
+    topology: Topology,
+) -> Iterator[dict[tuple[str, str, str], tuple[socket.socket, float]]]:
+    """One client for each endpoint and opening, connected together so that the waits overlap."""
     with contextlib.ExitStack() as stack:
         opened = {}
         for service in ("rw", "ro"):
@@ -64,17 +66,17 @@ def mute(topology: Topology) -> Iterator[dict[tuple[str, str, str], tuple[socket
 @pytest.mark.parametrize("how", UNFINISHED)
 @pytest.mark.lengthy
 def test_client_that_does_not_finish_is_cut(
-    mute: dict[tuple[str, str, str], tuple[socket.socket, float]],
+    stalled_clients: dict[tuple[str, str, str], tuple[socket.socket, float]],
     entrance: Endpoint,
     how: str,
 ) -> None:
-    """Connections that say nothing would fill the load balancer's table for ever."""
-    client, deadline = mute[entrance.service, entrance.node, how]
+    """Idle connections would otherwise hold HAProxy's connection slots for ever."""
+    client, deadline = stalled_clients[entrance.service, entrance.node, how]
     client.settimeout(max(deadline - time.monotonic(), 0.1))
     assert client.recv(1) == b""
 
 
-def test_wrong_password_is_refused(enter: Connect) -> None:
-    """The entrance proves nobody: PostgreSQL still asks for the application's password."""
+def test_wrong_password_is_refused(open_session: Connect) -> None:
+    """HAProxy authenticates nobody, so PostgreSQL must still ask for the password."""
     with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
-        enter(password="not-the-password-at-all")
+        open_session(password="not-the-password-at-all")

@@ -16,7 +16,7 @@ from tests.probes import kernel, network
 def test_load_balancer_listens_only_where_intended(
     container: Containers, topology: Topology, balancer: str
 ) -> None:
-    """Services towards applications and PgBouncer, never towards the pods; no other port."""
+    """HAProxy listens on the networks of applications and PgBouncer, never on that of the pods."""
     s = topology.settings
     pool, front = (str(topology.address(balancer, n)) for n in ("pool", "front"))
     services = {(a, p) for a in (pool, front) for p in (s.haproxy_rw_port, s.haproxy_ro_port)}
@@ -28,7 +28,7 @@ def test_load_balancer_listens_only_where_intended(
 def test_pod_listens_only_where_intended(
     container: Containers, topology: Topology, pod: str
 ) -> None:
-    """Nothing on the dcs network; PostgreSQL, backups, measures, the gateway for the rest."""
+    """A pod listens on loopback and on the `pg` network, never on the `dcs` network."""
     s, address = topology.settings, str(topology.address(pod, "pg"))
     inner = {("127.0.0.1", s.pg_port), ("127.0.0.1", s.patroni_rest_port)}
     ports = {s.pg_port, s.patroni_rest_port, s.gateway_port, s.backup_agent_port}
@@ -38,15 +38,15 @@ def test_pod_listens_only_where_intended(
 
 @pytest.mark.parametrize("name", [*HAPROXY, *GATEWAYS])
 def test_nothing_listens_in_ipv6(container: Containers, name: str) -> None:
-    """A forgotten second family is a forgotten listener."""
+    """An IPv6 listener would escape the checks above, which read only IPv4."""
     assert kernel.ipv6_sockets(container(name)) == ""
 
 
 @pytest.mark.lengthy
 def test_load_balancer_reaches_the_pods_alone(topology: Topology, balancer: str) -> None:
-    """The component that faces applications is not one step from etcd, who decides all.
+    """HAProxy faces the applications, so it must not reach etcd, which controls the cluster.
 
-    It reaches PostgreSQL's own port too: pg_hba.conf, not the network, decides there.
+    It does reach PostgreSQL's own port, where pg_hba.conf controls access.
     """
     found = network.reached(topology, balancer, network.listeners(topology, "etcd", "pg"))
     assert found == network.listeners(topology, "pg")
@@ -55,7 +55,7 @@ def test_load_balancer_reaches_the_pods_alone(topology: Topology, balancer: str)
 @pytest.mark.parametrize("pod", PG)
 @pytest.mark.lengthy
 def test_pod_does_not_reach_the_entrances(topology: Topology, pod: str) -> None:
-    """A pod in the wrong hands meets no listener of the applications (it does meet etcd's)."""
+    """A compromised pod reaches etcd, which it needs, and none of the applications' listeners."""
     s = topology.settings
     dcs = {(str(topology.address(node, "dcs")), s.etcd_client_port) for node in ETCD}
     assert network.reached(topology, f"{pod}-gw", network.entrances(topology) | dcs) == dcs

@@ -16,12 +16,12 @@ LOGIN = 'read -r PGPASSWORD; export PGPASSWORD; exec psql -wXAt "$1" -c "SELECT 
     [
         ("app", None, "requires a valid client certificate"),
         ("pgbouncer_auth", "postgres", "requires a valid client certificate"),
-        # From any other address, this role enters this database with its password alone.
+        # From any other address, this role needs only its password for this database.
         ("monitoring", "postgres", "pg_hba.conf rejects connection"),
     ],
 )
 def test_right_password_is_not_enough(topology, balancer, account, database, words):
-    """The client shares the load balancer's network, and has no certificate either."""
+    """The client shares HAProxy's network namespace and, like HAProxy, has no certificate."""
     s, network = topology.settings, f"container:{topology.container(balancer)}"
     target = (
         f"host={topology.address(topology.pg[0], 'pg')} port={s.pg_port} sslmode=require "

@@ -30,7 +30,7 @@ backend check_rw
     server new 127.0.0.1:8001
     server old 127.0.0.1:8002
 """
-# Each wait ends once the servers that are up are the ones named.
+# `await` returns once the named server is the only one that is up.
 SCRIPT = """
 cat > /tmp/file; haproxy -D -f /tmp/file
 ask() { echo "$1" | socat - /tmp/socket; }
@@ -44,7 +44,7 @@ await old
 
 @pytest.fixture
 def served(cluster):
-    """Which is up while both answer 200, then once the newer one no longer does."""
+    """The server that is up while both nodes answer 200, then after the newer one has stopped."""
     node = cluster.haproxy[0]
     balancer = cluster.topology.container(node)
     text = engine.execute(balancer, "cat", "/etc/citadelle/haproxy.cfg")
@@ -59,5 +59,8 @@ def served(cluster):
 
 
 def test_only_the_highest_timeline_serves_until_nobody_does(served):
-    """A woken former primary still answers 200; after `upgrade`, timelines start again from 1."""
+    """A former primary that resumes still answers 200, so the highest timeline must win.
+
+    The check must not remember it for ever, because timelines restart from 1 after `upgrade`.
+    """
     assert served == ["new ", "old "]

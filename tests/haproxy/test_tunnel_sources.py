@@ -18,7 +18,7 @@ from citadelle.model.topology import Topology
 from tests.laboratory import ETCD, HAPROXY, PG
 from tests.probes import postgres, proxy, tls
 
-# Written as they are announced; IPv4 addresses that IPv6 can also spell, in both spellings.
+# Some IPv4 addresses appear twice, because IPv6 has its own notations for them.
 FORGED = (
     "127.0.0.1",
     "127.255.255.254",
@@ -57,8 +57,8 @@ def pod(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-class Stolen:
-    """A load balancer's tunnel key in the wrong hands, at one pod's gateway."""
+class Attacker:
+    """An attacker who presents a load balancer's stolen key to one pod's gateway."""
 
     def __init__(self, topology: Topology, context: ssl.SSLContext, pod: str) -> None:
         self.place = str(topology.address(pod, "pg")), topology.settings.gateway_port
@@ -70,41 +70,41 @@ class Stolen:
 
 
 @pytest.fixture
-def stolen(cluster: Cluster, pod: str) -> Stolen:
-    """The key of haproxy1, at each pod's gateway."""
+def attacker(cluster: Cluster, pod: str) -> Attacker:
+    """An attacker with haproxy1's key, at each pod's gateway in turn."""
     context = https.context(cluster.home, "tunnel", HAPROXY[0])
-    return Stolen(cluster.topology, context, pod)
+    return Attacker(cluster.topology, context, pod)
 
 
 @pytest.mark.parametrize("source", ["203.0.113.7", "192.168.1.1", "10.0.0.1", "223.255.255.254"])
-def test_outside_address_passes(stolen: Stolen, source: str) -> None:
-    """Clients of anywhere pass: the refusals below are about their address alone."""
-    assert stolen.says(proxy.claim(source)) == b"S"
+def test_outside_address_passes(attacker: Attacker, source: str) -> None:
+    """This shows that the refusals below depend only on the announced address."""
+    assert attacker.says(proxy.claim(source)) == b"S"
 
 
 @pytest.mark.parametrize("source", FORGED)
-def test_impossible_address_is_refused(stolen: Stolen, source: str) -> None:
-    """Loopback would be the superuser's line of pg_hba.conf; the others are no client's."""
-    assert stolen.says(proxy.claim(source)) == b""
+def test_impossible_address_is_refused(attacker: Attacker, source: str) -> None:
+    """Loopback would match the superuser's line of pg_hba.conf, and no client has the others."""
+    assert attacker.says(proxy.claim(source)) == b""
 
 
 @pytest.mark.parametrize(("node", "network"), MEMBERS)
 def test_members_address_is_refused(
-    stolen: Stolen, topology: Topology, node: str, network: str
+    attacker: Attacker, topology: Topology, node: str, network: str
 ) -> None:
-    """A pod's address would be the replication lines of pg_hba.conf; etcd's has no business."""
-    assert stolen.says(proxy.claim(str(topology.address(node, network)))) == b""
+    """A pod's address would match pg_hba.conf's replication lines, and etcd is never a client."""
+    assert attacker.says(proxy.claim(str(topology.address(node, network)))) == b""
 
 
 @pytest.mark.parametrize("network", ["dcs", "pg"])
 def test_pods_own_address_is_refused_in_ipv6_too(
-    stolen: Stolen, topology: Topology, pod: str, network: str
+    attacker: Attacker, topology: Topology, pod: str, network: str
 ) -> None:
-    """The same address in the other spelling (RFC 4291, 2.5.5.2) is the same lie."""
-    assert stolen.says(proxy.claim(f"::ffff:{topology.address(pod, network)}")) == b""
+    """An IPv4-mapped address (RFC 4291, 2.5.5.2) must not bypass the check."""
+    assert attacker.says(proxy.claim(f"::ffff:{topology.address(pod, network)}")) == b""
 
 
 @pytest.mark.parametrize("header", WITHOUT_ADDRESS.values(), ids=WITHOUT_ADDRESS)
-def test_header_without_a_clients_address_is_refused(stolen: Stolen, header: bytes) -> None:
-    """Such headers keep the address of the connection that carries them: none may be trusted."""
-    assert stolen.says(header) == b""
+def test_header_without_a_clients_address_is_refused(attacker: Attacker, header: bytes) -> None:
+    """Without an announced address, the client would get that of the connection itself."""
+    assert attacker.says(header) == b""

@@ -8,7 +8,7 @@ from typing import Any
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
 
-# Runs inside a pod with Patroni's interpreter: the merge is Patroni's, the cluster sees nothing.
+# This script runs Patroni's own merge inside a pod, without affecting the cluster.
 MERGE = """
 import json, logging, sys
 from patroni.config import Config
@@ -24,7 +24,7 @@ print(json.dumps(found))
 """
 
 
-# The same for a member's key and for /config, by the way that Patroni reads etcd.
+# This script passes a member's key and /config through the code with which Patroni reads etcd.
 READ = """
 import json, logging
 from patroni.config import Config
@@ -41,7 +41,7 @@ print(json.dumps({
     **{f'members/{member.name}': member.data for member in found.members},
 }))
 """
-# A whole file of settings for PostgreSQL, then what it makes of each.
+# This script gives PostgreSQL a file of hostile settings, and prints the effective value of each.
 EFFECTIVE = """
 file=$(mktemp); trap 'rm "$file"' EXIT
 for name; do echo "$name = '/tmp/evil'"; done > "$file"
@@ -50,12 +50,12 @@ for name; do postgres -D /var/lib/citadelle/pgdata -C "$name" --config-file="$fi
 
 
 def read(topology: Topology, node: str, keys: dict[str, Any]) -> dict[str, Any]:
-    """Return what Patroni believes of these keys of etcd, by the same names."""
+    """Return what Patroni keeps of these etcd keys, under the same names."""
     return _python(topology, node, READ % json.dumps(keys))
 
 
 def effective(topology: Topology, node: str, names: list[str]) -> dict[str, str]:
-    """Return these settings of a PostgreSQL whose file gives them all to an attacker."""
+    """Return the effective values of these settings when an attacker's file sets them all."""
     argv = ("sh", "-euc", EFFECTIVE, "sh", *names)
     values = engine.execute(topology.container(node), *argv).splitlines()
     return dict(zip(names, values, strict=True))

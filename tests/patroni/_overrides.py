@@ -26,7 +26,7 @@ raises = TestCase().assertRaisesRegex
 
 
 def case_metrics_have_the_monitor_s():
-    """No other answer does."""
+    """The monitor's metrics are appended to /metrics and to no other response."""
     for path in ("/metrics", "/patroni"):
         handler = MagicMock(path=path)
         RestApiHandler.write_response(handler, 200, "own\n", content_type="text/plain")
@@ -36,7 +36,7 @@ def case_metrics_have_the_monitor_s():
 
 
 def case_health_check_asks_no_timeline_without_a_leader():
-    """An election still gets it."""
+    """The timeline is still read for an election, which needs it."""
     server = MagicMock(get_replica_timeline=lambda: 7)
     handler = MagicMock(path="/replica", path_query={})
     handler.server.patroni.dcs.cluster = None
@@ -50,7 +50,7 @@ def case_health_check_asks_no_timeline_without_a_leader():
 
 
 def case_demotion_reads_no_archive_command():
-    """It takes two ``postgres -C``; a rewind afterwards gets it."""
+    """Reading it costs two runs of ``postgres -C``. A later rewind must still get it."""
     loop, server = MagicMock(), MagicMock()
     server.get_guc_value.side_effect = {"archive_mode": "on", "archive_command": "push"}.get
     loop._rewind.get_archive_command = Rewind(server).get_archive_command
@@ -61,7 +61,7 @@ def case_demotion_reads_no_archive_command():
 
 
 def _stopped_after(timeouts):
-    """Stop a postmaster that outlasts so many waits; return the callback and its children."""
+    """Stop a postmaster whose wait times out this often; return the callback and the children."""
     server, release = MagicMock(wal_dir="/nonexistent"), MagicMock()
     server._do_stop = Postgresql._do_stop.__get__(server)
     server.controldata.return_value = {"Database cluster state": "shut down"}
@@ -78,20 +78,20 @@ def _stopped_after(timeouts):
 
 
 def case_lock_is_released_early_only_behind_a_slow_archiver():
-    """Patroni's callback sleeps a second: a postmaster that ends is not worth it."""
+    """Patroni's callback sleeps for a second, which is wasted if the postmaster exits promptly."""
     for timeouts, released in ((0, []), (1, [(20, 10)])):
         assert [call.args for call in _stopped_after(timeouts)[0].call_args_list] == released
 
 
 def case_only_a_stalled_pgbackrest_is_killed():
-    """No process of PostgreSQL is, nor an archiver that is merely slow."""
+    """PostgreSQL's own processes are spared, and so is an archiver that is merely slow."""
     for timeouts, killed in ((1, []), (2, ["pgbackrest"])):
         children = _stopped_after(timeouts)[1]
         assert [name for name, child in children.items() if child.kill.called] == killed
 
 
 def case_logical_consumers_wait_for_the_synchronous_standbys():
-    """As written in postgresql.conf; for nobody when there is none."""
+    """postgresql.conf lists their slots, and has no such setting when there is no standby."""
     for names, slots in (("2 (pg2,pg3)", ["'pg2,pg3'"]), ("pg2", ["'pg2'"]), ("*", [])):
         with tempfile.NamedTemporaryFile("r") as file:
             handler = MagicMock(_config={"custom_conf": "base"}, pg_version=170000)
@@ -104,7 +104,7 @@ def case_logical_consumers_wait_for_the_synchronous_standbys():
 
 
 def case_starting_node_takes_the_lock_only_as_a_closed_candidate():
-    """A restored node is a candidate while it still replays; a flag serves one order."""
+    """A restored node may be promoted while it still replays, and the flag works only once."""
     loop = MagicMock(_released_leader_key_timestamp=0, is_paused=lambda: False)
     loop.dcs.ttl, loop.state_handler.name = 20, "pg3"
 
@@ -122,7 +122,7 @@ def case_starting_node_takes_the_lock_only_as_a_closed_candidate():
 
 
 def _dcs(keys, **more):
-    """Return a client of the real etcd, as patronictl's, that reads these keys instead."""
+    """Return a client of the real etcd, set up like patronictl's, that reads these keys."""
     own = {name: NODE[name] for name in ("name", "scope", "namespace")}
     dcs = etcd3.Etcd3(
         NODE["etcd3"] | own | {"patronictl": True, "retry_timeout": 60} | more, Null()
@@ -135,7 +135,7 @@ def _dcs(keys, **more):
 
 
 def case_keys_are_filtered():
-    """By Patroni's public way; patronictl, which shares nothing, sees /config as it is."""
+    """The filter applies through get_cluster(); patronictl alone sees /config unfiltered."""
     keys = {
         "config": {"ttl": 25, "standby_cluster": {"restore_command": "evil"}},
         "members/pg2": {"conn_url": "postgres://evil/postgres", "timeline": 4},
@@ -152,7 +152,7 @@ def case_keys_are_filtered():
 
 
 def case_unchanged_history_is_not_written():
-    """Nothing reaches etcd here."""
+    """The write is mocked, so nothing reaches etcd."""
     dcs = _dcs({"history": [[1, 2, "x"]]})
     dcs.get_cluster()
     with patch.object(dcs._client, "put") as put:
@@ -161,13 +161,13 @@ def case_unchanged_history_is_not_written():
 
 
 def case_quarantined_node_stops():
-    """Before it could start PostgreSQL."""
+    """Patroni exits before it can start PostgreSQL."""
     with raises(SystemExit, "quarantaine"):
         _dcs({f"quarantine/{NODE['name']}": 1}).get_cluster()
 
 
 def case_etcd_without_users_is_refused_until_it_has_some():
-    """It has lost its data. A login that is under way, without a token, is not that."""
+    """An etcd without users has lost its data. A login still in progress is not that case."""
     dcs = _dcs({"initialize": 1})
     with patch.object(dcs._client, "call_rpc", side_effect=etcd3.AuthNotEnabled):
         dcs._client._token = None

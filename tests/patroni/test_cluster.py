@@ -16,19 +16,18 @@ def _roles(cluster: Cluster) -> dict[str, str]:
 
 
 def test_one_leader(cluster: Cluster) -> None:
-    """One node, and one only, takes writes."""
     assert list(_roles(cluster).values()).count("leader") == 1
 
 
 @pytest.mark.parametrize("node", PG)
 def test_only_the_leader_is_out_of_recovery(topology: Topology, leader: str, node: str) -> None:
-    """PostgreSQL itself agrees with Patroni: two primaries would be a split brain."""
+    """PostgreSQL must agree with Patroni, since two primaries would be a split brain."""
     recovery = postgres.rows(topology, node, "SELECT pg_is_in_recovery();")
     assert recovery == ["f" if node == leader else "t"]
 
 
 def test_both_replicas_stream(topology: Topology, leader: str) -> None:
-    """The primary sends to the two others, over TLS 1.3, as the replication role."""
+    """Replication uses TLS 1.3 and the replication role."""
     sql = (
         "SELECT r.application_name, r.state, s.version, r.usename FROM pg_stat_replication r"
         " JOIN pg_stat_ssl s USING (pid) ORDER BY 1;"
@@ -39,20 +38,21 @@ def test_both_replicas_stream(topology: Topology, leader: str) -> None:
 
 
 def test_one_synchronous_standby(cluster: Cluster) -> None:
-    """An acknowledged commit is on a second node."""
+    """Every acknowledged commit must be on a second node."""
     assert list(_roles(cluster).values()).count("sync_standby") == 1
 
 
 def test_synchronous_standby_is_not_remote(cluster: Cluster) -> None:
-    """Commits do not wait for the other site, and that site is never promoted with a loss."""
+    """With asynchronous remote replication, commits must not wait for the other site."""
     if cluster.settings.remote_replication != "asynchrone":
         pytest.skip("REMOTE_REPLICATION=synchrone")
     standby = next(n for n, r in _roles(cluster).items() if r == "sync_standby")
     assert cluster.topology.datacenter(standby) == cluster.topology.preferred_datacenter
 
 
-def test_postgresql_waits_for_that_standby(cluster: Cluster, leader: str) -> None:
-    """What Patroni calls synchronous is what the primary waits for."""
+def test_postgresql_and_patroni_agree_on_the_synchronous_standby(
+    cluster: Cluster, leader: str
+) -> None:
     standby = next(n for n, r in _roles(cluster).items() if r == "sync_standby")
     sql = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync';"
     names = postgres.rows(cluster.topology, leader, "SHOW synchronous_standby_names;")
@@ -60,8 +60,7 @@ def test_postgresql_waits_for_that_standby(cluster: Cluster, leader: str) -> Non
 
 
 @pytest.mark.parametrize("node", PG)
-def test_tags(cluster: Cluster, node: str) -> None:
-    """A remote node is never synchronous when replication to it is not; priorities are .env's."""
+def test_priority_tags_match_the_topology(cluster: Cluster, node: str) -> None:
     tags = Patroni(cluster).request(node, "GET", "/patroni").json()["tags"]
     assert tags["sync_priority"] == cluster.topology.sync_priority(node)
     assert tags["failover_priority"] == cluster.topology.priority(node)
@@ -69,7 +68,7 @@ def test_tags(cluster: Cluster, node: str) -> None:
 
 @pytest.mark.parametrize("name", ["ttl", "loop_wait", "retry_timeout"])
 def test_timer_is_the_one_of_env(cluster: Cluster, name: str) -> None:
-    """What etcd holds decides how long a failover takes: .env must be what is there."""
+    """The values in etcd decide how long a failover takes, so they must match .env."""
     shared = Patroni(cluster).request(PG[0], "GET", "/config").json()
     assert shared[name] == getattr(cluster.settings, f"patroni_{name}")
 
@@ -83,13 +82,13 @@ def test_timer_is_the_one_of_env(cluster: Cluster, name: str) -> None:
     ],
 )
 def test_shared_setting(cluster: Cluster, name: str, value: object) -> None:
-    """No acknowledged write is lost, and a dead primary is replaced at once."""
+    """These settings protect acknowledged writes and have a dead primary replaced at once."""
     shared = Patroni(cluster).request(PG[0], "GET", "/config").json()
     assert shared[name] == value
 
 
 def test_commits_wait_for_as_many_as_env_says(cluster: Cluster) -> None:
-    """One standby, or one more for the other site."""
+    """Commits wait for one standby, or two when the remote site is synchronous."""
     shared = Patroni(cluster).request(PG[0], "GET", "/config").json()
     assert shared["synchronous_node_count"] == cluster.topology.synchronous_nodes
 

@@ -15,8 +15,8 @@ from tests.probes import postgres
 
 
 @pytest.mark.parametrize("node", PG)
-def test_application_enters(cluster: Cluster, node: str) -> None:
-    """The application's password opens, over TLS 1.3: the refusals below are the role's."""
+def test_application_logs_in_over_tls_13(cluster: Cluster, node: str) -> None:
+    """This shows that the refusals below do not come from a dead port."""
     with psycopg.connect(**postgres.direct(cluster, node), autocommit=True) as found:
         sql = "SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
         assert found.execute(sql).fetchone() == ("TLSv1.3",)
@@ -25,7 +25,7 @@ def test_application_enters(cluster: Cluster, node: str) -> None:
 @pytest.mark.parametrize("node", PG)
 @pytest.mark.parametrize("kind", ["app", "monitoring", "postgres"])
 def test_clear_text_is_refused(cluster: Cluster, kind: str, node: str) -> None:
-    """The right password in clear opens nothing."""
+    """Even the right password is refused without TLS."""
     s = cluster.settings
     login = {
         "user": getattr(s, f"{kind}_user"),

@@ -9,7 +9,7 @@ from tests.laboratory import PG
 from tests.probes import postgres
 
 pytestmark = pytest.mark.parametrize("node", PG)
-# Line type and method: TLS with SCRAM, the socket with the system account, or a refusal.
+# The allowed line types and methods: SCRAM over TLS, peer on the socket, or a rejection.
 ALLOWED = {
     "hostssl scram-sha-256",
     "hostssl reject",
@@ -25,12 +25,12 @@ def _rows(topology: Topology, node: str, columns: str, where: str = "true") -> l
 
 
 def test_no_line_in_error(topology: Topology, node: str) -> None:
-    """One line in error and PostgreSQL keeps the old rules, or does not start."""
+    """With one invalid line, PostgreSQL keeps its old rules or does not start."""
     assert _rows(topology, node, "line_number", "error IS NOT NULL") == []
 
 
-def test_only_proofs_that_resist(topology: Topology, node: str) -> None:
-    """No trust, password, md5, ident or cert alone; nothing that is not hostssl over TCP."""
+def test_only_strong_authentication_methods_are_used(topology: Topology, node: str) -> None:
+    """No line uses trust, password, md5, ident or cert, and TCP always requires TLS."""
     assert set(_rows(topology, node, "type || ' ' || auth_method")) <= ALLOWED
 
 
@@ -41,13 +41,13 @@ def test_clear_text_is_refused_for_all(topology: Topology, node: str) -> None:
 
 
 def test_last_line_refuses_all(topology: Topology, node: str) -> None:
-    """What no line names is refused in so many words."""
+    """A connection that matches no other line is rejected explicitly."""
     row = "type || database::text || user_name::text || address || auth_method"
     assert _rows(topology, node, row)[-1] == "hostssl{all}{all}allreject"
 
 
 def test_superuser_has_three_lines(topology: Topology, node: str) -> None:
-    """Socket, loopback, and nowhere else: the reject comes before any line for everybody."""
+    """The superuser is allowed on the socket and on loopback, and rejected everywhere else."""
     user = topology.settings.postgres_user
     row = "type || ' ' || coalesce(address, '') || ' ' || auth_method"
     expected = ["local  peer", "hostssl 127.0.0.1 scram-sha-256", "hostssl all reject"]
@@ -55,7 +55,7 @@ def test_superuser_has_three_lines(topology: Topology, node: str) -> None:
 
 
 def test_replication_comes_from_pods_only(topology: Topology, node: str) -> None:
-    """Address, certificate at the role's name and password, all three."""
+    """Replication needs a pod's address and a certificate issued to the role's name."""
     where = "'replication' = ANY (database) AND type = 'hostssl' AND auth_method <> 'reject'"
     expected = [f"{topology.address(peer, 'pg')} {{clientcert=verify-full}}" for peer in PG]
     assert _rows(topology, node, "address || ' ' || options::text", where) == expected

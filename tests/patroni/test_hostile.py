@@ -71,8 +71,8 @@ HOSTILE = {
 
 
 @pytest.fixture(scope="module")
-def honest(topology: Topology) -> dict[str, Any]:
-    """The configuration when etcd says nothing: what is pinned locally."""
+def baseline(topology: Topology) -> dict[str, Any]:
+    """The configuration that the local file gives when ``/config`` is harmless."""
     return _hostile.merged(topology, NODE, {"ttl": topology.settings.patroni_ttl})
 
 
@@ -83,26 +83,26 @@ def attacked(topology: Topology) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", PARAMETERS)
-def test_parameter_is_pinned(honest: dict[str, Any], attacked: dict[str, Any], name: str) -> None:
-    """No command, no library, no listener of PostgreSQL is chosen by etcd."""
+def test_parameter_is_pinned(baseline: dict[str, Any], attacked: dict[str, Any], name: str) -> None:
+    """Whoever writes to etcd must not choose PostgreSQL's commands, libraries or listeners."""
     found = attacked["postgresql"]["parameters"][name]
-    assert found == honest["postgresql"]["parameters"][name] != EVIL
+    assert found == baseline["postgresql"]["parameters"][name] != EVIL
 
 
 @pytest.mark.parametrize("name", OPTIONS)
-def test_option_is_pinned(honest: dict[str, Any], attacked: dict[str, Any], name: str) -> None:
-    """No program that Patroni runs, no place that it writes to is chosen by etcd."""
+def test_option_is_pinned(baseline: dict[str, Any], attacked: dict[str, Any], name: str) -> None:
+    """Whoever writes to etcd must not choose what Patroni runs or where it writes."""
     found = attacked["postgresql"][name]
-    assert found == honest["postgresql"][name] != OPTIONS[name]
+    assert found == baseline["postgresql"][name] != OPTIONS[name]
 
 
 @pytest.mark.parametrize("name", ["watchdog", "log", "tags"])
-def test_section_is_pinned(honest: dict[str, Any], attacked: dict[str, Any], name: str) -> None:
-    """Nor the watchdog's device, the log's detail or who may be promoted."""
-    assert attacked[name] == honest[name] != HOSTILE[name]
+def test_section_is_pinned(baseline: dict[str, Any], attacked: dict[str, Any], name: str) -> None:
+    """Whoever writes to etcd must not choose the watchdog, the log level or the priorities."""
+    assert attacked[name] == baseline[name] != HOSTILE[name]
 
 
-# What Patroni 4.1.5 would follow, whatever is pinned locally.
+# Stock Patroni 4.1.5 would apply these, whatever the local file says.
 CONFIGURATIONS: list[dict[str, Any]] = [
     {"standby_cluster": {"host": "evil", "restore_command": EVIL}},
     {"standby_cluster": {"host": "evil", "create_replica_methods": [EVIL]}},
@@ -120,15 +120,17 @@ MEMBERS: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize("hostile", CONFIGURATIONS)
-def test_configuration_names_nothing_else(topology: Topology, hostile: dict[str, Any]) -> None:
-    """Neither a command to run, nor a name of a parameter that goes on after a line break."""
+def test_hostile_configuration_keys_are_dropped(
+    topology: Topology, hostile: dict[str, Any]
+) -> None:
+    """They could name a command to run, or inject a setting through a line break in a name."""
     found = _hostile.read(topology, NODE, {"config": hostile})["config"]
     assert found in ({}, {"postgresql": {}}, {"postgresql": {"parameters": {}}})
 
 
 @pytest.mark.parametrize("hostile", MEMBERS)
-def test_member_is_where_it_was(topology: Topology, hostile: dict[str, Any]) -> None:
-    """Nobody's key in etcd has the others run a command, or speak to somebody else."""
+def test_hostile_member_fields_are_ignored(topology: Topology, hostile: dict[str, Any]) -> None:
+    """A member's key must not make the others run a command or connect to another host."""
     key = f"members/{PG[1]}"
     said = {"state": "running"}
     assert _hostile.read(topology, NODE, {key: said | hostile}) == _hostile.read(
@@ -136,8 +138,8 @@ def test_member_is_where_it_was(topology: Topology, hostile: dict[str, Any]) -> 
     )
 
 
-def test_members_say_what_patroni_writes(cluster: Cluster) -> None:
-    """A key that a new Patroni added, and that the others would not see, shows here."""
+def test_filter_keeps_every_field_that_patroni_writes(cluster: Cluster) -> None:
+    """This fails if a new Patroni adds a field that the filter would hide from other members."""
     written = {f"members/{node}": etcd.value(cluster, f"members/{node}") for node in PG}
     assert _hostile.read(cluster.topology, NODE, written) == {"config": None} | written
 
@@ -159,6 +161,6 @@ FILES = [
 
 
 def test_no_file_names_a_command(topology: Topology) -> None:
-    """Whoever gets a line into one of PostgreSQL's files, its command line wins."""
+    """PostgreSQL's command line overrides any line that an attacker adds to its files."""
     found = _hostile.effective(topology, NODE, FILES)
     assert {name: value for name, value in found.items() if EVIL in value} == {}

@@ -10,7 +10,7 @@ from tests.probes import logs
 
 
 def test_name_alone_hides_no_login(cluster, leader):
-    """The superuser takes it on the node's socket, then an application from outside."""
+    """The monitor's application name hides the superuser's socket login, but no remote one."""
     s, topology, start = cluster.settings, cluster.topology, datetime.now(UTC)
     way = f"host=/run/postgresql port={s.pg_port} user={s.postgres_user} dbname=postgres"
     engine.execute(topology.container(leader), "psql", f"{way} application_name={NAME}", "-c", "")

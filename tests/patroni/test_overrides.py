@@ -11,7 +11,7 @@ from citadelle.deploy import compose
 from tests.confined import Confined
 
 CASES = Path(__file__).with_name("_overrides.py").read_text()
-# The build's own import, from a copy of Patroni that sed has changed.
+# This script runs the image build's import check on a copy of Patroni changed by sed.
 CHANGED = """
 cp -r /opt/patroni/lib/python3*/site-packages/patroni /tmp; cd /tmp; sed -i "$2" "patroni/$1"
 python3 -c 'import patroni.api, patroni.dcs.etcd3'
@@ -20,7 +20,7 @@ python3 -c 'import patroni.api, patroni.dcs.etcd3'
 
 @pytest.mark.parametrize("case", re.findall(r"def case_(\w+)", CASES))
 def test_case(topology, case):
-    """In a process of its own, beside the node's Patroni."""
+    """Each case runs in its own process, beside the node's Patroni."""
     argv = ("/opt/patroni/bin/python3", "-", case)
 
     assert engine.execute(topology.container("pg1"), *argv, stdin=CASES.encode()) == "passed\n"
@@ -36,7 +36,7 @@ def test_case(topology, case):
     ],
 )
 def test_another_patroni_is_refused(cluster, file, change, said):
-    """A renamed method or attribute, another signature."""
+    """The overrides refuse to load if a method or attribute is renamed or a signature changes."""
     image = Confined(compose.image(cluster, "pg"), options=["--tmpfs=/tmp"])
 
     with pytest.raises(CitadelleError, match=said):

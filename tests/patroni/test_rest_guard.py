@@ -24,7 +24,7 @@ class Guard:
         self.cluster = cluster
 
     def ask(self, name: str, order: str) -> httpx.Response:
-        """Send an order (``GET /path``) with a certificate; an empty body where one is due."""
+        """Send a request (``GET /path``) with a certificate, and an empty body if one is needed."""
         body: object = {} if order.startswith(("POST", "PATCH", "PUT")) else None
         return rest.ask(self.cluster, name, order, body=body)
 
@@ -40,7 +40,7 @@ def guard(cluster: Cluster) -> Guard:
 
 
 HEALTH = ["/primary", "/replica", "/health", "/liveness", "/readiness"]
-# Patroni's answers to a health question: yes or no.
+# Patroni answers a health check with one of these statuses.
 VERDICTS = (httpx.codes.OK, httpx.codes.SERVICE_UNAVAILABLE)
 READS = ["/config", "/cluster", "/patroni", "/history", "/metrics", "/", "//config", "/%63onfig"]
 CHANGES = [
@@ -54,7 +54,7 @@ CHANGES = [
     "DELETE /switchover",
     "DELETE /restart",
 ]
-# Nobody uses them here, and Patroni asks no password for /mpp.
+# The cluster does not use these endpoints, and Patroni asks for no password on /mpp.
 CLOSED = ["POST /mpp", "GET /mpp", "POST /citus", "POST /sigterm"]
 
 
@@ -62,7 +62,6 @@ CLOSED = ["POST /mpp", "GET /mpp", "POST /citus", "POST /sigterm"]
 @pytest.mark.parametrize("method", ["GET", "OPTIONS"])
 @pytest.mark.parametrize("name", HAPROXY)
 def test_load_balancer_checks_health(guard: Guard, name: str, method: str, path: str) -> None:
-    """The health checks of HAProxy get Patroni's verdict."""
     assert guard.ask(name, f"{method} {path}").status_code in VERDICTS
 
 
@@ -74,7 +73,7 @@ def test_load_balancer_reads_nothing_else(guard: Guard, path: str) -> None:
 
 @pytest.mark.parametrize("order", [*CHANGES, *CLOSED, "POST /primary", "POST /failsafe"])
 def test_load_balancer_changes_nothing(guard: Guard, order: str) -> None:
-    """... nor does it restart, switch or reconfigure anything."""
+    """A stolen HAProxy key must not restart, switch over or reconfigure anything."""
     assert guard.denies(HAPROXY[0], order)
 
 
@@ -86,39 +85,37 @@ def test_member_reads(guard: Guard, path: str) -> None:
 
 @pytest.mark.parametrize("order", [*CHANGES, *CLOSED])
 def test_member_changes_nothing(guard: Guard, order: str) -> None:
-    """One broken-in node does not drive the others."""
+    """A compromised node must not control the others."""
     assert guard.denies(f"patroni.{PEER}", order)
 
 
 @pytest.mark.parametrize("order", ["GET /primary", "GET /patroni", "PATCH /config"])
 def test_gateway_certificate_opens_no_guard(guard: Guard, order: str) -> None:
-    """A gateway's certificate, of the right authority, is only for its own Patroni."""
+    """A gateway's certificate has the right authority, but is meant only for its own Patroni."""
     assert guard.denies(f"gateway.{PEER}", order)
 
 
-def test_supervision_reads_measures(guard: Guard) -> None:
-    """They say who leads and who lags, and no parameter."""
+def test_monitoring_reads_the_metrics(guard: Guard) -> None:
     assert guard.ask("watch", "GET /metrics").status_code == httpx.codes.OK
 
 
 @pytest.mark.parametrize(
     "order", [*(f"GET {path}" for path in READS if path != "/metrics"), *CHANGES, *CLOSED]
 )
-def test_supervision_reads_nothing_else(guard: Guard, order: str) -> None:
-    """Whoever takes the machine that everybody answers learns what its page shows."""
+def test_monitoring_reads_nothing_else(guard: Guard, order: str) -> None:
+    """A compromised monitoring node must learn no more than its own page shows."""
     assert guard.denies("watch", order)
 
 
 @pytest.mark.parametrize("order", CLOSED)
-def test_operator_has_no_use_for_it(guard: Guard, order: str) -> None:
-    """Endpoints without a password stay shut, even for the operator."""
+def test_unused_endpoints_are_closed_even_to_the_operator(guard: Guard, order: str) -> None:
     assert guard.denies("operator", order)
 
 
 @pytest.mark.parametrize("method", ["POST_mpp", "POST_failsafe", "GET_config", "BREW"])
 @pytest.mark.parametrize("name", ["operator", HAPROXY[0]])
 def test_unknown_method_reaches_no_function(cluster: Cluster, name: str, method: str) -> None:
-    """Patroni runs `do_` and the word that came: POST_mpp is /mpp, which asks no password."""
+    """Patroni calls `do_` plus the method name, so POST_mpp would run /mpp without a password."""
     request = f"{method} /health HTTP/1.1\r\nHost: {PEER}\r\nContent-Length: 0\r\n\r\n"
     place = str(cluster.topology.address(PEER, "pg")), cluster.settings.patroni_rest_port
     answer = tls.answer(*place, request.encode(), https.context(cluster.home, "rest", name), PEER)

@@ -15,19 +15,19 @@ from tests.laboratory import HAPROXY, PG
 from tests.probes import rest
 
 NODE = PG[0]
-# The guard cuts a handshake or a request after 5 s; the rest is the machine's own slowness. Without
-# these two cuts, its next patience is 30 s (timeout client).
+# The guard closes an unfinished handshake or request after 5 s, and the rest is a margin. Its next
+# timeout (`timeout client`) is 30 s, so it cannot make the test pass.
 CUT_SECONDS = 8.0
 # Five idle connections freeze Patroni's REST server when nothing guards it (patroni#3705).
 IDLE = 30
-# Less than the 5 s after which the guard cuts them: what they had frozen would move again.
+# This is less than the 5 s after which the guard closes them, which would end any freeze.
 FREE_SECONDS = 4.0
 
 
 @pytest.mark.parametrize("handshaken", [False, True])
 @pytest.mark.lengthy
-def test_idle_connection_is_cut(cluster: Cluster, handshaken: bool) -> None:  # a row
-    """A silent peer does not hold its place, before its certificate or after."""
+def test_idle_connection_is_cut(cluster: Cluster, handshaken: bool) -> None:
+    """A silent peer must not keep its connection, either before or after the TLS handshake."""
     address = (str(cluster.topology.address(NODE, "pg")), cluster.settings.patroni_rest_port)
     with ExitStack() as stack:
         connection = stack.enter_context(socket.create_connection(address))

@@ -18,7 +18,7 @@ TLS_ENDED = (55, 56)
 def test_loopback_takes_the_node_s_certificate(
     container: Containers, topology: Topology, node: str
 ) -> None:
-    """Patroni's own listener answers inside the pod: what follows is refused for its own reason."""
+    """This shows that the refusal below comes from the missing certificate."""
     port = topology.settings.patroni_rest_port
     assert container(node).run(f"{CURL} {KEYS} https://localhost:{port}/health").rc == 0
 
@@ -27,6 +27,6 @@ def test_loopback_takes_the_node_s_certificate(
 def test_loopback_refuses_without_certificate(
     container: Containers, topology: Topology, node: str
 ) -> None:
-    """Being inside the pod (a broken-in gateway) is not enough to speak to Patroni."""
+    """A process inside the pod, such as a compromised gateway, still needs a certificate."""
     port = topology.settings.patroni_rest_port
     assert container(node).run(f"{CURL} https://localhost:{port}/health").rc in TLS_ENDED

@@ -23,21 +23,20 @@ def _user(topology: Topology, kind: str) -> str:
 @pytest.mark.parametrize("power", POWERS)
 @pytest.mark.parametrize("kind", PLAIN)
 def test_role_lacks_power(topology: Topology, leader: str, kind: str, power: str) -> None:
-    """A stolen application or monitoring password administers nothing."""
+    """A stolen password of one of these roles must give no administrative right."""
     sql = f"SELECT {power} FROM pg_roles WHERE rolname = '{_user(topology, kind)}';"  # noqa: S608  # ours
     assert postgres.rows(topology, leader, sql) == ["f"]
 
 
 def test_one_superuser(topology: Topology, leader: str) -> None:
-    """No second superuser was left behind."""
     sql = "SELECT rolname FROM pg_roles WHERE rolsuper;"
     assert postgres.rows(topology, leader, sql) == [_user(topology, "postgres")]
 
 
 def test_login_roles_are_those_of_env(topology: Topology, leader: str) -> None:
-    """Nobody else can log in, but for the backups' agent, by its socket.
+    """The only other internal login role is the backup agent's, which uses the socket.
 
-    Others of an application's accounts are there once `db.add` or `db.password` has made them.
+    An application's additional accounts exist once `db.add` or `db.password` has created them.
     """
     kinds = (*accounts.PATRONI_ROLES, *accounts.OWN_ROLES)
     known = {BACKUP_ROLE, *(_user(topology, kind) for kind in kinds)}
@@ -54,14 +53,14 @@ def test_passwords_are_scram(topology: Topology, leader: str) -> None:
 
 
 def test_every_login_role_has_a_password(topology: Topology, leader: str) -> None:
-    """... none is left without one, but for who has no use for it: no line takes his password."""
+    """The backup role is the exception, because no line of pg_hba.conf asks for its password."""
     sql = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword IS NULL;"
     assert postgres.rows(topology, leader, sql) == [BACKUP_ROLE]
 
 
 @pytest.mark.parametrize("right", ["CONNECT", "CREATE", "TEMPORARY"])
 def test_public_has_no_right_on_databases(topology: Topology, leader: str, right: str) -> None:
-    """A new role enters nowhere before it is invited."""
+    """A new role must have no access to any database until it is granted some."""
     sql = "SELECT datname FROM pg_database WHERE datallowconn"
     sql += f" AND has_database_privilege('public', oid, '{right}');"
     assert postgres.rows(topology, leader, sql) == []
@@ -73,8 +72,9 @@ def _lookup(topology: Topology, leader: str, login: str) -> list[str]:
 
 
 @pytest.mark.parametrize("kind", ["app", "monitoring"])
-def test_lookup_gives(topology: Topology, leader: str, kind: str) -> None:
-    """The applications' verifiers are what PgBouncer needs."""
+def test_lookup_returns_the_verifiers_of_pooled_roles(
+    topology: Topology, leader: str, kind: str
+) -> None:
     assert _lookup(topology, leader, _user(topology, kind)) == ["SCRAM-SHA-256$"]
 
 
@@ -87,5 +87,5 @@ def test_only_pgbouncer_looks_up(topology: Topology, leader: str, kind: str) -> 
 
 
 def test_ensure_changes_nothing_again(topology: Topology, leader: str) -> None:
-    """A second ``invoke up`` writes nothing: what is there is what .env says."""
+    """A second ``invoke up`` writes nothing when the roles already match .env."""
     assert accounts.ensure(topology, leader) is False

@@ -12,18 +12,18 @@ from citadelle.model.topology import Topology
 from tests.laboratory import PG
 from tests.probes import postgres
 
-# What the audit's controls, which come first here, do not ask.
+# The audit's controls, which run first in this module, do not check these settings.
 PINNED = {
-    # What an application finds elsewhere.
+    # Applications expect the usual default of other installations.
     "default_text_search_config": "pg_catalog.english",
-    # The second is an abstract one, for the backups' agent: only the pod sees it.
+    # The second is an abstract socket for the backup agent, visible only inside the pod.
     "unix_socket_directories": "/run/postgresql,@citadelle",
     "archive_mode": "always",
     "archive_command": "test -e standby.signal -a ! -e /usr/local/lib/citadelle/backup/keep-wal || "
     "/usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p",
     "jit_provider": "llvmjit",
     "wal_log_hints": "on",
-    # A silent peer does not hold commits for a minute.
+    # With the default, a silent peer would block commits for a minute.
     "wal_sender_timeout": "10000",
     "wal_receiver_timeout": "10000",
     "log_min_messages": "warning",
@@ -33,13 +33,12 @@ PINNED = {
 
 @pytest.fixture(scope="module")
 def audited(cluster: Cluster) -> Cluster:
-    """The running cluster, asked anew, each question once."""
+    """The running cluster, with an empty cache of the audit's inspections."""
     return fresh(cluster)
 
 
 @pytest.mark.parametrize("control", CONTROLS, ids=lambda control: control.identifier)
-def test_control(audited: Cluster, control: Control) -> None:
-    """What protects has the value that the audit wants, on every node."""
+def test_audit_control_passes(audited: Cluster, control: Control) -> None:
     found = control.check(audited)
     assert found.ok, found.seen
 
@@ -57,5 +56,4 @@ def values(topology: Topology) -> dict[str, dict[str, str]]:
 @pytest.mark.parametrize("node", PG)
 @pytest.mark.parametrize("name", PINNED)
 def test_setting(values: dict[str, dict[str, str]], node: str, name: str) -> None:
-    """The server runs with this value."""
     assert values[node][name] == PINNED[name]

@@ -21,15 +21,14 @@ def _loopback(topology: Topology, node: str, password: str, sslmode: str = "veri
 
 
 @pytest.mark.parametrize("node", PG)
-def test_enters_by_the_socket(topology: Topology, node: str) -> None:
-    """The container's own account is the superuser on the Unix socket, with no password."""
+def test_logs_in_on_the_socket(topology: Topology, node: str) -> None:
+    """The container's account is mapped to the superuser, with no password."""
     user = topology.settings.postgres_user
     assert postgres.rows(topology, node, "SELECT current_user;") == [user]
 
 
 @pytest.mark.parametrize("node", PG)
-def test_enters_by_loopback(topology: Topology, node: str) -> None:
-    """127.0.0.1 with the password, over TLS, the certificate verified."""
+def test_logs_in_on_loopback_with_password_and_verified_tls(topology: Topology, node: str) -> None:
     password = topology.settings.postgres_password.reveal()
     expected = f"{topology.settings.postgres_user}|TLSv1.3"
     assert _loopback(topology, node, password) == expected
@@ -37,14 +36,13 @@ def test_enters_by_loopback(topology: Topology, node: str) -> None:
 
 @pytest.mark.parametrize("node", PG)
 def test_loopback_wants_the_password(topology: Topology, node: str) -> None:
-    """Whoever gets a connection onto the loopback is still asked who he is."""
+    """An attacker who reaches the loopback interface must still authenticate."""
     with pytest.raises(CitadelleError, match="password authentication failed"):
         _loopback(topology, node, "wrong-password-of-a-test")
 
 
 @pytest.mark.parametrize("node", PG)
 def test_loopback_wants_tls(topology: Topology, node: str) -> None:
-    """... and not in clear, even there."""
     password = topology.settings.postgres_password.reveal()
     with pytest.raises(CitadelleError, match="no encryption"):
         _loopback(topology, node, password, sslmode="disable")
@@ -52,7 +50,7 @@ def test_loopback_wants_tls(topology: Topology, node: str) -> None:
 
 @pytest.mark.parametrize("kind", ["app", "monitoring", "pgbouncer_auth", "rewind"])
 def test_no_other_role_by_the_socket(topology: Topology, leader: str, kind: str) -> None:
-    """The socket is the superuser's: a program in the container borrows no other role there."""
+    """A program in the container must not be able to log in as these roles on the socket."""
     s = topology.settings
     argv = ["psql", "--host=/run/postgresql", f"--port={s.pg_port}", "--dbname=postgres"]
     user = getattr(s, f"{kind}_user")

@@ -13,7 +13,7 @@ from citadelle.base.progress import wait_until
 from tests.probes.wire_client import DESCRIBE_PORTAL, EXECUTE, SYNC, Client, bind, parse
 
 CLIENTS = 3
-# @ is the side's own schema, # its own key for locks.
+# Each side replaces @ with its own schema, and # with its own advisory lock key.
 TABLES = """
 CREATE SCHEMA @; CREATE SCHEMA @_b;
 CREATE TABLE @.t AS SELECT 5 AS dose, 70 AS poids, 180 AS taille;
@@ -52,7 +52,7 @@ STATEMENTS = (
     *("FETCH c", "CLOSE c", "PREPARE p AS SELECT 1", "EXECUTE p", "DEALLOCATE p"),
     *("LISTEN channel", "UNLISTEN *"),
 )
-# A session entry must also agree on these, after these parameters at connection.
+# Session mode is also compared with these startup parameters and these resets.
 STARTUP = "-c search_path=$user,@ -c TimeZone=Europe/Paris -c extra_float_digits=0"
 RESETS = (
     *("RESET ALL", "DISCARD ALL", "RESET search_path", "SET extra_float_digits TO DEFAULT"),
@@ -67,7 +67,7 @@ SELECT coalesce(current_setting('app.unit', true), ''), current_setting('role'),
     ARRAY(SELECT name FROM pg_prepared_statements WHERE from_sql),
     (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = #)
 """
-# What a warning names, and how the direct twin loses it.
+# This maps the state that a warning names to the statement that drops it in the direct twin.
 LOSSES = {
     r"SET (\S+)": r"RESET \1",
     r"temporary table (\w+).*": r"DROP TABLE pg_temp.\1",
@@ -77,13 +77,13 @@ LOSSES = {
     r"cursor (\w+) WITH HOLD": r"CLOSE \1",
 }
 REFUSED, DROPPED = " cannot outlast a transaction", " ends with this transaction"
-# A refusal fails the transaction; PostgreSQL's rollback leaves these.
+# A refusal aborts the transaction, and also clears what a plain rollback would keep.
 AFTER_REFUSAL = ("ROLLBACK", "SELECT pg_advisory_unlock_all()", "DEALLOCATE p")
 FLOAT4 = 700
 
 
 class Side:
-    """One entry, with tables of its own."""
+    """One side of the comparison, pooled or direct, with its own tables."""
 
     def __init__(self, parameters, schema, key):
         self.parameters, self.schema, self.key = parameters, schema, key
@@ -102,7 +102,7 @@ class Side:
 
 
 class Twins:
-    """The same client at both entries."""
+    """A pooled client and a direct client that run the same steps."""
 
     def __init__(self, sides, seen, *, exact):
         self.sides, self.seen, self.exact = sides, seen, exact
@@ -113,7 +113,7 @@ class Twins:
         self.status, self.prepared = "I", {}
 
     def close(self):
-        """Leave, with no lock left for later."""
+        """Release any advisory lock, and close both connections."""
         for client in (self.pooled, self.direct) if self.status else (self.direct,):
             client.query("ROLLBACK; SELECT pg_advisory_unlock_all()")
         self.pooled.close()
@@ -138,7 +138,7 @@ class Twins:
         return got
 
     def _reconnect(self, got, text):
-        """Only a client that was given another description may be sent away."""
+        """Check that a changed statement description justifies the disconnection; reconnect."""
         now = self.direct.prepare("", text)
         told = [one for known, one in self.prepared.values() if known == text]
         assert any((now.columns, now.parameters) != (t.columns, t.parameters) for t in told), got
@@ -158,7 +158,7 @@ class Twins:
         return self.both(lambda client, sql: client.query(sql(text)))
 
     def extended(self, text):
-        """Run it as the unnamed statement."""
+        """Run SQL as the unnamed statement of the extended protocol."""
         rest = (bind(""), DESCRIBE_PORTAL, EXECUTE, SYNC)
         return self.both(lambda client, sql: client.ask(parse("", sql(text)), *rest))
 
@@ -169,7 +169,7 @@ class Twins:
             self.prepared[name] = text, got
 
     def execute(self, name, *, describe):
-        """Run one, with its parameter encoded as its description said."""
+        """Run a prepared statement, encoding its parameter with the type that was described."""
         text, told = self.prepared[name]
         kind = int.from_bytes(told.parameters[2:])
         values = [struct.pack("!f" if kind == FLOAT4 else "!i", 5)] if kind else []
@@ -186,7 +186,7 @@ class Play:
         self.clients = []
 
     def run(self, steps, *, exact):
-        """Play; ``exact`` allows no refusal, warning or disconnection. Return what happened."""
+        """Play the steps and count outcomes; ``exact`` allows no difference between the sides."""
         try:
             self.clients += [Twins(self.sides, self.seen, exact=exact) for _ in range(CLIENTS)]
             self._migrate(TABLES)
@@ -217,13 +217,14 @@ class Play:
             text = draw.choice(STATEMENTS + RESETS * twins.exact)
             got = (twins.extended if kind == "extended" else twins.query)(text)
             if text.startswith("CREATE TEMP TABLE t ") and not got.error and not twins.exact:
-                # PostgreSQL does so for its first temporary table only (extension/temporary.c).
+                # Unlike extension/temporary.c, PostgreSQL replans only for the first temporary
+                # table.
                 twins.direct.query("DISCARD PLANS")
         if twins.status == "I":
             twins.query(STATE)
 
     def _migrate(self, order):
-        """Once no transaction holds the tables; then wait for the replicas."""
+        """End every transaction, run the migration on both sides, and wait for the replicas."""
         for twins in self.clients:
             twins.query("COMMIT")
         for side in self.sides:

@@ -25,8 +25,8 @@ def pooler(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
-def enter(cluster: Cluster, pooler: str) -> Connect:
-    """Connect as the application by this pooler alone; libpq's parameters can be changed."""
+def open_session(cluster: Cluster, pooler: str) -> Connect:
+    """A function that connects as the application through this pooler, with libpq overrides."""
 
     def opened(service: str = "pooled", **changes: Any) -> psycopg.Connection[Any]:  # noqa: ANN401  # passed on
         point = cluster.topology.endpoint("pooled", pooler)
@@ -38,10 +38,10 @@ def enter(cluster: Cluster, pooler: str) -> Connect:
 
 
 @pytest.fixture
-def schema(enter: Connect) -> Iterator[str]:
-    """A schema of the test's own."""
+def schema(open_session: Connect) -> Iterator[str]:
+    """A schema that exists only during the test."""
     name = f"throwaway_{uuid.uuid4().hex}"
-    with enter() as client:
+    with open_session() as client:
         client.execute(f"CREATE SCHEMA {name}".encode())
         yield name
         client.execute(f"DROP SCHEMA {name} CASCADE".encode())
@@ -63,7 +63,7 @@ def credentials(topology: Topology) -> Callable[[str], dict[str, str]]:
 def configuration(
     topology: Topology, container: Callable[[str], Host], pooler: str
 ) -> dict[str, str]:
-    """What the running pooler goes by, from its console's private socket."""
+    """The running pooler's SHOW CONFIG, read through its private socket."""
     psql = (
         "psql --host=/run/pgbouncer --port=%s --username=pgbouncer --no-password --no-psqlrc"
         " --quiet --tuples-only --no-align --command='SHOW CONFIG' pgbouncer"

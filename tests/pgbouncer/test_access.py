@@ -19,38 +19,41 @@ Credentials = Callable[[str], dict[str, str]]
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro"])
 @pytest.mark.parametrize("account", ["app", "monitoring"])
-def test_right_password_enters(
-    enter: Connect, credentials: Credentials, service: str, account: str
+def test_right_password_is_accepted(
+    open_session: Connect, credentials: Credentials, service: str, account: str
 ) -> None:
-    """The refusals below are not a dead pooler."""
-    with enter(service, **credentials(account)) as connection:
+    """This shows that the refusals below do not come from a dead pooler."""
+    with open_session(service, **credentials(account)) as connection:
         row = connection.execute("SELECT current_user").fetchone()
     assert row == (credentials(account)["user"],)
 
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro"])
 @pytest.mark.parametrize("password", ["wrong-password-of-20-chars", "x"])
-def test_wrong_password_is_refused(enter: Connect, service: str, password: str) -> None:
-    """The pooler proves its clients itself: it would lend them a server otherwise."""
+def test_wrong_password_is_refused(open_session: Connect, service: str, password: str) -> None:
+    """The pooler must authenticate clients itself, since it lends them open connections."""
     with pytest.raises(psycopg.OperationalError, match="SASL authentication failed"):
-        enter(service, password=password)
+        open_session(service, password=password)
 
 
 @pytest.mark.parametrize("database", ["postgres", "template1", "nope", "*"])
-def test_unknown_database_is_refused(enter: Connect, database: str) -> None:
-    """No catch-all entry: only the application's two databases are pooled."""
+def test_unknown_database_is_refused(open_session: Connect, database: str) -> None:
+    """The pooler has no wildcard entry, so only the declared databases are reachable."""
     with pytest.raises(psycopg.OperationalError, match=r"login rejected|no such database"):
-        enter(dbname=database)
+        open_session(dbname=database)
 
 
-def test_pooler_proves_its_own_name(enter: Connect, topology: Topology, pooler: str) -> None:
-    """The applications' authority vouches for the pooler under its name."""
-    with enter(host=pooler, hostaddr=topology.settings.bind_address) as connection:
+def test_pooler_certificate_is_valid_for_its_own_name(
+    open_session: Connect, topology: Topology, pooler: str
+) -> None:
+    with open_session(host=pooler, hostaddr=topology.settings.bind_address) as connection:
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
 
 @pytest.mark.parametrize("name", ["pgbouncer", "haproxy1", "pg1", "example.org"])
-def test_pooler_is_nobody_else(enter: Connect, topology: Topology, name: str) -> None:
-    """A pooler in the wrong hands cannot pass for PostgreSQL behind a load balancer."""
+def test_pooler_certificate_is_valid_for_no_other_name(
+    open_session: Connect, topology: Topology, name: str
+) -> None:
+    """A compromised pooler must not be able to impersonate PostgreSQL or a load balancer."""
     with pytest.raises(psycopg.OperationalError, match="does not match host name"):
-        enter(host=name, hostaddr=topology.settings.bind_address)
+        open_session(host=name, hostaddr=topology.settings.bind_address)

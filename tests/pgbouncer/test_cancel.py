@@ -15,17 +15,19 @@ from tests.probes import cancel
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro"])
 @pytest.mark.parametrize("way", cancel.WAYS)
-def test_statement_is_cancelled(enter: Connect, topology: Topology, service: str, way: str) -> None:
-    """On the primary, or on whichever replica has the session; the next statement is spared."""
+def test_statement_is_cancelled(
+    open_session: Connect, topology: Topology, service: str, way: str
+) -> None:
+    """The request reaches the node that has the session, and spares the next statement."""
     if (way, topology.settings.cancel_requests) == ("clear", "strict"):
         pytest.skip("CANCEL_REQUESTS=strict")
-    with enter(service) as session:
+    with open_session(service) as session:
         assert cancel.outcome(session, cancel.WAYS[way]) == cancel.CANCELLED
         assert session.execute("SELECT 1 FROM pg_sleep(0.5)").fetchone() == (1,)
 
 
 @pytest.mark.lengthy
-def test_another_key_cancels_nothing(enter: Connect) -> None:
-    """PgBouncer gives its clients keys of its own, and forwards nothing for others."""
-    with enter() as session:
+def test_another_key_cancels_nothing(open_session: Connect) -> None:
+    """PgBouncer gives its clients its own cancel keys, and forwards no request with another."""
+    with open_session() as session:
         assert cancel.outcome(session, cancel.guess) == cancel.FINISHED

@@ -23,7 +23,7 @@ def test_socket_directory_is_private(container: Containers, pooler: str) -> None
 def test_userlist_holds_three_accounts_only(
     container: Containers, topology: Topology, pooler: str
 ) -> None:
-    """The lookup role and the console's two accounts; applications come by auth_query."""
+    """The file has the lookup role and two console accounts; applications use auth_query."""
     s = topology.settings
     lines = container(pooler).file("/etc/citadelle/userlist.txt").content_string.splitlines()
     users = {line.split('"')[1] for line in lines if line.startswith('"')}
@@ -33,18 +33,18 @@ def test_userlist_holds_three_accounts_only(
 def test_no_other_password_is_in_its_files(
     container: Containers, topology: Topology, pooler: str
 ) -> None:
-    """SCRAM passes through: a stolen pooler gives no application's password away."""
+    """With SCRAM pass-through, a compromised pooler holds no application's password."""
     own = {"PGBOUNCER_AUTH_PASSWORD", "PGBOUNCER_ADMIN_PASSWORD", "MONITORING_PASSWORD"}
     secrets = topology.settings.secrets()
     others = [secret.reveal() for name, secret in secrets.items() if name not in own]
     text = container(pooler).check_output("find /etc/citadelle -type f -exec cat {} +")
-    # A number, so that a failure shows none of them.
+    # Compare a count, so that a failure prints no password.
     found = sum(value in text for value in others)
     assert found == 0
 
 
 def test_package_has_the_security_fixes(container: Containers, pooler: str) -> None:
-    """Earlier ones let a client choose the search_path of the lookup of passwords (1.25.1)."""
+    """Before 1.25.1, a client could choose the search_path of the password lookup."""
     host = container(pooler)
     version = host.check_output("dpkg-query --show --showformat='${Version}' pgbouncer")
     assert host.run("dpkg --compare-versions %s ge %s", version, PGBOUNCER_MINIMUM).succeeded
@@ -53,7 +53,7 @@ def test_package_has_the_security_fixes(container: Containers, pooler: str) -> N
 def test_listens_only_where_intended(
     container: Containers, topology: Topology, pooler: str
 ) -> None:
-    """Applications' network and loopback; nothing towards the load balancers."""
+    """PgBouncer listens on the applications' network and loopback, not on the `pool` network."""
     port, measures = topology.settings.pgbouncer_port, topology.settings.pgbouncer_metrics_port
     front = str(topology.address(pooler, "front"))
     wanted = {(front, port), (front, measures), ("127.0.0.1", port)}
@@ -61,8 +61,8 @@ def test_listens_only_where_intended(
 
 
 @pytest.mark.lengthy
-def test_reaches_the_applications_doors_alone(topology: Topology, pooler: str) -> None:
-    """Neither etcd nor a pod: the component that faces applications is two steps from data."""
+def test_reaches_only_the_application_endpoints(topology: Topology, pooler: str) -> None:
+    """A pooler faces the applications, so it must reach neither etcd nor a PostgreSQL pod."""
     s = topology.settings
     services = (s.haproxy_rw_port, s.haproxy_ro_port)
     rows = [(node, net, port) for node in HAPROXY for net in ("pool", "front") for port in services]

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
 
 @pytest.fixture
 def pooler():
-    """The one that `Client` takes."""
+    """The first pooler, to which `Client` connects."""
     return PGBOUNCER[0]
 
 
@@ -50,7 +50,7 @@ def admin(client):
 
 @pytest.fixture(params=["same connection", "new connection"])
 def migrate(request, cluster, pooler, admin):
-    """Run DDL; the next transaction gets a connection that knows the statement, or one that not."""
+    """A function that runs DDL, then either keeps or renews the pooler's server connections."""
 
     def run(order):
         assert not admin.query(order).error
@@ -63,14 +63,14 @@ def migrate(request, cluster, pooler, admin):
 
 
 def _run(one, name, text, *values):
-    """As libpq and JDBC do the first time: no Describe of the statement."""
+    """Parse and run a statement without describing it, as libpq and JDBC do the first time."""
     return one.ask(parse(name, text), bind(name, values), DESCRIBE_PORTAL, EXECUTE, SYNC)
 
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro"])
 @pytest.mark.parametrize("order", [TO_REAL, "ALTER TABLE t DROP poids, ADD poids int DEFAULT 70"])
 def test_old_client_leaves_and_new_client_works(client, admin, migrate, service, order):
-    """The new one comes first, and gives the shared statement its new columns."""
+    """The new client runs first, and so gives the shared statement its new columns."""
     old, jdbc, new = client(service), client(service), client(service)
     await_replay(admin, old)
     old.prepare("s", "TABLE t")
@@ -110,7 +110,7 @@ def test_text_parameter_takes_the_new_type(client, admin):
 
 
 def test_preparing_again_does_not_revive_the_old_statement(client, migrate):
-    """Both arrive under one name."""
+    """PgBouncer gives both statements the same name on the server."""
     old = client()
     _run(old, "a", DOSE)
     migrate(TO_REAL)
@@ -124,7 +124,7 @@ def test_preparing_again_does_not_revive_the_old_statement(client, migrate):
     "order", ["RESET ALL", "BEGIN; ROLLBACK", "DO 'BEGIN DEALLOCATE ALL; END'"]
 )
 def test_description_outlives_what_the_driver_does(client, migrate, order):
-    """A pool of asyncpg sends RESET ALL at each release."""
+    """For example, an asyncpg pool sends RESET ALL each time it releases a connection."""
     old = client()
     [(path,)] = old.query("SHOW search_path").rows
     old.prepare("s", DOSE)
@@ -136,7 +136,7 @@ def test_description_outlives_what_the_driver_does(client, migrate, order):
 
 
 def test_other_changes_disconnect_nobody(client, migrate):
-    """Nor does a table that comes back with the same columns."""
+    """This includes replacing the table with another that has the same columns."""
     old = client()
     old.prepare("s", f"{DOSE} WHERE dose = $1")
     migrate(
@@ -153,7 +153,7 @@ def test_other_changes_disconnect_nobody(client, migrate):
 )
 @pytest.mark.parametrize("service", ["pooled", "pooled_session"])
 def test_prepared_delete_goes_to_the_new_temporary_table(client, admin, service, order):
-    """After an earlier client that had one."""
+    """An earlier client has already created a temporary table."""
     earlier = client(service)
     earlier.query("CREATE TEMP TABLE earlier () ON COMMIT DROP")
     earlier.close()
@@ -167,7 +167,7 @@ def test_prepared_delete_goes_to_the_new_temporary_table(client, admin, service,
 
 
 def test_many_statements_follow_their_client(client, admin):
-    """More than the list holds: pgx's 512 are all kept, an older one is refused."""
+    """The list keeps at least the 512 statements that pgx caches, and refuses an evicted one."""
     one, other = client(), client()
     for number in range(900):
         assert not one.prepare(f"s{number}", f"{DOSE} -- {number}").error
@@ -181,7 +181,7 @@ def test_many_statements_follow_their_client(client, admin):
 
 
 def test_messages_of_any_size_pass(client):
-    """Around PgBouncer's buffer, a TLS record, and what the filter keeps of a message."""
+    """The sizes surround PgBouncer's buffer, a TLS record and what the filter keeps."""
     one = client()
     for size in (*range(3800, 4200, 7), 16_384, 262_144, 3_000_000):
         text, value = f"SELECT $1::text -- {'x' * size}", "y" * size
@@ -190,7 +190,7 @@ def test_messages_of_any_size_pass(client):
 
 
 def test_typed_insert_is_analysed_for_a_new_client(client, admin):
-    """It has neither columns nor inferred types; 'now' is computed by the analysis."""
+    """The statement has no column or inferred type, yet 'now' is evaluated during analysis."""
     admin.query("CREATE TABLE moments (at timestamptz)")
     for _ in range(2):
         assert not _run(client(), "s", "INSERT INTO moments VALUES ('now')").error

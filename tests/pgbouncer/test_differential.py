@@ -31,7 +31,7 @@ pytestmark = pytest.mark.usefixtures("needs_forgotten")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("entry", DIRECT)
 def test_random_sessions_get_the_direct_answers(cluster, entry, seed):
-    """A session entry differs in nothing."""
+    """In session mode, no difference at all is allowed."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     if cluster.settings.transaction_pooling == "non" and entry != "pooled_session":
@@ -48,7 +48,7 @@ def test_random_sessions_get_the_direct_answers(cluster, entry, seed):
 
 
 def _observed(parameters):
-    """Return what a client sees of its connection, by the manual's subjects."""
+    """Return what a client sees of its connection, keyed by the rows of the manual's table."""
     given = parameters | {"application_name": "probe", "options": "-c lock_timeout=7s"}
     with psycopg.connect(**given) as client:
         settings = "SELECT name, setting, reset_val FROM pg_settings"
@@ -56,7 +56,7 @@ def _observed(parameters):
         who = "SELECT pg_backend_pid(), current_database(), inet_client_addr()"
         pid, database, address = client.execute(who).fetchone()
         found |= {"PID": pid == client.info.backend_pid, "Adresse": address}
-        # The second is what database_exists of sqlalchemy-utils asks.
+        # database_exists of sqlalchemy-utils runs this query.
         listed = client.execute(
             "SELECT 1 FROM pg_database WHERE datname = %s", [client.info.dbname]
         )
@@ -68,7 +68,7 @@ def _observed(parameters):
 
 
 def test_manual_lists_what_differs_on_the_session_entry(cluster):
-    """No more and no less; every setting is compared, with its default."""
+    """The list must be exact. Every setting is compared, together with its reset value."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     direct, pooled = (_observed(connect.parameters(cluster, s)) for s in ("rw", "pooled_session"))
@@ -114,7 +114,7 @@ def _delete_from_a_renamed_table(client):
 
 @pytest.mark.parametrize("service", ["rw", "pooled_session"])
 def test_renamed_temporary_table_spares_the_real_one(session, service):
-    """After an earlier client that had a temporary table."""
+    """An earlier client has already created a temporary table."""
     with session(service) as first:
         assert not first.query("CREATE TEMP TABLE earlier ()").error
     with session(service) as second:
@@ -122,7 +122,7 @@ def test_renamed_temporary_table_spares_the_real_one(session, service):
 
 
 def test_renamed_temporary_table_on_a_reused_backend(cluster, session, schema):
-    """This client sends what PgBouncer does for a database with reuse_sessions."""
+    """The client sends the queries that PgBouncer sends for a database with reuse_sessions."""
     entry = next(one for one in pools.entries(cluster.topology) if one.session)
     with session("rw") as pooler:
         assert not pooler.query(entry.connect_query).error

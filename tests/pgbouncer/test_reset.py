@@ -16,36 +16,36 @@ import pytest
 from psycopg.pq import ConnStatus, ExecStatus
 
 from tests.pgbouncer.conftest import Connect
-from tests.pgbouncer.test_sessions import PID, TRACES, one, refusable
+from tests.pgbouncer.test_sessions import PID, TRACES, scalar, tolerate_refusal
 
 Client = psycopg.Connection[Any]
 Pair = tuple[Client, Client]
 LOCK = "SELECT pg_try_advisory_lock(16)"
-# A standby refuses them.
+# A standby refuses these statements.
 WRITES = ("CREATE TEMPORARY TABLE mine ()", "LISTEN mine")
 
 pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
 
 
 @contextlib.contextmanager
-def sharing(enter: Connect, service: str = "pooled", **second: str) -> Iterator[Pair]:
-    """Yield two clients, and fail unless one process served both, from first to last."""
-    with enter(service) as first, enter(service, **second) as other:
+def sharing(open_session: Connect, service: str = "pooled", **second: str) -> Iterator[Pair]:
+    """Yield two clients, and check afterwards that the same backend served both."""
+    with open_session(service) as first, open_session(service, **second) as other:
         first.prepare_threshold = other.prepare_threshold = None
-        pid = one(first, PID)
+        pid = scalar(first, PID)
         yield first, other
-        assert one(other, PID) == pid
+        assert scalar(other, PID) == pid
 
 
 @pytest.fixture
-def pair(enter: Connect) -> Iterator[Pair]:
-    """A client, and the next one."""
-    with sharing(enter) as clients:
+def pair(open_session: Connect) -> Iterator[Pair]:
+    """Two clients that share one backend."""
+    with sharing(open_session) as clients:
         yield clients
 
 
 def _pipelined(client: Client, act: str) -> None:
-    """By libpq: psycopg ends with a Flush, for which the pooler may lend a connection again."""
+    """Use libpq's pipeline, because psycopg's final Flush may take another server connection."""
     raw = client.pgconn
     raw.enter_pipeline_mode()
     for query in (act, "SELECT 1"):
@@ -84,54 +84,54 @@ WAYS: dict[str, Callable[[Client, str], object]] = {
 
 @pytest.mark.parametrize("way", WAYS)
 def test_nothing_is_inherited(pair: Pair, way: str) -> None:
-    """Each kind of state, by each way to end a transaction."""
+    """Each kind of session state is tried with each way of ending a transaction."""
     first, other = pair
     first.prepare_threshold = 5
     inherited = []
     for act, question in TRACES.items():
-        with refusable(first):
+        with tolerate_refusal(first):
             WAYS[way](first, act)
-        inherited += [act] if one(other, question) else []
+        inherited += [act] if scalar(other, question) else []
 
     assert inherited == []
 
 
-def test_nothing_is_inherited_on_a_standby(enter: Connect) -> None:
-    """Where the reset may write nothing."""
-    with sharing(enter, "pooled_ro") as (first, other):
+def test_nothing_is_inherited_on_a_standby(open_session: Connect) -> None:
+    """On a standby, the reset must work without writing anything."""
+    with sharing(open_session, "pooled_ro") as (first, other):
         for act in (act for act in TRACES if act not in WRITES):
-            with refusable(first):
+            with tolerate_refusal(first):
                 first.execute(act.encode())
-            assert not one(other, TRACES[act]), act
+            assert not scalar(other, TRACES[act]), act
         first.execute("SET default_transaction_isolation = serializable")
 
 
 def test_state_lasts_within_its_transaction(pair: Pair) -> None:
-    """But for LISTEN, which takes effect at the commit."""
+    """LISTEN is left out, because it takes effect only at commit."""
     first, _ = pair
     for act in TRACES.keys() - {"LISTEN mine"}:
         with first.transaction(force_rollback=True):
             first.execute(act.encode())
-            assert one(first, TRACES[act]), act
+            assert scalar(first, TRACES[act]), act
 
 
 def test_discard_all_does_not_end_the_resets(pair: Pair) -> None:
-    """Applications' own pools send it."""
+    """Client-side pools send DISCARD ALL."""
     first, other = pair
     first.execute("DISCARD ALL")
     _rolled_back(first, LOCK)
 
-    assert not one(other, TRACES[LOCK])
+    assert not scalar(other, TRACES[LOCK])
 
 
 def test_sequence_value_is_not_inherited(pair: Pair, schema: str) -> None:
-    """It would name another client's row."""
+    """An inherited value would identify another client's row."""
     first, other = pair
     first.execute(f"CREATE TABLE {schema}.t (id int GENERATED ALWAYS AS IDENTITY)".encode())
     for question in ("SELECT lastval()", f"SELECT currval('{schema}.t_id_seq')"):
         first.execute(f"INSERT INTO {schema}.t DEFAULT VALUES".encode())
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
-            one(other, question)
+            scalar(other, question)
 
 
 @pytest.mark.parametrize("act", ["SELECT setseed(0.5)", "SET seed = 0.5"])
@@ -141,18 +141,18 @@ def test_seed_is_not_inherited(pair: Pair, act: str) -> None:
     drawn = set()
     for _ in range(2):
         _rolled_back(first, act)
-        drawn.add(one(other, "SELECT random()"))
+        drawn.add(scalar(other, "SELECT random()"))
 
     assert len(drawn) == 2
 
 
 def test_idle_timeout_is_not_inherited(pair: Pair) -> None:
-    """Its timer starts before the reset; `sharing` sees that the process lives on."""
+    """The timer starts before the reset, and `sharing` checks that the backend survives."""
     first, other = pair
     first.execute("SET idle_session_timeout = '10ms'")
     time.sleep(0.1)
 
-    assert one(other, "SHOW idle_session_timeout") != "10ms"
+    assert scalar(other, "SHOW idle_session_timeout") != "10ms"
 
 
 def test_unnamed_statement_is_not_inherited(pair: Pair) -> None:
@@ -181,7 +181,7 @@ def test_shared_statement_follows_its_table(pair: Pair, schema: str) -> None:
 
 
 def test_new_client_gets_the_new_parameter_type(pair: Pair, schema: str) -> None:
-    """On the connection that has the statement with the former one."""
+    """The server connection already has the statement prepared with the former type."""
     first, other = pair
     first.prepare_threshold = other.prepare_threshold = 5
     query = f"SELECT count(*) FROM {schema}.t WHERE a = %s".encode()  # noqa: S608  # a name of ours
@@ -211,7 +211,7 @@ def test_shared_statement_takes_each_client_s_settings(pair: Pair) -> None:
     ],
 )
 def test_shared_statement_outlives_a_deallocation(pair: Pair, act: str) -> None:
-    """PgBouncer's list of what a connection has prepared stays true."""
+    """PgBouncer's list of the statements prepared on a connection must stay correct."""
     first, other = pair
     first.execute("DEALLOCATE ALL")
     _prepared(other, "SELECT 1")
@@ -224,23 +224,23 @@ def test_shared_statement_outlives_a_deallocation(pair: Pair, act: str) -> None:
     "path", ["", "$user,public", "a-b, PUBLIC", '"", public', "default", "nobody, " * 60 + "public"]
 )
 def test_any_search_path_comes_back(pair: Pair, path: str) -> None:
-    """PgBouncer pastes it into a SET, which takes less than set_config does."""
+    """PgBouncer pastes the value into a SET, whose syntax is stricter than set_config's."""
     first, other = pair
     first.execute("SELECT set_config('search_path', %s, false)", [path])
     other.execute("SELECT 1")
 
-    assert one(first, "SELECT 'public' = ANY (current_schemas(false))") == (
+    assert scalar(first, "SELECT 'public' = ANY (current_schemas(false))") == (
         "public" in path.lower()
     )
 
 
 def test_search_path_differs_by_its_case(pair: Pair) -> None:
-    """PgBouncer compares settings without regard to case; PostgreSQL's names have one."""
+    """PgBouncer ignores case when it compares settings, but schema names are case-sensitive."""
     paths = ('"Ab"', '"AB"')
     for client, path in zip(pair, paths, strict=True):
         client.execute(f"SET search_path = {path}".encode())
 
-    assert [one(client, "SHOW search_path") for client in pair * 2] == [*paths * 2]
+    assert [scalar(client, "SHOW search_path") for client in pair * 2] == [*paths * 2]
 
 
 @pytest.mark.parametrize(
@@ -255,37 +255,43 @@ def test_search_path_differs_by_its_case(pair: Pair) -> None:
     ],
     ids=["long", "accents", "too long"],
 )
-def test_name_is_not_replaced_by_the_previous_one(enter: Connect, name: str) -> None:
-    """The trail would name another client."""
-    with sharing(enter, application_name=name) as (first, other):
+def test_name_is_not_replaced_by_the_previous_one(open_session: Connect, name: str) -> None:
+    """The audit trail would otherwise name the wrong client."""
+    with sharing(open_session, application_name=name) as (first, other):
         for _ in range(2):
             first.execute("SET application_name = 'first'")
-            assert one(other, "SHOW application_name") != "first"
+            assert scalar(other, "SHOW application_name") != "first"
 
 
-def test_direct_client_is_left_alone(enter: Connect) -> None:
-    """Nor can a role's default turn the resets on for it."""
-    with enter("pooled_session") as client:
-        assert one(client, "SHOW citadelle.transaction_pool") == "off"
+def test_direct_client_is_left_alone(open_session: Connect) -> None:
+    """A session-mode client is not reset, and a role's default cannot change that."""
+    with open_session("pooled_session") as client:
+        assert scalar(client, "SHOW citadelle.transaction_pool") == "off"
         with pytest.raises(psycopg.errors.InvalidParameterValue):
             client.execute("ALTER ROLE CURRENT_USER SET citadelle.transaction_pool = on")
 
 
-def test_search_path_survives_another_encoding(enter: Connect) -> None:
+def test_search_path_survives_another_encoding(open_session: Connect) -> None:
     """PgBouncer sets it while the connection still has the previous client's encoding."""
     path = '"données"'
-    with enter(client_encoding="LATIN1") as latin, enter(options=f"-c search_path={path}") as other:
+    with (
+        open_session(client_encoding="LATIN1") as latin,
+        open_session(options=f"-c search_path={path}") as other,
+    ):
         latin.execute("""SET search_path = "été" """)
         for _ in range(2):
-            assert [one(client, "SHOW search_path") for client in (other, latin)] == [path, '"été"']
+            assert [scalar(client, "SHOW search_path") for client in (other, latin)] == [
+                path,
+                '"été"',
+            ]
         latin.execute("SET TimeZone='Asia/Tokyo';")  # in the form of PgBouncer's own query
-        assert one(other, "SHOW search_path") == path
+        assert scalar(other, "SHOW search_path") == path
 
 
 @pytest.mark.parametrize("order", ["RESET ALL", "DISCARD ALL", "RESET search_path"])
-def test_reset_of_a_startup_value_is_loud(enter: Connect, order: str) -> None:
-    """A client that only undoes its own SET is left alone."""
-    with enter(options="-c search_path=clinic") as given, enter() as plain:
+def test_reset_of_a_startup_value_is_loud(open_session: Connect, order: str) -> None:
+    """A client that only undoes its own SET gets no warning."""
+    with open_session(options="-c search_path=clinic") as given, open_session() as plain:
         said: list[str] = []
         for client in (given, plain):
             client.add_notice_handler(lambda notice: said.append(notice.message_hint or ""))

@@ -16,7 +16,7 @@ from citadelle.model.topology import Topology
 from tests.pgbouncer.conftest import Connect
 
 PID = "SELECT pg_backend_pid()"
-# What a client does, and whether its connection to PostgreSQL still knows.
+# This maps a statement that creates session state to a query that detects the state.
 TRACES = {
     "SET statement_timeout = '77s'": "SELECT current_setting('statement_timeout') = '77s'",
     "SET search_path = nobody": "SELECT current_setting('search_path') = 'nobody'",
@@ -39,9 +39,9 @@ TRACES = {
 }
 # psycopg closes the oldest of its prepared statements beyond 100.
 STATEMENTS = 120
-# Their square is more than the network and two proxies hold on the way.
+# The square of this number of rows exceeds the buffers of the network and two proxies.
 ROWS = 2000
-# A waiting client is not served: an answer takes milliseconds.
+# An answer takes milliseconds, so a client that is silent this long is waiting.
 WAIT_SECONDS = 1.0
 
 every_trace = pytest.mark.parametrize("act", TRACES)
@@ -49,7 +49,7 @@ every_trace = pytest.mark.parametrize("act", TRACES)
 pytestmark = pytest.mark.usefixtures("needs_forgotten")
 
 
-def one(connection: psycopg.Connection[Any], query: str) -> Any:  # noqa: ANN401  # any column
+def scalar(connection: psycopg.Connection[Any], query: str) -> Any:  # noqa: ANN401  # any column
     """Return a query's only value."""
     row = connection.execute(query.encode()).fetchone()
     assert row is not None
@@ -57,8 +57,8 @@ def one(connection: psycopg.Connection[Any], query: str) -> Any:  # noqa: ANN401
 
 
 @contextlib.contextmanager
-def refusable(client: psycopg.Connection[Any]) -> Iterator[None]:
-    """Let a transaction pool refuse session state; nothing of it may stay then either."""
+def tolerate_refusal(client: psycopg.Connection[Any]) -> Iterator[None]:
+    """Ignore a transaction pool's refusal of session state, and roll back after it."""
     try:
         yield
     except psycopg.errors.FeatureNotSupported as error:
@@ -68,15 +68,15 @@ def refusable(client: psycopg.Connection[Any]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def candidate(
-    enter: Connect, service: str, topology: Topology, pid: int
+def client_of_backend(
+    open_session: Connect, service: str, topology: Topology, pid: int
 ) -> Iterator[psycopg.Connection[Any]]:
-    """Yield the client that PostgreSQL's process serves now; others hold theirs meanwhile."""
+    """Open clients in transactions until one gets the backend ``pid``, and yield it."""
     with contextlib.ExitStack() as stack:
         for _ in range(topology.settings.pgbouncer_sessions):
-            other = stack.enter_context(enter(service))
+            other = stack.enter_context(open_session(service))
             other.execute("BEGIN")
-            if one(other, PID) == pid:
+            if scalar(other, PID) == pid:
                 yield other
                 return
         pytest.fail("nobody else got this connection")
@@ -84,55 +84,53 @@ def candidate(
 
 @pytest.mark.usefixtures("transaction_pooling")
 @every_trace
-def test_next_client_inherits_nothing(enter: Connect, topology: Topology, act: str) -> None:
-    """Whoever gets the same connection to PostgreSQL."""
-    with enter() as client, refusable(client):
+def test_next_client_inherits_nothing(open_session: Connect, topology: Topology, act: str) -> None:
+    with open_session() as client, tolerate_refusal(client):
         client.execute("BEGIN")
-        pid = one(client, PID)
+        pid = scalar(client, PID)
         client.execute(f"{act}; COMMIT".encode())
-    with candidate(enter, "pooled", topology, pid) as other:
-        assert one(other, TRACES[act]) is False
+    with client_of_backend(open_session, "pooled", topology, pid) as other:
+        assert scalar(other, TRACES[act]) is False
 
 
-def test_each_session_has_a_new_backend(enter: Connect) -> None:
-    """Even what DISCARD ALL leaves is gone, such as a setting's name."""
+def test_each_session_has_a_new_backend(open_session: Connect) -> None:
+    """Even the state that survives DISCARD ALL is gone, such as a custom setting's name."""
     pids = set()
     for act, question in TRACES.items():
-        with enter("pooled_session") as client:
+        with open_session("pooled_session") as client:
             client.execute(act.encode())
-        with enter("pooled_session") as other:
-            assert one(other, question) is False
-            assert one(other, "SELECT current_setting('app.tenant', true)") is None
-            pids.add(one(other, PID))
+        with open_session("pooled_session") as other:
+            assert scalar(other, question) is False
+            assert scalar(other, "SELECT current_setting('app.tenant', true)") is None
+            pids.add(scalar(other, PID))
 
     assert len(pids) == len(TRACES)
 
 
 @every_trace
-def test_session_keeps_what_its_client_does(enter: Connect, act: str) -> None:
-    """From one transaction to the next."""
-    with enter("pooled_session") as client:
+def test_session_keeps_what_its_client_does(open_session: Connect, act: str) -> None:
+    with open_session("pooled_session") as client:
         client.execute(act.encode())
-        assert one(client, TRACES[act]) is True
+        assert scalar(client, TRACES[act]) is True
 
 
 @pytest.mark.usefixtures("transaction_pooling")
-def test_failed_copy_gives_its_connection_back(enter: Connect, topology: Topology) -> None:
-    """With the next request: as many failed imports as places would else empty the pool."""
+def test_failed_copy_gives_its_connection_back(open_session: Connect, topology: Topology) -> None:
+    """Failed imports would otherwise exhaust the pool. The next request frees the connection."""
     table = f"throwaway_{uuid.uuid4().hex}"
-    with enter() as client:
+    with open_session() as client:
         client.execute(f"CREATE TABLE {table} (x int)".encode())
         try:
             with pytest.raises(psycopg.DataError), client.cursor() as cursor:
                 _import(cursor, table)
-            with candidate(enter, "pooled", topology, one(client, PID)):
+            with client_of_backend(open_session, "pooled", topology, scalar(client, PID)):
                 pass
         finally:
             client.execute(f"DROP TABLE {table}".encode())
 
 
 def _import(cursor: psycopg.Cursor[Any], table: str) -> None:
-    """Send rows on and on after a wrong one, as an import does that reads no answer."""
+    """Keep sending rows after an invalid one, like an import that does not read the answer."""
     with cursor.copy(f"COPY {table} FROM STDIN".encode()) as copy:
         copy.write(b"wrong\n")
         for _ in range(ROWS):
@@ -140,22 +138,22 @@ def _import(cursor: psycopg.Cursor[Any], table: str) -> None:
 
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_session"])
-def test_prepared_statements_may_be_many(enter: Connect, service: str) -> None:
-    """The oldest ones are closed by the protocol."""
-    with enter(service) as client, client.transaction():
+def test_prepared_statements_may_be_many(open_session: Connect, service: str) -> None:
+    """The driver closes the oldest statements with protocol messages."""
+    with open_session(service) as client, client.transaction():
         for number in range(STATEMENTS):
             client.execute(f"SELECT {number}".encode(), prepare=True)
 
 
 @pytest.mark.usefixtures("transaction_pooling")
-def test_deallocate_needs_a_session(enter: Connect) -> None:
-    """PHP, and libpq before 17, close by SQL what they prepared by the protocol.
+def test_deallocate_needs_a_session(open_session: Connect) -> None:
+    """PHP, and libpq before 17, use SQL to close statements prepared through the protocol.
 
-    A pool of transactions gives statements names of its own, which SQL does not find.
+    A transaction pool renames the statements, so DEALLOCATE does not find them.
     """
-    with enter("pooled_session") as client:
+    with open_session("pooled_session") as client:
         assert _deallocate(client) == b"DEALLOCATE"
-    with enter() as client:
+    with open_session() as client:
         assert _deallocate(client) == b""
 
 
@@ -166,17 +164,17 @@ def _deallocate(client: psycopg.Connection[Any]) -> bytes | None:
 
 
 @pytest.mark.usefixtures("transaction_pooling")
-def test_sessions_have_their_own_places(enter: Connect, topology: Topology) -> None:
-    """One more waits for a place, and gets it; who shares connections does not wait."""
+def test_sessions_have_their_own_places(open_session: Connect, topology: Topology) -> None:
+    """When the session pool is full, a new session waits and transaction clients do not."""
     with contextlib.ExitStack() as stack:
         places = range(pools.session_capacity(topology).ceiling)
-        holders = [stack.enter_context(enter("pooled_session")) for _ in places]
-        assert len({one(holder, PID) for holder in holders}) == len(holders)
-        late = stack.enter_context(contextlib.closing(enter("pooled_session"))).pgconn
+        holders = [stack.enter_context(open_session("pooled_session")) for _ in places]
+        assert len({scalar(holder, PID) for holder in holders}) == len(holders)
+        late = stack.enter_context(contextlib.closing(open_session("pooled_session"))).pgconn
         late.send_query(b"SELECT 1")
         late.flush()
         assert select.select([late.socket], [], [], WAIT_SECONDS)[0] == []
-        with enter() as pooled:
-            assert one(pooled, "SELECT 1") == 1
+        with open_session() as pooled:
+            assert scalar(pooled, "SELECT 1") == 1
         holders[0].close()
         assert select.select([late.socket], [], [], 10 * WAIT_SECONDS)[0] == [late.socket]

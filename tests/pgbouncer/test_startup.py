@@ -25,62 +25,65 @@ HONOURED = {
     "search_path": "clinic",
     "statement_timeout": "7s",
 }
-# A pool's other transactions, between two of one client.
+# The two clients take this many turns, so that their transactions interleave.
 TURNS = 3
 
 
 @pytest.mark.parametrize("service", SERVICES)
 @pytest.mark.parametrize("name", HONOURED)
-def test_setting_is_honoured(enter: Connect, service: str, name: str) -> None:
-    """In every transaction of this client, and in no other's."""
+def test_setting_is_honoured(open_session: Connect, service: str, name: str) -> None:
+    """The setting applies to every transaction of this client, and to no other client."""
     show = f"SHOW {name}".encode()
-    with enter(service, options=f"-c {name}={HONOURED[name]}") as one, enter(service) as other:
+    with (
+        open_session(service, options=f"-c {name}={HONOURED[name]}") as one,
+        open_session(service) as other,
+    ):
         for _ in range(TURNS):
             assert one.execute(show).fetchone() == (HONOURED[name],)
             assert other.execute(show).fetchone() != (HONOURED[name],)
 
 
 @pytest.mark.parametrize("name", HONOURED)
-def test_setting_may_come_later(enter: Connect, name: str) -> None:
-    """By SET outside of a transaction, as on a connection of one's own."""
+def test_setting_may_come_later(open_session: Connect, name: str) -> None:
+    """A SET outside a transaction lasts, as it does on a direct connection."""
     show = f"SHOW {name}".encode()
-    with enter() as one, enter() as other:
+    with open_session() as one, open_session() as other:
         one.execute(f"SET {name} = {HONOURED[name]!r}".encode())
         for _ in range(TURNS):
             assert one.execute(show).fetchone() != other.execute(show).fetchone()
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_setting_that_cannot_be_kept_is_refused(enter: Connect, service: str) -> None:
-    """One that is accepted and not applied would be a trap; the documentation has this message."""
+def test_setting_that_cannot_be_kept_is_refused(open_session: Connect, service: str) -> None:
+    """Accepting it without applying it would mislead. The manual quotes this message."""
     refusal = "unsupported startup parameter in options: work_mem"
     with pytest.raises(psycopg.OperationalError, match=refusal):
-        enter(service, options="-c work_mem=64MB")
+        open_session(service, options="-c work_mem=64MB")
 
 
 @pytest.mark.parametrize("order", ["RESET ALL", "DISCARD ALL", "SET {} TO DEFAULT"])
-def test_startup_value_is_the_default(enter: Connect, order: str) -> None:
-    """A pool of asyncpg sends RESET ALL at each release."""
+def test_startup_value_is_the_default(open_session: Connect, order: str) -> None:
+    """An asyncpg pool sends RESET ALL each time it releases a connection."""
     options = " ".join(f"-c {name}={value}" for name, value in HONOURED.items())
-    with enter("pooled_session", options=options) as client:
+    with open_session("pooled_session", options=options) as client:
         for name, value in HONOURED.items():
             client.execute(order.format(name).encode(), prepare=False)
             assert client.execute(f"SHOW {name}".encode()).fetchone() == (value,)
 
 
 @pytest.mark.parametrize("path", ["$user,public", "my-app,public", "", "a--b", '"a;b",Été', "user"])
-def test_search_path_is_taken_as_written(enter: Connect, path: str) -> None:
-    """PgBouncer pastes it into a SET, which takes less than a startup packet does."""
+def test_search_path_is_taken_as_written(open_session: Connect, path: str) -> None:
+    """PgBouncer pastes the value into a SET, whose syntax is stricter than a startup packet's."""
     options = f"-c search_path={path} -c lock_timeout=7s"
     show = "SELECT current_setting('search_path'), current_setting('lock_timeout')"
-    with enter("pooled_session", options=options, application_name="l'a\\b") as client:
+    with open_session("pooled_session", options=options, application_name="l'a\\b") as client:
         for _ in range(2):
             assert client.execute(show).fetchone() == (path, "7s")
             client.execute("RESET ALL")
 
 
-def test_role_setting_reaches_new_clients(cluster: Cluster, enter: Connect) -> None:
-    """On every pooler and entry; PgBouncer remembers those of a pool's first connection."""
+def test_role_setting_reaches_new_clients(cluster: Cluster, open_session: Connect) -> None:
+    """By itself, PgBouncer would keep the settings of each pool's first connection."""
     points = [one for one in cluster.topology.endpoints if one.service == "pooled"]
 
     def shown() -> set[object]:
@@ -92,7 +95,7 @@ def test_role_setting_reaches_new_clients(cluster: Cluster, enter: Connect) -> N
         return found
 
     before = shown()
-    with enter("pooled_session") as admin:
+    with open_session("pooled_session") as admin:
         try:
             admin.execute("ALTER ROLE CURRENT_USER SET lock_timeout = '77s'")
             wait_until(lambda: None if shown() == {("77s",)} else "ancien", "Réglage", 20)
@@ -102,7 +105,7 @@ def test_role_setting_reaches_new_clients(cluster: Cluster, enter: Connect) -> N
 
 
 def test_reused_session_forgets_its_startup_values(cluster: Cluster) -> None:
-    """This client sends what PgBouncer does for a database with reuse_sessions."""
+    """The client sends the queries that PgBouncer sends for a database with reuse_sessions."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     entry = next(one for one in pools.entries(cluster.topology) if one.session)
@@ -119,9 +122,9 @@ def test_reused_session_forgets_its_startup_values(cluster: Cluster) -> None:
         assert pooler.execute("SHOW search_path").fetchone() == default
 
 
-def test_long_query_is_not_taken_for_the_poolers(enter: Connect) -> None:
-    """Reading it as startup parameters would take long, and no cancel would end that."""
-    with enter("pooled_session") as client:
+def test_long_query_is_not_taken_for_the_poolers(open_session: Connect) -> None:
+    """Parsing it as startup parameters would be slow, and could not be cancelled."""
+    with open_session("pooled_session") as client:
         client.execute(pools.RESET_QUERY.encode())
         with pytest.raises(psycopg.errors.SyntaxError):
             client.execute(b"SET search_path=$user;" + b"SET jit='on';" * 10_000)

@@ -48,7 +48,7 @@ SILENT = (
     "SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL",
     *("VACUUM t", "CREATE INDEX CONCURRENTLY ON t (a)", "DISCARD ALL"),
 )
-# The other server is this one, which the superuser reaches by its socket.
+# The foreign server is this same server, reached as the superuser on its socket.
 FOREIGN = """
 CREATE EXTENSION IF NOT EXISTS postgres_fdw SCHEMA {schema};
 CREATE TABLE {schema}.near (a int);
@@ -67,7 +67,7 @@ pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
 
 @pytest.fixture
 def pooler():
-    """One is enough."""
+    """The first pooler, since these tests do not depend on which one is used."""
     return PGBOUNCER[0]
 
 
@@ -79,7 +79,7 @@ def _outcome(answer, entry):
 
 @pytest.mark.parametrize("refuses", [True, False])
 def test_each_kind_of_state(cluster, schema, refuses):
-    """Under both choices, whichever the cluster has: this client sends the connect_query."""
+    """The client sends the connect_query itself, so both policies are tested on any cluster."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     entry = dataclasses.replace(pools.entries(cluster.topology)[0], refuses_state=refuses)
@@ -88,7 +88,7 @@ def test_each_kind_of_state(cluster, schema, refuses):
     found = {}
     with contextlib.closing(Client(connect.parameters(cluster, "rw"))) as client:
         assert not client.query(f"CREATE TABLE {schema}.t (a int); {entry.connect_query}").error
-        # Neither changes the policy any more.
+        # Neither statement can change the policy once it is set.
         client.query(f"SET citadelle.refuse_session_state = {'off' if refuses else 'on'}")
         client.query("RESET citadelle.session_entry")
         for act in expected:
@@ -98,8 +98,7 @@ def test_each_kind_of_state(cluster, schema, refuses):
     assert found == expected
 
 
-def test_pooler_applies_the_choice(cluster):
-    """On the primary's entry and on the replicas'."""
+def test_pooler_applies_the_policy_on_primary_and_replicas(cluster):
     entry = pools.entries(cluster.topology)[0]
     for service in ("pooled", "pooled_ro"):
         with contextlib.closing(Client(connect.parameters(cluster, service))) as client:
@@ -107,10 +106,13 @@ def test_pooler_applies_the_choice(cluster):
         assert found == ("refused" if entry.refuses_state else "warned")
 
 
-def test_application_is_named_and_the_log_spared(cluster, enter, leader):
-    """The client is warned each time; lib/pq parses and binds in two transactions."""
+def test_application_is_named_and_the_log_spared(cluster, open_session, leader):
+    """The client is warned each time, and the log at most once.
+
+    The test also parses and binds in two transactions, as lib/pq does.
+    """
     start, end, warnings = datetime.now(UTC), uuid.uuid4().hex, []
-    with enter(application_name="citadelle-tests") as client:
+    with open_session(application_name="citadelle-tests") as client:
         client.add_notice_handler(warnings.append)
         for _ in range(20):
             client.pgconn.exec_(b"SET geqo_effort = 6")
@@ -132,7 +134,7 @@ def test_application_is_named_and_the_log_spared(cluster, enter, leader):
 
 
 def test_refusal_comes_before_a_foreign_commit(cluster, schema, leader):
-    """postgres_fdw commits on the other server in a callback that is newer than the pool's."""
+    """postgres_fdw commits on the other server in a callback registered after the pool's."""
     s = cluster.settings
     if s.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")

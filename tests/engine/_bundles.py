@@ -19,16 +19,16 @@ STATE = sandbox.home(PURPOSE).path
 DIST, KEY = STATE / "dist", STATE / "essai.key"
 FOLDER = Path("/var/lib/citadelle-podman")
 TARGET = "/opt/citadelle"
-# Wheels come from a mirror, images may have to be built: named for a slow line.
+# This allows for downloading wheels and building images over a slow link.
 EXPORT_SECONDS = 3600
 
 
 def export(
     sender: Cluster, name: str, engine: Machine | None = None, socket: str = "/run/docker.sock"
 ) -> str:
-    """Export what a first installation needs, by this machine's engine or by another one's.
+    """Export what a first installation needs, with the host's engine or that of ``engine``.
 
-    Returns where machines see the bundle.
+    Return the path of the bundle as the simulated machines see it.
     """
     options = (f"--to={DIST / name}", f"--key={KEY}", "--only=repository,wheels,images")
     host = {"DOCKER_HOST": f"unix:///proc/{engine.pid}/root{socket}"} if engine else {}
@@ -42,12 +42,12 @@ def export(
 def install(machine: Machine, bundle: str) -> str:
     """Verify and install a bundle."""
     trust = ("--empreinte", minisign.load(KEY).fingerprint)
-    return said(machine, f"{bundle}/airgap-install", "--vers", TARGET, *trust)
+    return check_output(machine, f"{bundle}/airgap-install", "--vers", TARGET, *trust)
 
 
 @contextmanager
 def server(sender, bundle, without=()):
-    """Yield a hardened server, less some of its files, with the bundle installed."""
+    """Yield a hardened server that lacks the files of ``without`` and has the bundle."""
     lab = Laboratory(FOLDER, {"seul": without}, system(sender.settings))
     try:
         found = lab.hosts["seul"]
@@ -62,10 +62,10 @@ def server(sender, bundle, without=()):
 
 def invoke(machine: Machine, *task: str) -> str:
     """Run tasks of the installed project."""
-    return said(machine, f"{TARGET}/bootstrap", "invoke", *task)
+    return check_output(machine, f"{TARGET}/bootstrap", "invoke", *task)
 
 
-def said(machine: Machine, *argv: str) -> str:
+def check_output(machine: Machine, *argv: str) -> str:
     """Run a command that must succeed, and return its output."""
     done = machine.run(*argv)
     print(done.stdout)
@@ -74,6 +74,6 @@ def said(machine: Machine, *argv: str) -> str:
 
 
 def build(machine: Machine, name: str, recipe: str) -> None:
-    """Build an image there from a few lines."""
+    """Build an image on the machine from the text of a Dockerfile."""
     script = 'printf "%s\\n" "$2" | docker build --quiet --network=none --tag="$1" -'
-    said(machine, "sh", "-c", script, "sh", name, recipe)
+    check_output(machine, "sh", "-c", script, "sh", name, recipe)

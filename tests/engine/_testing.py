@@ -17,12 +17,12 @@ SUITE = "forky"
 PACKAGES = (
     *("docker.io", "docker-cli", "docker-compose", "docker-buildx", "iptables", "iproute2"),
     *("ca-certificates", "git", "mount", "procps", "python3"),
-    # Debian 13's, for the project: a bundle has no wheels for a later Python.
+    # This is Debian 13's Python, because a bundle has no wheels for a later one.
     "python3.13-venv",
 )
-# Kept for the next run; without it, the packages of the day are taken.
+# The system is cached between runs. Delete this folder to get the current packages.
 CACHE = SITE / "build" / "debian-testing"
-# What Docker 29 does without being told: containerd's image store, 1,024 open files.
+# Docker 29 uses containerd's image store and a limit of 1,024 open files by default.
 HARD = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 SETTINGS = {
     "features": {"containerd-snapshotter": True},
@@ -31,22 +31,22 @@ SETTINGS = {
 
 
 def system(settings: Settings) -> Path:
-    """Return the root of that Debian, made once from the mirror."""
+    """Return the root of the Debian testing system, building it on first use."""
     root = CACHE / hashlib.sha256(" ".join((SUITE, *PACKAGES)).encode()).hexdigest()[:12]
     if root.is_dir():
         return root
     shutil.rmtree(CACHE, ignore_errors=True)
     CACHE.mkdir(parents=True)
     partial = root.with_suffix(".partial")
-    # As docker/Dockerfile takes this suite: its signature is checked, but a mirror may lag.
+    # As in docker/Dockerfile, the signature is checked but not the date, since a mirror may lag.
     lines = debian.sources(settings, SUITE, "check-valid-until=no")[0], debian.sources(settings)[0]
     options = ["--variant=apt", f"--keyring={debian.KEYRING}", f"--include={','.join(PACKAGES)}"]
-    # Its mounts are its own: none is left below CACHE if it is killed.
+    # With a private mount namespace, a killed mmdebstrap leaves no mount under CACHE.
     argv = ["unshare", "--mount", "mmdebstrap", *options, SUITE, str(partial), "-"]
     subprocess.run(argv, input="\n".join(lines), text=True, check=True)
     return partial.rename(root)
 
 
 def machine(settings: Settings, plugged: Path, state: Path) -> Machine:
-    """Return such a machine, without a network; its engine is not started."""
+    """Return a Debian testing machine that has no network and whose engine is not started."""
     return Machine(plugged, state, system=system(settings), settings=SETTINGS)

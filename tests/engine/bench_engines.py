@@ -20,14 +20,14 @@ def measured(server):
     status = f"cd {TARGET}; .venv/bin/python -m citadelle.commands status"
     looks = repeat(lambda: server.sh(status), number=1, repeat=LOOKS)
     killing = ("chaos.run", "--fault=pod-tue", f"--runs={FAILOVERS}", "--yes")
-    print(server.run(f"{TARGET}/bootstrap", "invoke", *killing).stdout)  # 1 for a missed target
+    print(server.run(f"{TARGET}/bootstrap", "invoke", *killing).stdout)  # may miss a target
     (fault,) = json.loads(server.sh(f"cat {TARGET}/reports/chaos.json"))["faults"]
     assert (fault["runs"], fault["lost"], fault["phantom"], fault["dual"]) == (FAILOVERS, 0, 0, 0)
     return {"status": median(looks), "failover": fault["gap"]}
 
 
 def test_ratios(sender, bundle):
-    """From the same system and the same bundle."""
+    """Both engines run on the same system, with the same bundle."""
     with _bundles.server(sender, bundle, DOCKER_DAEMON) as server:
         podman = measured(server)
     with _bundles.server(sender, bundle) as server:

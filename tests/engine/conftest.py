@@ -31,7 +31,7 @@ def sender() -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def machine(sender: Cluster) -> Iterator[Machine]:
-    """Debian testing without a network, hence without a router; its engine is empty."""
+    """A Debian testing machine with an empty engine, no network and so no default route."""
     found = _testing.machine(sender.settings, DIST, STATE / "testing")
     try:
         found.start_engine()
@@ -42,13 +42,13 @@ def machine(sender: Cluster) -> Iterator[Machine]:
 
 @pytest.fixture(scope="session")
 def bundle(sender: Cluster) -> str:
-    """Export one by this machine's engine; return where machines see it."""
+    """The path, as machines see it, of a bundle exported with the host's engine."""
     return _bundles.export(sender, "aller")
 
 
 @pytest.fixture(scope="session")
 def installed(machine: Machine, bundle: str) -> str:
-    """Install it there; return where it lies."""
+    """Install the bundle on the machine, and return the bundle's path."""
     _bundles.install(machine, bundle)
     _bundles.invoke(machine, "certs", "build")
     return bundle

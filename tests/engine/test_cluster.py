@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.audit.runner import FAILURES, State
-from tests.engine._bundles import TARGET, invoke, said
+from tests.engine._bundles import TARGET, check_output, invoke
 from tests.machine import Machine
 
-# A commit, the primary's pod killed, then the same application through the pooler.
+# This script commits a row, kills the primary's pod, and reads the row back through the pooler.
 FAILOVER = """
 import psycopg
 from citadelle.base.progress import wait_until
@@ -43,14 +43,14 @@ print(before, Patroni(cluster).require_leader(), answer)
 
 @pytest.fixture(scope="module")
 def running(machine: Machine, installed: str) -> Iterator[str]:
-    """Bring the cluster up as the operator does; yield what it said."""
+    """Start the cluster with `invoke up`, and yield the command's output."""
     yield invoke(machine, "up")
     invoke(machine, "destroy", "--yes")
 
 
 def test_up(machine: Machine, running: str) -> None:
-    """From the bundle's images, in containerd's store; nothing is left to do."""
-    assert "io.containerd.snapshotter" in said(machine, "docker", "info")
+    """The cluster starts from the bundle's images in containerd's store, and its plan is empty."""
+    assert "io.containerd.snapshotter" in check_output(machine, "docker", "info")
     assert "Prêt en" in running
     assert "Image de base" not in running
     assert json.loads(invoke(machine, "plan", "--json"))["actions"] == []
@@ -58,8 +58,8 @@ def test_up(machine: Machine, running: str) -> None:
 
 @pytest.mark.parametrize("name", ["etcd1", "pg1", "pg1-gw", "haproxy1", "pgbouncer1"])
 def test_open_files(machine: Machine, running: str, name: str) -> None:
-    """More than the 1,024 that this engine gives: PgBouncer alone takes 2,000 clients."""
-    limits = said(machine, "docker", "exec", f"citadelle-{name}", "cat", "/proc/1/limits")
+    """The engine's default of 1,024 files is too low, since PgBouncer accepts 2,000 clients."""
+    limits = check_output(machine, "docker", "exec", f"citadelle-{name}", "cat", "/proc/1/limits")
     (soft,) = re.findall(r"^Max open files +(\d+)", limits, re.MULTILINE)
 
     assert int(soft) > 2000
@@ -80,9 +80,12 @@ def test_audit(machine: Machine, running: str) -> None:
 def test_failover(machine: Machine, running: str) -> None:
     """The primary's pod is killed: another node takes over, with the data; `up` brings it back."""
     script = f"{TARGET}/bootstrap", "python", "-c", FAILOVER
-    before, after, answer = said(machine, *script).split()[-3:]
+    before, after, answer = check_output(machine, *script).split()[-3:]
 
     assert before != after
     assert answer == "42"
     invoke(machine, "up")
-    assert f"citadelle-{before}" in said(machine, "docker", "ps", "--format={{.Names}}").split()
+    assert (
+        f"citadelle-{before}"
+        in check_output(machine, "docker", "ps", "--format={{.Names}}").split()
+    )

@@ -15,23 +15,25 @@ from citadelle.deploy.images import debian, shipping
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE
 from tests.engine import _bundles, _testing
-from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
+from tests.engine._bundles import DIST, STATE, TARGET, check_output, invoke
 from tests.machine import Machine
 
 VERIFIED = f"{TARGET}/{images.VERIFIED_FILE.name}"
 
 
 def run(machine: Machine, image: str, *argv: str) -> str:
-    """Run a program of an image."""
+    """Run a program in an image, and return its output."""
     start = ("docker", "run", "--rm", "--network=none", f"--entrypoint={argv[0]}")
-    return said(machine, *start, image, *argv[1:])
+    return check_output(machine, *start, image, *argv[1:])
 
 
-def test_image_is_known_again(sender: Cluster, machine: Machine, installed: str) -> None:
-    """What decides whether a machine must be sent an image is the same in both stores."""
+def test_layers_and_labels_are_the_same_in_both_stores(
+    sender: Cluster, machine: Machine, installed: str
+) -> None:
+    """They decide whether an image must be sent to a machine."""
     here = images.name(sender.topology, "pod")
     form = "--format=[{{json .RootFS.Layers}}, {{json .Config.Labels}}]"
-    there = said(machine, "docker", "image", "inspect", form, images.bundle_name("pod"))
+    there = check_output(machine, "docker", "image", "inspect", form, images.bundle_name("pod"))
     layers, labels = json.loads(there)
 
     assert shipping.contents(HERE, [here]) == {here: (tuple(layers), labels)}
@@ -47,29 +49,33 @@ def test_installed_again_changes_no_image(machine: Machine, installed: str) -> N
 def test_replaced_image_stays_for_its_containers(machine: Machine, installed: str) -> None:
     """A later bundle brings another image under the same name; commands still use the first."""
     listed = ("docker", "image", "ls", "--no-trunc", "--format={{.ID}}")
-    first, name = said(machine, *listed, "citadelle/pod"), images.bundle_name("pod")
+    first, name = check_output(machine, *listed, "citadelle/pod"), images.bundle_name("pod")
     _bundles.build(machine, name, f"FROM {name}\nLABEL fr.citadelle.essai=1")
-    noted = json.loads(said(machine, "cat", VERIFIED)) | {name: said(machine, *listed, name)}
-    said(machine, "sh", "-c", 'printf %s "$1" > "$2"', "sh", json.dumps(noted), VERIFIED)
+    noted = json.loads(check_output(machine, "cat", VERIFIED)) | {
+        name: check_output(machine, *listed, name)
+    }
+    check_output(machine, "sh", "-c", 'printf %s "$1" > "$2"', "sh", json.dumps(noted), VERIFIED)
     invoke(machine, "build")
 
-    assert said(machine, *listed, "citadelle/pod") != first
+    assert check_output(machine, *listed, "citadelle/pod") != first
     assert run(machine, first, "echo", "toujours là") == "toujours là"
 
 
 @pytest.fixture(scope="module")
 def returned(sender: Cluster, machine: Machine, installed: str) -> str:
-    """A bundle made by containerd's store, with a layer that it has built, and so compressed."""
+    """A bundle exported from containerd's store, with a layer that it built and compressed."""
     for stage in images.STAGES:
         more = "\nUSER 0\nRUN echo retour > /retour" if stage == "pod" else ""
         name = images.name(sender.topology, stage)
         _bundles.build(machine, name, f"FROM {images.bundle_name(stage)}{more}")
-    said(machine, "docker", "tag", images.bundle_name("base"), debian.base_image(sender.settings))
+    check_output(
+        machine, "docker", "tag", images.bundle_name("base"), debian.base_image(sender.settings)
+    )
     return _bundles.export(sender, "retour", machine)
 
 
 @pytest.fixture(params=["this machine's engine", "containerd"])
-def empty(request: pytest.FixtureRequest, sender: Cluster) -> Iterator[Machine]:
+def empty_machine(request: pytest.FixtureRequest, sender: Cluster) -> Iterator[Machine]:
     """Another machine, with an empty store of either kind."""
     place = DIST, STATE / "retour"
     newer = request.param == "containerd"
@@ -81,9 +87,8 @@ def empty(request: pytest.FixtureRequest, sender: Cluster) -> Iterator[Machine]:
         found.stop()
 
 
-def test_bundle_of_containerd_s_store_installs(returned: str, empty: Machine) -> None:
-    """Every image is verified, and whole."""
-    _bundles.install(empty, returned)
+def test_bundle_of_containerd_s_store_installs(returned: str, empty_machine: Machine) -> None:
+    _bundles.install(empty_machine, returned)
 
-    assert len(json.loads(said(empty, "cat", VERIFIED))) == len(images.STAGES) + 1
-    assert run(empty, images.bundle_name("pod"), "cat", "/retour") == "retour"
+    assert len(json.loads(check_output(empty_machine, "cat", VERIFIED))) == len(images.STAGES) + 1
+    assert run(empty_machine, images.bundle_name("pod"), "cat", "/retour") == "retour"

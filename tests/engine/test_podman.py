@@ -10,7 +10,7 @@ from citadelle.clients.ssh import tunnel
 from citadelle.deploy import images
 from citadelle.deploy.images import debian
 from tests.engine import _bundles
-from tests.engine._bundles import DIST, STATE, TARGET, invoke, said
+from tests.engine._bundles import DIST, STATE, TARGET, check_output, invoke
 from tests.machine import Machine
 from tests.machines._laboratory import OPERATOR
 from tests.machines._server import DOCKER_DAEMON
@@ -20,7 +20,7 @@ BACK_SECONDS = 300
 
 @pytest.fixture(scope="session")
 def server(sender, bundle):
-    """With the bundle installed."""
+    """A server that has Podman and the installed bundle, and no Docker daemon."""
     with _bundles.server(sender, bundle, DOCKER_DAEMON) as found:
         yield found
 
@@ -35,19 +35,19 @@ def failed_controls(server):
 
 
 def test_up(server):
-    """By the README's command; nothing is left to do."""
+    """The README's command starts the cluster and leaves an empty plan."""
     assert "Image de base" not in invoke(server, "certs", "up")
     assert json.loads(invoke(server, "plan", "--json"))["actions"] == []
     assert "citadelle-pg1" in server.sh("podman ps --format '{{.Names}}'").split()
 
 
 def test_layers(server):
-    """The tests of each component, unchanged."""
-    said(server, f"{TARGET}/bootstrap", "nox", "-s", "etcd", "patroni", "haproxy")
+    """The etcd, Patroni and HAProxy tests pass unchanged on Podman."""
+    check_output(server, f"{TARGET}/bootstrap", "nox", "-s", "etcd", "patroni", "haproxy")
 
 
 def test_rolling_update(server):
-    """Newer images replace every container, the holders of the pods' networks too."""
+    """New images replace every container, including those that hold the pods' networks."""
     edition, shown = "-20990101-0000", "podman ps --format '{{.Image}}'"
     before = server.sh(shown).split()
     for stage in images.STAGES:
@@ -60,8 +60,8 @@ def test_rolling_update(server):
     assert json.loads(invoke(server, "plan", "--json"))["actions"] == []
 
 
-def test_no_way_out(server):
-    """Podman masquerades HAProxy's network: without our table, a neighbour answers it."""
+def test_haproxy_cannot_connect_out_of_the_machine(server):
+    """Podman masquerades HAProxy's network, so only our nftables table blocks this traffic."""
     call = f"podman exec citadelle-haproxy1 timeout 2 bash -c '</dev/tcp/{OPERATOR}/1'"
     assert server.run("sh", "-c", call).returncode == 124
 
@@ -74,7 +74,7 @@ def test_no_way_out(server):
 
 
 def test_reboot(server):
-    """Podman itself would start nothing; afterwards, no control fails."""
+    """The cluster comes back and passes the audit, although Podman itself restarts nothing."""
 
     def unhealthy():
         done = server.run(f"{TARGET}/bootstrap", "invoke", "status")
@@ -87,14 +87,14 @@ def test_reboot(server):
 
 
 def test_destroy(server):
-    """A network's holder goes after those that have joined it."""
+    """A container that holds a network must be removed after the containers that share it."""
     invoke(server, "destroy", "--yes")
 
     assert server.sh("podman ps --all --quiet; podman volume ls --quiet") == ""
 
 
 def test_its_bundle_installs_on_docker(sender, server):
-    """Under the names that Docker looks for."""
+    """The images that Podman exports must have the names that Docker looks for."""
     names = {stage: images.name(sender.topology, stage) for stage in images.STAGES}
     for stage, name in (names | {"base": debian.base_image(sender.settings)}).items():
         server.sh(f"podman tag {images.bundle_name(stage)} {name}")

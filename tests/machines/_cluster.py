@@ -25,16 +25,16 @@ from tests import operator
 from tests.machines._laboratory import Laboratory
 from tests.machines._server import ACCOUNT, PASSWORD, system
 
-# Named deadlines, in seconds, for two cores that play four machines: images to build and to send.
+# These timeouts allow for building and sending images with four machines on two cores.
 UP_SECONDS = 600
 BACK_SECONDS = 120
-# Before a fault.
+# The load runs this long before a fault.
 STEADY_SECONDS = 4
-# The fourth machine: it has the images from the start.
+# The fourth machine is declared from the start, so that it already has the images.
 RESERVE = "  srv4: {{ssh: srv4, address: 198.18.0.14, datacenter: dc1, nodes: {}}}\n"
-# Their disks: out of the checkout, which the audit searches for secrets.
+# The servers' disks are outside the checkout, because the audit searches it for secrets.
 FOLDER = Path("/var/lib/citadelle-machines")
-# No download uses FTP; the client would give it to every container, as any other proxy.
+# An FTP proxy affects no download, yet Docker's client would pass it to every container.
 PROXIES = '{"proxies": {"default": {"ftpProxy": "http://proxy.invalid"}}}'
 NO_ENCRYPTION = """
 - {controle: LI-04, justification: Serveurs sans dm-crypt., relu_par: essais, le: 2026-01-01,
@@ -56,7 +56,7 @@ def servers(names, tmp_path_factory):
         with pytest.MonkeyPatch.context() as patch:
             for name, value in laboratory.environment.items():
                 patch.setenv(name, value)
-            patch.setattr(tempfile, "tempdir", None)  # it has read TMPDIR already
+            patch.setattr(tempfile, "tempdir", None)  # tempfile has cached the old TMPDIR
             (client := tmp_path_factory.mktemp("docker")).joinpath("config.json").write_text(
                 PROXIES
             )
@@ -68,12 +68,12 @@ def servers(names, tmp_path_factory):
 
 
 def accept_unencrypted(home):
-    """Declare that deviation to the audit."""
+    """Declare the unencrypted disks as an accepted deviation for the audit."""
     files.replace(home.path / "config/audit/ecarts.yml", NO_ENCRYPTION.encode())
 
 
 def invoke(cluster: Cluster, *task: str, code: int = 0, stdin: str = "") -> str:
-    """Run an operator's command that may take long; return what it says."""
+    """Run a long operator's command, check its exit code and return its output."""
     done = operator.invoke(cluster.home, *task, stdin=stdin, seconds=2 * UP_SECONDS)
     print(done.stdout, done.stderr)
     assert done.returncode == code, done.stderr
@@ -85,15 +85,15 @@ def problems(cluster: Cluster) -> str | None:
     return "; ".join(status.observe(cluster).problems()) or None
 
 
-def primary(cluster: Cluster, name: str) -> None:
+def ensure_primary(cluster: Cluster, name: str) -> None:
     """Wait until the cluster is healthy, and make this node its primary."""
     wait_until(lambda: problems(cluster), "Un cluster sain", BACK_SECONDS)
     if Patroni(cluster).leader() != name:
         invoke(cluster, "switchover", "--to", name)
 
 
-def described(cluster: Cluster, text: str) -> Cluster:
-    """Return the cluster after a change of machines.yml."""
+def write_machines(cluster: Cluster, text: str) -> Cluster:
+    """Write machines.yml, and return the reloaded cluster."""
     cluster.home.machines.write_text(text)
     return Cluster.load(cluster.home)
 

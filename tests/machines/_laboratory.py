@@ -20,13 +20,13 @@ from citadelle.model.topology import inventory
 from tests.machine import child, held
 from tests.machines._server import ACCOUNT, Server
 
-# For measurements between machines of a laboratory (RFC 2544, C.2.2): nobody's.
+# This range is reserved for benchmarks (RFC 2544, C.2.2), so no real host uses it.
 NETWORK = IPv4Network("198.18.0.0/24")
 OPERATOR = NETWORK[1]
 FIRST_HOST = 11
 LEG = "citadelle-lab"
 SWITCH = "ip link add lan type bridge && ip link set lan up && echo ready && exec sleep infinity"
-# As in the operator's own ~/.ssh/config.
+# An operator would have the same entry in ~/.ssh/config.
 CLIENT = """\
 Host {name}
   HostName {address}
@@ -40,11 +40,14 @@ WRAPPER = '#!/bin/sh\nexec {ssh} -F {folder}/config "$@"\n'
 
 
 class Laboratory:
-    """The switch, the operator's leg and keys, and the machines by name: the files each has not."""
+    """The bridge, the operator's interface and SSH keys, and the servers.
+
+    ``names`` maps each server's name to the system files that it must lack.
+    """
 
     def __init__(self, folder: Path, names: Mapping[str, tuple[str, ...]], system: Path) -> None:
         self.folder, self.system = folder, system
-        # The operator's connections; below the checkout, a socket's name could be too long.
+        # This folder holds the SSH control sockets, whose paths could be too long in the checkout.
         self.temporary = Path(tempfile.mkdtemp(prefix="citadelle-lab-"))
         self.switch = held(["--net"], ["sh", "-c", SWITCH])
         self.hosts: dict[str, Server] = {}
@@ -60,7 +63,7 @@ class Laboratory:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What an operator's command needs: an ``ssh`` that reads the laboratory's config."""
+        """The variables that give a command an ``ssh`` with the laboratory's configuration."""
         return {
             "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
             "TMPDIR": str(self.temporary),
@@ -76,7 +79,7 @@ class Laboratory:
         ip("link", "set", "operator", "master", "lan", "up", space=space)
         ip("address", "add", f"{OPERATOR}/{NETWORK.prefixlen}", "dev", LEG)
         ip("link", "set", LEG, "up")
-        # The clients are hardened too.
+        # The host plays the clients, and ignores gratuitous ARP as a hardened one would.
         Path(f"/proc/sys/net/ipv4/conf/{LEG}/drop_gratuitous_arp").write_text("1")
 
     def _keys(self) -> None:
@@ -88,7 +91,7 @@ class Laboratory:
         wrapper.chmod(0o755)
 
     def _add(self, name: str, address: IPv4Address, without: tuple[str, ...]) -> None:
-        """Make a machine that lets the operator in, and that the operator knows."""
+        """Create a server that accepts the operator's key and is in known_hosts."""
         keys = self.folder / f"{name}-ssh"
         keys.mkdir()
         _generate(keys / "ssh_host_ed25519_key")
@@ -109,19 +112,19 @@ class Laboratory:
             self.hosts[name].boot()
 
     def learn(self, name: str, address: IPv4Address) -> None:
-        """Put a machine's key among those that the operator knows."""
+        """Add a server's host key to the operator's known_hosts."""
         key = (self.folder / f"{name}-ssh" / "ssh_host_ed25519_key.pub").read_text()
         with (self.folder / "known_hosts").open("a") as known:
             known.write(f"{address} {key}")
 
     def stop(self) -> None:
-        """Cut the power of everything, and forget all disks."""
+        """Power off every server, and delete the disks."""
         for connection in self.temporary.glob("*/*/ssh"):
             subprocess.run(["ssh", f"-S{connection}", "-Oexit", "all"], check=False)
         shutil.rmtree(self.temporary)
         for host in self.hosts.values():
             host.cut_power()
-        ip("link", "delete", LEG)  # it would go with the switch, but some time later
+        ip("link", "delete", LEG)  # it would otherwise outlive the switch for a while
         self.switch.kill()
         self.switch.communicate()
         shutil.rmtree(self.folder, ignore_errors=True)

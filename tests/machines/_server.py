@@ -1,8 +1,7 @@
 """Boot a hardened Debian 13 server with systemd-nspawn.
 
-It runs systemd, sshd, sudo, firewalld and a container engine.
-
-It shares this machine's kernel: no module, SELinux or dm-crypt of its own.
+It runs systemd, sshd, sudo, firewalld and a container engine. It shares the host's kernel, so it
+has no modules, SELinux or dm-crypt of its own.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from tests.machine import COMMAND_SECONDS, PATH, POWERED, child, held
 ACCOUNT, PASSWORD = "exploitant", "l'été de $USER"
 QUIET = "PODMAN_IGNORE_CGROUPSV1_WARNING=1"
 BOOT_SECONDS = 180
-# Kept for the next run; out of the checkout, which the audit searches for secrets.
+# The system is cached outside the checkout, because the audit searches that for secrets.
 CACHE = Path("/var/cache/citadelle-servers")
 CGROUPS = Path("/sys/fs/cgroup")
 PACKAGES = (
@@ -36,7 +35,7 @@ PACKAGES = (
     *("ca-certificates", "docker.io", "docker-cli", "docker-compose", "python3-venv", "git"),
     *("podman", "netavark", "aardvark-dns", "crun", "catatonit"),
 )
-# Docker is installed and disabled: the servers reach no mirror.
+# Docker is preinstalled and disabled, because the servers cannot reach a mirror.
 SETUP = f"""
 set -eu
 useradd --create-home --shell /bin/bash --groups sudo {ACCOUNT}
@@ -47,7 +46,7 @@ systemctl mask systemd-binfmt proc-sys-fs-binfmt_misc.automount console-getty \\
 rm /etc/ssh/ssh_host_*
 : > /etc/resolv.conf
 """
-# From the CIS benchmark and ANSSI's BP-028, but for the last two.
+# These files follow the CIS benchmark and ANSSI's BP-028, except for the last two.
 FILES = {
     "etc/ssh/sshd_config.d/hardening.conf": "DisableForwarding yes\nAllowTcpForwarding no\n"
     "PermitRootLogin no\nPasswordAuthentication no\nMaxSessions 4\nBanner /etc/issue.net\n"
@@ -60,14 +59,14 @@ FILES = {
     "usr/sbin/lab-init": '#!/bin/sh\nfor m in /sys/fs/cgroup/*/; do mount -o remount,bind,rw "$m"; '
     'done\nmount -o remount,noexec /tmp\nexec /lib/systemd/systemd "$@"\n',
 }
-# What a Podman server has not. The others have both engines, as RHEL with Docker added.
+# A Podman server lacks these files. The others have both engines, like RHEL with Docker added.
 DOCKER_DAEMON = (
     "usr/sbin/dockerd",
     *(f"usr/lib/systemd/system/docker.{kind}" for kind in ("service", "socket")),
 )
 DOCKER = (*DOCKER_DAEMON, "usr/bin/docker")
-# The first process of a PID namespace: killing it is a power cut. nspawn exits 133 for a reboot.
-# Only the network's sysctls are writable: the others are this machine's.
+# This script is the first process of a PID namespace, so killing it simulates a power cut. nspawn
+# exits with 133 on a reboot. Only network sysctls are writable, as the others are the host's.
 LAUNCH = """
 set -eu
 system=$1 state=$2 name=$3 address=$4 card=$5 switch=$6
@@ -122,7 +121,7 @@ done
 
 
 def system(settings: Settings) -> Path:
-    """Return the root that all servers start from, made once from the mirror."""
+    """Return the root file system that all servers share, building it on first use."""
     root = CACHE / hashlib.sha256(repr((PACKAGES, SETUP, PASSWORD)).encode()).hexdigest()[:12]
     if root.is_dir():
         return root
@@ -139,7 +138,7 @@ def system(settings: Settings) -> Path:
 
 @dataclass
 class Server:
-    """Its disk is below ``state``; ``keys`` is copied to /etc/ssh. It is off at first."""
+    """A server, initially off, with its disk under ``state`` and ``keys`` copied to /etc/ssh."""
 
     system: Path
     keys: Path
@@ -155,7 +154,7 @@ class Server:
         self.wipe()
 
     def wipe(self) -> None:
-        """Give it a new system, while the power is off."""
+        """Reset the server to a new system. The power must be off."""
         shutil.rmtree(self.state, ignore_errors=True)
         upper = self.state / "upper"
         shutil.copytree(self.keys, upper / "etc/ssh")
@@ -169,9 +168,9 @@ class Server:
             os.mknod(upper / name, stat.S_IFCHR)  # overlayfs hides the system's file
 
     def power_on(self) -> None:
-        """Start it unless it runs, and return at once."""
+        """Start the server if it is off, without waiting for it to boot."""
         if self.launcher is None:
-            # The same card after each start: the others remember it.
+            # The MAC address is fixed, because the other servers keep it in their ARP caches.
             card = f"02:00:{self.address.packed.hex(':')}"
             words = (self.system, self.state, self.name, self.interface, card, self.switch)
             argv = ["sh", "-c", LAUNCH, "sh", *map(str, (*words, *self._cgroups()))]
@@ -179,25 +178,25 @@ class Server:
             POWERED[self.state] = self
 
     def boot(self) -> None:
-        """Start it unless it runs, and wait until systemd has started everything."""
+        """Start the server if it is off, and wait until systemd has started everything."""
         self.power_on()
         wait_until(self._silent, self.name, BOOT_SECONDS, f"Voir {self.state}/console.log.")
         self.run("systemctl", "is-system-running", "--wait", seconds=BOOT_SECONDS)
 
     def reboot(self) -> None:
-        """Reboot it as its administrator does, and wait until it is back."""
+        """Run `reboot` on the server, and wait until it is back."""
         before = Path(f"/proc/{self.pid}")
         self.run("reboot")
         wait_until(lambda: "s'arrête" if before.exists() else None, self.name, BOOT_SECONDS)
         self.boot()
 
     def cut_power(self) -> None:
-        """End every process at once, after the cable: nobody is told."""
+        """Remove the network link, so that no peer is notified, then kill every process."""
         if self.launcher is None:
             return
         if self.launcher.poll() is None:
             enter = ["nsenter", f"--target={self.switch}", "--net"]
-            # Between two boots, it has no link.
+            # The link does not exist in the middle of a reboot.
             subprocess.run([*enter, "ip", "link", "delete", self.name], check=False)
             os.kill(child(self.launcher.pid), signal.SIGKILL)
         self.launcher.communicate()
@@ -207,12 +206,12 @@ class Server:
 
     @property
     def pid(self) -> int:
-        """Its systemd, as this machine counts processes."""
+        """The PID, on the host, of the server's systemd."""
         assert self.launcher
         return child(child(child(self.launcher.pid)))
 
     def run(self, *argv: str, seconds: float = COMMAND_SECONDS) -> subprocess.CompletedProcess[str]:
-        """Run a command there as root, as on its console."""
+        """Run a command on the server as root, without SSH."""
         enter = ["nsenter", f"--target={self.pid}", "--mount", "--net", "--pid", "--ipc", "--uts"]
         return subprocess.run(
             [*enter, "env", "-i", f"PATH={PATH}", "HOME=/root", "LC_ALL=C.UTF-8", QUIET, *argv],
@@ -225,7 +224,7 @@ class Server:
         )
 
     def sh(self, script: str) -> str:
-        """Run a script that must succeed, and return what it says."""
+        """Run a script that must succeed, and return its output."""
         done = self.run("sh", "-ec", script)
         assert done.returncode == 0, done.stdout
         return done.stdout
@@ -237,7 +236,7 @@ class Server:
         return os.strerror(code) if code else None
 
     def _cgroups(self) -> Iterator[Path]:
-        """Yield its cgroup in each hierarchy, below that of the tests."""
+        """Yield the server's cgroup in each hierarchy, below that of the tests."""
         rows = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
         for _, controllers, place in rows:
             if controllers or len(rows) == 1:

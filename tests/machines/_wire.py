@@ -13,7 +13,8 @@ from citadelle.lab.wire import packets
 from citadelle.lab.wire.streams import Stream, Streams
 from tests.machine import child
 
-# A pcap file (pcap-savefile(5)); promiscuous, the bridge also shows what it only forwards.
+# This script writes a pcap file (pcap-savefile(5)). In promiscuous mode, the bridge also shows the
+# frames that it only forwards.
 LISTEN = """
 import signal, socket, struct, sys, time
 wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.ntohs(3))
@@ -37,16 +38,16 @@ OPENINGS = (b"\x16\x03", SSL_REQUEST, CANCEL_REQUEST[:8], b"SSH-")
 
 
 class Ignored:
-    """Looks at nothing: a stream's first bytes are kept by the stream."""
+    """A stream reader that discards everything, since the stream keeps its own first bytes."""
 
     def feed(self, data: bytes) -> None:
-        """Take bytes."""
+        """Discard the data."""
 
     def gap(self) -> None:
-        """Miss some."""
+        """Ignore a gap in the capture."""
 
     def finish(self) -> None:
-        """End."""
+        """Ignore the end of the stream."""
 
 
 @contextmanager
@@ -75,6 +76,6 @@ def streams(path: Path, ports: frozenset[int]) -> list[Stream[Ignored]]:
 
 
 def in_clear(stream: Stream[Ignored]) -> bool:
-    """Tell whether the client began otherwise than by asking for encryption."""
+    """Tell whether the client's first bytes are none of the accepted ``OPENINGS``."""
     said = bytes(stream.up.first)
     return not stream.opened_before and bool(said) and not said.startswith(OPENINGS)

@@ -26,27 +26,27 @@ from tests.machines._laboratory import Laboratory
 from tests.machines._server import ACCOUNT, DOCKER, Server
 from tests.several import SEVERAL
 
-# The first primary's has Podman alone.
+# srv1 hosts the first primary and has only Podman.
 NAMES = {"srv1": DOCKER, "srv2": (), "srv3": (), "srv4": ()}
 PURPOSE = "several"
 
 
 @pytest.fixture(scope="session")
 def lab(tmp_path_factory) -> Iterator[Laboratory]:
-    """Start them, each with its engine."""
+    """The four servers, each with its engine started."""
     with servers(NAMES, tmp_path_factory) as found:
         yield found
 
 
 @pytest.fixture(scope="session")
 def machines(lab: Laboratory) -> list[Machine]:
-    """Return them as the operator describes them."""
+    """The servers as machines.yml describes them."""
     return [lab.machine(name) for name in lab.hosts]
 
 
 @pytest.fixture(scope="session")
 def prepared(lab: Laboratory) -> Cluster:
-    """Describe one, certify it, and prepare its machines."""
+    """A cluster that has its files, certificates and prepared machines, and is not started."""
     home = sandbox.home(PURPOSE)
     for file in (home.env_file, home.machines, home.databases, home.compose_env):
         file.unlink(missing_ok=True)
@@ -60,7 +60,7 @@ def prepared(lab: Laboratory) -> Cluster:
 
 
 def _hang_up(host: Server, up: subprocess.Popen[str]) -> None:
-    """End a machine's connection while Compose works by it, and refuse the next ones."""
+    """Kill a server's SSH sessions while Compose uses them, and refuse new ones."""
     networks = ("docker", "network", "ls", "--quiet", "--filter=label=fr.citadelle.cluster")
 
     def missing() -> str | None:
@@ -73,7 +73,7 @@ def _hang_up(host: Server, up: subprocess.Popen[str]) -> None:
 
 @pytest.fixture(scope="session")
 def cluster(lab: Laboratory, prepared: Cluster) -> Cluster:
-    """Bring it up; the first try loses a machine on the way."""
+    """The running cluster, whose first `up` loses its connection to srv3 and is run again."""
     argv, environment = operator.argv("up"), operator.environment(prepared.home)
     with subprocess.Popen(
         argv, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True

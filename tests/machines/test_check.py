@@ -18,7 +18,7 @@ from tests.machines._laboratory import Laboratory
 from tests.machines._server import ACCOUNT, PASSWORD, Server
 from tests.several import SEVERAL
 
-# A clock of its own is beyond a namespace: what says the time is told to be late.
+# A namespace cannot have its own wall clock, so `date` is replaced by a script that runs late.
 LATE = """
 printf '#!/bin/sh\nexec /run/date --date="3 seconds ago" "$@"\n' > /run/late
 chmod 755 /run/late && cp /bin/date /run/date && mount --bind /run/late /bin/date
@@ -27,7 +27,7 @@ chmod 755 /run/late && cp /bin/date /run/date && mount --bind /run/late /bin/dat
 
 @pytest.fixture(scope="module")
 def cluster(lab: Laboratory, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    """Return one described and certified, that nobody has started."""
+    """A cluster that has its files and certificates, and has never been started."""
     home = Home(tmp_path_factory.mktemp("home"))
     env.create(home)
     home.machines.write_text(SEVERAL)
@@ -37,21 +37,21 @@ def cluster(lab: Laboratory, tmp_path_factory: pytest.TempPathFactory) -> Cluste
 
 
 def check(cluster: Cluster) -> tuple[int, str]:
-    """Return what `invoke machines.check` says, on a line without breaks, and its code."""
+    """Return the exit code of `invoke machines.check` and its unwrapped output."""
     done = operator.invoke(cluster.home, "machines.check", COLUMNS="300")
     print(done.stdout, done.stderr)
     return done.returncode, done.stdout
 
 
 def drop(host: Server, table: str, chain: str, port: int, *more: str) -> None:
-    """Have a machine's firewall drop what comes for a port."""
+    """Make a server's firewall drop the packets sent to a port."""
     rule = ("-p", "tcp", "--dport", str(port), *more, "-j", "DROP")
     done = host.run("iptables", f"--table={table}", "-I", chain, *rule)
     assert done.returncode == 0, done.stdout
 
 
-def test_sound(lab: Laboratory, cluster: Cluster) -> None:
-    """Also with a firewall that only programs of the host pass by; and nothing is left there."""
+def test_sound_machines_pass_and_nothing_is_left_on_them(lab: Laboratory, cluster: Cluster) -> None:
+    """A rule in the INPUT chain is no obstacle, since it does not apply to containers."""
     drop(lab.hosts["srv2"], "filter", "INPUT", cluster.settings.etcd_peer_port)
     code, said = check(cluster)
 
@@ -62,8 +62,8 @@ def test_sound(lab: Laboratory, cluster: Cluster) -> None:
 
 
 @pytest.fixture
-def foreign(cluster: Cluster) -> Iterator[LocatedName]:
-    """A volume of another cluster of this name."""
+def foreign_volume(cluster: Cluster) -> Iterator[LocatedName]:
+    """A volume that belongs to another cluster of the same name."""
     volume = LocatedName(f"{cluster.name}_data-pg2", cluster.topology.machine("pg2"))
     labels = {"cluster": cluster.name, "ca": "autre"}
     marks = [f"--label=fr.citadelle.{key}={value}" for key, value in labels.items()]
@@ -73,16 +73,17 @@ def foreign(cluster: Cluster) -> Iterator[LocatedName]:
 
 
 @pytest.fixture
-def restarted(lab: Laboratory) -> Iterator[None]:
-    """Rules, mounts and programs are gone afterwards."""
+def reboot_afterwards(lab: Laboratory) -> Iterator[None]:
+    """Reboot the servers after the test, to remove its rules, mounts and processes."""
     yield
     for name, host in lab.hosts.items():
         host.reboot()
         tunnel.close(lab.machine(name))
 
 
-def test_problems(lab: Laboratory, cluster: Cluster, restarted: None, foreign: LocatedName) -> None:
-    """All told at once, each on its machine."""
+def test_all_problems_are_reported_at_once_with_their_machine(
+    lab: Laboratory, cluster: Cluster, reboot_afterwards: None, foreign_volume: LocatedName
+) -> None:
     settings = cluster.settings
     lab.hosts["srv1"].run("sh", "-c", LATE)
     lab.hosts["srv2"].sh(f"systemd-run python3 -m http.server {settings.pg_port}")
@@ -94,7 +95,7 @@ def test_problems(lab: Laboratory, cluster: Cluster, restarted: None, foreign: L
     found = [" ".join(line.split()) for line in said.splitlines() if "✘" in line]
     assert [line.partition(" :")[0] for line in found] == [
         "srv1 ✘ horloge",
-        f"srv2 ✘ Le volume {foreign} appartient à un cluster « {cluster.name} » "
+        f"srv2 ✘ Le volume {foreign_volume} appartient à un cluster « {cluster.name} » "
         f"d'une autre autorité (autre, ici {pki.fingerprint(cluster.home)})",
         f"srv2 ✘ port {settings.pg_port} déjà pris",
         f"srv3 ✘ srv1 n'atteint pas le port {closed} (etcd3)",
@@ -102,7 +103,7 @@ def test_problems(lab: Laboratory, cluster: Cluster, restarted: None, foreign: L
 
 
 def test_route_into_the_subnet(lab: Laboratory, cluster: Cluster) -> None:
-    """It is refused before anything is created; each server also loads the pods' filters."""
+    """The overlap is refused before anything is created, and the pods' filters are still tried."""
     host, inside = lab.hosts["srv2"], cluster.topology.subnets["pg"]
     host.sh(f"ip route add {inside} via {lab.hosts['srv1'].address}")
     try:
@@ -118,8 +119,7 @@ def test_route_into_the_subnet(lab: Laboratory, cluster: Cluster) -> None:
     assert engine.names("volume", cluster.topology.machines) == []
 
 
-def test_silent(lab: Laboratory, cluster: Cluster) -> None:
-    """One that is off is told, and the others are looked at."""
+def test_machine_that_is_off_is_reported(lab: Laboratory, cluster: Cluster) -> None:
     lab.hosts["srv3"].cut_power()
     code, said = check(cluster)
     lab.hosts["srv3"].boot()
@@ -128,8 +128,8 @@ def test_silent(lab: Laboratory, cluster: Cluster) -> None:
     assert "srv3 ✘ ne répond pas" in " ".join(said.split())
 
 
-def test_hardening_is_named_with_its_file(lab, cluster, restarted):
-    """What passes today, and would cut the pods later; `up` refuses what never works."""
+def test_hardening_is_named_with_its_file(lab, cluster, reboot_afterwards):
+    """Some of these settings would break the pods only later; `up` refuses what never works."""
     sysctl, daemon = "/etc/sysctl.d/99-cis.conf", "/etc/docker/daemon.json"
     one, two, three = (lab.hosts[f"srv{number}"] for number in (1, 2, 3))
     one.sh(f"printf '# CIS\\nnet.ipv4.ip_forward=0\\n' > {sysctl}")

@@ -35,20 +35,18 @@ SSH_PORT = 22
 LOOK_SECONDS = 3
 
 
-def test_healthy(cluster: Cluster) -> None:
-    """Seen from here, by SSH."""
+def test_status_over_ssh_is_healthy(cluster: Cluster) -> None:
     seen = json.loads(invoke(cluster, "status", "--json"))
 
     assert (seen["healthy"], seen["silent_machines"]) == (True, [])
 
 
 def test_no_node_has_the_workstation_s_proxies(cluster):
-    """Health checks would send localhost there."""
+    """Health checks would otherwise send their localhost requests to the proxy."""
     assert "proxy.invalid" not in engine.described("container", *owned(cluster, "container"))
 
 
-def test_real_client(cluster: Cluster) -> None:
-    """PostgreSQL sees who connects, through a load balancer of another machine."""
+def test_postgresql_sees_the_address_of_a_remote_client(cluster: Cluster) -> None:
     with connect.connection(cluster, "rw") as connection:
         row = connection.execute("SELECT host(inet_client_addr())").fetchone()
 
@@ -56,7 +54,7 @@ def test_real_client(cluster: Cluster) -> None:
 
 
 def test_supervision_reads_every_machine(cluster: Cluster) -> None:
-    """Each source, by the certificate that shows measures only; and the page is served there."""
+    """Prometheus reads every target with its metrics certificate, and serves the live page."""
     prometheus = Prometheus(cluster)
 
     def silent() -> str | None:
@@ -72,10 +70,10 @@ def test_supervision_reads_every_machine(cluster: Cluster) -> None:
 
 
 def test_data_come_back_from_another_machine(cluster: Cluster) -> None:
-    """One table beside the cluster, then everything in its place."""
+    """The test restores one table from a side copy, then the whole cluster in place."""
     with connect.connection(cluster, "rw") as connection:
         connection.execute("CREATE TABLE lits AS SELECT 1 AS numero")
-        time.sleep(1)  # an operator says whole seconds: one between the two is needed
+        time.sleep(1)  # the restore target is given in whole seconds
         before = datetime.now(UTC)
         time.sleep(1)
         connection.execute("DROP TABLE lits")
@@ -97,12 +95,12 @@ def test_data_come_back_from_another_machine(cluster: Cluster) -> None:
 
 
 def test_audit(cluster: Cluster) -> None:
-    """Every control looks at the machine that has what it judges."""
+    """Each control must inspect the machine that hosts its component."""
     invoke(cluster, "audit")
 
 
 def test_internal_ports_are_closed(cluster: Cluster) -> None:
-    """Docker publishes them past the machine's firewall: the pods know who may come."""
+    """Docker's published ports bypass the machine's firewall, so the pods filter their callers."""
     s = cluster.settings
     ports = (s.etcd_client_port, s.etcd_peer_port, s.pg_port, s.patroni_rest_port)
     for port in (*ports, s.backup_agent_port):
@@ -112,7 +110,7 @@ def test_internal_ports_are_closed(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("container", ["etcd1", "pg1", "pgbouncer1"])
 def test_pods_do_not_call_out(cluster: Cluster, container: str) -> None:
-    """Their network leads to other machines, and beyond: not for them."""
+    """The pods' network is routed to other machines, but they may reach only the cluster's."""
     call = f"timeout {LOOK_SECONDS} bash -c 'exec 3<>/dev/tcp/{OPERATOR}/22' 2>&1 || true"
     said = engine.execute(cluster.topology.container(container), "bash", "-c", call)
 
@@ -122,7 +120,7 @@ def test_pods_do_not_call_out(cluster: Cluster, container: str) -> None:
 def test_only_encrypted_flows_of_the_table(
     lab: Laboratory, cluster: Cluster, tmp_path: Path
 ) -> None:
-    """Between the machines as within one: no other port, no secret, no PROXY header."""
+    """The traffic between machines must show no unlisted port, secret or PROXY header."""
     path, ports = tmp_path / "lan.pcap", flows.ports(cluster.topology) | {SSH_PORT}
     with _wire.captured(lab.switch.pid, path):
         for entrance in ("pooled", "rw"):
@@ -135,7 +133,7 @@ def test_only_encrypted_flows_of_the_table(
         {name: s.reveal().encode() for name, s in cluster.settings.secrets().items()}
     )
 
-    assert b"SSH-2.0" in data  # the capture sees what is in clear
+    assert b"SSH-2.0" in data  # the capture does show clear text
     assert {s.ends.server_port for s in seen} - ports == set()
     assert [(s.ends, s.up.first) for s in seen if _wire.in_clear(s)] == []
     assert needles.labels(data) == set()

@@ -27,16 +27,16 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe import status
-from tests.machines._cluster import BACK_SECONDS, invoke, open_firewalls, primary, problems
+from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke, open_firewalls, problems
 from tests.machines._laboratory import NETWORK, OPERATOR, Laboratory
 from tests.machines._server import Server
 from tests.operator import change_env
 from tests.probes import audit
 
 ADDRESS = str(NETWORK[100])
-# Between two writes, at most; then so long before the test gives up.
+# The longest allowed gap between two writes, and the time after which a test gives up.
 GAP_SECONDS, LOST_SECONDS = 5.0, 60
-# Those of docs/adresse-unique.md: without them, a client waits for a dead machine for minutes.
+# These come from docs/adresse-unique.md. Without them, a client waits minutes for a dead machine.
 TIMEOUTS = {
     "connect_timeout": 2,
     "tcp_user_timeout": 1000,
@@ -54,7 +54,7 @@ def _started(cluster: Cluster) -> dict[str, str]:
 
 
 def _holders(lab: Laboratory) -> list[str]:
-    """Ask the machines themselves."""
+    """Return the servers that have the virtual address, according to `ip address`."""
     show = ("ip", "-o", "address", "show", "to", f"{ADDRESS}/32")
     return [name for name, host in lab.hosts.items() if ADDRESS in host.run(*show).stdout]
 
@@ -66,8 +66,8 @@ def _wait_holder(lab: Laboratory, *wanted: str) -> None:
     wait_until(missing, f"Adresse sur {wanted}", LOST_SECONDS)
 
 
-def _give(lab: Laboratory, cluster: Cluster, machine: str) -> None:
-    """Have one machine hold the address, as the manual says."""
+def _move_address(lab: Laboratory, cluster: Cluster, machine: str) -> None:
+    """Move the virtual address to a machine, as the manual describes."""
     topology = cluster.topology
     (other,) = [node for node in topology.vip_nodes if topology.machine(node).name != machine]
     keepalived = topology.container(vip.container(other))
@@ -83,14 +83,14 @@ def _give(lab: Laboratory, cluster: Cluster, machine: str) -> None:
 
 
 def _client(cluster: Cluster, service: str, **more: int) -> psycopg.Connection[Any]:
-    """Connect with verify-full to the one address."""
+    """Connect to the virtual address with verify-full."""
     known = connect.parameters(cluster, service)
     place = {"host": ADDRESS, "port": known["port"].partition(",")[0]}
     return psycopg.connect(**known | place | more, autocommit=True)
 
 
 def _longest_gap(cluster: Cluster, service: str, host: Server) -> float:
-    """Write without end while a machine loses its power, and until a write follows that."""
+    """Keep writing while a machine loses power, and return the longest gap between writes."""
     link = _client(cluster, service, **TIMEOUTS)
     link.execute(connect.WRITE)
     written = [time.monotonic()]
@@ -115,7 +115,7 @@ def _longest_gap(cluster: Cluster, service: str, host: Server) -> float:
 
 @pytest.fixture(scope="module")
 def before(cluster: Cluster) -> Iterator[dict[str, str]]:
-    """Since when each container runs; the cluster is left without an address, whatever happens."""
+    """The containers' start times. The teardown always removes the virtual address."""
     yield _started(cluster)
     _set(cluster, "")
     invoke(cluster, "certs", "up")
@@ -139,8 +139,9 @@ def served(lab: Laboratory, cluster: Cluster, before: dict[str, str]) -> Cluster
         (str(OPERATOR), "est déjà prise"),
     ],
 )
-def test_refused(cluster: Cluster, before: dict[str, str], address: str, cause: str) -> None:
-    """With its cause, and no container comes or restarts."""
+def test_unusable_address_is_refused_before_any_container_changes(
+    cluster: Cluster, before: dict[str, str], address: str, cause: str
+) -> None:
     _set(cluster, address)
 
     assert cause in " ".join(invoke(cluster, "certs", "up", code=2).split())
@@ -150,7 +151,7 @@ def test_refused(cluster: Cluster, before: dict[str, str], address: str, cause: 
 def test_turned_on_without_a_restart(
     lab: Laboratory, served: Cluster, before: dict[str, str]
 ) -> None:
-    """Two containers more; `status` names the machine that has the address."""
+    """Only the two keepalived containers start, and `status` names the address's holder."""
     now = _started(served)
     seen = json.loads(invoke(served, "status", "--json"))
 
@@ -163,7 +164,7 @@ def test_turned_on_without_a_restart(
 
 
 def test_only_the_databases_answer(served: Cluster) -> None:
-    """Each entrance has it in its certificate; nothing else of the holder is there."""
+    """Each endpoint's certificate names the address, and the admin page is not exposed on it."""
     for service in ("rw", "ro", "pooled"):
         with _client(served, service) as link:
             assert link.execute("SELECT pg_is_in_recovery()").fetchone() == (service == "ro",)
@@ -171,12 +172,11 @@ def test_only_the_databases_answer(served: Cluster) -> None:
         socket.create_connection((ADDRESS, served.settings.haproxy_admin_port), LOST_SECONDS)
 
 
-def test_audit(served: Cluster) -> None:
-    """Clean; and red once somebody has added a rule to a machine's table."""
+def test_audit_is_clean_and_detects_an_added_nftables_rule(served: Cluster) -> None:
     audit.assert_clean(served)
 
     keepalived, table = served.topology.container("haproxy1-vip"), vip.table(served.topology)
-    # Root there may change the table, and not read another account's file.
+    # In this container, root can change the table but cannot read another account's file.
     read = ("cat", "/etc/citadelle/nftables.conf")
     rules = engine.cli.docker("exec", f"--user={UID[Role.VIP]}", keepalived, *read)
     engine.execute(keepalived, "nft", f"insert rule ip {table} entree tcp dport 22 accept")
@@ -187,9 +187,10 @@ def test_audit(served: Cluster) -> None:
 
 
 @pytest.mark.parametrize("frozen", ["haproxy1", "pgbouncer1"])
-def test_follows_health(lab: Laboratory, served: Cluster, frozen: str) -> None:
-    """A process that no longer answers, on a machine that lives."""
-    _give(lab, served, "srv1")
+def test_address_leaves_a_machine_whose_proxy_is_frozen(
+    lab: Laboratory, served: Cluster, frozen: str
+) -> None:
+    _move_address(lab, served, "srv1")
     engine.cli.docker("pause", served.topology.container(frozen))
     try:
         _wait_holder(lab, "srv3")
@@ -199,8 +200,8 @@ def test_follows_health(lab: Laboratory, served: Cluster, frozen: str) -> None:
 
 
 def test_killed_keepalived_leaves_no_address(lab: Laboratory, served: Cluster) -> None:
-    """Two machines would answer for it."""
-    _give(lab, served, "srv1")
+    """Two machines would otherwise answer for the address."""
+    _move_address(lab, served, "srv1")
     keepalived = served.topology.container("haproxy1-vip")
     engine.cli.docker("kill", keepalived)
     try:
@@ -211,15 +212,15 @@ def test_killed_keepalived_leaves_no_address(lab: Laboratory, served: Cluster) -
 
 @pytest.mark.parametrize(("holder", "service"), [("srv3", "pooled"), ("srv1", "rw")])
 def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) -> None:
-    """The client writes again in time, under its own address; srv1 has the primary too."""
-    primary(served, "pg1")
+    """Writes resume in time, from the client's own address. srv1 also hosts the primary."""
+    ensure_primary(served, "pg1")
     etcd_member.transfer_leadership(served, "etcd2")
     wait_until(
         lambda: None if status.observe(served).failover_candidates else "personne ne surveille pg1",
         "Un successeur",
         BACK_SECONDS,
     )
-    _give(lab, served, holder)
+    _move_address(lab, served, holder)
     host = lab.hosts[holder]
     try:
         gap = _longest_gap(served, service, host)
@@ -236,8 +237,7 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
 
 
 def test_leaves_a_drained_or_rebooted_machine(lab, served):
-    """The client follows it each time."""
-    _give(lab, served, "srv3")
+    _move_address(lab, served, "srv3")
     invoke(served, "machines.drain", "srv3", "--drain", "0")
     assert _holders(lab) == ["srv1"]
     invoke(served, "machines.resume")
@@ -250,8 +250,7 @@ def test_leaves_a_drained_or_rebooted_machine(lab, served):
         link.execute(connect.WRITE)
 
 
-def test_turned_off(lab: Laboratory, served: Cluster) -> None:
-    """Neither the address nor its rules stay on a machine."""
+def test_turning_off_removes_the_address_and_its_rules(lab: Laboratory, served: Cluster) -> None:
     _set(served, "")
     invoke(served, "certs", "up")
     tables = ("--network=host", "--cap-add=NET_ADMIN", "--entrypoint=nft")

@@ -19,7 +19,7 @@ from citadelle.observe import alerts
 from citadelle.observe.snapshot import NO_STANDBY
 from tests import operator
 from tests.busy._operations import operation
-from tests.machines._cluster import BACK_SECONDS, invoke, primary, problems
+from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke, problems
 from tests.machines._server import PASSWORD
 
 SERVERS = ("srv1", "srv2", "srv3")
@@ -27,7 +27,7 @@ SERVERS = ("srv1", "srv2", "srv3")
 
 @pytest.fixture(scope="module")
 def under_load(cluster):
-    """Do some work under the mixed workload: nothing is lost, and the cluster ends healthy."""
+    """A function that runs an operation under the mixed workload and asserts no failure."""
     with mixed_databases.provisioned(Cluster.load(cluster.home)) as mixed:
 
         def play(name, work):
@@ -49,8 +49,8 @@ def synchronous(cluster):
 
 
 def test_drained_machine_stays_out(lab, cluster):
-    """Through a reboot and `up`; the remote standby is synchronous meanwhile, and only then."""
-    primary(cluster, "pg1")
+    """Neither a reboot nor `up` ends the drain, during which the remote standby is synchronous."""
+    ensure_primary(cluster, "pg1")
     assert "site distant" in invoke(cluster, "machines.drain", "srv1", "--plan")
     invoke(cluster, "machines.drain", "srv1")
     assert synchronous(cluster) == ["pg3"]
@@ -84,7 +84,7 @@ def test_drained_machine_stays_out(lab, cluster):
 
 
 def test_unhealthy_cluster_is_not_drained(lab, cluster):
-    """Without etcd3, srv2 holds the quorum."""
+    """With etcd3 stopped, draining srv2 would lose the quorum."""
     lab.hosts["srv3"].sh(f"docker stop {cluster.name}-etcd3")
     try:
         assert "etcd3" in invoke(cluster, "machines.drain", "srv2", code=2)
@@ -94,8 +94,8 @@ def test_unhealthy_cluster_is_not_drained(lab, cluster):
 
 
 def test_second_machine_dies_during_a_maintenance(lab, cluster):
-    """The drained one gives etcd its quorum back."""
-    primary(cluster, "pg1")
+    """Resuming the drained machine restores etcd's quorum."""
+    ensure_primary(cluster, "pg1")
     invoke(cluster, "machines.drain", "srv2")
     lab.hosts["srv3"].cut_power()
     try:
@@ -108,7 +108,7 @@ def test_second_machine_dies_during_a_maintenance(lab, cluster):
 
 
 def test_rolling_reboot(lab, cluster, under_load):
-    """Killed while its first machine reboots, it goes on: each boots once, with no error."""
+    """The command is killed during the first reboot and run again; each server reboots once."""
 
     def boots():
         return [
@@ -133,9 +133,7 @@ def test_rolling_reboot(lab, cluster, under_load):
     assert outcome.pooled.errors == {}
 
 
-def test_unannounced_reboots(lab, cluster, under_load):
-    """Of each server in turn; every PostgreSQL is shut down cleanly."""
-
+def test_unannounced_reboots_shut_postgresql_down_cleanly(lab, cluster, under_load):
     def reboots():
         for name, node in zip(SERVERS, cluster.pg, strict=True):
             host = lab.hosts[name]
@@ -151,9 +149,7 @@ def test_unannounced_reboots(lab, cluster, under_load):
     under_load("reboot", reboots)
 
 
-def test_power_cut_of_all(lab, cluster, under_load):
-    """They come back without help."""
-
+def test_cluster_recovers_by_itself_from_a_power_cut_of_all_servers(lab, cluster, under_load):
     def cut():
         for name in SERVERS:
             lab.hosts[name].cut_power()

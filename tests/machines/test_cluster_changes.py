@@ -7,14 +7,14 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.lab.faults import run
 from citadelle.model.cluster import Cluster
-from tests.machines._cluster import BACK_SECONDS, described, invoke, primary, problems
+from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke, problems, write_machines
 from tests.machines._laboratory import OPERATOR
 
 LATE_SECONDS = 20
 
 
 def seen_as(cluster, host):
-    """Return the address that PostgreSQL sees of a client of one server, or the error."""
+    """Connect through a server, and return the client address PostgreSQL sees, or the error."""
     place = {"host": str(host.address), "port": cluster.settings.haproxy_rw_port}
     try:
         with psycopg.connect(**connect.parameters(cluster, "rw") | place) as link:
@@ -23,8 +23,8 @@ def seen_as(cluster, host):
         return str(error)
 
 
-def healed(cluster, host):
-    """Wait until clients come under their own address, and the cluster is healthy."""
+def wait_healed(cluster, host):
+    """Wait until PostgreSQL sees clients' own addresses and the cluster is healthy."""
 
     def missing():
         return problems(cluster) if (seen := seen_as(cluster, host)) == str(OPERATOR) else seen
@@ -43,19 +43,18 @@ def healed(cluster, host):
         "systemctl kill --signal=KILL --kill-whom=main docker",
     ],
 )
-def test_heals_on_the_machine(lab, cluster, command):
-    """With no operator."""
+def test_machine_heals_without_an_operator(lab, cluster, command):
     hosts = [lab.hosts[name] for name in (["srv3"] if "docker" in command else ["srv1", "srv3"])]
     for host in hosts:
         host.sh(command)
 
-        healed(cluster, host)
+        wait_healed(cluster, host)
 
 
-def test_bridge_is_in_nobodys_networks(lab, cluster):
-    """Without Docker's rules, its proxy shows a stranger at an address of 10.0.0.0/8."""
+def test_bridge_address_matches_no_role_network(lab, cluster):
+    """Without Docker's NAT rules, its proxy gives any client the bridge's 10.0.0.0/8 address."""
     host, base = lab.hosts["srv3"], cluster.settings.app_database
-    primary(cluster, "pg1")
+    ensure_primary(cluster, "pg1")
     role = f"interne: {{databases: {{{base}: read-write}}, networks: [10.0.0.0/8]}}"
     cluster.home.databases.write_text(f"roles:\n  {role}\n")
     invoke(cluster, "up")
@@ -78,16 +77,16 @@ def test_bridge_is_in_nobodys_networks(lab, cluster):
     [("pg1", "priority: 100"), pytest.param("pg2", "priority: 90", marks=pytest.mark.variant)],
 )
 def test_late_disk(lab, cluster, node, rank):
-    """The node waits for it, however long; what the operator had stopped stays stopped."""
+    """The node starts once its disk is mounted, and a container stopped by hand stays stopped."""
     host, before = lab.hosts[f"srv{node[-1]}"], cluster.home.machines.read_text()
     mount, running = (
         "mount --bind /var/lib/disks /srv/pg",
         host.engine + " ps --format '{{.Names}}'",
     )
-    primary(cluster, "pg2" if node == "pg1" else "pg1")
+    ensure_primary(cluster, "pg2" if node == "pg1" else "pg1")
     host.sh(f"mkdir -p /srv/pg; {mount}")
     invoke(
-        described(cluster, before.replace(rank, rank + ", disks: {data: /srv/pg}")),
+        write_machines(cluster, before.replace(rank, rank + ", disks: {data: /srv/pg}")),
         "up",
     )
     host.sh(f"{host.engine} stop {cluster.name}-{node}-log")
@@ -103,4 +102,4 @@ def test_late_disk(lab, cluster, node, rank):
 
     wait_until(missing, f"{node} de retour", BACK_SECONDS)
     invoke(cluster, "up")
-    invoke(described(cluster, before), "up")
+    invoke(write_machines(cluster, before), "up")

@@ -24,30 +24,30 @@ from tests.machines._cluster import (
     BACK_SECONDS,
     RESERVE,
     STEADY_SECONDS,
-    described,
+    ensure_primary,
     invoke,
-    primary,
     problems,
     reinstall,
+    write_machines,
 )
 from tests.machines._laboratory import Laboratory
 from tests.several import SEVERAL
 
-# After a fault, until a new primary writes.
+# The load runs this long after a fault, so that a new primary has time to take writes.
 AFTER_SECONDS = 20
-# Of one try; docs/pannes.md has what was measured.
+# The longest write gap allowed in a single run. docs/pannes.md gives the measurements.
 GAP_SECONDS = 5.0
-# Once srv4 has the nodes of srv3, which died.
+# This is machines.yml once srv4 has taken over the nodes of the lost srv3.
 REPLACED = SEVERAL.replace("srv3", "srv4").replace("198.18.0.13", "198.18.0.14")
 
 
 @pytest.mark.parametrize("chief", [pytest.param("etcd3", marks=pytest.mark.variant), "etcd2"])
 def test_parted_machines(lab: Laboratory, cluster: Cluster, chief: str) -> None:
-    """Only the link between primary and standby is cut: nothing is lost.
+    """No write is lost when the link between the primary and its standby is cut.
 
-    Nobody takes over either, unless the primary's machine also loses etcd's leader that way.
+    There is no failover either, unless the cut also separates the primary from etcd's leader.
     """
-    primary(cluster, "pg1")
+    ensure_primary(cluster, "pg1")
     etcd_member.transfer_leadership(cluster, chief)
     one, other = lab.hosts["srv1"], lab.hosts["srv2"]
     route = ("blackhole", f"{other.address}/32")
@@ -64,11 +64,11 @@ def test_parted_machines(lab: Laboratory, cluster: Cluster, chief: str) -> None:
 
 
 def test_power_cut(lab: Laboratory, cluster: Cluster) -> None:
-    """The primary's machine: nothing acknowledged is lost, and writes go on within seconds.
+    """When the primary's machine loses power, writes resume within seconds and none is lost.
 
-    With etcd's leader elsewhere, where every command leaves it.
+    The etcd leader is on another machine, where every command leaves it.
     """
-    primary(cluster, "pg2")
+    ensure_primary(cluster, "pg2")
     etcd_member.transfer_leadership(cluster, "etcd1")
     wait_until(
         lambda: (
@@ -90,7 +90,7 @@ def test_power_cut(lab: Laboratory, cluster: Cluster) -> None:
 
 
 def test_silent_machine_is_unknown(cluster: Cluster) -> None:
-    """Not dead: nobody can tell from here."""
+    """The workstation cannot tell a dead machine from an unreachable one."""
     seen = status.observe(cluster)
 
     assert [*seen.silent] == ["srv2"]
@@ -100,7 +100,7 @@ def test_silent_machine_is_unknown(cluster: Cluster) -> None:
 
 
 def test_comes_back_by_itself(lab: Laboratory, cluster: Cluster) -> None:
-    """With what `machines.prepare` has left there."""
+    """The machine needs only what `machines.prepare` installed on it."""
     host = lab.hosts["srv2"]
     host.boot()
 
@@ -108,24 +108,23 @@ def test_comes_back_by_itself(lab: Laboratory, cluster: Cluster) -> None:
 
 
 def test_replica_joins_and_leaves(cluster: Cluster) -> None:
-    """One line more, then one less."""
-    more = described(cluster, SEVERAL + RESERVE.format("{pg4: {priority: 80}}"))
+    more = write_machines(cluster, SEVERAL + RESERVE.format("{pg4: {priority: 80}}"))
     invoke(more, "certs", "up")
     assert problems(more) is None
 
-    less = described(cluster, SEVERAL + RESERVE.format("{}"))
+    less = write_machines(cluster, SEVERAL + RESERVE.format("{}"))
     invoke(less, "node.remove", "pg4", "--yes")
     assert problems(less) is None
 
 
 def test_machine_replaced(lab: Laboratory, cluster: Cluster) -> None:
-    """One that died, by the fourth, which has its nodes: backups begin anew there."""
+    """The fourth machine takes the nodes of the dead one, and starts a new backup repository."""
     lost = lab.hosts["srv3"]
     lost.cut_power()
-    replaced = described(cluster, REPLACED)
+    replaced = write_machines(cluster, REPLACED)
 
     def refused() -> str | None:
-        """Patroni takes a while to forget who died."""
+        """Return why the nodes cannot join yet, since Patroni forgets a dead member slowly."""
         try:
             return None if join.joining_nodes(replaced) else "un « up » ordinaire"
         except CitadelleError as error:
@@ -137,14 +136,14 @@ def test_machine_replaced(lab: Laboratory, cluster: Cluster) -> None:
 
     assert problems(replaced) is None
     assert pgbackrest.state(replaced.topology)["backups"]
-    # As docs/machines.md wants it: with its disks, it would come back as another pg3.
+    # docs/machines.md requires this: with its old disks, the server would return as a second pg3.
     reinstall(lab, lost.name)
 
 
 @pytest.fixture
 def remote_alone(lab: Laboratory, cluster: Cluster) -> Cluster:
-    """The preferred datacentre's machines die; the remote one is told to take over."""
-    left = described(cluster, REPLACED)
+    """The cluster after the preferred datacentre has lost power and pg3 has been promoted."""
+    left = write_machines(cluster, REPLACED)
     for name in ("srv1", "srv2"):
         lab.hosts[name].cut_power()
     promote.run(left, Steps(), "pg3", lambda sentence: sentence, although_alive=False)
@@ -154,8 +153,8 @@ def remote_alone(lab: Laboratory, cluster: Cluster) -> Cluster:
 
 @pytest.mark.slow
 def test_preferred_datacentre_comes_back(lab: Laboratory, remote_alone: Cluster) -> None:
-    """What its machines have kept is behind; the primary is theirs again."""
-    assert "pg3" in invoke(remote_alone, "patronictl")  # without pg1, beside which its tools run
+    """The machines return with stale data, and `dr.failback` moves the primary back to them."""
+    assert "pg3" in invoke(remote_alone, "patronictl")  # its tools usually run beside pg1
     with pytest.raises(CitadelleError, match="muette ou vide"):
         failback.run(remote_alone, Steps(), lambda sentence: sentence)
     for name in ("srv1", "srv2"):
@@ -168,8 +167,9 @@ def test_preferred_datacentre_comes_back(lab: Laboratory, remote_alone: Cluster)
 
 
 @pytest.mark.slow
-def test_preferred_datacentre_burns(lab: Laboratory, remote_alone: Cluster) -> None:
-    """What was lost is born again on new machines."""
+def test_preferred_datacentre_is_rebuilt_on_new_machines(
+    lab: Laboratory, remote_alone: Cluster
+) -> None:
     for name in ("srv1", "srv2"):
         reinstall(lab, name)
     invoke(remote_alone, "certs", "up")

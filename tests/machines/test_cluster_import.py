@@ -8,17 +8,16 @@ from citadelle.clients import connect
 from citadelle.databases.imports import Import
 from citadelle.model.cluster import Cluster
 from tests.current._former import DATABASE, PASSWORD, PORT, running
-from tests.machines._cluster import invoke, primary
+from tests.machines._cluster import ensure_primary, invoke
 from tests.operator import change_env
 
-# Of tests/current, on several machines.
+# This is a variant of tests/current, on several machines.
 pytestmark = [pytest.mark.slow, pytest.mark.variant]
 
 
-def test_each_machine_leads_there(cluster: Cluster) -> None:
-    """The former server is followed from one machine, then from another."""
+def test_import_continues_after_a_switchover_to_another_machine(cluster: Cluster) -> None:
     cluster = Cluster.load(cluster.home)  # an earlier test may have replaced a machine
-    primary(cluster, "pg1")
+    ensure_primary(cluster, "pg1")
     base = cluster.settings.app_database
     with running(cluster) as former:
         former.sql("CREATE TABLE venue (n int PRIMARY KEY); INSERT INTO venue VALUES (1);")
@@ -29,7 +28,7 @@ def test_each_machine_leads_there(cluster: Cluster) -> None:
         Import(Cluster.load(cluster.home), "pg1", base).begin(DATABASE, PASSWORD)
         invoke(cluster, "db.import", base)
 
-        primary(cluster, "pg2")
+        ensure_primary(cluster, "pg2")
         former.sql("INSERT INTO venue VALUES (2);")
         invoke(cluster, "db.import", base, "--finish")
 

@@ -7,13 +7,13 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.machines.pooled_path import VARIABLE
 from citadelle.model.cluster import Cluster
-from tests.machines._cluster import BACK_SECONDS, invoke, primary
+from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke
 from tests.operator import change_env
 
 pytestmark = pytest.mark.disruptive
 
 
-def seen(cluster):
+def connection_ends(cluster):
     """Return the two ends of a connection of pgbouncer1, as the primary sees them."""
     point = cluster.topology.endpoint("pooled", "pgbouncer1")
     way = connect.parameters(cluster, "pooled_session") | {"host": point.host, "port": point.port}
@@ -24,17 +24,21 @@ def seen(cluster):
 
 
 def await_path(cluster, ends):
-    """Wait for these ends: a pooler uses the other HAProxy for a while after its own restarts."""
-    wait_until(lambda: None if (now := seen(cluster)) == ends else str(now), "Chemin", BACK_SECONDS)
+    """Wait for these ends, since a pooler uses the other HAProxy for a while after a restart."""
+    wait_until(
+        lambda: None if (now := connection_ends(cluster)) == ends else str(now),
+        "Chemin",
+        BACK_SECONDS,
+    )
 
 
 def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
-    """The primary is on srv2, and haproxy1 shares srv1 with pg1, whose address it takes."""
+    """The primary is on srv2. haproxy1 shares srv1 with pg1, so it appears at pg1's address."""
     cluster = Cluster.load(cluster.home)  # an earlier test may have replaced a machine
     topology, srv1 = cluster.topology, lab.hosts["srv1"]
     direct = tuple(str(topology.address(node, "pg")) for node in ("pg1", "pg2"))
     tunnel = (str(topology.address("pgbouncer1", "pool")), "127.0.0.1")
-    primary(cluster, "pg2")
+    ensure_primary(cluster, "pg2")
     await_path(cluster, direct)
 
     change_env(cluster.home, **{VARIABLE: "tunnel"})
@@ -54,4 +58,4 @@ def test_direct_path_is_taken_once_chosen_and_open(lab, cluster):
 
     invoke(cluster, "up")
     await_path(cluster, direct)
-    primary(cluster, "pg1")
+    ensure_primary(cluster, "pg1")

@@ -16,7 +16,7 @@ CONTENT = random.Random(50).randbytes(8 << 20)  # noqa: S311  # no secret
 @pytest.mark.parametrize("node", ["pg1", "pg2"])
 @pytest.mark.parametrize("way", ["run", "exec"])
 def test_stream_is_whole(cluster, node, way):
-    """The program ends long before its output is read; its exit code comes too."""
+    """The program exits long before its output is read, and its exit code must still arrive."""
     program = ("sh", "-c", "cat; exit 3")
     line = engine.exec_command(cluster.topology.container(node), *program, stdin=True)
     if way == "run":
@@ -36,8 +36,7 @@ def test_stream_is_whole(cluster, node, way):
 
 
 @pytest.mark.parametrize("node", ["pg1", "pg2"])
-def test_answer_is_whole(cluster, node):
-    """By the API."""
+def test_output_through_the_engine_api_is_whole(cluster, node):
     text = CONTENT[: 4 << 20].hex()
     said = engine.execute(cluster.topology.container(node), "cat", stdin=text.encode())
 

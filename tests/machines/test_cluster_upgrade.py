@@ -15,18 +15,18 @@ from citadelle.observe.operations import upgrade_state
 from citadelle.recovery.upgrade import upgrade
 from citadelle.recovery.upgrade.pg_upgrade import DataDirectory
 from tests.current.test_upgrade import AS_BEFORE
-from tests.machines._cluster import BACK_SECONDS, primary, problems
+from tests.machines._cluster import BACK_SECONDS, ensure_primary, problems
 from tests.machines._laboratory import Laboratory
 
-# Of tests/current, on several machines.
+# This is a variant of tests/current, on several machines.
 pytestmark = [pytest.mark.slow, pytest.mark.variant]
 
 
 @pytest.fixture
 def old(cluster: Cluster) -> Iterator[Cluster]:
-    """Data of PostgreSQL 17; Debian's 18 passes for a safe one."""
+    """A PostgreSQL 17 cluster for which any minor version of 18 is accepted as safe."""
     found = Cluster.load(cluster.home)
-    primary(found, "pg1")
+    ensure_primary(found, "pg1")
     for database in ("postgres", "template1", found.settings.app_database):
         postgres.run_sql(found.topology, "pg1", AS_BEFORE, database=database)
     with pytest.MonkeyPatch.context() as patch:
@@ -34,8 +34,8 @@ def old(cluster: Cluster) -> Iterator[Cluster]:
         yield found
 
 
-def test_forth_and_back(old: Cluster) -> None:
-    """The images travel, then the data change where they are."""
+def test_upgrade_and_rollback(old: Cluster) -> None:
+    """The images are sent to the machines, and the data are upgraded in place."""
     upgrade.run(old, "18", Steps())
     new = Cluster.load(old.home)
     assert Patroni(new).major() == "18"
@@ -45,7 +45,7 @@ def test_forth_and_back(old: Cluster) -> None:
 
 
 def test_power_cut(lab: Laboratory, old: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of the primary's machine, at work: the replica that was kept serves within a minute."""
+    """If the primary's machine dies mid-upgrade, the replica that was kept on 17 takes over."""
     work = DataDirectory.upgrade
 
     def cut(files: DataDirectory, before: str, after: str) -> None:

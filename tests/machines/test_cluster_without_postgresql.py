@@ -11,7 +11,7 @@ from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
 from tests import operator
-from tests.machines._cluster import BACK_SECONDS, described, invoke, primary, problems
+from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke, problems, write_machines
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
@@ -26,14 +26,16 @@ def spare(lab, cluster):
 
 @pytest.fixture(scope="module")
 def hosting(cluster, spare):
-    """Describe these nodes on the spare server."""
+    """A function that declares the given nodes on the spare server in machines.yml."""
     lines = cluster.home.machines.read_text().splitlines(keepends=True)
     others = "".join(line for line in lines if not line.startswith(f"  {spare.name}: {{"))
 
     def describe(*nodes):
         listed = ", ".join(f"{node}: {{}}" for node in nodes)
         place = f"ssh: {spare.name}, address: {spare.address}, datacenter: dc1"
-        return described(cluster, f"{others}  {spare.name}: {{{place}, nodes: {{{listed}}}}}\n")
+        return write_machines(
+            cluster, f"{others}  {spare.name}: {{{place}, nodes: {{{listed}}}}}\n"
+        )
 
     return describe
 
@@ -56,8 +58,8 @@ def await_kept_log(cluster, node):
 
 
 def test_load_balancer_alone(cluster, hosting):
-    """Such a machine has no pod."""
-    primary(Cluster.load(cluster.home), "pg1")
+    """A machine that runs only HAProxy has no pod."""
+    ensure_primary(Cluster.load(cluster.home), "pg1")
     more = hosting("haproxy3")
 
     invoke(more, "certs", "up")
@@ -67,7 +69,7 @@ def test_load_balancer_alone(cluster, hosting):
 
 
 def test_its_logs_are_kept(hosting):
-    """By one keeper, for both nodes."""
+    """One log keeper serves both nodes."""
     more = hosting("haproxy3", "pgbouncer3")
 
     invoke(more, "certs", "up")
@@ -77,7 +79,7 @@ def test_its_logs_are_kept(hosting):
 
 
 def test_maintenance_ends_without_its_keeper(cluster, spare):
-    """As one that 1.1.0 began: `up` adds no container before the end of a maintenance."""
+    """A maintenance begun by 1.1.0 lacks this container, and `up` adds none until it ends."""
     more = Cluster.load(cluster.home)
     invoke(more, "machines.drain", "srv2")
     spare.sh(f"{spare.engine} rm --force {more.name}-haproxy3-log")
@@ -103,8 +105,7 @@ def test_keeper_moves_when_its_node_is_removed(hosting):
     await_kept_log(less, "pgbouncer3")
 
 
-def test_last_node_leaves_nothing(spare, hosting):
-    """Neither its keeper nor a volume of logs."""
+def test_removing_the_last_node_leaves_no_keeper_or_log_volume(spare, hosting):
     none = hosting()
 
     invoke(none, "node.remove", "pgbouncer3", "--yes")

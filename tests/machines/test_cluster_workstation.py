@@ -11,7 +11,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
-from tests.machines._cluster import invoke, primary
+from tests.machines._cluster import ensure_primary, invoke
 
 pytestmark = pytest.mark.slow
 
@@ -19,9 +19,9 @@ PASSPHRASE = "quatre mots du dictionnaire"
 
 
 def test_images_are_taken_from_where_they_run(cluster: Cluster, tmp_path: Path) -> None:
-    """Made anew, they would replace every container at once."""
+    """Rebuilt images would differ, and every container would be replaced."""
     cluster = Cluster.load(cluster.home)  # an earlier test may have replaced a machine
-    primary(cluster, "pg1")
+    ensure_primary(cluster, "pg1")
     vault.export(cluster.home, PASSPHRASE, tmp_path / "coffre.age")
     other = Home(tmp_path / "poste")
     other.path.mkdir()

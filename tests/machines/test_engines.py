@@ -16,29 +16,29 @@ from citadelle.machines import survey
 from citadelle.model.topology.inventory import LocatedName, Machine
 from tests.machines._laboratory import Laboratory
 
-# More at a time than sshd lets anybody begin (MaxStartups 10) or have (MaxSessions 4).
+# This exceeds sshd's limits on new connections (MaxStartups 10) and sessions (MaxSessions 4).
 AT_ONCE = 24
-# A connection that dies unsaid (ServerAlive), then one that is not answered.
+# This covers detecting a dead connection (ServerAlive), then one new attempt that times out.
 NOTICED_SECONDS = 25
 
 
 @pytest.fixture
 def volumes(machines: list[Machine]) -> list[str]:
-    """One on each machine, named after it; the last machine's first."""
+    """One volume on each machine, named after it, in the reverse order of the machines."""
     placed = [LocatedName(f"essai-{machine.name}", machine) for machine in reversed(machines)]
     for volume in placed:
         engine.cli.docker("volume", "create", "--label=fr.citadelle.essai=1", volume)
     return list(placed)
 
 
-def test_each_has_its_own(machines: list[Machine], volumes: list[str]) -> None:
-    """What one was told to make, no other has."""
+def test_volume_exists_only_on_its_machine(machines: list[Machine], volumes: list[str]) -> None:
     for machine in machines:
         assert engine.names("volume", [machine], essai="1") == [f"essai-{machine.name}"]
 
 
-def test_all_at_once(machines: list[Machine], volumes: list[str]) -> None:
-    """Listed, looked at in the order of their names, and removed, wherever they are."""
+def test_one_call_lists_inspects_or_removes_volumes_of_all_machines(
+    machines: list[Machine], volumes: list[str]
+) -> None:
     assert engine.names("volume", machines, essai="1") == sorted(volumes)
     assert [row["Name"] for row in engine.api.inspect("volume", *volumes)] == volumes
 
@@ -47,8 +47,9 @@ def test_all_at_once(machines: list[Machine], volumes: list[str]) -> None:
     assert engine.names("volume", machines, essai="1") == []
 
 
-def test_one_connection(lab: Laboratory, machines: list[Machine]) -> None:
-    """However much is asked at the same time."""
+def test_concurrent_calls_share_one_ssh_connection(
+    lab: Laboratory, machines: list[Machine]
+) -> None:
     pending = [LocatedName(f"absent-{number}", machines[0]) for number in range(AT_ONCE)]
 
     def ask(name: str) -> str:
@@ -65,23 +66,21 @@ def test_one_connection(lab: Laboratory, machines: list[Machine]) -> None:
     assert said.strip() == "1"
 
 
-def test_other_services(machines: list[Machine]) -> None:
-    """The same connection leads to what the machine alone can reach."""
+def test_tunnel_reaches_another_service_through_the_machine(machines: list[Machine]) -> None:
     way = tunnel.path(machines[0], f"{machines[1].address}:22")
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(way))
         assert client.recv(8) == b"SSH-2.0-"
 
 
-def test_unknown_key(lab: Laboratory) -> None:
-    """Nothing is said to a machine that nobody has vouched for."""
+def test_unknown_host_key_is_refused(lab: Laboratory) -> None:
     stranger = Machine("inconnue", ssh=f"root@{lab.hosts['srv1'].address}")
     with pytest.raises(ssh.UnreachableError, match="clé d'hôte inconnue"):
         engine.cli.docker("version", on=stranger)
 
 
 def test_one_operator_at_a_time(machines: list[Machine]) -> None:
-    """Whoever comes second is told who the first is; nothing is left to undo afterwards."""
+    """The second operator is told who holds the lock, which is free again after the block."""
     with (
         operator_lock.acquire(machines, "roll"),
         pytest.raises(CitadelleError, match=r"« invoke roll », \w+ sur .*, depuis"),
@@ -93,7 +92,7 @@ def test_one_operator_at_a_time(machines: list[Machine]) -> None:
 
 
 def test_power_cut(lab: Laboratory, machines: list[Machine]) -> None:
-    """Unknown within seconds; and there again, seconds after it is, for the same program."""
+    """One process notices within seconds that the machine is gone, and then that it is back."""
     last, host = machines[-1], lab.hosts[machines[-1].name]
     engine.cli.docker("version", on=last)
     host.cut_power()
@@ -107,7 +106,7 @@ def test_power_cut(lab: Laboratory, machines: list[Machine]) -> None:
     host.boot()
 
     def refused() -> str | None:
-        """A machine that was silent is not asked again at once."""
+        """Return the error, which persists for a while after a machine has been silent."""
         try:
             return None if engine.cli.docker("version", on=last) else "muette"
         except ssh.UnreachableError as error:
@@ -117,7 +116,7 @@ def test_power_cut(lab: Laboratory, machines: list[Machine]) -> None:
 
 
 def test_server_without_python(lab, machines):
-    """As earlier versions prepared them: sshd's forwarding serves, where it is allowed."""
+    """Earlier versions installed no Python, so sshd's forwarding is used where it is allowed."""
     machine, host = machines[-1], lab.hosts[machines[-1].name]
     allowed = "/etc/ssh/sshd_config.d/00-forwarding.conf"
     host.sh("mv /usr/bin/python3.13 /usr/bin/hidden")

@@ -12,8 +12,7 @@ from tests.machines._laboratory import Laboratory
 PORT = 12379
 
 
-def test_firewalld(lab: Laboratory, machines: list[Machine]) -> None:
-    """Who is not named is dropped."""
+def test_firewalld_rules_drop_unlisted_sources(lab: Laboratory, machines: list[Machine]) -> None:
     target, friend, stranger = machines[:3]
     listener = OpenPort(target, PORT, "etcd1", (friend, stranger), "mTLS")
     assert fitness.blocked_flows([listener], {target: {PORT}}) == []

@@ -19,15 +19,15 @@ NAME = "citadelle-essai/image:1"
 
 @pytest.fixture
 def image(machines: list[Machine]) -> Iterator[str]:
-    """One that no registry has."""
-    make("une")
+    """A local image that exists in no registry."""
+    import_image("une")
     yield NAME
     engine.cli.docker("image", "rm", NAME)
     engine.cli.docker("image", "rm", *(LocatedName(NAME, machine) for machine in machines[:2]))
 
 
-def make(label: str) -> None:
-    """Give the name to an image of one layer, with this label."""
+def import_image(label: str) -> None:
+    """Create a one-layer image with this label, under the test's image name."""
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as tar:
         tar.addfile(tarfile.TarInfo("vide"))
@@ -35,7 +35,7 @@ def make(label: str) -> None:
 
 
 def test_sent_once(machines: list[Machine], image: str, tmp_path: Path) -> None:
-    """To those that have it not, or have another one of that name."""
+    """An image is sent only to the machines that lack it or have another under its name."""
 
     def sent() -> list[str]:
         steps = Steps()
@@ -48,7 +48,7 @@ def test_sent_once(machines: list[Machine], image: str, tmp_path: Path) -> None:
     engine.cli.docker("image", "rm", LocatedName(image, machines[0]))
     assert sent() == ["Images pour srv1", "Envoi à srv1"]
 
-    make("autre")
+    import_image("autre")
     assert sent() == ["Images pour srv1, srv2", "Envoi à srv1, srv2"]
     for machine in machines[:2]:
         (found,) = engine.api.inspect("image", LocatedName(image, machine))

@@ -15,7 +15,7 @@ from tests.machines._server import ACCOUNT, PASSWORD
 
 
 def test_account_without_rights(lab, machines):
-    """Said by name; once it is in the group, the next look finds the engine."""
+    """The problem names the account, and disappears once the account has joined the group."""
     first, host = machines[0], lab.hosts[machines[0].name]
     host.sh(f"gpasswd --delete {ACCOUNT} docker")
     tunnel.close(first)
@@ -27,7 +27,7 @@ def test_account_without_rights(lab, machines):
 
 
 def test_stopped_engine(lab, machines):
-    """Started, where it was stopped; sudo's log does not get the password."""
+    """The engine is started only where it was stopped, and sudo does not log the password."""
     machine, host = machines[2], lab.hosts[machines[2].name]
     host.sh("systemctl stop docker docker.socket")
     plans = prepare.plans(machines)
@@ -53,8 +53,7 @@ def test_stopped_engine(lab, machines):
         ("Defaults !requiretty", PASSWORD, None),
     ],
 )
-def test_sudo(lab, machines, rule, typed, refusal):
-    """It gives root, or the line to write is told."""
+def test_sudo_gives_root_or_the_error_says_what_to_fix(lab, machines, rule, typed, refusal):
     machine, host = machines[0], lab.hosts[machines[0].name]
     host.sh(f"echo '{rule}' > /etc/sudoers.d/zz")
     try:
@@ -68,9 +67,9 @@ def test_sudo(lab, machines, rule, typed, refusal):
 
 
 def test_other_engine_only_without_data(lab, machines):
-    """Where both are: `engine:` changes it, there and back, never over a volume of ours."""
+    """On a server with both engines, `engine:` switches between them unless we have a volume."""
     machine = machines[-1]
-    lab.hosts[machine.name].cut_power()  # it may have replaced another by now
+    lab.hosts[machine.name].cut_power()  # an earlier test may have given it nodes
     reinstall(lab, machine.name)
     volume = LocatedName("essai_data-pg9", machine)
     for name in ("Podman", "Docker"):

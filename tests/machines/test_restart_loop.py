@@ -18,8 +18,8 @@ STOPPED, CONTROL = ("a", "b", "c", "d"), "control"
 RESTART_SECONDS = 120
 
 
-def shell(system):
-    """Return an image's only layer."""
+def shell_layer(system):
+    """Return an image layer that holds only dash and its libraries."""
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w", dereference=True) as tar:
         for path in (path for pattern in SHELL for path in system.glob(pattern)):
@@ -29,26 +29,26 @@ def shell(system):
 
 @pytest.fixture(params=["srv1", "srv2"], ids=["podman", "docker"])
 def machine(request, lab):
-    """With an image of the shell."""
+    """A Podman or Docker machine that has the shell image."""
     found = lab.machine(request.param)
-    engine.cli.docker("import", "-", IMAGE, stdin=shell(lab.system), on=found)
+    engine.cli.docker("import", "-", IMAGE, stdin=shell_layer(lab.system), on=found)
     yield found
     engine.containers.remove(*(container(name, found) for name in (*STOPPED, CONTROL, "net")))
     engine.images.remove(LocatedName(IMAGE, found))
 
 
 def container(service, machine):
-    """Return its name."""
+    """Return the name of a service's container on a machine."""
     return LocatedName(f"{PROJECT}-{service}", machine)
 
 
 def started(machine, *services):
-    """Return when each last started."""
+    """Return the time at which each service last started."""
     return [engine.containers.get(container(name, machine)).started for name in services]
 
 
 def await_restart(machine, service):
-    """Wait for its next start."""
+    """Wait until the service has started once more."""
     before = started(machine, service)
     wait_until(
         lambda: "arrêté" if started(machine, service) == before else None, service, RESTART_SECONDS
@@ -78,7 +78,7 @@ def project(machine, tmp_path):
 
 @pytest.mark.parametrize("by_compose", [False, True], ids=["engine", "compose"])
 def test_stays_down(machine, project, by_compose):
-    """While the one that nobody stopped restarts twice; started again, it restarts as before."""
+    """Stopped containers stay down while a control restarts twice, and loop again once started."""
     if by_compose:
         project.stop(*(LocatedName(name, machine) for name in STOPPED))
     else:

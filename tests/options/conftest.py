@@ -45,7 +45,7 @@ def lab(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def minio(lab, tmp_path_factory):
-    """On the servers' network, with a locked bucket."""
+    """A MinIO server on the servers' network, with a locked bucket."""
     with _minio.running(tmp_path_factory.mktemp("minio"), str(OPERATOR)) as server:
         assert server.ask("PUT", BUCKET, "", "x-amz-bucket-object-lock-enabled: true")[0] == 200
         server.lock(BUCKET, "COMPLIANCE")
@@ -54,13 +54,13 @@ def minio(lab, tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def authority(tmp_path_factory):
-    """The site's."""
+    """The site's certificate authority."""
     return Authority(tmp_path_factory.mktemp("autorite") / "site")
 
 
 @pytest.fixture(scope="session")
 def described(minio):
-    """Its files, and the directory that they name."""
+    """The cluster's files, with the LDAP server that they name running."""
     home = sandbox.home(PURPOSE)
     shutil.rmtree(home.path, ignore_errors=True)
     env.create(home, sandbox.overrides(PURPOSE))
@@ -80,7 +80,10 @@ def described(minio):
 
 @pytest.fixture(scope="session")
 def prepared(lab, described, authority, tmp_path_factory):
-    """Certified by the site; the checkout's edition of the images is put back afterwards."""
+    """The cluster with the site's certificates and prepared machines.
+
+    The teardown restores the checkout's image edition.
+    """
     edition, requests = images.current_edition(), tmp_path_factory.mktemp("demandes") / "csr"
     invoke(described, "certs", "certs.request", f"--to={requests}")
     invoke(described, "certs.import", f"--file={authority.pkcs7(authority.answer(requests))}")
@@ -93,10 +96,10 @@ def prepared(lab, described, authority, tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def dns(prepared, tmp_path_factory):
-    """It knows the directory and the bucket."""
+    """A DNS server that resolves the names of the LDAP server and of MinIO."""
     invoke(prepared, "build")
     image, here = "citadelle-essai-dns", [str(OPERATOR)]
-    # Under a name that `update` does not remove.
+    # The image gets a name that `update` does not remove.
     engine.images.derive(images.name(prepared.topology, "pod"), image, {"cluster": ""})
     with _dns.serving(
         f"dns-{prepared.name}", image, tmp_path_factory.mktemp("dns"), (), here
@@ -108,6 +111,6 @@ def dns(prepared, tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def site(prepared, dns):
-    """Running, from one `up`."""
+    """The cluster, started by a single `up`."""
     invoke(prepared, "machines.check", "up")
     return Site(prepared.home)

@@ -22,7 +22,7 @@ from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology.disk_layout import WAL
 from citadelle.recovery.dr import failback, promote
 from tests.backup._repository import copied
-from tests.machines._cluster import BACK_SECONDS, primary
+from tests.machines._cluster import BACK_SECONDS, ensure_primary
 from tests.options.conftest import ADDRESS, BUCKET
 from tests.probes import audit
 from tests.probes.slots import consuming
@@ -33,7 +33,7 @@ CREATE TABLE pouls (n int NOT NULL); SELECT create_hypertable('pouls', by_range(
 CREATE TABLE battement AS SELECT now() AS at;
 SELECT cron.schedule('battement', '3 seconds', 'UPDATE battement SET at = now()');
 """
-# As Debian's package of a later version: without the library that the database loads.
+# Like a later Debian package, this image lacks the library version that the database loads.
 LATER_TIMESCALEDB = """
 FROM {}
 USER 0
@@ -43,19 +43,22 @@ USER postgres
 
 
 def until(condition, what):
-    """Wait until it is true."""
+    """Wait until the condition is true."""
     wait_until(lambda: None if condition() else "non", what, BACK_SECONDS, poll=1)
 
 
 class Application:
-    """It knows the virtual address and the site's root alone; ``rows`` is what it has written."""
+    """A client that knows only the virtual address and the site's root certificate.
+
+    ``rows`` holds the values that it has written.
+    """
 
     def __init__(self, site, root, minio, consumer):
         self.site, self.root, self.minio, self.consumer = site, root, minio, consumer
         self.rows, self.numbers = set(), count(1)
 
     def sql(self, text, service="pooled", **account):
-        """Return the first column."""
+        """Run SQL, and return the first column of its result, if it has one."""
         known = self.site.parameters("mesures", "mesures", service)
         place = {"host": ADDRESS, "port": known["port"].partition(",")[0], "sslrootcert": self.root}
         with psycopg.connect(**known | place | account, autocommit=True) as session:
@@ -63,7 +66,7 @@ class Application:
             return [row[0] for row in cursor] if cursor.description else None
 
     def check(self, nodes=("pg1", "pg2", "pg3")):
-        """Write one more row, and follow it through every option."""
+        """Write one more row, and check that every option works with it."""
         cluster = self.site.cluster = Cluster.load(self.site.home)
         self.rows |= {*self.sql(f"INSERT INTO pouls VALUES ({next(self.numbers)}) RETURNING n")}  # noqa: S608  # a number
         person = {"user": "marie.dupont", "password": _ldap.PASSWORD}
@@ -92,7 +95,7 @@ class Application:
 
 @pytest.fixture(scope="session")
 def application(site, authority, minio):
-    """With a hypertable, a job, and a consumer of its changes."""
+    """The application, with a hypertable, a pg_cron job and a consumer of its changes."""
     password = Secret(site.parameters("mesures", "cdc")["password"])
     cdc = site.cluster.with_settings(app_database="mesures", app_user="cdc", app_password=password)
     site.run("mesures", "mesures", SCHEMA)
@@ -100,8 +103,7 @@ def application(site, authority, minio):
         yield Application(site, str(authority.root), minio, consumer)
 
 
-def test_up(site, application):
-    """Nothing is left to do."""
+def test_up_enables_every_option_and_leaves_an_empty_plan(site, application):
     application.check()
 
     assert json.loads(site.task("plan", "--json"))["actions"] == []
@@ -109,7 +111,7 @@ def test_up(site, application):
 
 @pytest.mark.parametrize("node", ["pg1", "etcd1", "haproxy1", "pgbouncer1", "pg3", "haproxy2"])
 def test_no_outside_name_is_resolved(lab, site, node):
-    """Its machine resolves it; a question alone can carry data out."""
+    """A DNS query is enough to leak data. The machine itself does resolve the name."""
     topology, lookup = site.cluster.topology, f"getent ahostsv4 {_ldap.NAME}. || [ $? = 2 ]"
 
     assert lab.hosts[topology.machine(node).name].sh(lookup)
@@ -117,7 +119,7 @@ def test_no_outside_name_is_resolved(lab, site, node):
 
 
 def test_update(site, application):
-    """To images that are ready, as after a bundle; theirs is another TimescaleDB."""
+    """The new images are already there, as after a bundle, and have another TimescaleDB."""
     topology = site.cluster.topology
     edition = f"{datetime.now(UTC) - timedelta(minutes=1):%Y%m%d-%H%M}"
     before = {one.image for one in containers.inspected(site.cluster).values()}
@@ -134,7 +136,7 @@ def test_update(site, application):
 
 
 def test_rotate(site, application):
-    """All that the cluster alone knows."""
+    """`rotate --all` replaces the secrets that only the cluster uses."""
     before = site.cluster.settings.replicator_password.reveal()
     site.task("rotate", "--all")
 
@@ -143,24 +145,24 @@ def test_rotate(site, application):
 
 
 def test_rebuild(site, application):
-    """The node then leads, with the slot."""
+    """The rebuilt node then becomes the primary, and must have the logical slot."""
     (node,) = {"pg1", "pg2"} - {site.leader}
     site.task("node.rebuild", node, "--yes")
     application.check()
-    primary(site.cluster, node)
+    ensure_primary(site.cluster, node)
 
     application.check()
 
 
 def slot_alert(site):
-    """Return the alert on a lost slot, be it pending."""
+    """Return the alert about the lost slot, whether it is pending or firing."""
     return Prometheus(site.cluster).query(
         'ALERTS{alertname="SlotLogiquePerdu",slot_name="entrepot"}'
     )
 
 
 def test_pitr(site, application):
-    """The slot is lost, and said to be."""
+    """The restore loses the logical slot, which both the command and an alert report."""
     (moment,) = application.sql("SELECT clock_timestamp()::text")
     application.sql("TRUNCATE pouls")
     said = site.task("restore", f"--to={moment}", f"--confirm={site.cluster.name}")
@@ -184,7 +186,7 @@ def test_promote(lab, site, application):
 
 
 def test_failback(lab, site, application):
-    """Its servers boot with what they had; it waits for their disks."""
+    """The servers return with their old data, and failback is refused while a disk is missing."""
     lab.boot("srv1", "srv2")
     task = (
         "dr.failback",
@@ -201,7 +203,6 @@ def test_failback(lab, site, application):
     assert json.loads(site.task("plan", "--json"))["actions"] == []
 
 
-def test_audit(site):
-    """After all that."""
+def test_audit_is_clean_after_all_the_operations(site):
     site.task("backup", "drill.restore", "backup.check")
     audit.assert_clean(site.cluster)

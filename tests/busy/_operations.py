@@ -6,7 +6,7 @@ from citadelle.lab.faults import containers
 from citadelle.lab.faults.fault import Fault
 from tests.operator import invoke
 
-# Only so that a command that hangs ends the test.
+# This timeout only ends a test whose command hangs.
 COMMAND_SECONDS = 1200
 
 

@@ -28,13 +28,13 @@ from tests.resilience._clients import served_during
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-# For every container to restart with the certificates, and for their renewal.
+# This is long enough to restart every container with the certificates and then renew them.
 SHORT_LIFE = timedelta(seconds=150)
 
 
 @pytest.fixture
 def cluster(arena):
-    """As .env describes it now."""
+    """The cluster, reloaded from its current .env."""
     return Cluster.load(arena.home)
 
 
@@ -62,7 +62,7 @@ def test_plan_says_and_changes_nothing(cluster):
 
 
 def test_one_parameter_lowered_and_another_raised(cluster):
-    """Standbys may have neither below the primary's; pooled clients only wait."""
+    """A standby may never have either value below the primary's, so the restart order matters."""
     wanted = str(cluster.settings.pg_max_connections - 20)
     settings = "max_locks_per_transaction=128; max_prepared_transactions=5; wal_keep_size=300MB"
     change_env(cluster.home, PG_MAX_CONNECTIONS=wanted, PG_SETTINGS=settings)
@@ -78,8 +78,8 @@ def test_one_parameter_lowered_and_another_raised(cluster):
 
 
 def test_killed_at_each_action(cluster):
-    """Each run goes a step further before it dies; the last one finishes."""
-    # Beside those in force: with one of them lowered, the primary would restart in place.
+    """Each run of `up` is killed one step later than the previous one, and the last finishes."""
+    # The current settings are kept, because lowering one would restart the primary in place.
     kept = dotenv_values(cluster.home.env_file)["PG_SETTINGS"]
     settings = "; ".join(filter(None, (kept, "wal_buffers=6MB; work_mem=5MB")))
     change_env(cluster.home, PG_SETTINGS=settings, LOG_DAYS="99")
@@ -95,8 +95,8 @@ def test_killed_at_each_action(cluster):
     assert plan(cluster)["actions"] == []
 
 
-def test_drift_is_told_and_undone(cluster):
-    """A file edited in its volume, and Patroni's configuration changed by hand."""
+def test_drift_is_reported_and_undone(cluster):
+    """The test edits a file in its volume and changes Patroni's configuration by hand."""
     volume_files.run(
         cluster, "conf-pg2", "echo '#' >> /volume/pg_hba.conf", user=0, rights=WRITE_ANY
     )
@@ -109,7 +109,7 @@ def test_drift_is_told_and_undone(cluster):
 
 
 def test_older_workstation_is_refused(cluster, tmp_path):
-    """It is told what it would undo; with the same files it goes on, and so does --force."""
+    """The refusal names what would be undone. Up-to-date files or --force lift it."""
     other = replace(cluster, home=Home(tmp_path / "poste"))
     shutil.copytree(cluster.home.pki, other.home.pki)
     for name in (".env", "machines.yml"):
@@ -131,7 +131,7 @@ def test_older_workstation_is_refused(cluster, tmp_path):
 
 
 def test_renewed_certificates_outlive_the_old_ones(cluster):
-    """Every process starts with certificates that then expire: clients' too were renewed."""
+    """The initial certificates really expire, which exposes any client that still uses one."""
     succeed(cluster, "down")
     for certificate in cluster.home.pki.glob("*/*.crt"):
         if certificate.stem != "ca":
@@ -143,7 +143,7 @@ def test_renewed_certificates_outlive_the_old_ones(cluster):
         pki.renew(cluster)
     succeed(cluster, "up")
     before = starts(cluster)
-    # What waits in .env is not applied on the way.
+    # The renewal must not apply this pending change of .env.
     change_env(cluster.home, PG_SETTINGS="work_mem=11MB")
     succeed(cluster, "certs.renew")
     assert (starts(cluster), shown(cluster, "work_mem") == {"11MB"}) == (before, False)
@@ -152,7 +152,7 @@ def test_renewed_certificates_outlive_the_old_ones(cluster):
     limit = SHORT_LIFE.total_seconds()
     wait_until(lambda: None if datetime.now(UTC) > end else "valides", "Expiration", limit)
 
-    # New connections everywhere: etcd's peers, the failover agent, replication, rewind, archives.
+    # Force new connections for etcd's peers, the failover agent, replication, rewind and archiving.
     engine.cli.docker("restart", cluster.topology.container("etcd1"))
     outcome = run.once(*named("pod-tue"), FaultContext(cluster), run.instruments(cluster))
     assert outcome.failures() == []

@@ -29,8 +29,7 @@ def nothing_is_left(arena):
     assert state() == before
 
 
-def test_stress(arena):
-    """Each kind of client is in the three reports."""
+def test_stress_reports_each_kind_of_client_on_screen_in_json_and_in_html(arena):
     said = succeed(arena, "stress", "--profile", "Mixte", "--duration", "3", "--rate", "50")
     found = json.loads((REPORTS / "stress.json").read_text())["mixed"]
 
@@ -43,7 +42,7 @@ def test_stress(arena):
 
 @pytest.mark.slow
 def test_chaos(arena):
-    """A fault without a target in seconds."""
+    """The chosen fault has no time target, so a slow machine cannot miss one."""
     succeed(arena, "chaos.run", "--profile", "mixte", "--fault", "primaire-saccade", "--yes")
     (run,) = json.loads((REPORTS / "chaos.json").read_text())["runs"]
 
@@ -55,7 +54,7 @@ def test_chaos(arena):
     ("name", "value"), [("PGBOUNCER_MAX_CLIENTS", "4999"), ("POOLING", "strict")]
 )
 def test_pending_change_is_not_applied_on_the_way(arena, name, value):
-    """Neither one that needs a restart, nor one that a reload would take."""
+    """The first change needs a restart, and the second only a reload."""
     change_env(arena.home, **{name: value})
     done = invoke(arena.home, "stress", "--profile", "mixte", "--duration", "1")
     change_env(arena.home, **{name: str(getattr(arena.settings, name.lower()))})

@@ -23,10 +23,10 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.essential]
 
 
 def test_failover(under_load):
-    """The primary is killed just after a burst, transactions and a report under way."""
+    """The primary is killed just after a write burst, while transactions and a report run."""
     (kill,) = named("pod-tue")
 
-    # Crash recovery and pg_rewind come first, under load.
+    # The old primary needs crash recovery and pg_rewind before it rejoins, under load.
     outcome = under_load(replace(kill, deadline_seconds=REBUILD_SECONDS))
 
     assert outcome.failures() == []
@@ -40,7 +40,7 @@ def test_failover(under_load):
 
 @pytest.mark.slow
 def test_reload_cuts_nobody(mixed, under_load):
-    """A reloadable setting and every leaf certificate: no restart, no error on any port."""
+    """The test changes a reloadable setting and rotates every leaf certificate."""
     cluster, said = mixed.cluster, []
 
     def change(_context):
@@ -63,7 +63,7 @@ def test_reload_cuts_nobody(mixed, under_load):
 
 
 def test_rolling_change(mixed, under_load):
-    """A setting that needs a restart reaches the primary too, past overlapping transactions."""
+    """A setting that needs a restart reaches every node, although transactions overlap."""
     cluster = mixed.cluster
 
     def change(_context):
@@ -79,7 +79,7 @@ def test_rolling_change(mixed, under_load):
 
 
 def test_point_in_time_restore(mixed):
-    """In place, through the WAL and the timelines of the tests above: exactly the rows of then."""
+    """The in-place restore replays the WAL and the timelines that the tests above produced."""
     cluster = mixed.cluster
     with connect.connection(cluster, "rw") as rw:
         rw.execute("CREATE TABLE stays AS SELECT generate_series(1, 1000) AS n")
@@ -100,7 +100,7 @@ def test_point_in_time_restore(mixed):
     with connect.connection(cluster, "rw") as rw:
         rw.execute("DROP TABLE stays")
     assert status.observe(cluster).problems() == []
-    # The replay's own parameters are not left in force.
+    # The parameters used for recovery must not remain in force.
     assert planner.make(Cluster.load(cluster.home)).actions == []
 
 

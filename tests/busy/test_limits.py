@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 
 def insert(mixed, megabytes):
-    """Load so much in one statement."""
+    """Insert this many megabytes in one statement."""
     with psycopg.connect(**mixed.parameters(BATCHES, "rw"), autocommit=True) as connection:
         connection.execute("CREATE TABLE IF NOT EXISTS large (LIKE staging)")
         connection.execute(mixed_workload.BURST.replace("staging", "large"), [megabytes * 1000])
@@ -30,7 +30,7 @@ def test_report_finishes(under_load):
 
 
 def test_large_insert_leaves_no_gap(mixed, under_load):
-    """The repository is healthy all along."""
+    """The repository stays available throughout, so no WAL segment may be dropped."""
     outcome = under_load(operation("insert", lambda _: insert(mixed, 3200)))
 
     assert outcome.failures() == []
@@ -50,5 +50,5 @@ def test_large_insert_leaves_no_gap(mixed, under_load):
     ids=lambda fault: fault.name,
 )
 def test_fault(under_load, fault):
-    """No failover without cause; after one with cause, the old primary follows again."""
+    """A failover happens only if the fault requires one, and the old primary then rejoins."""
     assert under_load(fault).failures() == []

@@ -21,17 +21,18 @@ from citadelle.deploy import images
 from citadelle.model.topology import Topology
 from tests.confined import Confined
 
-# No component's; below Linux's ephemeral range (32768), where the engine's DNS listens anywhere.
+# No component uses this port. It is below the ephemeral range (32768), where the engine's DNS
+# resolver picks its own.
 PORT = 19999
 READY_SECONDS = 30
-# Three times as long as a lost SYN waits for the second one.
+# This leaves time to retransmit a lost SYN several times.
 CONNECT_SECONDS = 10
-# An answer that a lossy line drops several times in a row: each wait is twice the last.
+# A lossy link may drop an answer several times, and each retransmission waits twice as long.
 ANSWER_SECONDS = 60
-# The last datagrams are on their way: their count is final once it has not changed for this long,
-# more than any delay asked for; at most so long in all.
+# The datagram count is final once it has not changed for the first duration, which exceeds any
+# emulated delay. The second duration limits the whole wait.
 STILL_SECONDS, SETTLING_SECONDS = 0.5, 5.0
-# Counts datagrams; takes whatever a connection sends, then says how many bytes and datagrams.
+# This server counts datagrams. It reads each TCP connection to its end, then sends that count.
 SERVER = f"""
 import socket, threading
 udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -96,7 +97,7 @@ print(json.dumps({{"times": times, "arrived": arrived, "seconds": seconds}}))
 
 @dataclass(frozen=True)
 class Measured:
-    """Connection times and the transfer's duration, in seconds; datagrams that arrived."""
+    """The connection times and transfer time in seconds, and the number of datagrams received."""
 
     times: list[float]
     arrived: int
@@ -104,7 +105,7 @@ class Measured:
 
 
 class Ends:
-    """Servers on some machines of a cluster, and clients on any."""
+    """The measurement servers and clients that run beside a cluster's nodes."""
 
     def __init__(self, topology: Topology) -> None:
         self.topology = topology
@@ -112,7 +113,7 @@ class Ends:
     def measure(
         self, source: str, target: str, *, connections: int = 0, datagrams: int = 0, size: int = 0
     ) -> Measured:
-        """Talk from one machine to another on the network `pg`."""
+        """Measure the link from one node to another on the `pg` network."""
         address = str(self.topology.address(target, "pg"))
         numbers = (str(connections), str(datagrams), str(size))
         said = self._beside(source).run("python3", "-c", CLIENT, address, *numbers)
@@ -130,12 +131,12 @@ class Ends:
 
     @contextmanager
     def serving(self, *nodes: str) -> Iterator[None]:
-        """Let these machines answer while the body lasts."""
+        """Run a measurement server beside each of these nodes during the block."""
         names = [self._name(node) for node in nodes]
         try:
             for node, name in zip(nodes, names, strict=True):
                 server = self._beside(node)
-                # It stays when it fails: `_ready` says why.
+                # The container is kept if it fails, so that `_ready` can show its log.
                 replace(server, labels={"origin": origin()}).detach(name, "python3", "-c", SERVER)
                 wait_until(lambda: self._ready(name), f"Mesure sur {node}", READY_SECONDS)  # noqa: B023  # asked at once
             yield

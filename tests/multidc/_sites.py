@@ -19,16 +19,16 @@ from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
 from tests.operator import change_env, invoke
 
-# HAProxy looks every second and believes it the second time; Patroni every two seconds.
+# HAProxy checks every second and needs two results; Patroni loops every two seconds.
 NOTICED_SECONDS = 30.0
-# The lease and an election, on a busy machine.
+# This covers the lease's expiry and an election on a busy machine.
 TAKEOVER_SECONDS = 60.0
-# The last second of a load may be empty only because it was being ended.
+# Several seconds are counted, because the last may be empty while the load is stopping.
 LAST_SECONDS = 4
 
 
 class Sites:
-    """The cluster by its places; what was killed is brought back by :meth:`revive`."""
+    """A view of the cluster by datacentre, with methods to kill nodes and restart them."""
 
     def __init__(self, arena: Cluster) -> None:
         self.arena = arena
@@ -53,16 +53,16 @@ class Sites:
         )
 
     def write(self, rows: int = 1) -> None:
-        """Commit rows of a kilobyte, acknowledged."""
+        """Commit this many rows of one kilobyte each."""
         with connect.connection(self.arena, "rw") as rw:
             rw.execute("CREATE TABLE IF NOT EXISTS places (what text STORAGE EXTERNAL)")
             sql = "INSERT INTO places SELECT repeat(md5(random()::text), 32) FROM "
             rw.execute(sql + "generate_series(1, %s)", [rows])
 
     def reader(self, balancer: str) -> str | None:
-        """Return the node to which a new connection to 5001 leads; None when it is closed.
+        """Return the node that a new connection to 5001 reaches, or None if it fails.
 
-        A pod's PostgreSQL listens on loopback and on the pod's address, which tells its name.
+        The node is identified by its address in PostgreSQL's listen_addresses.
         """
         topology = self.arena.topology
         point = topology.endpoint("ro", balancer)
@@ -77,7 +77,7 @@ class Sites:
         return next(node for node in PG if str(topology.address(node, "pg")) in row[0])
 
     def wait_reader(self, balancer: str, node: str | None) -> None:
-        """Wait until 5001 of a load balancer leads to a node; None: to nobody."""
+        """Wait until a load balancer's port 5001 leads to ``node``, or to no node for None."""
 
         def missing() -> str | None:
             found = self.reader(balancer)
@@ -86,11 +86,11 @@ class Sites:
         wait_until(missing, f"5001 de {balancer} vers {node}", NOTICED_SECONDS)
 
     def kill(self, *names: str) -> None:
-        """SIGKILL to containers, which stay dead."""
+        """Send SIGKILL to containers, which are not restarted."""
         containers.kill(self.field, *names)
 
     def revive(self) -> None:
-        """Start again what was killed and wait until the cluster is whole."""
+        """Restart the killed containers, and wait until the cluster has settled."""
         containers.revive(self.field)
         readiness.wait_settled(self.arena)
 
@@ -116,8 +116,8 @@ def steady(seconds: float) -> None:
 
 
 @contextmanager
-def changed(arena: Cluster, **variables: str) -> Iterator[Cluster]:
-    """The same cluster with other values in ``.env``, applied as an operator does, then undone."""
+def with_env(arena: Cluster, **variables: str) -> Iterator[Cluster]:
+    """Apply these ``.env`` values with `certs up`, yield the cluster, then undo the change."""
     before = arena.home.env_file.read_text()
     change_env(arena.home, **variables)
     try:

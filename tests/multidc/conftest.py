@@ -12,6 +12,6 @@ from tests.arena import raised
 
 @pytest.fixture(scope="session")
 def arena() -> Iterator[Cluster]:
-    """One for the session, as `.env.example` lays the nodes out: DC1 preferred, one node remote."""
+    """One cluster for the session, with the default layout: dc1 preferred and one remote node."""
     with raised("multidc") as arena:
         yield arena

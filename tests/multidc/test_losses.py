@@ -12,15 +12,16 @@ from citadelle.model.cluster import Cluster
 from tests.multidc._sites import Sites
 from tests.probes import https
 
-# Once the lease is over, an election takes one loop of Patroni and a promotion; three times that.
+# After the lease expires, an election takes one Patroni loop and a promotion. This allows three
+# times as long.
 ELECTION_SECONDS = 10.0
 
 pytestmark = pytest.mark.disruptive
 
 
 @pytest.fixture(scope="module")
-def alone(arena: Cluster) -> Iterator[Sites]:
-    """The primary without the other node of its datacentre; at the end, all are back."""
+def without_standby(arena: Cluster) -> Iterator[Sites]:
+    """The cluster after its local standby is killed. The teardown restarts every node."""
     sites = Sites(arena)
     assert not arena.topology.is_remote(sites.field.primary)
     sites.kill(sites.field.standby)
@@ -32,36 +33,38 @@ def alone(arena: Cluster) -> Iterator[Sites]:
 
 
 @pytest.fixture(scope="module")
-def lost(alone: Sites) -> Sites:
-    """Then without the primary: the remote is alone, with the majority of etcd."""
-    alone.write()
-    alone.kill(alone.field.primary)
-    return alone
+def without_primary(without_standby: Sites) -> Sites:
+    """The same cluster after the primary is killed too, while etcd keeps its quorum."""
+    without_standby.write()
+    without_standby.kill(without_standby.field.primary)
+    return without_standby
 
 
-def test_remote_is_not_made_synchronous(alone: Sites) -> None:
-    """A commit must not depend on the link to the other site, which is slower and less sure."""
-    alone.write()
-    assert alone.synchronous() == set()
-    assert alone.members()[alone.remote].role == "replica"
+def test_remote_is_not_made_synchronous(without_standby: Sites) -> None:
+    """A commit must not depend on the link between sites, which is slower and less reliable."""
+    without_standby.write()
+    assert without_standby.synchronous() == set()
+    assert without_standby.members()[without_standby.remote].role == "replica"
 
 
-def test_reads_go_to_the_other_site(alone: Sites) -> None:
-    """When no replica of the load balancer's own datacentre is left."""
-    alone.wait_reader("haproxy1", alone.remote)
+def test_reads_go_to_the_other_site(without_standby: Sites) -> None:
+    """No replica is left in the load balancer's own datacentre."""
+    without_standby.wait_reader("haproxy1", without_standby.remote)
 
 
-def test_remote_is_not_promoted(lost: Sites) -> None:
-    """Not even when nobody else is left and it has every byte: nobody could know that it has."""
-    end = time.monotonic() + lost.arena.settings.patroni_ttl + ELECTION_SECONDS
+def test_remote_is_not_promoted(without_primary: Sites) -> None:
+    """The remote replica may have every commit, but the cluster has no way to know that."""
+    end = time.monotonic() + without_primary.arena.settings.patroni_ttl + ELECTION_SECONDS
 
     def over() -> str | None:
-        leader = lost.patroni.leader()
+        leader = without_primary.patroni.leader()
         assert leader is None, f"{leader} promu"
         return None if time.monotonic() > end else "bail en cours"
 
     wait_until(over, "Fin du bail", 2 * ELECTION_SECONDS + end - time.monotonic())
 
-    # It says so itself: a dead node is not promoted either.
-    said = lost.patroni.request(lost.remote, "GET", "/patroni", seconds=https.SECONDS).json()
+    # Check that the replica is running, since a dead one would not be promoted either.
+    said = without_primary.patroni.request(
+        without_primary.remote, "GET", "/patroni", seconds=https.SECONDS
+    ).json()
     assert (said["state"], said["role"]) == ("running", "replica")

@@ -19,18 +19,18 @@ from tests.laboratory import HAPROXY, PGBOUNCER
 from tests.multidc._sites import Sites, answered_last, steady
 from tests.probes import frontends
 
-# More transactions at once than a pool at rest keeps open, so that it opens new connections.
+# This exceeds the connections that an idle pool keeps, so the pooler must open new ones.
 CLIENTS = 12
-# Where connections go is the question here, not how soon.
+# These tests check where connections go, and not how fast they open.
 PATIENT_SECONDS = 60
-# A dead load balancer costs each its request in flight.
+# Each thread loses its request in flight when the load balancer dies.
 THREADS = 4
 # nftables.conf asks a load balancer that did not answer again after ten seconds.
 BACK_SECONDS = 20.0
 PAIRS = tuple(zip(PGBOUNCER, HAPROXY, strict=True))
 
 
-def came(arena: Cluster, balancer: str) -> int:
+def pooler_connections(arena: Cluster, balancer: str) -> int:
     """Return how many connections of poolers a load balancer has taken since it started."""
     return frontends.total(arena.topology, balancer, "stot", "rw_pool", "ro_pool")
 
@@ -48,22 +48,24 @@ def open_many(arena: Cluster, pooler: str) -> None:
 
 
 def reconnect(arena: Cluster, pooler: str) -> None:
-    """Have a pooler close its connections to PostgreSQL: what it has is what it opens now."""
+    """Make a pooler close its server connections, so that the next ones are new."""
     with pgbouncer.closing_console(arena, pooler) as console:
         console.execute(b"RECONNECT")
 
 
 def shares(arena: Cluster, pooler: str) -> dict[str, int]:
     """Return how many connections each load balancer gets from a pooler that opens many."""
-    before = {balancer: came(arena, balancer) for balancer in HAPROXY}
+    before = {balancer: pooler_connections(arena, balancer) for balancer in HAPROXY}
     reconnect(arena, pooler)
     open_many(arena, pooler)
-    return {balancer: came(arena, balancer) - before[balancer] for balancer in HAPROXY}
+    return {
+        balancer: pooler_connections(arena, balancer) - before[balancer] for balancer in HAPROXY
+    }
 
 
 @pytest.mark.parametrize(("pooler", "own"), PAIRS)
 def test_own_load_balancer_takes_all(arena: Cluster, pooler: str, own: str) -> None:
-    """Through the other one, each request would cross the link twice."""
+    """Through the other load balancer, each request would cross the link twice."""
     found = shares(arena, pooler)
 
     assert found.pop(own) >= CLIENTS
@@ -72,7 +74,7 @@ def test_own_load_balancer_takes_all(arena: Cluster, pooler: str, own: str) -> N
 
 @dataclass(frozen=True)
 class Survived:
-    """The load during which a load balancer died, and the means to bring it back."""
+    """The result of a load during which a load balancer died, and the sites to restart it."""
 
     result: Result
     sites: Sites
@@ -94,21 +96,22 @@ def survived(arena: Cluster) -> Iterator[Survived]:
 
 @pytest.mark.disruptive
 def test_writes_go_on(survived: Survived) -> None:
-    """Through the other load balancer, while the own one is still dead."""
+    """The pooler uses the other load balancer while its own is down."""
     assert answered_last(survived.result) > 0
 
 
 @pytest.mark.disruptive
 def test_only_requests_in_flight_fail(survived: Survived) -> None:
-    """One for each client at most; nothing acknowledged is lost."""
+    """Each client gets at most one error, and no acknowledged write is lost."""
     verdict = survived.result.verdict
     assert survived.result.error_count <= THREADS
     assert (verdict.problem, verdict.lost, verdict.phantom) == ("", 0, 0)
 
 
 @pytest.mark.disruptive
-def test_own_load_balancer_is_taken_again(survived: Survived, arena: Cluster) -> None:
-    """Once it is back, new connections are its own."""
+def test_own_load_balancer_is_used_again_once_it_is_back(
+    survived: Survived, arena: Cluster
+) -> None:
     survived.sites.revive()
 
     def elsewhere() -> str | None:

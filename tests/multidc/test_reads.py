@@ -7,19 +7,19 @@ import pytest
 from citadelle.lab.faults import processes
 from citadelle.model.cluster import Cluster
 from tests.laboratory import HAPROXY
-from tests.multidc._sites import Sites, changed
+from tests.multidc._sites import Sites, with_env
 
-# The limit of config/haproxy/haproxy.cfg.j2 (`/replica?lag=16MB`), in rows of 1 KiB, and a half.
+# This is 1.5 times the limit of config/haproxy/haproxy.cfg.j2 (`/replica?lag=16MB`), in 1 KiB rows.
 TOO_LATE_ROWS = 24 * 1024
-# The process that replays; a pause by SQL would not last, Patroni ends it at its next loop.
+# The test stops the replay process, because Patroni would undo an SQL pause at its next loop.
 REPLAY = "^postgres: .*: startup "
-# Enough connections that an even share among replicas would show.
+# With this many connections, a round robin over all the replicas would be noticed.
 CONNECTIONS = 6
 
 
 @pytest.mark.parametrize("balancer", HAPROXY)
 def test_reads_stay_in_the_datacentre(arena: Cluster, balancer: str) -> None:
-    """While a replica is there, none crosses the link."""
+    """No read may cross the link while a local replica is available."""
     sites = Sites(arena)
     near = set(arena.topology.reads_first(balancer)) - {sites.field.primary}
 
@@ -46,7 +46,7 @@ def test_late_replica_does_not_serve(arena: Cluster) -> None:
 @pytest.mark.parametrize(("word", "opens"), [("jamais", False), ("secours", True)])
 def test_last_resort(arena: Cluster, word: str, *, opens: bool) -> None:
     """Without any replica, 5001 closes, or leads to the primary when .env accepts that load."""
-    with changed(arena, HAPROXY_RO_PRIMARY=word) as now:
+    with with_env(arena, HAPROXY_RO_PRIMARY=word) as now:
         sites = Sites(now)
         primary, standby = sites.field.primary, sites.field.standby
         sites.kill(standby, sites.remote)

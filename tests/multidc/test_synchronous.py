@@ -8,7 +8,7 @@ import pytest
 
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
-from tests.multidc._sites import Sites, changed, wait_primary
+from tests.multidc._sites import Sites, wait_primary, with_env
 from tests.operator import invoke
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 @pytest.fixture(scope="module")
 def secours(arena: Cluster) -> Iterator[Sites]:
-    """The remote stands in for a node of the preferred datacentre, and only then."""
-    with changed(arena, REMOTE_REPLICATION="secours") as now:
+    """The cluster with a remote replica that is synchronous only when no local standby is up."""
+    with with_env(arena, REMOTE_REPLICATION="secours") as now:
         sites = Sites(now)
         here = {node for node in PG if node != sites.remote}
         sites.wait_synchronous(*(here - {sites.field.primary}))
@@ -26,13 +26,12 @@ def secours(arena: Cluster) -> Iterator[Sites]:
 
 @pytest.fixture(scope="module")
 def synchrone(arena: Cluster) -> Iterator[Sites]:
-    """Every commit waits for the remote too."""
-    with changed(arena, REMOTE_REPLICATION="synchrone") as now:
+    """The cluster with a remote replica for which every commit waits."""
+    with with_env(arena, REMOTE_REPLICATION="synchrone") as now:
         yield Sites(now)
 
 
-def test_preferred_standby_comes_first_and_back(secours: Sites) -> None:
-    """The remote takes its place while it is dead, and gives it back."""
+def test_remote_is_synchronous_only_while_the_local_standby_is_down(secours: Sites) -> None:
     standby = secours.field.standby
     assert standby != secours.remote
     secours.kill(standby)
@@ -43,8 +42,8 @@ def test_preferred_standby_comes_first_and_back(secours: Sites) -> None:
     secours.wait_synchronous(standby)
 
 
-def test_stand_in_takes_over(secours: Sites) -> None:
-    """It has every acknowledged write: the loss of both other nodes in turn is survived."""
+def test_synchronous_remote_takes_over(secours: Sites) -> None:
+    """It has every acknowledged write, so the cluster survives losing both local nodes in turn."""
     primary, standby = secours.field.primary, secours.field.standby
     secours.kill(standby)
     try:
@@ -57,8 +56,7 @@ def test_stand_in_takes_over(secours: Sites) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_both_are_waited_for(synchrone: Sites) -> None:
-    """One standby of the own datacentre, and one remote."""
+def test_local_and_remote_standbys_are_both_synchronous(synchrone: Sites) -> None:
     [standby] = {n for n in PG if not synchrone.arena.topology.is_remote(n)} - {
         synchrone.field.primary
     }
@@ -66,7 +64,7 @@ def test_both_are_waited_for(synchrone: Sites) -> None:
 
 
 def test_preferred_datacentre_takes_over_first(synchrone: Sites) -> None:
-    """Both have every acknowledged write; priorities decide."""
+    """Both standbys have every acknowledged write, so their priorities decide."""
     [standby] = synchrone.synchronous() - {synchrone.remote}
     synchrone.kill(synchrone.field.primary)
     try:

@@ -17,7 +17,7 @@ from tests.arena import raised
 from tests.laboratory import PG
 from tests.multidc._sites import Sites, answered_last, steady, wait_primary
 
-# As docs/centres.md has it.
+# This is the layout of docs/centres.md.
 THREE = {
     "datacenters": ["dc1", "remote", "temoin"],
     "etcd1": {"datacenter": "dc1"},
@@ -62,13 +62,12 @@ def preferred(arena: Cluster) -> list[str]:
     ]
 
 
-def test_status_knew_it(loss: Loss) -> None:
-    """The remote was among those that could take over without a loss."""
+def test_status_showed_the_remote_as_promotable_without_loss(loss: Loss) -> None:
     assert "pg3" in loss.promotable
 
 
 def test_writes_go_on(loss: Loss) -> None:
-    """Through the other site's pooler and load balancer, after the lease."""
+    """Once the lease has expired, writes use the other site's pooler and load balancer."""
     assert answered_last(loss.result) > 0
 
 

@@ -21,21 +21,22 @@ from tests.multidc._line import CONNECT_SECONDS, Ends, Measured
 LATENCY, JITTER, LOSS, RATE = 40.0, 10.0, 10.0, 8e6
 SLOW = Link(LATENCY, JITTER, LOSS, RATE)
 CONNECTIONS, DATAGRAMS = 20, 400
-# Four standard deviations of a binomial law: one run in 16 000 is beyond.
+# This is four standard deviations of a binomial distribution, exceeded in one run of 16,000.
 DEVIATION = 4 * (DATAGRAMS * LOSS / 100 * (1 - LOSS / 100)) ** 0.5
 SIZE = 1_000_000
-# Headers: 52 bytes of each 1500.
+# Headers take 52 bytes of each 1,500.
 USEFUL = 1448 / 1500
-# Less than one packet of a slow line waits.
+# No packet crosses the slowed link in less than this.
 NEAR_SECONDS = 0.030
 FAR, NEAR = (("pg1", "pg3"), ("pg3", "pg1")), ("pg1", "pg2")
-# One on each site, between which no WAL travels: a segment of it fills this line for 16 s.
+# Throughput is measured between the load balancers, which exchange no WAL: one segment would fill
+# this link for 16 s.
 PACED = ((HAPROXY[0], HAPROXY[1]), (HAPROXY[1], HAPROXY[0]))
 
 
 @pytest.fixture(scope="module")
 def ends(arena: Cluster) -> Iterator[Ends]:
-    """Servers on the machines of PostgreSQL and HAProxy; the line is restored whatever happens."""
+    """Measurement servers beside PostgreSQL and HAProxy. The teardown restores the link."""
     found = Ends(arena.topology)
     try:
         with found.serving(*PG, *HAPROXY):
@@ -46,13 +47,13 @@ def ends(arena: Cluster) -> Iterator[Ends]:
 
 @pytest.fixture(scope="module")
 def before(ends: Ends) -> Measured:
-    """The line as the lab has it."""
+    """Measurements of the link before any impairment."""
     return ends.measure("pg1", "pg3", connections=CONNECTIONS, datagrams=DATAGRAMS)
 
 
 @dataclass(frozen=True)
 class Seen:
-    """What machines see of each other over a slow line, and what is said of it."""
+    """Measurements over the slowed link, and the state that the product reports for it."""
 
     between: dict[tuple[str, str], Measured]
     from_host: float
@@ -62,7 +63,7 @@ class Seen:
 
 @pytest.fixture(scope="module")
 def slow(arena: Cluster, ends: Ends, before: Measured) -> Seen:
-    """Slow the line down and look at it from everywhere."""
+    """Slow the link down, and measure it between sites, within a site and from the host."""
     impairment = emulation.slow(arena, SLOW)
     between = {
         pair: ends.measure(*pair, connections=CONNECTIONS, datagrams=DATAGRAMS)
@@ -74,7 +75,7 @@ def slow(arena: Cluster, ends: Ends, before: Measured) -> Seen:
 
 @pytest.fixture(scope="module")
 def paced(arena: Cluster, ends: Ends, slow: Seen) -> dict[tuple[str, str], float]:
-    """A real transfer in both directions, on a line without loss; seconds."""
+    """The seconds that a transfer takes in each direction, on a rate-limited link without loss."""
     emulation.slow(arena, Link(rate_bits=RATE))
     return {pair: ends.measure(*pair, size=SIZE).seconds for pair in PACED}
 
@@ -82,15 +83,15 @@ def paced(arena: Cluster, ends: Ends, slow: Seen) -> dict[tuple[str, str], float
 every_direction = pytest.mark.parametrize("pair", FAR, ids="→".join)
 
 
-def test_near_before(before: Measured) -> None:
-    """Otherwise the rest would prove nothing."""
+def test_link_is_fast_and_lossless_at_first(before: Measured) -> None:
+    """The other tests would prove nothing on a link that was already slow."""
     assert min(before.times) < NEAR_SECONDS
     assert before.arrived == DATAGRAMS
 
 
 @every_direction
 def test_delay(slow: Seen, pair: tuple[str, str]) -> None:
-    """A connection takes one packet there and one back, each late by 30 to 50 ms."""
+    """A connection takes one packet in each direction, each delayed by 30 to 50 ms."""
     shortest = min(slow.between[pair].times)
 
     assert shortest >= 2 * (LATENCY - JITTER) / 1000
@@ -98,15 +99,13 @@ def test_delay(slow: Seen, pair: tuple[str, str]) -> None:
 
 
 @every_direction
-def test_loss_within_chance(slow: Seen, pair: tuple[str, str]) -> None:
-    """As many datagrams as were asked to be lost."""
+def test_datagram_loss_matches_the_requested_rate(slow: Seen, pair: tuple[str, str]) -> None:
     lost = DATAGRAMS - slow.between[pair].arrived
 
     assert abs(lost - DATAGRAMS * LOSS / 100) <= DEVIATION
 
 
 def test_same_site_is_untouched(slow: Seen) -> None:
-    """Neighbours are as near as before."""
     near = slow.between[NEAR]
 
     assert min(near.times) < NEAR_SECONDS
@@ -114,19 +113,20 @@ def test_same_site_is_untouched(slow: Seen) -> None:
 
 
 def test_host_is_untouched(slow: Seen) -> None:
-    """The operator's commands, and his clients, do not cross the line."""
+    """The operator's commands and clients do not cross the emulated link."""
     assert slow.from_host < NEAR_SECONDS
 
 
-def test_says_what_is_in_place(slow: Seen) -> None:
-    """On every machine, read back from its namespace."""
+def test_reported_state_matches_the_impairment(slow: Seen) -> None:
+    """The state is read back from each node's network namespace."""
     assert slow.state.impairment == slow.impairment
     assert slow.state.problems() == []
 
 
 @pytest.mark.parametrize("pair", PACED, ids="→".join)
-def test_rate(paced: dict[tuple[str, str], float], pair: tuple[str, str]) -> None:
-    """A transfer takes as long as it must, and little more."""
+def test_transfer_time_matches_the_rate_limit(
+    paced: dict[tuple[str, str], float], pair: tuple[str, str]
+) -> None:
     least = 8 * SIZE / RATE
 
     assert least <= paced[pair] <= 2 * least / USEFUL
@@ -135,7 +135,7 @@ def test_rate(paced: dict[tuple[str, str], float], pair: tuple[str, str]) -> Non
 def test_dead_line_lets_everything_through(
     arena: Cluster, ends: Ends, paced: dict[tuple[str, str], float]
 ) -> None:
-    """A tool of the lab that fails does not cut a site, and the command says so."""
+    """A crash of the emulator must not cut off a site, and must be reported."""
     for node in PG:
         engine.cli.docker("kill", delay_line.name(arena.topology, node))
     seen = ends.measure("pg1", "pg3", datagrams=DATAGRAMS)
@@ -146,7 +146,7 @@ def test_dead_line_lets_everything_through(
 
 
 def test_cut_is_silent(arena: Cluster, ends: Ends) -> None:
-    """Nobody answers and nobody refuses: a connection times out; a neighbour still answers."""
+    """Connections across the link time out rather than being refused; local ones still work."""
     assert emulation.cut(arena).tool == CUT
     start = time.monotonic()
     with pytest.raises(CitadelleError, match="timed out"):
@@ -158,7 +158,7 @@ def test_cut_is_silent(arena: Cluster, ends: Ends) -> None:
 
 
 def test_off_restores(arena: Cluster, ends: Ends) -> None:
-    """Nothing is left in a machine's namespace, and everything arrives; twice is as once."""
+    """No rule remains and no datagram is lost, and a second `off` has nothing to do."""
     emulation.cut(arena)
     assert "pg3" in emulation.off(arena)
     assert emulation.off(arena) == []
@@ -171,7 +171,7 @@ def test_off_restores(arena: Cluster, ends: Ends) -> None:
 
 
 def test_off_after_a_crash(arena: Cluster, ends: Ends) -> None:
-    """A command killed between a line and its rules leaves a container: it goes too."""
+    """A command killed before it adds its rules leaves a container, which `off` must remove."""
     delay_line.start_container(arena, "pg3", SLOW)
 
     assert emulation.off(arena) == ["pg3"]

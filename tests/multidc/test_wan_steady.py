@@ -11,7 +11,7 @@ from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 
 SLOW = Link(latency_ms=80, jitter_ms=20, loss_percent=2)
-# `invoke prove.wan` runs longer.
+# The load runs for this many Patroni leases. `invoke prove.wan` runs longer.
 LEASES = 3
 
 
@@ -27,7 +27,7 @@ def _leader(client):
 
 @pytest.mark.slow
 def test_only_elections_are_counted(arena: Cluster) -> None:
-    """A remote member that loses its leader and finds it again saw none; a new leader is one."""
+    """A member that loses and regains the same leader counts no election; a new leader counts."""
     client, before = etcd.as_root(arena), stability.raft_terms(arena)
     try:
         emulation.cut(arena)
@@ -55,7 +55,7 @@ def test_only_elections_are_counted(arena: Cluster) -> None:
 
 
 def test_remote_member_answers_just_after_a_login(arena: Cluster) -> None:
-    """It does not know yet the token that another member gave."""
+    """The remote member has not yet received the token that another member issued."""
     try:
         emulation.slow(arena, Link(latency_ms=200))
         answer = etcd.as_root(arena).call("/maintenance/status", {}, ("etcd3",))
@@ -67,7 +67,7 @@ def test_remote_member_answers_just_after_a_login(arena: Cluster) -> None:
 
 @pytest.mark.slow
 def test_timers_hold(arena: Cluster) -> None:
-    """For etcd, Patroni and replication."""
+    """The timeouts of etcd, Patroni and replication all tolerate the slow link."""
     found = stability.run(arena, SLOW, LEASES * arena.settings.patroni_ttl)
     stability.show(found)
 

@@ -32,8 +32,8 @@ class Seen:
 
 
 def command(cluster: Cluster, seconds: float, *task: str) -> subprocess.CompletedProcess[str]:
-    """Run one of our commands that lasts longer than others."""
-    return subprocess.run(  # our own tasks
+    """Run an Invoke task with the given timeout."""
+    return subprocess.run(
         argv(*task),
         cwd=ROOT,
         env=environment(cluster.home),
@@ -48,7 +48,7 @@ def command(cluster: Cluster, seconds: float, *task: str) -> subprocess.Complete
 def served(
     cluster: Cluster, lifetime_seconds: float = LIFETIME_SECONDS
 ) -> Iterator[tuple[Load, Load]]:
-    """Have clients write and read through the poolers, a little longer than the body lasts."""
+    """Run pooled writers and readers from shortly before the block until shortly after it."""
     writing, reading = (
         LoadPlan(
             threads=4,
@@ -66,7 +66,7 @@ def served(
 
 
 def served_during(cluster: Cluster, seconds: float, *task: str) -> Seen:
-    """Run a command meanwhile."""
+    """Run an Invoke task while pooled clients write and read."""
     with served(cluster) as (writers, readers):
         done = command(cluster, seconds, *task)
     return Seen(done, writers.result, readers.result)

@@ -53,7 +53,7 @@ def _gpg(*words):
 
 
 def _fill(image):
-    """Make the packages with the apt of an image that has Debian testing, and a key."""
+    """Repack the packages with the apt of an image that has Debian testing, and create a key."""
     for folder in (SERVED / "pool", (SUITE / LISTING).parent):
         folder.mkdir(parents=True, exist_ok=True)
     mounts, user = [Tmpfs(), Bind(str(SERVED / "pool"), "/pool")], f"{os.getuid()}:{os.getgid()}"
@@ -81,7 +81,7 @@ def sign(date):
 
 @contextmanager
 def served(image):
-    """Serve it to this machine's containers, and yield the variables of .env that choose it."""
+    """Serve the repository to local containers, and yield the .env variables that select it."""
     if not KEY.is_file():
         _fill(image)
     sign(datetime.now(UTC))

@@ -11,7 +11,7 @@ CHUNK = 65536
 
 
 class Relay:
-    """Relays one local port to another one, until it is told to misbehave."""
+    """A relay from a local port to an endpoint, which a test can cut or silence."""
 
     def __init__(self, host: str, port: int) -> None:
         self.target = (host, port)
@@ -22,7 +22,7 @@ class Relay:
         self.port = int(self._listener.getsockname()[1])
 
     def cut(self) -> None:
-        """Refuse new connections and hang up on the others."""
+        """Refuse new connections and close the open ones."""
         # close() alone would leave accept() waiting.
         with contextlib.suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
@@ -47,7 +47,7 @@ class Relay:
                 near, _ = listener.accept()
                 far = socket.create_connection(self.target)
                 with self._lock:
-                    if listener.fileno() < 0:  # cut meanwhile: cut() has not seen these two
+                    if listener.fileno() < 0:  # cut() ran meanwhile and missed these two
                         near.close()
                         far.close()
                         return
@@ -58,7 +58,7 @@ class Relay:
     def _pump(self, source: socket.socket, sink: socket.socket) -> None:
         with source, contextlib.suppress(OSError):
             while data := source.recv(CHUNK):
-                # What is neither passed on nor refused is what a frozen proxy does.
+                # Like a frozen proxy, a silent relay neither forwards nor refuses the data.
                 if not self.silent.is_set():
                     sink.sendall(data)
         with self._lock:
@@ -70,7 +70,7 @@ class Relay:
 
 @contextlib.contextmanager
 def relay(host: str, port: int) -> Iterator[Relay]:
-    """Relay to this entrance while the body lasts."""
+    """Run a relay to this endpoint during the block."""
     found = Relay(host, port)
     try:
         yield found

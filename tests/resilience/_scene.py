@@ -15,12 +15,12 @@ from tests.operator import invoke
 
 
 def until(condition, what):
-    """Wait until it is true."""
+    """Wait until the condition is true."""
     wait_until(lambda: None if condition() else "non", what, REBUILD_SECONDS)
 
 
 class Scene(FaultContext):
-    """The nodes keep the roles that they had when the scene began."""
+    """A cluster to break, whose ``primary``, ``standby`` and ``remote`` are the initial roles."""
 
     def __init__(self, cluster, *, healthy=False):
         super().__init__(cluster)
@@ -30,11 +30,11 @@ class Scene(FaultContext):
         self.write("DROP TABLE IF EXISTS kept; CREATE TABLE kept AS SELECT 1 AS n")
 
     def wait_healthy(self):
-        """Full redundancy."""
+        """Wait until the cluster is healthy and fully redundant."""
         run.await_health(run.instruments(self.cluster), REBUILD_SECONDS, "")
 
     def write(self, sql):
-        """As the application."""
+        """Run SQL on the primary as the application."""
         with connect.connection(self.cluster, "rw") as rw:
             rw.execute(sql)
 
@@ -46,7 +46,7 @@ class Scene(FaultContext):
             yield batch
 
     def rows(self):
-        """Those of the primary, once 5000 leads to one."""
+        """Return the rows of the test table, as soon as port 5000 leads to a primary."""
         found = []
 
         def unread():
@@ -61,12 +61,12 @@ class Scene(FaultContext):
         return found
 
     def sql(self, node, sql):
-        """As the superuser, in the application's database."""
+        """Run SQL on a node as the superuser, in the application's database."""
         database = self.cluster.settings.app_database
         return postgres.run_sql(self.cluster.topology, node, sql, database=database).strip()
 
     def task(self, *words, code=0, stdin=""):
-        """Run one, and return all that it printed, on one line."""
+        """Run an Invoke task, check its exit code, and return its output on one line."""
         done = invoke(self.cluster.home, *words, stdin=stdin, seconds=900)
         print(done.stdout, done.stderr)
         assert done.returncode == code
@@ -74,22 +74,22 @@ class Scene(FaultContext):
         return " ".join((done.stdout + done.stderr).split())
 
     def status(self):
-        """As programs read it."""
+        """Return the parsed output of `invoke status --json`."""
         return json.loads(invoke(self.cluster.home, "status", "--json").stdout)
 
     def wait_problem(self, text):
-        """Until `status` says so."""
+        """Wait until `status` reports a problem that contains this text."""
         until(lambda: text in " ".join(self.status()["problems"]), text)
 
     def wait_alert(self, name):
-        """Until it fires."""
+        """Wait until the alert is firing."""
         query = f'ALERTS{{alertname="{name}", alertstate="firing"}}'
         until(lambda: Prometheus(self.cluster).query(query), name)
 
     def wait_promoted(self, node):
-        """Until it takes writes."""
+        """Wait until Patroni reports the node as the primary."""
         until(lambda: Patroni(self.cluster).state(node).get("role") == "primary", f"{node} promu")
 
     def log(self, node, since):
-        """Patroni's and the monitor's."""
+        """Return a node's container log, which has Patroni's and the monitor's messages."""
         return engine.logs(self.container(node), since.isoformat())

@@ -15,7 +15,7 @@ from tests.resilience._scene import Scene
 
 @pytest.fixture(scope="session")
 def arena() -> Iterator[Cluster]:
-    """One for the session."""
+    """One cluster for the whole session."""
     with raised("chaos") as arena:
         yield arena
 
@@ -28,14 +28,14 @@ def last_test():
 
 @pytest.fixture(autouse=True)
 def known_healthy(last_test):
-    """Tell a test so; each test forgets it for the next, since any of them may break a node."""
+    """Whether the previous test ended healthy. The flag is cleared, as any test may do harm."""
     healthy, last_test.ended_healthy = last_test.ended_healthy, False
     return healthy
 
 
 @pytest.fixture
 def scene(arena, known_healthy, last_test):
-    """Whatever the test stopped is started again, and the cluster must heal by itself."""
+    """A healthy cluster. The teardown restarts what the test stopped, and waits for health."""
     found = Scene(Cluster.load(arena.home), healthy=known_healthy)
     yield found
     containers.revive(found)

@@ -21,8 +21,9 @@ from citadelle.lab.report import chaos_report
 from citadelle.model.cluster import Cluster
 
 pytestmark = pytest.mark.disruptive
-# One for each mechanism that no other test plays under load: tests/busy has the killed pod, the
-# overload and the lost site; test_stalls.py the blocked primary; test_roll.py the planned changes.
+# These faults cover each mechanism that no other test exercises under load. tests/busy has the
+# killed pod, the overload and the lost site, test_stalls.py has the blocked primary, and
+# test_roll.py has the planned changes.
 MECHANISMS = named(
     *("postgres-tue", "pod-gele", "pod-isole", "guetteur-fige", "etcd-quorum-perdu"),
     *("patroni-tue-postgres-vivant", "etcd-membre-efface", "passerelle-tuee"),
@@ -45,7 +46,7 @@ EVERY = [pytest.param(fault, id=fault.name, marks=[*_marks(fault.name)]) for fau
 
 @pytest.fixture(scope="module")
 def outcomes(arena: Cluster) -> Iterator[list[Outcome]]:
-    """What was seen of every fault so far; written to reports/ at the end."""
+    """The outcomes of the faults played so far, which are written to reports/ at the end."""
     seen: list[Outcome] = []
     yield seen
     if seen:
@@ -62,7 +63,7 @@ def played(request: pytest.FixtureRequest, arena: Cluster, outcomes: list[Outcom
     try:
         found = run.once(fault, FaultContext(arena), tools)
     except CitadelleError:
-        # The next fault starts from a cluster that is whole again, or says that it is not.
+        # Undo everything, so that the next fault does not start on a broken cluster.
         cleanup.undo_all(arena)
         raise
     outcomes.append(found)
@@ -75,23 +76,23 @@ def test_nothing_is_lost(played: Outcome) -> None:
 
 
 def test_one_primary_at_a_time(played: Outcome) -> None:
-    """At no sample do two members accept writes."""
+    """No sample may show two members that accept writes."""
     assert played.dual() == []
 
 
-def test_took_place(played: Outcome) -> None:
-    """What the fault is certain to do was seen: an injection without effect proves nothing."""
+def test_fault_had_its_expected_effect(played: Outcome) -> None:
+    """An injection that has no effect would prove nothing."""
     assert played.effect() == []
 
 
 def test_comes_back_to_health(played: Outcome) -> None:
-    """Within the fault's deadline; and the experiment itself went through."""
+    """The cluster heals within the fault's deadline, and the experiment itself has no incident."""
     assert played.incidents == ()
     assert played.health_seconds is not None
 
 
 def test_pooled_clients_see_no_error_where_none_is_due(played: Outcome) -> None:
-    """What is planned costs them a wait, every time; the rest may, but not after a quiet mark."""
+    """A planned operation only makes them wait. Other faults cause no error after a quiet mark."""
     if played.fault.max_pooled_errors == 0:
         assert played.pooled.errors == {}
     assert played.noise() == []
@@ -99,5 +100,5 @@ def test_pooled_clients_see_no_error_where_none_is_due(played: Outcome) -> None:
 
 @pytest.mark.slow
 def test_meets_its_targets(played: Outcome) -> None:
-    """The errors of pooled clients; seconds are for `invoke chaos.run --runs 5` to judge."""
+    """Only pooled clients' errors are checked here; `invoke chaos.run --runs 5` checks times."""
     assert outcome.missed(played.fault, None, played.pooled.error_count) == []

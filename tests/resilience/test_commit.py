@@ -14,7 +14,7 @@ from tests.resilience._scene import until
 
 pytestmark = pytest.mark.disruptive
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND pid = {}"
-# A server of its own, with two-phase commit, whose standby is absent for each statement.
+# This script starts a separate server, and runs each statement while its standby is absent.
 ALONE = r"""
 export PGDATA=/tmp/data PGHOST=/tmp
 initdb --no-sync > /dev/null
@@ -44,7 +44,10 @@ sql "SET statement_timeout = 50; SELECT pg_sleep(60)" 2>&1 || sql "SELECT count(
 
 @pytest.mark.essential
 def test_every_kind_of_commit_outlasts_a_cancel(arena):
-    """Still waiting, its row unseen; then success without a warning. A query is still cancelled."""
+    """A cancelled commit keeps waiting with its row invisible, then succeeds without a warning.
+
+    An ordinary query can still be cancelled.
+    """
     server = Confined(images.name(arena.topology, "pg"), options=["--tmpfs=/tmp"])
     statements = (
         "INSERT INTO t VALUES (1)",
@@ -60,7 +63,7 @@ def test_every_kind_of_commit_outlasts_a_cancel(arena):
 
 
 def test_cancelled_commit_is_not_acknowledged_then_lost(scene):
-    """A driver's time-out while the walsenders are stalled, then the primary dies."""
+    """A driver cancels a commit while the walsenders are stalled, and the primary then dies."""
     with connect.connection(scene.cluster, "rw") as rw, ThreadPoolExecutor() as pool:
         waiting = WAITING.format(rw.info.backend_pid)
         processes.each(scene.container(scene.primary), "^postgres: .* walsender", "kill", "-STOP")
@@ -78,7 +81,7 @@ def test_cancelled_commit_is_not_acknowledged_then_lost(scene):
 
 @pytest.mark.slow
 def test_strict_mode_waits_for_any_replica(scene):
-    """The remote one will do; without any, nothing is acknowledged until one is back."""
+    """The remote replica is enough. With no replica, commits wait until one is back."""
     cluster = scene.cluster
     bootstrap.ensure_dynamic_configuration(cluster.with_settings(synchronous_strict="oui"))
     try:

@@ -15,7 +15,7 @@ from tests.resilience._scene import until
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 
-def follow(advice):
+def run_advice(advice):
     """Run the docker command that a message gives."""
     engine.cli.docker(*shlex.split(re.search(r"« docker (exec .*?) »", advice)[1]))
 
@@ -35,7 +35,7 @@ def in_volumes(scene, name, script):
 
 
 def test_standby_in_maintenance_is_not_promoted(scene):
-    """Nothing is touched by a switchover or a roll until the route is open again."""
+    """A switchover or a roll changes nothing until the route is open again."""
     for name in scene.cluster.haproxy:
         at_socket(scene, name, f"set server {haproxy.READ_WRITE}/{scene.standby} state maint")
     try:
@@ -52,7 +52,7 @@ def test_standby_in_maintenance_is_not_promoted(scene):
 
 
 def test_closed_route_to_the_primary_is_named(scene):
-    """`up` does not wait for it, and says what to do."""
+    """`up` gives the remedy instead of waiting for the route."""
     for name in scene.cluster.haproxy:
         at_socket(scene, name, f"set server {haproxy.READ_WRITE}/{scene.primary} state drain")
     try:
@@ -63,7 +63,7 @@ def test_closed_route_to_the_primary_is_named(scene):
 
 
 def test_changed_password_blocks_no_switchover(scene):
-    """`up` gives the application the password of .env again."""
+    """The final `up` restores the application's password from .env."""
     scene.sql(scene.primary, f"ALTER ROLE \"{scene.cluster.settings.app_user}\" PASSWORD 'autre';")
     try:
         assert "un autre mot de passe" in scene.task("status", code=1)
@@ -73,7 +73,7 @@ def test_changed_password_blocks_no_switchover(scene):
 
 
 def test_closed_application_blocks_no_operation(scene):
-    """The application that is locked out is the one by which the endpoints are usually tried."""
+    """The locked role is the one with which operations usually test the endpoints."""
     user = scene.cluster.settings.app_user
     scene.sql(scene.primary, f'ALTER ROLE "{user}" NOLOGIN;')
     try:
@@ -86,7 +86,7 @@ def test_closed_application_blocks_no_operation(scene):
 
 
 def test_truncated_etcd_database(scene):
-    """The member crashes in a loop, far above the end of its log."""
+    """The member crashes in a loop, and the cause is far above the end of its log."""
     member = scene.etcd_followers[0]
     containers.kill(scene, member)
     in_volumes(scene, member, "truncate -s 20000 $(find /var/lib -path '*/snap/db')")
@@ -99,18 +99,18 @@ def test_truncated_etcd_database(scene):
 
 
 def test_forgotten_pgbackrest_stop(scene):
-    """The advice is a command that works."""
+    """The test runs the command that the message advises, to show that it works."""
     engine.execute(scene.container(scene.primary), *pgbackrest.COMMAND, "stop")
     try:
         assert "pgbackrest stop" in scene.task("doctor")
-        follow(scene.task("backup.check", code=2))
+        run_advice(scene.task("backup.check", code=2))
         scene.task("backup.check")
     finally:
         engine.execute(scene.container(scene.primary), *pgbackrest.COMMAND, "start")
 
 
 def test_data_directory_with_wrong_permissions(scene):
-    """A chmod is enough, and nothing advises to copy the node again."""
+    """A chmod is enough, so no message may advise rebuilding the node."""
     containers.kill(scene, scene.remote)
     in_volumes(scene, scene.remote, f"chmod 770 {PGDATA}")
     engine.cli.docker("start", scene.container(scene.remote))
@@ -119,11 +119,10 @@ def test_data_directory_with_wrong_permissions(scene):
 
     said = scene.task("status", code=1)
     assert "node.rebuild" not in said + scene.task("doctor")
-    follow(said)
+    run_advice(said)
 
 
-def test_empty_lock_files_after_a_power_cut(scene):
-    """The cluster comes back by itself."""
+def test_cluster_starts_despite_empty_lock_files_after_a_power_cut(scene):
     containers.kill(scene, *scene.cluster.pg)
     for node in scene.cluster.pg:
         in_volumes(scene, node, f": > {PGDATA}/postmaster.pid")

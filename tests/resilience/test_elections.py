@@ -9,12 +9,12 @@ from citadelle.lab.faults.fault import FaultContext
 from tests.resilience._scene import until
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
-# An election's length is drawn at random, and so is where it falls in Patroni's round.
+# The test repeats, because an election's length and its timing in Patroni's loop are random.
 ELECTIONS = 10
 
 
 def test_session_outlives_every_election(scene):
-    """The primary would cut it if it gave up on etcd, even to be promoted again."""
+    """A primary that gave up on etcd would end the session, even if it were promoted again."""
     cluster = scene.cluster
     patience = cluster.settings.patroni_loop_wait + cluster.settings.patroni_retry_timeout
 

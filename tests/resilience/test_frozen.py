@@ -14,27 +14,27 @@ from citadelle.model.cluster import Cluster
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-# Health checks of both load balancers, of the failover candidates and of the supervision: the queue
-# that HAProxy asks for by itself (200) had lost 77 of them by then.
+# The load balancers, failover candidates and monitoring keep sending health checks. In this time,
+# they overflow HAProxy's default backlog of 200.
 FROZEN_SECONDS = 90
 AWAKE_SECONDS = 10
 
 
 def overflows(cluster: Cluster, node: str) -> int:
-    """Return how many connections a pod's kernel has dropped because nobody took them."""
+    """Return how many connections a pod has dropped because a listen queue was full."""
     text = engine.execute(cluster.topology.container(f"{node}-net"), "cat", "/proc/net/netstat")
     names, values = (line.split() for line in text.splitlines()[:2])
     return int(values[names.index("ListenOverflows")])
 
 
 def test_no_health_check_is_dropped(arena: Cluster) -> None:
-    """Each would count against its load balancer for two minutes more."""
+    """Each dropped check would count against its load balancer for two more minutes."""
     readiness.wait_settled(arena)
     node = arena.pg[-1]
     gateway, before = arena.topology.container(f"{node}-gw"), overflows(arena, node)
     engine.cli.docker("pause", gateway)
     try:
-        time.sleep(FROZEN_SECONDS)  # nothing to wait for: checks pile up with time alone
+        time.sleep(FROZEN_SECONDS)  # the health checks need time to accumulate
     finally:
         engine.cli.docker("unpause", gateway)
 
@@ -43,6 +43,6 @@ def test_no_health_check_is_dropped(arena: Cluster) -> None:
 
 
 def _unseen(cluster: Cluster, node: str) -> str | None:
-    """Return the load balancers that send it no reads, if any."""
+    """Return the load balancers that send no reads to the node, if there are any."""
     routes = Routing(cluster).routes()
     return ", ".join(b for b, served in routes.items() if node not in served[READ_ONLY]) or None

@@ -23,8 +23,8 @@ pytestmark = pytest.mark.disruptive
 SEGMENT = "INSERT INTO public.kept VALUES (0); SELECT pg_walfile_name(pg_switch_wal());"
 
 
-def restored(scene, **options):
-    """Return how many rows a restore of the latest moment has."""
+def restored_row_count(scene, **options):
+    """Restore the latest state into an isolated copy, and count the test table's rows."""
     with restore_drill.isolated_copy(scene.cluster) as copy:
         copy.start(target.plan(copy.source, **options))
         copy.wait(Steps())
@@ -34,11 +34,11 @@ def restored(scene, **options):
 
 
 def timeline(scene, node):
-    """By its Patroni."""
+    """Return a node's timeline, as its Patroni reports it."""
     return Patroni(scene.cluster).state(node)["timeline"]
 
 
-def trial(scene):
+def make_stray_timeline(scene):
     """Promote the remote replica during a pause, and write on both; return its timeline."""
     assert cluster_checks.replication_problems(scene.cluster) == []
     scene.task("patronictl", "--arguments", "pause --wait")
@@ -58,13 +58,13 @@ def trial(scene):
 
 @pytest.mark.essential
 def test_trial_promotion(scene, monkeypatch):
-    """The repository tells by itself; the next failover takes another number."""
+    """The repository alone reveals the stray timeline, and the next failover skips its number."""
     monkeypatch.setattr("citadelle.backup.restore_source.Source.leader", lambda _: 0)
-    known, stray = cluster_checks.archive_gaps(scene.cluster), trial(scene)
+    known, stray = cluster_checks.archive_gaps(scene.cluster), make_stray_timeline(scene)
 
     assert f"timeline {stray}" in scene.task("backup.check", code=1)
     assert stray in scene.status()["backups"]["stray_timelines"]
-    assert (restored(scene), restored(scene, timeline=stray)) == (100, 2)
+    assert (restored_row_count(scene), restored_row_count(scene, timeline=stray)) == (100, 2)
 
     containers.kill(scene, *containers.pod(scene.primary))
     scene.wait_promoted(scene.standby)
@@ -73,21 +73,21 @@ def test_trial_promotion(scene, monkeypatch):
     scene.write("INSERT INTO kept VALUES (101)")
     assert timeline(scene, scene.standby) == stray + 1
     assert cluster_checks.archive_problems(scene.cluster, known) == []
-    assert restored(scene) == 101
+    assert restored_row_count(scene) == 101
     scene.task("backup")
     assert f"timeline {stray}" in scene.task("backup.check")
 
 
 @pytest.mark.slow
 def test_repair_beside_a_stray_timeline(scene):
-    """The delta restore is from a backup that the highest timeline does not lead to."""
-    trial(scene)
+    """The delta restore uses a backup that is not an ancestor of the highest timeline."""
+    make_stray_timeline(scene)
     scene.task("backup")
     since, (fault,) = datetime.now(UTC), named("replica-abime")
     fault.inject(scene)
     fault.restore(scene)
 
-    assert "inconnu" in scene.task("audit", code=1)  # it goes on without that replica
+    assert "inconnu" in scene.task("audit", code=1)  # the audit runs without that replica
     until(lambda: "created using delta" in scene.log(scene.standby, since), "Restauration delta")
     scene.wait_healthy()
     assert scene.sql(scene.standby, "SELECT count(*) FROM public.kept") == "100"
@@ -101,7 +101,7 @@ def test_repair_beside_a_stray_timeline(scene):
     ],
 )
 def test_failover_while_the_repository_is_away(scene, holder):
-    """Either alone has all that was not archived, after the checkpoints that recycle it."""
+    """Either holder alone keeps the unarchived WAL, despite checkpoints that would recycle it."""
     known, since, replicas = (
         cluster_checks.archive_gaps(scene.cluster),
         datetime.now(UTC),
@@ -128,12 +128,12 @@ def test_failover_while_the_repository_is_away(scene, holder):
     engine.cli.docker("start", scene.container("backup1"))
 
     assert cluster_checks.archive_problems(scene.cluster, known) == []
-    assert restored(scene) == 41
+    assert restored_row_count(scene) == 41
 
 
 @pytest.mark.slow
 def test_rewind_from_an_idle_primary(scene):
-    """Its last record is archive_timeout's WAL switch, and no application writes another."""
+    """The last record is archive_timeout's WAL switch, and no application writes another."""
     since, start = datetime.now(UTC), "SELECT pg_current_wal_insert_lsn()::text ~ '000028$'"
     containers.kill(scene, scene.primary)
     scene.wait_promoted(scene.standby)
@@ -149,7 +149,7 @@ def test_rewind_from_an_idle_primary(scene):
 
 @pytest.mark.slow
 def test_rewind_behind_a_long_checkpoint(scene):
-    """Replay starts many segments before the checkpoint's record; the others recycle them."""
+    """Replay starts many segments before the checkpoint record, and other nodes recycle them."""
     since = datetime.now(UTC)
     scene.write("CREATE TABLE dirty AS SELECT generate_series(1, 500000)")
     scene.sql(scene.primary, SPREAD_CHECKPOINT)
@@ -172,7 +172,7 @@ def test_rewind_behind_a_long_checkpoint(scene):
 def test_site_lost_then_the_other_restarted(scene, batch):
     """The remote replica has missed a switchover and a row, which the repository has.
 
-    With a ``batch`` of many savepoints under way, it cannot even open.
+    If a ``batch`` with many savepoints was running, the replica cannot even accept connections.
     """
     cluster = scene.cluster
     with scene.savepoints() if batch else nullcontext():
@@ -199,13 +199,13 @@ def test_site_lost_then_the_other_restarted(scene, batch):
     finally:
         failback.run(cluster, Steps(), lambda sentence: sentence)
     backups.flush(cluster)
-    assert restored(scene) == 3
+    assert restored_row_count(scene) == 3
     assert used not in timelines.observe(cluster.topology).strays
 
 
 @pytest.mark.slow
 def test_damaged_page_met_by_a_backup(scene):
-    """On the node that backups are read from."""
+    """The page is damaged on the node that backups read from."""
     node, topology = scene.remote, scene.cluster.topology
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
     assert cluster_checks.replication_problems(scene.cluster) == []
@@ -217,7 +217,7 @@ def test_damaged_page_met_by_a_backup(scene):
     for task in ("backup", "backup.check", "status"):
         assert f"{node} a des pages abîmées" in scene.task(task, code=1)
     assert [b["error"] for b in pgbackrest.state(topology)["backups"][before:]] == [False]
-    assert restored(scene) == 1
+    assert restored_row_count(scene) == 1
     scene.wait_alert("PagesAbimees")
     scene.task("node.rebuild", node, "--yes")
     scene.task("backup", "--kind", "complète")

@@ -15,7 +15,7 @@ from tests.resilience._clients import Seen, served_during
 
 NEW = "pg4"
 PLACE = {"datacenter": "dc1", "rack": "b", "priority": 80}
-# A copy of the data, two load balancers replaced.
+# This allows for copying the data and replacing two load balancers.
 UP_SECONDS = 400
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 @dataclass(frozen=True)
 class Change:
-    """A command under load, and the containers of before that it replaced or restarted."""
+    """A command run under load, and the existing containers that it replaced or restarted."""
 
     seen: Seen
     touched: set[str]
@@ -36,7 +36,7 @@ def starts(cluster: Cluster) -> dict[str, str]:
 
 
 def change(arena: Cluster, line: dict[str, object] | None, *task: str) -> Change:
-    """Give machines.yml the new node, or take it out, and run a command under load."""
+    """Add the new node to machines.yml or remove it, and run a command under load."""
     file = arena.home.machines
     file.write_text(inventory.fill_example(file.read_text(), {NEW: line}))
     before = starts(arena)
@@ -47,20 +47,20 @@ def change(arena: Cluster, line: dict[str, object] | None, *task: str) -> Change
 
 @pytest.fixture(scope="module")
 def joined(arena: Cluster) -> Change:
-    """One line more, and the two ordinary commands."""
+    """The result of adding the node to machines.yml and running `certs up`."""
     return change(arena, PLACE, "certs", "up")
 
 
 @pytest.fixture(scope="module")
 def left(arena: Cluster, joined: Change) -> Change:
-    """The line taken out again."""
+    """The result of removing the node from machines.yml and running `node.remove`."""
     assert joined.seen.done.returncode == 0
     return change(arena, None, "node.remove", NEW, "--yes")
 
 
 @pytest.mark.parametrize("moment", ["joined", "left"])
 def test_clients_see_no_error(request: pytest.FixtureRequest, moment: str) -> None:
-    """Neither who writes nor who reads through the poolers; and nothing is lost."""
+    """Pooled writers and readers get no error, and no write is lost."""
     seen: Seen = request.getfixturevalue(moment).seen
 
     assert seen.done.returncode == 0, seen.done.stdout + seen.done.stderr
@@ -69,14 +69,13 @@ def test_clients_see_no_error(request: pytest.FixtureRequest, moment: str) -> No
 
 
 def test_only_balancers_are_replaced(joined: Change, arena: Cluster) -> None:
-    """PostgreSQL and etcd go on, as do the poolers."""
+    """PostgreSQL, etcd and the poolers keep running."""
     told = (*arena.topology.backup, *arena.topology.watch)  # their files name each PostgreSQL
 
     assert {name for name in joined.touched if not name.startswith(told)} == {*arena.haproxy}
 
 
-def test_nothing_is_left_of_it(left: Change, arena: Cluster) -> None:
-    """No container, no data, no member."""
+def test_removed_node_leaves_no_container_volume_or_member(left: Change, arena: Cluster) -> None:
     kinds = ("container", "volume")
     found = [name for kind in kinds for name in engine.names(kind, cluster=arena.name)]
 

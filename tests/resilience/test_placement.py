@@ -16,37 +16,36 @@ from tests.operator import invoke
 pytestmark = pytest.mark.disruptive
 
 
-def chief(arena: Cluster) -> str:
-    """Return the etcd member that leads."""
+def etcd_leader(arena: Cluster) -> str:
+    """Return the name of etcd's leader."""
     return next(m.name for m in Etcd(arena).members() if m.leader)
 
 
-def fits(arena: Cluster) -> bool:
-    """Tell whether it is where it should be, for the primary of this moment."""
-    primary, leader = Patroni(arena).leader(), chief(arena)
+def leader_is_well_placed(arena: Cluster) -> bool:
+    """Tell whether etcd's leader is in the preferred datacentre, off the primary's rack."""
+    primary, leader = Patroni(arena).leader(), etcd_leader(arena)
     assert primary is not None
     return not arena.topology.is_remote(leader) and not arena.topology.share_rack(leader, primary)
 
 
 @pytest.mark.parametrize("member", ETCD)
 def test_wrong_place_is_left_and_the_right_one_kept(arena: Cluster, member: str) -> None:
-    """Whoever leads, one healthy member of the preferred datacentre is in another rack."""
+    """Whichever member leads, the preferred datacentre has one outside the primary's rack."""
     etcd_member.transfer_leadership(arena, member)
-    before = fits(arena)
+    before = leader_is_well_placed(arena)
     etcd_member.place_leader(arena, Steps())
 
-    assert fits(arena)
-    assert not before or chief(arena) == member
+    assert leader_is_well_placed(arena)
+    assert not before or etcd_leader(arena) == member
 
 
 @pytest.mark.slow
 @pytest.mark.variant
-def test_switchover_takes_it_along(arena: Cluster) -> None:
-    """The new primary's rack is the one to leave."""
+def test_switchover_moves_the_etcd_leader_off_the_new_primary_rack(arena: Cluster) -> None:
     readiness.wait_settled(arena)
     primary = Patroni(arena).leader()
     for _ in range(2):  # there and back: one of the two moves the leadership
         readiness.wait_settled(arena)
         assert invoke(arena.home, "switchover").returncode == 0
-        assert fits(arena)
+        assert leader_is_well_placed(arena)
     assert Patroni(arena).leader() == primary

@@ -54,7 +54,7 @@ def _application(arena):
 
 
 def test_pool_sees_no_error_and_descriptions_follow(arena):
-    """Thirty connections, nearly always in a transaction; a failed one left open delays nothing."""
+    """Thirty connections are nearly always in a transaction, and a failed one is left open."""
     readiness.wait_settled(arena)
     with contextlib.ExitStack() as stack:
         kept, stale, idle = (
@@ -79,7 +79,7 @@ def test_pool_sees_no_error_and_descriptions_follow(arena):
 
 @pytest.mark.slow
 def test_transactions_that_open_a_second_connection(arena):
-    """One is always under way, and waits for the paused entry."""
+    """Some transaction is always open, waiting for a second connection to the paused pool."""
     stop = threading.Event()
 
     def work():

@@ -19,8 +19,8 @@ from tests.resilience._scene import until
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 
-def alone(scene):
-    """Have the primary go on without any replica."""
+def write_without_replicas(scene):
+    """Kill both replicas, then commit a row that only the primary has."""
     until(lambda: scene.sql(scene.remote, "SELECT to_regclass('public.kept')"), "Table répliquée")
     containers.kill(scene, scene.standby, scene.remote)
     scene.write("INSERT INTO kept VALUES (2)")
@@ -28,9 +28,9 @@ def alone(scene):
 
 @pytest.mark.parametrize("power_cut", [pytest.param(False, marks=pytest.mark.variant), True])
 def test_data_of_every_etcd_lost(scene, power_cut):
-    """The replicas lack a row, and are there first."""
+    """The replicas lack a row and start first, yet neither may become the primary."""
     cluster = scene.cluster
-    alone(scene)
+    write_without_replicas(scene)
     containers.kill(scene, *cluster.etcd, *[scene.primary] * power_cut)
     for node in cluster.etcd:
         etcd_member.wipe(cluster, node)
@@ -43,7 +43,7 @@ def test_data_of_every_etcd_lost(scene, power_cut):
 
 
 def test_etcd_at_its_quota(scene):
-    """Others' keys are deleted only once that is confirmed; the primary stays."""
+    """Keys that are not the cluster's are deleted only after confirmation; the primary stays."""
     client, value = etcd.as_root(scene.cluster), base64.b64encode(bytes(2**20)).decode()
     with pytest.raises(etcd.EtcdError, match="space exceeded"):
         [client.call("/kv/put", etcd.key_of(f"/other/{n}") | {"value": value}) for n in range(99)]
@@ -63,7 +63,7 @@ def test_etcd_at_its_quota(scene):
 
 
 def test_etcd_members_rebuilt(scene):
-    """One, even the leader, but not without a majority of others; then all."""
+    """Any member can be rebuilt if the others form a majority; `etcd.repair --reset` does all."""
     containers.kill(scene, scene.etcd_followers[0])
     assert "majorité" in scene.task("node.rebuild", scene.etcd_leader, "--yes", code=2)
     containers.revive(scene)
@@ -76,9 +76,9 @@ def test_etcd_members_rebuilt(scene):
 
 
 def test_forced_promotion(scene):
-    """Row 2 comes from the archive; row 3 is lost, but stays on the old primary until asked."""
+    """Row 2 comes from the archive. Row 3 is lost, but stays on the old primary until rebuilt."""
     assert "tient le verrou" in scene.task("failover", "--plan", code=2)
-    alone(scene)
+    write_without_replicas(scene)
     backups.flush(scene.cluster)
     processes.each(scene.container(scene.primary), "^postgres: .* archiver", "kill", "-STOP")
     scene.write("INSERT INTO kept VALUES (3)")
@@ -107,14 +107,14 @@ def test_forced_promotion(scene):
 
 
 def test_forced_promotion_of_a_closed_replica(scene):
-    """Patroni has stopped waiting for it to open, and would demote a primary without the lock."""
+    """Patroni no longer waits for the replica to open, and demotes a primary without the lock."""
     replicas = (scene.standby, scene.remote)
     with scene.savepoints():
         scene.sql(scene.primary, "CHECKPOINT")
         assert cluster_checks.replication_problems(scene.cluster) == []
         for node in replicas:
             scene.sql(node, "CHECKPOINT")
-        alone(scene)
+        write_without_replicas(scene)
         backups.flush(scene.cluster)
         containers.kill(scene, scene.primary)
     since = datetime.now(UTC)
@@ -135,7 +135,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
 
 
 def test_damaged_page_on_the_standby(scene):
-    """Met by a reader."""
+    """A query finds the damage, which is then reported until the node is rebuilt."""
     node, read = scene.standby, "SELECT n FROM public.kept"
     path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
     assert cluster_checks.replication_problems(scene.cluster) == []
@@ -158,7 +158,7 @@ def test_damaged_page_on_the_standby(scene):
 
 
 def test_missing_wal_without_the_repository(scene):
-    """The copy then comes from the primary."""
+    """The replica is then copied from the primary."""
     since, (fault,) = datetime.now(UTC), named("wal-recycle")
     fault.inject(scene)
     containers.kill(scene, "backup1")
@@ -170,7 +170,7 @@ def test_missing_wal_without_the_repository(scene):
 
 @pytest.mark.variant
 def test_wal_that_the_lost_primary_never_archived(scene):
-    """Its successor archives it, and was promoted without waiting for a frozen repository."""
+    """The new primary archives it, and is promoted without waiting for a frozen repository."""
     known = cluster_checks.archive_gaps(scene.cluster)
     containers.pause(scene, "backup1")
     for n in (2, 3, 4):
@@ -184,10 +184,10 @@ def test_wal_that_the_lost_primary_never_archived(scene):
 
 
 def test_last_segment_that_the_standby_never_marked(scene):
-    """As when the primary dies between a switch record and the padding of its segment."""
+    """This happens when the primary dies between a switch record and its segment's padding."""
     known, wal = cluster_checks.archive_gaps(scene.cluster), f"{data_volumes.PGDATA}/pg_wal"
     containers.pause(scene, "backup1")
-    # Nothing may follow the switch.
+    # Stop the background writers, so that no WAL record follows the switch.
     writers = "backend_type ~ '^(autovacuum|background writer|checkpointer)'"
     pids = scene.sql(scene.primary, f"SELECT pid FROM pg_stat_activity WHERE {writers}")  # noqa: S608
     engine.execute(scene.container(scene.primary), "sh", "-c", 'kill -STOP "$@"', "", *pids.split())

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 
 def test_replica_that_waits_for_a_transaction(scene):
-    """Of a hundred savepoints: PostgreSQL opens no session until it ends."""
+    """A restarted replica accepts no session until a transaction with 100 savepoints ends."""
     since = datetime.now(UTC)
     with scene.savepoints() as batch:
         pid = f"pid {batch.info.backend_pid}"
@@ -39,7 +39,7 @@ def test_replica_that_waits_for_a_transaction(scene):
 
 
 def test_file_that_the_primary_cannot_read(scene):
-    """No copy and no rewind begins."""
+    """Neither a copy nor a rewind may begin, and each message names the file."""
     since, file = datetime.now(UTC), f"{data_volumes.PGDATA}/notes.bak"
     data_volumes.run_on_node(scene.cluster, scene.standby, f"umask 077; echo root > {file}")
     try:
@@ -60,7 +60,7 @@ def test_file_that_the_primary_cannot_read(scene):
 
 
 def test_vacuum_full_that_queues_for_a_catalog(scene):
-    """It is cancelled; the transaction before it commits."""
+    """The VACUUM FULL is cancelled, and the transaction that it waited for commits."""
     with connect.connection(scene.cluster, "rw") as client, client.transaction():
         client.execute("SELECT count(*) FROM pg_roles")
         with pytest.raises(CitadelleError, match="canceling statement"):
@@ -73,7 +73,7 @@ def test_vacuum_full_that_queues_for_a_catalog(scene):
 
 
 def test_catalog_that_stays_locked(scene):
-    """Its holder is named, and goes to its end."""
+    """The lock is reported, and its holder finishes without a failover."""
     hold = "BEGIN; LOCK pg_authid; SELECT pg_sleep(35); COMMIT"
     with ThreadPoolExecutor() as pool:
         held = pool.submit(scene.sql, scene.primary, hold)
@@ -84,7 +84,7 @@ def test_catalog_that_stays_locked(scene):
 
 
 def test_synchronous_standby_that_opens_no_session(scene):
-    """It streams all the same."""
+    """The standby still streams, but must stop being synchronous until it is repaired."""
     node = scene.standby
     data_volumes.run_on_node(
         scene.cluster, node, f": > {data_volumes.PGDATA}/global/pg_filenode.map"
@@ -105,7 +105,7 @@ def test_synchronous_standby_that_opens_no_session(scene):
 
 
 def test_damaged_etcd_member(scene):
-    """Its own error, and the command that repairs it."""
+    """`status` quotes the member's own error, and `doctor` gives the command that repairs it."""
     node = scene.etcd_followers[0]
     containers.stop(scene, node)
     damage = "dd if=/dev/urandom bs=4096 count=4 conv=notrunc"
@@ -119,8 +119,7 @@ def test_damaged_etcd_member(scene):
     scene.task("node.rebuild", node, "--yes")
 
 
-def test_what_expires_or_would_be_emptied(scene):
-    """Said beforehand."""
+def test_expiring_roles_and_filled_unlogged_tables_are_announced(scene):
     soon = scene.sql(scene.primary, "SELECT now() + interval '3 days'")
     scene.sql(scene.primary, f"CREATE ROLE interne LOGIN VALID UNTIL '{soon}'")
     scene.sql(scene.primary, "CREATE ROLE parti LOGIN VALID UNTIL '2020-01-01'")

@@ -23,9 +23,9 @@ from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PGBOUNCER
 from tests.operator import change_env
 from tests.resilience._clients import Seen, command, served_during
 
-# Ten machines of some 20 s, the poolers' drains included.
+# This allows for ten nodes at about 20 s each, including the poolers' drains.
 ROLL_SECONDS = 900
-# How long clients may keep a connection while a pooler leaves, where nobody uses one.
+# The drain time of a pooler, in seconds, for the tests that run no client.
 DRAIN = "2"
 HEALTH_SECONDS = 120
 # Containers that a roll restarts: all but those that hold a network.
@@ -36,7 +36,7 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 @dataclass(frozen=True)
 class Run:
-    """One roll under load: what clients saw of it, each container's start before and after."""
+    """One roll under load: the clients' results, and the start times before and after it."""
 
     seen: Seen
     before: dict[str, str]
@@ -67,30 +67,26 @@ def run(arena: Cluster) -> Run:
 
 @pytest.fixture
 def settled(arena: Cluster) -> Iterator[Cluster]:
-    """The cluster at rest, before and after."""
+    """The cluster, which must be settled before and after the test."""
     readiness.wait_settled(arena)
     yield arena
     readiness.wait_settled(arena)
 
 
 def test_it_succeeds(run: Run) -> None:
-    """The command says so."""
     assert run.seen.done.returncode == 0, run.seen.done.stdout + run.seen.done.stderr
 
 
 @pytest.mark.parametrize("name", RESTARTED)
 def test_everything_was_restarted(run: Run, name: str) -> None:
-    """No container was forgotten."""
     assert run.after[name] != run.before[name]
 
 
 def test_writers_see_no_error(run: Run) -> None:
-    """What a planned operation must never cost."""
     assert run.seen.writers.errors == ()
 
 
 def test_readers_see_no_error(run: Run) -> None:
-    """Replicas leave without their readers noticing."""
     assert run.seen.readers.errors == ()
     assert run.seen.readers.reads > 0
 
@@ -101,14 +97,13 @@ def test_nothing_is_lost(run: Run) -> None:
 
 
 def test_nobody_stays_paused(run: Run, arena: Cluster) -> None:
-    """Once the command has ended."""
     with pgbouncer.consoles(arena) as consoles:
         found = [d for n, c in consoles.items() for d in pgbouncer.databases(arena.topology, n, c)]
     assert [d for d in found if d.paused] == []
 
 
 def test_unhealthy_cluster_is_not_touched(settled: Cluster) -> None:
-    """A member is away: one more restart could cost the quorum."""
+    """With one etcd member down, another restart could lose the quorum."""
     stopped = settled.topology.container(ETCD[-1])
     before = starts(settled.topology)
     engine.cli.docker("stop", stopped)
@@ -123,14 +118,14 @@ def test_unhealthy_cluster_is_not_touched(settled: Cluster) -> None:
 
 
 def test_changed_file_is_taken(settled: Cluster) -> None:
-    """What `up` would apply, on the one machine that is named; the others are left alone."""
+    """A pending change is applied to the named node only."""
     pooler = PGBOUNCER[0]
     was = settled.settings.pgbouncer_max_clients
     before = starts(settled.topology)
     change_env(settled.home, PGBOUNCER_MAX_CLIENTS=str(was - 1))
     try:
         done = roll(settled, "--node", pooler, "--drain", DRAIN)
-        after, seen = starts(settled.topology), limit(settled, pooler)
+        after, seen = starts(settled.topology), max_clients(settled, pooler)
     finally:
         change_env(settled.home, PGBOUNCER_MAX_CLIENTS=str(was))
         back = roll(settled, "--node", pooler, "--drain", DRAIN)
@@ -140,8 +135,7 @@ def test_changed_file_is_taken(settled: Cluster) -> None:
     assert touched == [pooler, f"{pooler}-metrics"]
 
 
-def test_one_machine(settled: Cluster) -> None:
-    """--node restarts that machine's containers, and no other."""
+def test_node_option_restarts_only_the_containers_of_that_node(settled: Cluster) -> None:
     node = next(m.name for m in members(settled) if m.role != "leader")
     before = starts(settled.topology)
     done = roll(settled, "--node", node)
@@ -153,7 +147,7 @@ def test_one_machine(settled: Cluster) -> None:
 
 @pytest.fixture(params=["etcd", "pg"])
 def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
-    """The etcd leader, then a replica, in a network whose definition is not the wanted one."""
+    """The etcd leader or a replica, whose network container has an outdated definition."""
     replica = next(m.name for m in members(settled) if m.role == "replica")
     node = ETCD[0] if request.param == "etcd" else replica
     services, path = settled.topology.services(node), settled.home.build / "compose.yaml"
@@ -173,7 +167,10 @@ def outdated(request: pytest.FixtureRequest, settled: Cluster) -> Iterator[str]:
 
 
 def test_replaced_server_stops_before_its_network(settled: Cluster, outdated: str) -> None:
-    """As with new images. Cut off first, etcd's leader cannot hand over: the primary may demote."""
+    """An etcd leader that loses its network first cannot hand over, and the primary may demote.
+
+    New images cause the same replacement.
+    """
     holder, old = f"{outdated}-net", containers.inspected(settled)
 
     def ended(name: str) -> tuple[float, str]:
@@ -183,7 +180,7 @@ def test_replaced_server_stops_before_its_network(settled: Cluster, outdated: st
     with ThreadPoolExecutor() as pool:
         exits = pool.map(ended, (outdated, holder))
         done = roll(settled, "--pending")
-        # What was not replaced would be waited for.
+        # Stop any container that was not replaced, or `docker wait` would block.
         left = engine.containers.find(*(old[name].id for name in (outdated, holder)))
         engine.containers.stop(*(one.name for one in left))
     (stopped, code), (cut, _) = exits
@@ -203,8 +200,8 @@ def health(arena: Cluster) -> str | None:
     return "; ".join(status.observe(arena).problems()) or None
 
 
-def limit(arena: Cluster, pooler: str) -> str:
-    """Return how many clients a running pooler takes."""
+def max_clients(arena: Cluster, pooler: str) -> str:
+    """Return a running pooler's max_client_conn."""
     with pgbouncer.closing_console(arena, pooler) as console:
         rows = console.execute("SHOW CONFIG").fetchall()
     return next(str(row["value"]) for row in rows if row["key"] == "max_client_conn")

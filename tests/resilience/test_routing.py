@@ -17,7 +17,7 @@ WAL = "SELECT pg_logical_emit_message(true, 'essai', repeat('x', 40 << 20))"
 
 @contextmanager
 def replay_frozen(scene):
-    """On the synchronous standby."""
+    """Suspend WAL replay on the synchronous standby during the block."""
     startup = scene.container(scene.standby), "^postgres: .*: startup "
     processes.each(*startup, "kill", "-STOP")
     try:
@@ -27,12 +27,11 @@ def replay_frozen(scene):
 
 
 def wait_drained(scene):
-    """Until no load balancer sends it a new session."""
+    """Wait until no load balancer sends new sessions to the standby."""
     until(lambda: not reads_from(Routing(scene.cluster).routes(), scene.standby), "Réplica écarté")
 
 
-def test_lagging_replica_keeps_its_sessions(scene):
-    """And gets no new one."""
+def test_lagging_replica_keeps_its_sessions_and_gets_no_new_one(scene):
     here = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rapport'"
     named = connect.parameters(scene.cluster, "ro") | {"application_name": "rapport"}
     with psycopg.connect(**named) as report, replay_frozen(scene):
@@ -40,21 +39,21 @@ def test_lagging_replica_keeps_its_sessions(scene):
         scene.sql(scene.primary, WAL)
         wait_drained(scene)
 
-        # Longer than `fall` checks.
+        # Wait longer than the `fall` checks after which HAProxy marks a server down.
         report.execute("SELECT pg_sleep(12)")
         with psycopg.connect(**named):
             assert (scene.sql(scene.standby, here), scene.sql(scene.remote, here)) == ("1", "1")
 
 
 def test_no_client_reaches_a_node_in_recovery(scene):
-    """It holds the lock, and Patroni answers 200, before its promotion has ended."""
+    """The node holds the lock, and Patroni answers 200, before its promotion has ended."""
     with replay_frozen(scene):
         containers.kill(scene, *containers.pod(scene.primary))
         until(
             lambda: etcd.read_keys(scene.cluster).texts.get("leader") == scene.standby,
             "Verrou pris",
         )
-        # Several health checks.
+        # Let several health checks run.
         scene.sql(scene.standby, "SELECT pg_sleep(4)")
 
         with pytest.raises(psycopg.OperationalError):
@@ -63,7 +62,7 @@ def test_no_client_reaches_a_node_in_recovery(scene):
 
 
 def test_reader_does_not_prevent_a_switchover(scene):
-    """`--plan` leaves it alone."""
+    """`--plan` only reports the lag, since it must not end the reader's query."""
     stalls.hold_replay(scene)
     scene.sql(scene.primary, WAL)
     wait_drained(scene)

@@ -21,7 +21,7 @@ def host(*argv):
 
 
 def play(scene, name, inject, restore, **expected):
-    """Under the ledger's writes."""
+    """Play a fault under the ledger's writes, and assert that the cluster survives it."""
     fault = Fault(name, name, name, inject, restore, "", 30, REBUILD_SECONDS, **expected)
     outcome = run.once(fault, scene, run.instruments(scene.cluster))
     chaos_report.show([outcome])
@@ -52,7 +52,7 @@ def on_a_loop_device(scene, node, folder):
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mount et fsfreeze demandent root")
 def test_frozen_disk(scene, tmp_path):
-    """A standby's costs the primary nothing; a primary's costs it its place, with an alert."""
+    """A frozen standby causes no failover. A frozen primary is replaced, and an alert fires."""
     with on_a_loop_device(scene, scene.standby, tmp_path) as place:
         freeze = (lambda _: host("fsfreeze", "-f", place), lambda _: host("fsfreeze", "-u", place))
         play(Scene(scene.cluster), "disque du réplica", *freeze, promotes=False)
@@ -62,7 +62,7 @@ def test_frozen_disk(scene, tmp_path):
 
 
 def test_frozen_walsender(scene):
-    """No time-out of PostgreSQL ends that wait."""
+    """No PostgreSQL timeout ends the wait of the commits, so a failover must."""
     senders = scene.container(scene.primary), "^postgres: .* walsender"
 
     def freeze(_):

@@ -19,16 +19,16 @@ from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
 from tests.resilience._relay import Relay, relay
 
-# A hundred requests, each on a connection of its own through two proxies: seconds.
+# This allows for a hundred requests, each on a new connection through two proxies.
 RUN_SECONDS = 60
 CLIENTS = 4
-# How long an entrance is away, and how late its clients may notice that it is back. psycopg's
-# pool tries every 0.1 to 0.2 s, and connecting through two proxies takes its time on two cores; by
-# its own default it tries after 0.9 s, 2.7 s and then 6.3 s at the earliest, 2.3 s after the end of
-# this outage: a pool that lost its RETRY_SECONDS is seen.
+# The length of an outage, and how late clients may notice its end. With RETRY_SECONDS, psycopg's
+# pool retries every 0.1 to 0.2 s, and connecting through two proxies adds some time. By default it
+# would retry after 0.9 s, 2.7 s and 6.3 s at the earliest, which is 2.3 s after this outage, so the
+# test detects a pool that has lost that setting.
 OUTAGE_SECONDS = 4.0
 NOTICE_SECONDS = 2.0
-# Writes before and after what a test does to a run, and how long they may take.
+# The number of writes before and after a test disturbs the load, and their timeout.
 SOME = 50
 SOME_SECONDS = 30
 
@@ -37,13 +37,13 @@ Connection = psycopg.Connection[tuple[object, ...]]
 
 @pytest.fixture
 def cluster(arena):
-    """The arena, like every test of this folder: no other cluster may be running."""
+    """The arena, which replaces the usual cluster because no other one may be running."""
     return Cluster.load(arena.home)
 
 
 @pytest.fixture
 def primary(cluster: Cluster) -> Iterator[Connection]:
-    """The application's own connection, by the entrance that is always open to it."""
+    """The application's connection to the primary, through an endpoint that is open to it."""
     service = "pooled" if cluster.settings.pooling == "strict" else "rw"
     with connect.connection(cluster, service) as connection:
         yield connection
@@ -70,7 +70,7 @@ def await_writes(load: Load, more: int = SOME) -> None:
 
 @pytest.fixture
 def listener(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Relay]:
-    """A relay of the test's own, by which all clients go; the cluster is not touched."""
+    """A relay through which all clients connect, so that an outage spares the cluster."""
     direct = connect.parameters(cluster, "pooled")
     with relay(direct["host"].split(",")[0], int(direct["port"].split(",")[0])) as found:
 
@@ -82,7 +82,7 @@ def listener(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rela
 
 
 def outage(load: Load, listener: Relay) -> float:
-    """Close the entrance for a while; return how long it really was away, in seconds."""
+    """Cut the relay for a while, and return the actual length of the outage in seconds."""
     listener.cut()
     start = time.monotonic()
     load.wait(OUTAGE_SECONDS)
@@ -92,14 +92,14 @@ def outage(load: Load, listener: Relay) -> float:
 
 
 def forget(load: Load, primary: Connection) -> None:
-    """Remove what an unclean verdict keeps to be examined."""
+    """Remove the ledger and rows that a failed verdict keeps for inspection."""
     load.ledger.remove()
     primary.execute("DELETE FROM citadelle_ledger WHERE run = %s", (load.run,))
 
 
 @pytest.mark.parametrize("kept", [True, False], ids=["pool", "connexion par requête"])
 def test_short_run_is_clean(cluster: Cluster, path: str, kept: bool) -> None:
-    """On a healthy cluster: requests succeed, none fails, every acknowledged write is there."""
+    """On a healthy cluster, every request succeeds and every acknowledged write is found."""
     mode = "ro" if path == "ro" else "mixed"
     plan = LoadPlan(threads=CLIENTS, requests=2 * SOME, mode=mode, path=path, kept=kept)
     with running(cluster, plan) as load:
@@ -120,8 +120,9 @@ def test_writer_is_the_leader(cluster: Cluster, leader: str) -> None:
     assert [nodes[writer.server] for writer in load.result.verdict.writers] == [leader]
 
 
-def test_missing_row_is_lost(cluster: Cluster, primary: Connection) -> None:
-    """A row that vanishes from the primary after it was acknowledged."""
+def test_acknowledged_row_that_is_missing_counts_as_lost(
+    cluster: Cluster, primary: Connection
+) -> None:
     with running(cluster, LoadPlan(threads=2)) as load:
         await_writes(load)
         order = "DELETE FROM citadelle_ledger WHERE run = %s AND client = 0 AND sequence = 1"
@@ -131,8 +132,7 @@ def test_missing_row_is_lost(cluster: Cluster, primary: Connection) -> None:
     forget(load, primary)
 
 
-def test_invented_row_is_a_phantom(cluster: Cluster, primary: Connection) -> None:
-    """A row that no client sent."""
+def test_row_that_no_client_sent_counts_as_a_phantom(cluster: Cluster, primary: Connection) -> None:
     with running(cluster, LoadPlan(threads=2)) as load:
         await_writes(load)
         order = "INSERT INTO citadelle_ledger (run, client, sequence) VALUES (%s, 1, 123456789)"
@@ -143,7 +143,7 @@ def test_invented_row_is_a_phantom(cluster: Cluster, primary: Connection) -> Non
 
 
 def break_connections(load: Load, primary: Connection) -> None:
-    """Terminate the load's servers until a client notices: a pooler has idle ones too."""
+    """Terminate the load's backends until a client notices, since some of them are idle."""
     order = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name ^@ %s"
 
     def unnoticed() -> str | None:
@@ -154,7 +154,7 @@ def break_connections(load: Load, primary: Connection) -> None:
 
 
 def test_run_survives_its_connections(cluster: Cluster, primary: Connection, path: str) -> None:
-    """Servers terminated under the clients: what was in flight fails, nothing is lost."""
+    """When backends are terminated, requests in flight fail and no acknowledged write is lost."""
     if path == "ro":
         pytest.skip("rien ne s'écrit par cette entrée")
     with running(cluster, LoadPlan(threads=CLIENTS, path=path)) as load:
@@ -170,7 +170,7 @@ def test_run_survives_its_connections(cluster: Cluster, primary: Connection, pat
 
 @pytest.mark.parametrize("kept", [True, False], ids=["pool", "connexion par requête"])
 def test_outage_is_measured(cluster: Cluster, listener: Relay, kept: bool) -> None:
-    """The gap is the outage's, not that of the client's own backoff; nothing is lost."""
+    """The measured gap must be the outage itself, without the client's own backoff."""
     with running(cluster, LoadPlan(threads=CLIENTS, kept=kept)) as load:
         await_writes(load)
         away = outage(load, listener)
@@ -187,7 +187,7 @@ def test_outage_is_measured(cluster: Cluster, listener: Relay, kept: bool) -> No
 
 
 def test_open_loop_does_not_hide_an_outage(cluster: Cluster, listener: Relay) -> None:
-    """Requests due during the outage have waited for its end."""
+    """The latency of a request that was due during the outage includes its wait."""
     with running(cluster, LoadPlan(threads=CLIENTS, rate=50)) as load:
         await_writes(load)
         outage(load, listener)
@@ -199,7 +199,7 @@ def test_open_loop_does_not_hide_an_outage(cluster: Cluster, listener: Relay) ->
 
 @pytest.mark.slow
 def test_silent_entrance_does_not_hold_the_run(cluster: Cluster, listener: Relay) -> None:
-    """A frozen proxy answers nothing and closes nothing: the end of the run is the end."""
+    """A frozen proxy neither answers nor closes, and the run must still end on time."""
     with running(cluster, LoadPlan(threads=CLIENTS)) as load:
         await_writes(load)
         listener.silent.set()

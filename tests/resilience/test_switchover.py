@@ -28,7 +28,7 @@ from tests.laboratory import PGBOUNCER
 from tests.operator import argv, environment, invoke, started
 from tests.resilience._clients import served
 
-# Steps of the command by their first words, and whether its clients are held when each begins.
+# The first words of each step, and whether clients are paused when the step begins.
 STEPS = (
     ("Vérifications", False),
     ("Consoles et minuteur", False),
@@ -38,11 +38,11 @@ STEPS = (
     ("HAProxy : lectures", True),
     ("Leader etcd", False),
 )
-# Killed before the pause, and during it.
+# The default run kills the command once before the pause and once during it.
 PLAYED = ("Consoles et minuteur", "Bascule par Patroni")
-# A look at every console takes milliseconds; one second is what a busy machine may add.
+# Reading every console takes milliseconds, and a busy machine may add a second.
 MARGIN_SECONDS = 1.0
-# Load before and after, so that the longest gap is that of the switchover.
+# The load runs this long before and after, so that the longest gap is the switchover's.
 AROUND_SECONDS = 3.0
 WRITES_MEANWHILE = 10
 
@@ -50,8 +50,8 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 
 @dataclass(frozen=True)
-class Place:
-    """Who is the primary, and on which timeline."""
+class Primary:
+    """The primary's name and timeline."""
 
     leader: str
     timeline: int
@@ -63,20 +63,20 @@ class Run:
 
     done: subprocess.CompletedProcess[str]
     result: Result
-    before: Place
-    after: Place
+    before: Primary
+    after: Primary
 
 
-def place(arena: Cluster) -> Place:
+def current_primary(arena: Cluster) -> Primary:
     """Return the primary as Patroni sees it."""
     members = Patroni(arena).members()
     [leader] = [m for m in members if m.role == "leader"]
     assert leader.timeline is not None
-    return Place(leader.name, leader.timeline)
+    return Primary(leader.name, leader.timeline)
 
 
 def settle(arena: Cluster) -> None:
-    """Wait until the next switchover would be possible, timers of the last one included."""
+    """Wait until another switchover is possible and the last one's resume timers are gone."""
     readiness.wait_settled(arena)
     wait_until(lambda: timers(arena), "Minuteries", 2 * resume_timer.LIMIT_SECONDS)
 
@@ -91,8 +91,8 @@ def timers(arena: Cluster) -> str | None:
     return None
 
 
-def held(arena: Cluster) -> list[str]:
-    """Return the databases whose clients are held now."""
+def paused_databases(arena: Cluster) -> list[str]:
+    """Return the databases that are paused, as ``pooler/database``."""
     with pgbouncer.consoles(arena) as consoles:
         found = [d for n, c in consoles.items() for d in pgbouncer.databases(arena.topology, n, c)]
     return [f"{d.pooler}/{d.name}" for d in found if d.paused]
@@ -108,35 +108,33 @@ def steady(seconds: float = AROUND_SECONDS) -> None:
 def run(arena: Cluster) -> Run:
     """Switch over while four clients write through the poolers."""
     settle(arena)
-    before = place(arena)
+    before = current_primary(arena)
     with running(arena, LoadPlan(threads=4, path="pooled", mode="rw")) as load:
         steady()
         done = invoke(arena.home, "switchover")
         steady()
-    return Run(done, load.result, before, place(arena))
+    return Run(done, load.result, before, current_primary(arena))
 
 
 @pytest.fixture
-def settled(arena: Cluster) -> Iterator[Place]:
-    """The cluster at rest, before and after."""
+def settled(arena: Cluster) -> Iterator[Primary]:
+    """The primary of the cluster, which must be settled before and after the test."""
     settle(arena)
-    yield place(arena)
+    yield current_primary(arena)
     settle(arena)
 
 
 def test_it_succeeds(run: Run) -> None:
-    """The command says so."""
     assert run.done.returncode == 0, run.done.stdout + run.done.stderr
 
 
 def test_another_node_is_the_primary(run: Run) -> None:
-    """One timeline later: a promotion, not a restart."""
+    """The timeline advances by one, which shows a promotion rather than a restart."""
     assert run.after.leader != run.before.leader
     assert run.after.timeline == run.before.timeline + 1
 
 
 def test_no_client_sees_an_error(run: Run) -> None:
-    """What a planned operation must never cost."""
     assert run.result.errors == ()
 
 
@@ -147,23 +145,22 @@ def test_nothing_is_lost(run: Run) -> None:
 
 
 def test_nobody_stays_paused(run: Run, arena: Cluster) -> None:
-    """Once the command has ended."""
-    assert held(arena) == []
+    assert paused_databases(arena) == []
 
 
-def test_timers_are_out(run: Run, arena: Cluster) -> None:
-    """A later PAUSE of the operator is his: no timer ends it."""
+def test_no_resume_timer_is_left(run: Run, arena: Cluster) -> None:
+    """A leftover timer would end a PAUSE that the operator gives later."""
     assert timers(arena) is None
 
 
 def test_deliberate_pause_outlives_the_timers(run: Run, arena: Cluster) -> None:
-    """The same, seen from the operator's side: he pauses right after a switchover."""
+    """The operator pauses a database right after a switchover, and `status` reports it."""
     database = arena.settings.app_database
     with pgbouncer.closing_console(arena, PGBOUNCER[0]) as console:
         console.execute(f"PAUSE {database}".encode())
         try:
             steady(resume_timer.LIMIT_SECONDS + MARGIN_SECONDS)
-            kept = held(arena)
+            kept = paused_databases(arena)
             told = json.loads(invoke(arena.home, "status", "--json").stdout)["problems"]
         finally:
             console.execute(f"RESUME {database}".encode())
@@ -173,23 +170,23 @@ def test_deliberate_pause_outlives_the_timers(run: Run, arena: Cluster) -> None:
     assert f"base {database} : en pause (PAUSE)" in problem
 
 
-def test_long_transaction_makes_it_give_up(settled: Place, arena: Cluster) -> None:
-    """Nothing changed: same primary, same timeline, nobody paused, the transaction goes on."""
+def test_long_transaction_makes_it_give_up(settled: Primary, arena: Cluster) -> None:
+    """The primary and timeline are unchanged, nothing stays paused, and the transaction lives."""
     with connect.connection(arena, "pooled") as client:
         client.execute("BEGIN")
         client.execute("SELECT 1")
         done = invoke(arena.home, "switchover", "--wait", "3")
-        after = place(arena)
+        after = current_primary(arena)
         row = client.execute("SELECT 2").fetchone()
         client.execute("COMMIT")
-    assert (done.returncode, after, held(arena), row) == (2, settled, [], (2,))
+    assert (done.returncode, after, paused_databases(arena), row) == (2, settled, [], (2,))
     s = arena.settings
     assert f"base {s.app_database}, rôle {s.app_user}, depuis" in done.stderr
 
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro", "rw"])
 def test_long_transaction_is_waited_for(settled, arena, service):
-    """It commits, and short clients of the same database go on meanwhile."""
+    """The transaction commits, and short transactions on its database continue meanwhile."""
     with connect.connection(arena, service) as long, served(arena) as (writers, _):
         long.execute("BEGIN")
         long.execute("SELECT pg_sleep(3)")
@@ -198,16 +195,16 @@ def test_long_transaction_is_waited_for(settled, arena, service):
             for _ in range(WRITES_MEANWHILE):
                 connect.write(arena, "pooled")
                 steady(0.5)
-            assert place(arena) == settled
+            assert current_primary(arena) == settled
             long.execute("COMMIT")
             assert command.end() == 0
 
-    assert place(arena).leader != settled.leader
+    assert current_primary(arena).leader != settled.leader
     assert (writers.result.errors, writers.result.verdict.lost) == ((), 0)
 
 
 def test_long_transaction_is_ended_on_request(settled, arena):
-    """It alone sees an error, and is named; its client starts another one at once."""
+    """Only that transaction gets an error, although its client starts another at once."""
     stop, ended = threading.Event(), []
 
     def retry():
@@ -231,23 +228,22 @@ def test_long_transaction_is_ended_on_request(settled, arena):
     assert len(ended) == 1
     assert done.returncode == 0, done.stdout + done.stderr
     assert "Transactions arrêtées" in done.stdout
-    assert place(arena).leader != settled.leader
+    assert current_primary(arena).leader != settled.leader
     assert writers.result.errors == ()
 
 
-def test_asynchronous_target_is_refused(settled: Place, arena: Cluster) -> None:
-    """It may miss acknowledged writes."""
+def test_asynchronous_target_is_refused(settled: Primary, arena: Cluster) -> None:
+    """An asynchronous replica may lack acknowledged writes."""
     members = Patroni(arena).members()
     target = next(m.name for m in members if m.role == "replica")
     done = invoke(arena.home, "switchover", "--to", target)
-    assert (done.returncode, place(arena)) == (2, settled)
+    assert (done.returncode, current_primary(arena)) == (2, settled)
     assert f"{target} n'est pas synchrone" in done.stderr
 
 
-def test_plan_changes_nothing(settled: Place, arena: Cluster) -> None:
-    """It only says what would happen."""
+def test_plan_changes_nothing(settled: Primary, arena: Cluster) -> None:
     done = invoke(arena.home, "switchover", "--plan")
-    assert (done.returncode, place(arena)) == (0, settled)
+    assert (done.returncode, current_primary(arena)) == (0, settled)
     assert settled.leader in done.stdout
 
 
@@ -258,13 +254,14 @@ def test_plan_changes_nothing(settled: Place, arena: Cluster) -> None:
         for row in STEPS
     ],
 )
-def test_killed(settled: Place, arena: Cluster, step: str, holding: bool) -> None:
-    """Killed with -9 when a step begins: nobody is paused longer than the limit."""
+def test_pause_ends_within_the_limit_when_the_command_is_killed(
+    settled: Primary, arena: Cluster, step: str, holding: bool
+) -> None:
     kill(arena, step)
     start = time.monotonic()
-    first = held(arena)
+    first = paused_databases(arena)
     wait_until(
-        lambda: ", ".join(held(arena)) or None,
+        lambda: ", ".join(paused_databases(arena)) or None,
         "Personne en pause",
         resume_timer.LIMIT_SECONDS + MARGIN_SECONDS,
         poll=0.1,
@@ -273,8 +270,8 @@ def test_killed(settled: Place, arena: Cluster, step: str, holding: bool) -> Non
     assert time.monotonic() - start <= resume_timer.LIMIT_SECONDS + MARGIN_SECONDS
 
 
-def test_console_says_what_the_timer_takes_for_done(arena: Cluster) -> None:
-    """PgBouncer's words for a RESUME of what runs, on which the timer and the command rely."""
+def test_resume_without_a_pause_gives_the_expected_message(arena: Cluster) -> None:
+    """The timer and the command both rely on this message of PgBouncer."""
     with (
         pgbouncer.closing_console(arena, PGBOUNCER[0]) as console,
         pytest.raises(Exception, match=NOT_PAUSED),
@@ -284,7 +281,7 @@ def test_console_says_what_the_timer_takes_for_done(arena: Cluster) -> None:
 
 def kill(arena: Cluster, step: str) -> None:
     """Kill `invoke switchover` as soon as it announces a step."""
-    with subprocess.Popen(  # our own tasks
+    with subprocess.Popen(
         argv("switchover"),
         cwd=ROOT,
         env=environment(arena.home),

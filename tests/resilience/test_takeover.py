@@ -35,7 +35,7 @@ from citadelle.recovery.dr import assessment, failback, fence, promote, quorum
 from tests.laboratory import ETCD, PG
 from tests.probes.operations import in_progress
 
-# An election of etcd, a lease, a promotion: had a second primary to come, it would be there.
+# This covers an etcd election, a lease and a promotion, after which a second primary would show.
 SETTLED_SECONDS = 90
 AROUND_SECONDS = 5.0
 REMOTE, WITNESS = "pg3", "etcd3"
@@ -48,7 +48,7 @@ class KilledError(Exception):
 
 
 class Interrupted(Steps):
-    """Steps that end with the command's death once one of them is done."""
+    """Steps that simulate a kill of the command after the step whose title has ``word``."""
 
     def __init__(self, word: str) -> None:
         super().__init__()
@@ -56,7 +56,7 @@ class Interrupted(Steps):
 
     @contextmanager
     def step(self, title: str) -> Iterator[Callable[[str], None]]:
-        """Let the step be done and shown, not what follows it."""
+        """Run the step, then raise KilledError if it is the chosen one."""
         with super().step(title) as tell:
             yield tell
         if self.word in title:
@@ -64,12 +64,12 @@ class Interrupted(Steps):
 
 
 def agree(sentence: str) -> str:
-    """Type what is asked for."""
+    """Answer a confirmation prompt with the expected sentence."""
     return sentence
 
 
 def never(sentence: str) -> str:
-    """Fail: nothing should have been asked."""
+    """Fail the test, because no confirmation should have been requested."""
     raise AssertionError(sentence)
 
 
@@ -84,10 +84,10 @@ def lose(arena: Cluster) -> None:
 
 
 def come_back(arena: Cluster, *nodes: str) -> None:
-    """Start machines of the preferred site as whoever knows nothing of a takeover does.
+    """Start nodes of the preferred site, as someone unaware of the takeover would.
 
-    Patroni ends when etcd does not answer yet: PostgreSQL's containers start again by themselves
-    as in a site whose own engine the takeover could not reach.
+    Patroni exits while etcd does not answer. The PostgreSQL containers therefore get their restart
+    policy back, as on a site whose engine the takeover could not reach.
     """
     fence.restore_policies(arena.topology, {}, *(node for node in nodes if node in PG))
     names = [name for node in nodes for name in arena.topology.services(node)]
@@ -96,7 +96,7 @@ def come_back(arena: Cluster, *nodes: str) -> None:
 
 @pytest.fixture
 def watched(arena: Cluster) -> Iterator[SplitBrainDetector]:
-    """Watch every PostgreSQL during a test; at the end the cluster is whole again."""
+    """A split-brain detector that runs during the test. The teardown fails back if needed."""
     with probing(arena) as judge:
         yield judge
         if dr_state.load(arena.home) is not None:
@@ -106,7 +106,7 @@ def watched(arena: Cluster) -> Iterator[SplitBrainDetector]:
 
 @pytest.fixture
 def witness_refuses(monkeypatch):
-    """Once it has a peer, the witness admits no member, as when it takes that peer for inactive."""
+    """Make the witness refuse new members once it has a peer, as if that peer were inactive."""
     call = Etcd.call
 
     def refusing(self, path, body, nodes=()):
@@ -119,10 +119,10 @@ def witness_refuses(monkeypatch):
 
 
 class TestHealthy:
-    """What a cluster that lacks nothing answers."""
+    """Test the takeover commands on a healthy cluster."""
 
     def test_refused_while_alive(self, arena: Cluster) -> None:
-        """A primary answers and etcd has its majority; nothing is asked, nothing changes."""
+        """With a live primary and an etcd quorum, the command neither prompts nor acts."""
         before = Patroni(arena).leader()
 
         with pytest.raises(CitadelleError, match=r"(?s)refusée.*pg\d répond.*majorité"):
@@ -134,17 +134,17 @@ class TestHealthy:
 
     @pytest.mark.parametrize("node", ["pg1", "etcd3", "pg9"])
     def test_wrong_node(self, arena: Cluster, node: str) -> None:
-        """Of the lost site, no PostgreSQL, unknown."""
+        """The three nodes are on the preferred site, not PostgreSQL, and unknown."""
         with pytest.raises(CitadelleError, match=node):
             promote.run(arena, Steps(), node, never)
 
     def test_nothing_to_hand_back(self, arena: Cluster) -> None:
-        """A failback without a takeover would wipe a living quorum."""
+        """A failback without a takeover would wipe the members of a working quorum."""
         with pytest.raises(CitadelleError, match="rien à réintégrer"):
             failback.run(arena, Steps(), never)
 
     def test_rehearsal_changes_nothing(self, arena: Cluster) -> None:
-        """It knows the primary and the users from a copy; the member stays in its quorum."""
+        """The rehearsal reads a copy of etcd's data, so the member stays in its quorum."""
         past = quorum.rehearse(arena, WITNESS)
 
         assert quorum.problems(past, WITNESS) == []
@@ -154,7 +154,7 @@ class TestHealthy:
 
 @pytest.mark.slow
 def test_interrupted_after_each_step(arena: Cluster, watched: SplitBrainDetector) -> None:
-    """The same command goes on; once all is done it changes nothing."""
+    """Running the command again resumes it, and changes nothing once it has finished."""
     lose(arena)
     for word in ("arrêté", "Quorum", "promu", "Écriture"):
         with pytest.raises(KilledError):
@@ -171,7 +171,7 @@ def test_interrupted_after_each_step(arena: Cluster, watched: SplitBrainDetector
 @pytest.mark.slow
 @pytest.mark.usefixtures("witness_refuses")
 def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: SplitBrainDetector) -> None:
-    """The link is cut, the preferred site writes on, and is given up: that is lost, and told."""
+    """The writes made after the link is cut are lost, within the announced time window."""
     with running(arena, LoadPlan(threads=4)) as load:
         wait_for_seconds(AROUND_SECONDS, "Charge")
         emulation.cut(arena)
@@ -193,7 +193,7 @@ def test_loss_is_within_what_was_foreseen(arena: Cluster, watched: SplitBrainDet
 
 @pytest.mark.slow
 def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: SplitBrainDetector) -> None:
-    """It is the primary's site again: the takeover stops there, and is given up."""
+    """The preferred site has a primary again, so the takeover stops and is abandoned."""
     lose(arena)
     with pytest.raises(CitadelleError, match="Phrase de confirmation"):
         promote.run(arena, Steps(), REMOTE, lambda _sentence: "oui")
@@ -219,7 +219,7 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: SplitBrain
 
 @pytest.mark.slow
 def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: SplitBrainDetector) -> None:
-    """Everything of it is started at once: its etcd is turned away, its nodes follow."""
+    """The old etcd members are rejected, and the old PostgreSQL nodes follow the new primary."""
     lose(arena)
     take_over(arena)
     come_back(arena, *assessment.lost_site(arena.topology))

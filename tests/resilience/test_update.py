@@ -16,9 +16,9 @@ from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster
 from tests.resilience._clients import Seen, command, served_during
 
-# Seven images from a mirror, then ten machines.
+# This allows for building the images from a mirror, then replacing every node.
 UPDATE_SECONDS = image_build.BUILD_SECONDS + 900
-# What these images believe to hold, and Debian surely has newer.
+# The test images claim this version, which is older than any that Debian has.
 OLDER = "0.1-1"
 PACKAGES = {"haproxy": "haproxy", "pgbouncer": "pgbouncer"}
 HOLD_BACK = """\
@@ -28,12 +28,13 @@ RUN sed -i '/^Package: {package}$/,/^$/ s/^Version: .*/Version: {version}/' /var
 USER {user}
 """
 
-# It builds every image again. tests/offline plays `update`, tests/compat new images under load.
+# This is a variant because it rebuilds every image. tests/offline already runs `update`, and
+# tests/compat replaces images under load.
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow, pytest.mark.variant]
 
 
 def hold_back(image: str, package: str) -> None:
-    """Have an image believe that its package is an older one."""
+    """Rebuild an image so that dpkg reports an older version of a package."""
     user = engine.api.inspect("image", image)[0]["Config"]["User"] or "0"
     text = HOLD_BACK.format(image=image, package=package, version=OLDER, user=user)
     engine.cli.docker("build", f"--tag={image}", "-", stdin=text.encode())
@@ -65,7 +66,7 @@ def tags(cluster: Cluster) -> set[str]:
 
 @pytest.fixture(scope="module")
 def before(outdated: Cluster) -> set[str]:
-    """The tags before the update; `--check` has only told what is newer."""
+    """The image tags before the update, which `update --check` must leave unchanged."""
     old = tags(outdated)
     told = command(outdated, UPDATE_SECONDS, "update", "--check")
     assert told.returncode == 1, told.stdout + told.stderr
@@ -83,7 +84,7 @@ def seen(outdated: Cluster, before: set[str]) -> Seen:
 
 
 def test_every_machine_has_the_new_images(seen: Seen, outdated: Cluster, before: set[str]) -> None:
-    """And those images hold what Debian has now."""
+    """The new images also have the newer package."""
     assert seen.done.returncode == 0, seen.done.stdout + seen.done.stderr
     assert tags(outdated) == {images.tag(outdated.topology)}
     assert tags(outdated).isdisjoint(before)
@@ -92,7 +93,7 @@ def test_every_machine_has_the_new_images(seen: Seen, outdated: Cluster, before:
 
 
 def test_clients_see_no_error(seen: Seen) -> None:
-    """A correction that cuts the service waits for a night that never comes."""
+    """Operators postpone a security update that interrupts the service."""
     assert (seen.writers.errors, seen.readers.errors) == ((), ())
     assert (seen.writers.verdict.lost, seen.writers.verdict.phantom) == (0, 0)
 
@@ -105,7 +106,7 @@ def test_old_images_are_gone(seen: Seen, outdated: Cluster, before: set[str]) ->
 
 
 def test_nothing_is_left_to_update(seen: Seen, outdated: Cluster) -> None:
-    """The next check of a scheduled job is silent, unless this mirror has an expired index."""
+    """A scheduled check reports nothing afterwards, unless the mirror's index has expired."""
     told = command(outdated, UPDATE_SECONDS, "update", "--check")
 
     assert told.returncode == (2 if "expiré" in told.stdout else 0), told.stdout + told.stderr

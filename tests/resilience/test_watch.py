@@ -18,13 +18,13 @@ from citadelle.model.cluster import Cluster
 
 pytestmark = pytest.mark.disruptive
 
-# What docs/supervision.md promises, from the moment when there is a new primary.
+# docs/supervision.md promises this delay, counted from the promotion.
 SEEN_SECONDS = 5
 NEW_SECONDS = 60
 
 
 def test_new_primary_is_seen(arena: Cluster) -> None:
-    """Within seconds; and nobody is woken for it."""
+    """Prometheus shows the new primary within seconds, and no critical alert fires."""
     # Until the failover agent watches, a failover waits for the lease, and alerts rightly fire.
     run.await_health(run.instruments(arena), REBUILD_SECONDS, "")
     patroni, prometheus = Patroni(arena), Prometheus(arena)
@@ -41,7 +41,7 @@ def test_new_primary_is_seen(arena: Cluster) -> None:
     started = time.monotonic()
     wait_until(lambda: _not_shown(prometheus, found), "Supervision", SEEN_SECONDS, poll=0.1)
     print(f"{found[0]} vu après {time.monotonic() - started:.1f} s")
-    # A minute without a synchronous replica would rightly wake somebody.
+    # Restart the old primary now, since a minute without a synchronous standby is a real alert.
     engine.cli.docker("start", arena.topology.container(str(old)))
     readiness.wait_settled(arena)
 

@@ -15,7 +15,7 @@ from tests.probes.network import bridge
 @pytest.fixture(scope="session")
 def home() -> Iterator[Home]:
     """A home with settings and certificates; nothing is started yet."""
-    # As for clients elsewhere: from loopback, this machine comes by another address.
+    # Bind as for remote clients, since the cluster sees loopback clients at another address.
     place = sandbox.prepare("lifecycle", BIND_ADDRESS=bridge()).home
     yield place
     sandbox.remove(place)
@@ -23,5 +23,5 @@ def home() -> Iterator[Home]:
 
 @pytest.fixture
 def cluster(home: Home) -> Cluster:
-    """The cluster as its ``.env`` describes it now: tests change it."""
+    """The cluster, reloaded for each test because the tests change its ``.env``."""
     return Cluster.load(home)

@@ -20,7 +20,7 @@ UP_SECONDS = 3600
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory):
-    """The wheel, installed; nothing is written beside it."""
+    """The installed wheel. The teardown checks that nothing was written into its environment."""
     found = wheel.install(tmp_path_factory.mktemp("wheel"))
     before = {*found.path.rglob("*")}
     yield found
@@ -29,7 +29,10 @@ def installed(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def site(installed, tmp_path_factory):
-    """The cluster of a folder that was empty; its name is new at each run, so its images go too."""
+    """A cluster started from an empty folder.
+
+    Its name is new at each run, so its images are removed with it.
+    """
     home = Home(tmp_path_factory.mktemp("installed"))
     try:
         print(installed.succeed(home.path, "certs", "up", seconds=UP_SECONDS))
@@ -41,8 +44,7 @@ def site(installed, tmp_path_factory):
             teardown.remove_images(*marks)
 
 
-def test_cluster_serves(installed, site):
-    """And is as its folder describes it."""
+def test_cluster_serves_and_has_an_empty_plan(installed, site):
     connect.round_trip(site)
     installed.succeed(site.home.path, "status")
 
@@ -50,14 +52,14 @@ def test_cluster_serves(installed, site):
 
 
 def test_audit_reports_in_the_folder(installed, site):
-    """With the deviations that the project accepts."""
+    """The audit passes only if the wheel includes the project's accepted deviations."""
     installed.succeed(site.home.path, "audit", seconds=UP_SECONDS)
 
     assert "citadelle status" in (site.home.path / "reports" / "audit.html").read_text()
 
 
-def test_second_folder_leaves_it_alone(installed, site, tmp_path):
-    """Another name, subnet and ports: its plan passes the checks, and `destroy` finds nothing."""
+def test_second_folder_does_not_affect_the_first_cluster(installed, site, tmp_path):
+    """The second folder gets another name, subnet and ports, so its `destroy` finds nothing."""
     installed.succeed(tmp_path, "certs", "plan", "destroy", "--yes")
     second = Cluster.load(Home(tmp_path))
     ports = [{one.port for one in each.topology.endpoints} for each in (site, second)]

@@ -33,7 +33,7 @@ def taken_port(cluster: Cluster) -> Iterator[int]:
     """A published port of the cluster that this process listens on."""
     endpoint = cluster.topology.endpoint("rw", "haproxy1")
     with socket.socket() as listener:
-        # A test before this one may just have left it.
+        # The port may still be in TIME_WAIT after an earlier test.
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.bind((endpoint.host, endpoint.port))
         listener.listen()
@@ -41,7 +41,6 @@ def taken_port(cluster: Cluster) -> Iterator[int]:
 
 
 def test_port_taken_names_port_and_process(cluster: Cluster, taken_port: int) -> None:
-    """A port that another process holds is refused with its number and the process."""
     message = refused(invoke(cluster.home, "up"))
     assert str(taken_port) in message
     assert "python" in message
@@ -59,8 +58,9 @@ def foreign_volume(cluster: Cluster) -> Iterator[str]:
     engine.cli.docker("volume", "rm", name)
 
 
-def test_volume_of_another_authority(cluster: Cluster, foreign_volume: str) -> None:
-    """A volume made under another CA is named, with that CA; nothing is started."""
+def test_volume_of_another_authority_is_refused_by_name(
+    cluster: Cluster, foreign_volume: str
+) -> None:
     message = refused(invoke(cluster.home, "up"))
     assert foreign_volume in message
     assert "0123456789abcdef" in message
@@ -74,23 +74,20 @@ def test_destroy_leaves_what_is_not_ours(cluster: Cluster, foreign_volume: str) 
     assert engine.api.inspect("volume", foreign_volume)
 
 
-def test_engine_that_does_not_answer(cluster: Cluster) -> None:
-    """Without an engine, `up` says so and how to start one."""
+def test_unreachable_engine_is_reported_with_the_command_to_start_it(cluster: Cluster) -> None:
     message = refused(invoke(cluster.home, "up", DOCKER_HOST="unix:///nonexistent.sock"))
     assert "./bootstrap" in message
 
 
 @pytest.mark.parametrize(("limit", "word"), [("MEMORY_BYTES", "mémoire"), ("DISK_BYTES", "disque")])
-def test_not_enough_room(
+def test_lack_of_memory_or_disk_is_refused(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, limit: str, word: str
 ) -> None:
-    """More memory or disk than the machine has: refused, with what is there and needed."""
     monkeypatch.setattr(survey, limit, 2**60)
     with pytest.raises(CitadelleError, match=f"{word}.* libres, "):
         preflight.check(cluster)
 
 
-def test_destroy_without_confirmation(cluster: Cluster) -> None:
-    """`destroy` with a wrong answer removes nothing and says so."""
+def test_destroy_with_a_wrong_confirmation_is_refused(cluster: Cluster) -> None:
     message = refused(invoke(cluster.home, "destroy", stdin="oui\n"))
     assert "Rien n'a été supprimé" in message

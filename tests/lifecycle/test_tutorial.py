@@ -27,7 +27,7 @@ PASSWORD = re.compile(r"^Mot de passe, .* : (\S+)$", re.MULTILINE)
 
 @dataclass
 class Reader:
-    """Follows the page, and notes what it says to note."""
+    """A reader who follows the tutorial and remembers the values that it says to note."""
 
     cluster: Cluster
     password: str = ""
@@ -58,7 +58,7 @@ class Reader:
 
 @pytest.fixture
 def reader() -> Iterator[Reader]:
-    """With a cluster whose name, networks and ports are its own; nothing is started yet."""
+    """A reader whose cluster has its own name, networks and ports, and is not started yet."""
     cluster = sandbox.prepare("tutorial")
     yield Reader(cluster)
     sandbox.remove(cluster.home)

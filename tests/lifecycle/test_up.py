@@ -32,11 +32,11 @@ from tests.confined import labels
 from tests.objects import named
 from tests.operator import argv, environment, invoke
 
-# Steps of `up` (their first words), in order: the interruption comes while each one runs.
+# The first words of some steps of `up`, in order. Each step is interrupted while it runs.
 STEPS = ("etcd, passerelles", "Quorum", "PostgreSQL : primaire", "Comptes")
 ANOTHER_SHIFT = 12000
 STEP_SECONDS = 180
-# Each look at a new port times out first; then nearly every container is replaced.
+# Each probe of a new port first times out, and then nearly every container is replaced.
 PORTS_SECONDS = 900
 LOAD_SECONDS = 3
 
@@ -57,8 +57,8 @@ def interrupt(home: Home, step: str) -> int:
         env=environment(home),
         stdout=subprocess.PIPE,
         text=True,
-        # A shell without job control starts its background jobs deaf to SIGINT, and so their
-        # children: an operator's terminal does not.
+        # A shell without job control makes its background jobs and their children ignore SIGINT.
+        # Restore the default, as in an operator's terminal.
         preexec_fn=partial(signal.signal, signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509  # no threads
     ) as process:
         assert process.stdout is not None
@@ -71,7 +71,7 @@ def interrupt(home: Home, step: str) -> int:
 
 
 def test_first_up_cut_between_two_volumes(cluster: Cluster) -> None:
-    """The next one does not take the missing members of etcd for newcomers."""
+    """The next `up` must not treat the etcd members that lack a volume as new members."""
     bootstrap.ensure_images(cluster, Steps())
     compose.write(cluster)
     engine.cli.docker("volume", "create", *labels(cluster), f"{cluster.name}_data-etcd1")
@@ -86,20 +86,20 @@ def test_interrupted(cluster: Cluster, step: str) -> None:
 
 
 def test_up_after_interruptions(cluster: Cluster) -> None:
-    """`up` brings a half-started cluster to running: every entrance answers."""
+    """`up` completes a half-started cluster, and every endpoint then answers."""
     up(cluster.home)
     connect.round_trip(cluster)
 
 
 def test_first_primary_is_in_the_preferred_datacentre(cluster: Cluster) -> None:
-    """The node that makes the cluster is never a remote one, however fast it starts."""
+    """A remote node must never initialise the cluster, even if it starts first."""
     leader = Patroni(cluster).leader()
     assert leader is not None
     assert leader == max(cluster.pg, key=cluster.topology.priority)
 
 
 def test_every_port_changed_at_once(cluster: Cluster) -> None:
-    """New values for every port, inside and published, and `certs up`: it works, data kept."""
+    """`certs up` applies new values for all internal and published ports to a running cluster."""
     home = cluster.home
     text = home.env_file.read_text()
     values = sandbox.overrides("lifecycle", ANOTHER_SHIFT) | {
@@ -120,7 +120,7 @@ def test_every_port_changed_at_once(cluster: Cluster) -> None:
 
 
 def test_password_changed(cluster: Cluster) -> None:
-    """A new application password in .env and `up`: the new one opens, the old one does not."""
+    """After `up`, the new password in .env is accepted and the old one is refused."""
     env_file, old = cluster.home.env_file, cluster.settings.app_password.reveal()
     env_file.write_text(env_file.read_text().replace(old, env.generate_secret()))
     up(cluster.home)
@@ -130,7 +130,7 @@ def test_password_changed(cluster: Cluster) -> None:
 
 
 def test_database_added(cluster: Cluster) -> None:
-    """By one command, for a role of its own; nobody who works in the first one is cut."""
+    """`db.add` creates the database and its owner without disturbing the existing clients."""
     before = cluster.topology.containers
     with running(cluster, LoadPlan(threads=2, path="pooled", pause_seconds=0.05)) as load:
         load.wait(LOAD_SECONDS)
@@ -155,7 +155,7 @@ def test_database_added(cluster: Cluster) -> None:
 
 
 def test_second_account(cluster: Cluster) -> None:
-    """An application changes its password without a cut: for a time, both accounts open."""
+    """With two valid accounts, an application can change its password without downtime."""
     s = cluster.settings
     done = invoke(cluster.home, "db.password", s.app_database, "--second")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -173,8 +173,7 @@ def test_second_account(cluster: Cluster) -> None:
         psycopg.connect(**connect.parameters(cluster, "rw") | account | {"dbname": "postgres"})
 
 
-def test_reader(cluster: Cluster) -> None:
-    """An account for statistics reads what there is and what will be, and changes nothing."""
+def test_reader_account_reads_present_and_future_tables_and_cannot_write(cluster: Cluster) -> None:
     s = cluster.settings
     with connect.connection(cluster, "rw") as connection:
         connection.execute("CREATE SCHEMA soins; CREATE TABLE soins.actes ()")
@@ -195,9 +194,10 @@ def test_reader(cluster: Cluster) -> None:
 
 
 def test_start_after_the_engine_failed_to(cluster: Cluster) -> None:
-    """A pooler that came before its network is started; what somebody stopped stays so.
+    """`start` starts what the engine failed to start, and leaves what an operator stopped.
 
-    The engine's own refusal, provoked: at a restart of the machine it depends on luck.
+    At a reboot, the engine may start a pooler before the container that holds its network. The test
+    provokes that failure, which otherwise depends on timing.
     """
     pooler, network, other = (
         cluster.topology.container(n) for n in ("pgbouncer2", "pgbouncer2-net", "haproxy2")
@@ -220,7 +220,7 @@ def test_start_after_the_engine_failed_to(cluster: Cluster) -> None:
 
 
 def test_pods_whose_network_restarted(cluster: Cluster) -> None:
-    """Their containers run on without an interface, and pass their own health checks."""
+    """The containers keep running without an interface, and still pass their health checks."""
     replica = next(node for node in cluster.pg if node != Patroni(cluster).leader())
     nodes = (replica, "etcd3", "pgbouncer2")
     engine.cli.docker("restart", *(cluster.topology.container(f"{node}-net") for node in nodes))
@@ -232,8 +232,7 @@ def test_pods_whose_network_restarted(cluster: Cluster) -> None:
     assert status.observe(cluster).problems() == []
 
 
-def test_edited_file_is_put_right(cluster: Cluster) -> None:
-    """What a container reads is what the project and .env give, whoever was there meanwhile."""
+def test_up_restores_an_edited_file_and_removes_an_extra_one(cluster: Cluster) -> None:
     path = "/volume/pgbouncer_hba.conf"
     root = partial(volume_files.run, cluster, "conf-pgbouncer1", user=0, rights=WRITE_ANY)
     before = root(f"cat {path}")
@@ -244,7 +243,7 @@ def test_edited_file_is_put_right(cluster: Cluster) -> None:
 
 
 def test_pooler_with_a_closed_port_is_named(cluster: Cluster) -> None:
-    """What a `roll` killed while clients leave would leave: all containers are healthy."""
+    """A `roll` killed while it drains clients leaves this state, with every container healthy."""
     with (
         connect.connection(cluster, "pooled"),
         pgbouncer.closing_console(cluster, "pgbouncer1") as console,
@@ -272,7 +271,6 @@ def test_down_keeps_data(cluster: Cluster) -> None:
 
 
 def test_destroy_removes_everything(cluster: Cluster) -> None:
-    """`destroy` leaves no container, network or volume of the cluster."""
     assert invoke(cluster.home, "destroy", "--yes").returncode == 0
     kinds = ("container", "network", "volume")
     assert [name for kind in kinds for name in named(kind, cluster.name)] == []

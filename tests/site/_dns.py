@@ -27,35 +27,35 @@ except OSError as error:
 
 @dataclass(frozen=True)
 class Servers:
-    """Their container; the DNS is at ``old``, the others at both addresses."""
+    """The servers' container. The DNS listens on ``old``, and the others on both addresses."""
 
     container: str
     old: str
     new: str
 
     def publish(self, zone):
-        """Have the DNS answer these addresses by name; with None, nothing at all."""
+        """Give the DNS a mapping of names to addresses, or None to make it stop answering."""
         script = "rm /tmp/zone" if zone is None else "cat > /tmp/new && mv /tmp/new /tmp/zone"
         engine.execute(self.container, "sh", "-c", script, stdin=json.dumps(zone).encode())
 
     def said(self):
-        """Return all that they have printed."""
+        """Return the servers' output."""
         return engine.logs(self.container)
 
 
 def until(condition, what):
-    """Wait until it is true."""
+    """Wait until the condition is true."""
     wait_until(lambda: None if condition() else "pas encore", what, SECONDS)
 
 
 def call(container, host, port):
-    """Return who answers a container at a host and port."""
+    """Connect from a container, and return the address that answers or the error's name."""
     return engine.execute(container, "/usr/bin/python3", "-c", CALL, host, str(port)).strip()
 
 
 @contextmanager
 def running(name, image, pki, ports):
-    """Start them; their certificate is ``collector.crt`` of this folder, read at each call."""
+    """Run the servers on two new networks; each connection reads ``pki``/collector.crt."""
     with ExitStack() as stack:
         addresses = []
         for network in (f"{name}-old", f"{name}-new"):
@@ -68,10 +68,10 @@ def running(name, image, pki, ports):
 
 @contextmanager
 def serving(name, image, pki, ports, addresses):
-    """The same, on addresses that this machine has already."""
+    """Run the servers on addresses that the host already has."""
     with ExitStack() as stack:
         options = [f"--volume={pki}:/pki:ro", "--tmpfs=/tmp"]
-        # Not the image's label: the audit would count it among the cluster's containers.
+        # Clear the image's label, or the audit would count this container as the cluster's.
         options.append("--label=fr.citadelle.cluster=")
         rights = ("NET_BIND_SERVICE", "DAC_READ_SEARCH")
         arguments = (SCRIPT.read_text(), ",".join(addresses), ",".join(map(str, ports)))

@@ -36,7 +36,7 @@ def answer(question):
 
 
 def talk(raw, peer):
-    """Serve one connection; a POST is a webhook's."""
+    """Serve one connection, answering a POST as a webhook would."""
     address, port = raw.getsockname()
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain("/pki/collector.crt", "/pki/collector.key")
@@ -52,7 +52,7 @@ def talk(raw, peer):
 
 
 def serve(server):
-    """Take connections for ever."""
+    """Accept connections for ever."""
     while True:
         threading.Thread(target=talk, args=server.accept()).start()
 

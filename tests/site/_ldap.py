@@ -16,7 +16,7 @@ from tests.probes.network import bridge
 
 NAME, BASE = "annuaire.chu.test", "dc=chu,dc=test"
 SEARCHER = f"cn=recherche,{BASE}"
-# Drawn: the audit looks for it in git.
+# The password is random, because the audit searches the git history for it.
 SEARCHER_PASSWORD = f'{secrets.token_hex(8)} "de" l\'annuaire, $1#é'
 PASSWORD = "mot de passe de l'été"
 PEOPLE = ("marie.dupont", "rené", "intrus")
@@ -46,7 +46,7 @@ ENTRIES = (
     f"userPassword: {PASSWORD}\n\n"
     for one in PEOPLE
 )
-# As Active Directory: nothing in clear, and nothing to read for the anonymous.
+# Like Active Directory, the server refuses clear text and anonymous reads.
 CONFIGURATION = f"""
 include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
@@ -62,7 +62,7 @@ directory /tmp/data
 access to attrs=userPassword by * auth
 access to * by users read by * auth
 """
-# slapd's tables grow with the limit of open files.
+# The limit on open files is lowered, because slapd sizes its tables by it.
 START = f"""
 cd /tmp; mkdir data; printf %s "$1" > slapd.conf; printf %s "$2" > entries.ldif; ulimit -n 1024
 new() {{ openssl req -x509 -newkey rsa:2048 -nodes -keyout $1.key -out $1.crt "${{@:2}}"; }}
@@ -76,17 +76,17 @@ new server -subj /CN={NAME} -CA ca.crt -CAkey ca.key -addext subjectAltName=DNS:
 
 
 class Directory:
-    """The server."""
+    """A running LDAP server."""
 
     def __init__(self, container, address):
         self.container, self.address = container, address
 
     def authority(self, name="ca"):
-        """Return its own, or `other`, of the same name and another key."""
+        """Return the server's CA certificate, or with `other` one that has only the same name."""
         return engine.execute(self.container, "cat", f"/tmp/{name}.crt")
 
     def missing(self):
-        """Return why it does not serve yet."""
+        """Return why the server does not answer yet, or None."""
         client = ("env", "LDAPTLS_REQCERT=never", "ldapwhoami", "-x")
         try:
             engine.execute(self.container, *client, "-H", f"ldaps://{self.address}:{PORT}")
@@ -96,7 +96,7 @@ class Directory:
 
     @contextmanager
     def hanging(self):
-        """It takes connections, and says nothing."""
+        """Suspend the server during the block, so that connections open and get no answer."""
         signal = 'kill -"$0" "$(cat /tmp/slapd.pid)"'
         engine.execute(self.container, "sh", "-c", signal, "STOP")
         try:
@@ -117,10 +117,10 @@ def _image(settings):
 
 @contextmanager
 def running(cluster, address=""):
-    """Start one on this machine's own address, and remove it afterwards."""
+    """Run an LDAP server on an address of the host during the block."""
     name, address = f"annuaire-{cluster.name}", address or bridge()
     engine.cli.docker("rm", "--force", name)
-    # None of the cluster's containers, which the audit counts.
+    # The container has no cluster label, so that the audit does not count it.
     options = ["--detach", f"--name={name}", f"--tmpfs=/tmp:uid={NOBODY}"]
     box = Confined(_image(cluster.settings), "host", NOBODY, options=options)
     box.run("bash", "-euc", START, f"ldaps://{address}:{PORT}", CONFIGURATION, ENTRIES)

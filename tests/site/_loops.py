@@ -8,27 +8,27 @@ from pathlib import Path
 
 @dataclass(frozen=True)
 class Disk:
-    """One file, and where it is mounted."""
+    """A disk's backing file and mount point."""
 
     file: Path
     path: Path
 
     def format(self):
-        """Make it an empty file system."""
+        """Create an empty file system on the disk."""
         subprocess.run(["mkfs.ext4", "-qF", "-m0", "-Elazy_journal_init=1", self.file], check=True)
 
     def mount(self):
-        """Mount it; the loop device goes when its last user does."""
+        """Mount the disk on a loop device, which is released with its last user."""
         subprocess.run(["mount", "-o", "loop", self.file, self.path], check=True)
 
     def unmount(self):
-        """Leave an empty directory of the machine's own disk."""
+        """Unmount the disk, leaving an empty directory on the host's own disk."""
         subprocess.run(["umount", self.path], check=True)
 
 
 @contextmanager
 def disk(folder: Path, name: str, megabytes: int):
-    """Yield one that is mounted; its file takes no more room than what is written."""
+    """Yield a mounted disk, backed by a sparse file."""
     made = Disk(folder / f"{name}.img", folder / name)
     made.path.mkdir()
     with made.file.open("wb") as file:

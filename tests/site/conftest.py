@@ -7,6 +7,6 @@ from tests.arena import raised
 
 @pytest.fixture(scope="session")
 def arena():
-    """One for the session; each module leaves its files as it found them, and applied."""
+    """One cluster for the session. Each module restores its files and applies them again."""
     with raised("site") as arena:
         yield arena

@@ -17,9 +17,9 @@ from tests.authority import Site
 from tests.operator import invoke
 from tests.probes import audit
 
-# Node by node, on a busy machine.
+# This allows for a node-by-node change on a busy machine.
 UP_SECONDS = 900
-# Of the audit, what certificates bear on: those on disk, those served, the keys delivered.
+# These audit controls cover the certificates on disk, those served, and the delivered keys.
 AUDITED = ("CE-", "TL-01", "TL-05", "SE-10", "SE-11", "SE-12")
 
 
@@ -31,7 +31,7 @@ def run(arena, *task):
 
 
 def refusals(arena, root):
-    """Return, for each published port, why a client with this authority alone is refused."""
+    """Return each published port's error for a client that trusts only ``root``, or ""."""
     found = {}
     for point in arena.topology.endpoints:
         try:
@@ -51,7 +51,7 @@ def refusals(arena, root):
 
 
 def assert_serves(arena, site):
-    """Every entrance takes the site's client; replicas, poolers and measures go on."""
+    """Assert that the site's root works on every endpoint, and that the cluster is healthy."""
     assert set(refusals(arena, site.root).values()) == {""}
     connect.round_trip(arena)
     down = 'up{job="haproxy"} == 0 or pg_up == 0 or pgbouncer_up == 0'
@@ -65,7 +65,7 @@ def assert_serves(arena, site):
 
 @contextmanager
 def imported(arena, folder, *options):
-    """Have a site sign the requests, import its answer; then go back to Citadelle's authority."""
+    """Import certificates signed by a site's authority, and revert after the block."""
     site = Site(folder / "site")
     run(arena, "certs.request", "--to", folder / "demandes", *options)
     run(arena, "certs.import", "--file", site.pkcs7(site.answer(folder / "demandes")))
@@ -79,7 +79,7 @@ def imported(arena, folder, *options):
 
 
 def test_intermediate_comes_and_goes_by_reload(arena, tmp_path):
-    """No session is cut; clients that have Citadelle's authority still enter; renewals keep it."""
+    """No session ends, both authorities are accepted, and a rotation keeps the site's chain."""
     with connect.connection(arena, "pooled") as session:
         with imported(arena, tmp_path) as site:
             run(arena, "up")
@@ -92,7 +92,7 @@ def test_intermediate_comes_and_goes_by_reload(arena, tmp_path):
 @pytest.mark.slow
 @pytest.mark.disruptive
 def test_leaves_come_and_go_node_by_node(arena, tmp_path):
-    """One `up` teaches the components, then serves; the whole audit passes."""
+    """One `up` distributes the new trust, then the new certificates, without an outage."""
     with imported(arena, tmp_path, "--leaves") as site:
         assert json.loads(run(arena, "plan", "--json"))["outage"] is False
         run(arena, "up")

@@ -32,7 +32,7 @@ STARTED = "SELECT pg_postmaster_start_time();"
 
 
 def run(cluster, *task, code=0):
-    """Run a task that must end with this code, and return what it said on one line."""
+    """Run a task that must exit with this code, and return its output on one line."""
     done = invoke(cluster.home, *task, seconds=SECONDS)
     assert done.returncode == code, done.stdout + done.stderr
     return " ".join((done.stdout + done.stderr).split())
@@ -66,7 +66,7 @@ def test_too_many_open_files_stop_nothing(arena):
 
 @pytest.fixture
 def small(arena, tmp_path):
-    """The cluster once its primary has its WAL on a small disk, which the defaults do not fit."""
+    """The cluster and its primary, whose WAL is on a disk too small for the default settings."""
     if os.geteuid() != 0:
         pytest.skip("monter un disque demande root")
     leader = Patroni(arena).require_leader()

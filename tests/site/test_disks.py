@@ -23,20 +23,20 @@ pytestmark = [
     pytest.mark.disruptive,
     pytest.mark.skipif(os.geteuid() != 0, reason="monter un disque demande root"),
 ]
-# For several nodes, one after the other.
+# This allows for moving several nodes, one after the other.
 SECONDS = 900
 ROWS = "SELECT count(*) FROM public.disques"
 
 
 def succeed(cluster, *task, stdin=""):
-    """Run a task, and return what it said."""
+    """Run a task that must succeed, and return its output."""
     done = invoke(cluster.home, *task, stdin=stdin, seconds=SECONDS)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
 def refused(cluster, *task):
-    """Run one that must fail, and return what it said on one line."""
+    """Run a task that must fail, and return its output on one line."""
     done = invoke(cluster.home, *task, seconds=SECONDS)
     assert done.returncode, done.stdout
     return " ".join((done.stdout + done.stderr).split())
@@ -50,7 +50,7 @@ def rows(cluster):
 
 @pytest.fixture(scope="module")
 def loops(tmp_path_factory):
-    """One for the data of a node, one for its WAL, one for the rest."""
+    """Three disks: one for a node's data, one for its WAL, and one for everything else."""
     folder = tmp_path_factory.mktemp("disques")
     with (
         _loops.disk(folder, "donnees", 4096) as data,
@@ -62,7 +62,7 @@ def loops(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def moved(arena, loops):
-    """The cluster with its primary, a member of etcd and the repository moved; and that node."""
+    """Move the primary, an etcd member and the repository; yield the cluster and that primary."""
     data, wal, rest = (str(disk.path) for disk in loops)
     node, before = Patroni(arena).require_leader(), arena.home.machines.read_text()
     with connect.connection(arena, "rw") as rw:
@@ -93,7 +93,7 @@ def moved(arena, loops):
 
 
 def test_everything_is_on_its_disk_and_measured(moved, loops):
-    """The audit agrees, and the alert has a figure for each path."""
+    """The audit's disk controls pass, and Prometheus has the free space of each path."""
     (cluster, node), (data, wal, rest) = moved, (disk.path / moved[0].name for disk in loops)
     controls = [c for c in containers.CONTROLS if c.identifier in ("CT-11", "CT-12", "CT-23")]
     wanted = {f"/var/lib/disques/{v}" for v in (f"wal-{node}", f"log-{node}", "data-etcd3")}
@@ -111,7 +111,7 @@ def test_everything_is_on_its_disk_and_measured(moved, loops):
 
 
 def test_copied_again_promoted_and_backed_up(moved, loops):
-    """Patroni's own reinit gives it a WAL on its disk again, with which it leads."""
+    """After Patroni's own reinit, the node's WAL is on its disk again and it can be promoted."""
     (cluster, node), wal = moved, loops[1].path / moved[0].name / f"wal-{moved[1]}"
     if Patroni(cluster).leader() == node:
         succeed(cluster, "switchover")
@@ -129,7 +129,7 @@ def test_copied_again_promoted_and_backed_up(moved, loops):
 
 @pytest.mark.slow
 def test_restored_in_place_with_its_wal_elsewhere(moved, loops):
-    """The data put aside keep their own WAL; the restored ones get theirs on the same disk."""
+    """The data set aside keep their WAL, and the restored data get a new one on the same disk."""
     (cluster, node), data = moved, loops[0].path / moved[0].name / f"data-{moved[1]}"
     wal = loops[1].path / cluster.name / f"wal-{node}"
     if Patroni(cluster).leader() != node:
@@ -153,7 +153,10 @@ def test_restored_in_place_with_its_wal_elsewhere(moved, loops):
 
 
 def test_down_then_up_without_a_disk(moved, loops):
-    """Nothing is left to prune; the others serve, and that node writes nothing to the root disk."""
+    """The other nodes serve, and the node without its disk writes nothing to the root disk.
+
+    After `down`, `docker volume prune` would find no data to delete.
+    """
     (cluster, node), data = moved, loops[0]
     if Patroni(cluster).leader() == node:
         succeed(cluster, "switchover")

@@ -39,7 +39,7 @@ find -L . -type f -exec sha256sum {} + | sort
 
 
 class Killed(BaseException):
-    """Nothing more is done after it."""
+    """Simulates a kill of the command, after which no Docker command runs."""
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +49,7 @@ def pod(arena):
 
 
 class Bench:
-    """One machine's volumes, as the disks given to `described` would have them."""
+    """One machine's volumes, with methods to move pg1's between disks."""
 
     def __init__(self, home, pod):
         self.home, self.pod = home, pod
@@ -69,11 +69,11 @@ class Bench:
         return Confined(self.pod, user=0, rights=rights, options=options)
 
     def sh(self, script):
-        """Run a script there."""
+        """Run a shell script on pg1's volumes."""
         return self.confined().run("sh", "-euc", script)
 
     def start(self):
-        """Start what stands for pg1."""
+        """Start a sleeping container that stands in for pg1."""
         box = self.confined()
         options = [*box.options, "--stop-signal=KILL", "--label=com.docker.compose.oneoff=False"]
         Confined(self.pod, options=options).detach(f"{NAME}-pg1", "sleep", "600")
@@ -93,7 +93,7 @@ class Bench:
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory):
-    """Certificates: their authority marks the volumes."""
+    """A home with certificates, since the volumes are labelled with their authority."""
     cluster = factory.cluster(Home(tmp_path_factory.mktemp("disks")))
     pki.ensure(cluster, datetime.now(UTC))
     return cluster.home
@@ -101,21 +101,21 @@ def home(tmp_path_factory):
 
 @pytest.fixture
 def one(tmp_path):
-    """A disk whose path is text, in docker's options too."""
+    """A disk whose path has quotes and a comma, which Docker's options must keep intact."""
     with _loops.disk(tmp_path, 'l\'été, "24"', 32) as disk:
         yield disk
 
 
 @pytest.fixture
 def other(tmp_path):
-    """A second one."""
+    """A second disk."""
     with _loops.disk(tmp_path, "autre", 32) as disk:
         yield disk
 
 
 @pytest.fixture
 def bench(home, pod, one, other, monkeypatch):
-    """pg1's data, filled, in the engine; `destroy` leaves nothing of them on any disk."""
+    """Test data for pg1 in an engine volume. The teardown checks that `destroy` removes it all."""
     monkeypatch.setattr(
         prune_guard, "pod_image", lambda _cluster, machine: LocatedName(pod, machine)
     )
@@ -130,8 +130,7 @@ def bench(home, pod, one, other, monkeypatch):
     assert not engine.cli.docker("ps", "-aqf", f"name={NAME}")
 
 
-def test_there_elsewhere_and_back(bench, one, other):
-    """Every file, owner and link follows; what was written on the way is never lost."""
+def test_moves_between_disks_keep_every_file_owner_and_link(bench, one, other):
     for paths in (
         {"data": one, "wal": other},
         {"data": other, "wal": one},
@@ -157,7 +156,7 @@ def test_there_elsewhere_and_back(bench, one, other):
 
 
 def test_killed_after_each_step(bench, one, monkeypatch):
-    """Nothing starts halfway, no prune would take the files, and the next `up` goes on."""
+    """No node starts mid-move, a prune would delete no data, and the next `up` resumes."""
     before, real, seen, dead = bench.sh(CONTENT), engine.cli.docker, set(), []
 
     def docker(*argv, **options):
@@ -196,7 +195,7 @@ def test_killed_after_each_step(bench, one, monkeypatch):
 
 
 def test_unfit_paths_are_refused(bench, one, other):
-    """No disk, other data, data of this node that are not in service, no room: nothing changes."""
+    """The cases are no mounted disk, foreign data, this node's unused data and lack of space."""
 
     def refused(why, disk=one):
         with pytest.raises(CitadelleError, match=why):
@@ -218,7 +217,7 @@ def test_unfit_paths_are_refused(bench, one, other):
 
 
 def test_failed_copy_leaves_the_node_running_where_it_was(bench, one):
-    """The disk fills up after all."""
+    """The disk fills up during the copy."""
     bench.sh("head -c 40000000 /dev/zero > /v/pgdata/grande")
     bench.start()
     with pytest.raises(CitadelleError, match="No space left"):
@@ -229,7 +228,7 @@ def test_failed_copy_leaves_the_node_running_where_it_was(bench, one):
 
 
 def test_unmounted_disk_starts_nothing(bench, one):
-    """Not even the engine by itself, as after a reboot; a new disk is taken only when told so."""
+    """Even the engine cannot start the node, and a new disk needs `disks.accept`."""
     bench.up(data=one)
     cluster = bench.cluster(data=one)
     bench.start()
@@ -254,7 +253,7 @@ def test_unmounted_disk_starts_nothing(bench, one):
 
 
 def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
-    """After `docker system prune --volumes`, or on a machine that was installed again."""
+    """This happens after `docker system prune --volumes`, or on a reinstalled machine."""
     before, cluster = bench.sh(CONTENT), bench.cluster(data=one)
     bench.up(data=one)
     engine.cli.docker("rm", *prune_guard.find(NAME, bench.store.ca, [bench.store.machine]))
@@ -267,7 +266,7 @@ def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
 
 
 def test_down_leaves_nothing_to_prune(bench):
-    """With no container that runs; and none at all once the services are back."""
+    """A stopped container protects the volumes, and is removed once the services are back."""
     bench.start()
     teardown.down(bench.cluster())
     teardown.down(bench.cluster())

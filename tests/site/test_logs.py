@@ -40,21 +40,21 @@ ALERT = 'max_over_time(ALERTS{alertname="ConnexionsRefusees", alertstate="firing
 
 @dataclass(frozen=True)
 class Scene:
-    """The cluster after the refusals and the replacements; ``name`` is nobody's."""
+    """The cluster after the refusals and replacements. ``name`` is a user that does not exist."""
 
     cluster: Cluster
     since: str
     name: str
 
     def task(self, *words: str) -> str:
-        """Return the output of a task on that period."""
+        """Run a task with --since set to the start of the scene, and return its output."""
         done = invoke(self.cluster.home, *words, "--since", self.since)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
 
 def _login(cluster: Cluster, service: str, **changes: str) -> None:
-    """Be refused by the first HAProxy or PgBouncer."""
+    """Fail a login through the first HAProxy or PgBouncer."""
     given = connect.parameters(cluster, service) | {"password": "faux"} | changes
     first = {name: given[name].partition(",")[0] for name in ("host", "port")}
     with pytest.raises(psycopg.OperationalError, match="FATAL"):
@@ -62,7 +62,7 @@ def _login(cluster: Cluster, service: str, **changes: str) -> None:
 
 
 def _be_refused(cluster: Cluster, name: str) -> None:
-    """Make one mistake at each entry, then many at PgBouncer."""
+    """Provoke refusals at each entry point, then a burst of them at PgBouncer."""
     topology, home, s = cluster.topology, cluster.home, cluster.settings
     _login(cluster, "rw", user=name)
     _login(cluster, "pooled", user=name, dbname="absente")
@@ -106,7 +106,7 @@ def _replace(cluster: Cluster) -> Cluster:
 
 @pytest.fixture(scope="module")
 def scene() -> Iterator[Scene]:
-    """A cluster of its own, whose collector is down until everything has been replaced."""
+    """A dedicated cluster, whose collector is down until the containers have been replaced."""
     subnet, since = sandbox.free_subnet(), datetime.now(UTC).isoformat()
     collector = str(split_subnet(subnet)["out"][1])
     cluster = sandbox.prepare("logs", SUBNET=str(subnet), SYSLOG_ADDRESS=collector)
@@ -128,7 +128,7 @@ def scene() -> Iterator[Scene]:
 
 
 def _missing(scene: Scene, entries: list[dict[str, Any]]) -> set[tuple[object, ...]]:
-    """Return the refusals that these entries lack, each as where, who and from where."""
+    """Return the expected refusals that these entries lack, as (container, user, address)."""
     topology, name = scene.cluster.topology, scene.name
     front, pg, dcs = (str(topology.gateway_address(net)) for net in ("front", "pg", "dcs"))
     wanted: set[tuple[object, ...]] = {
@@ -150,7 +150,7 @@ def _missing(scene: Scene, entries: list[dict[str, Any]]) -> set[tuple[object, .
 
 
 def test_trail_has_every_refusal_once(scene: Scene) -> None:
-    """Although neither the container that refused nor its keeper exists any more."""
+    """Both the container that refused and its log keeper have since been replaced."""
     found = [*map(json.loads, scene.task("trace", "--kind", "refus", "--json").splitlines())]
     user = scene.cluster.settings.app_user
     guesses = [one for one in found if (one["node"], one.get("user")) == ("pgbouncer1", user)]
@@ -160,7 +160,7 @@ def test_trail_has_every_refusal_once(scene: Scene) -> None:
 
 
 def test_logs_reach_replaced_containers(scene: Scene) -> None:
-    """Patroni's decisions too; a line break in a name stays in its line."""
+    """Patroni's messages are kept too, and a line break in a user name forges no line."""
     pooler = scene.task("logs", "--node", "pgbouncer1").splitlines()
 
     assert sum("process up: PgBouncer" in line for line in pooler) > 1
@@ -171,7 +171,7 @@ def test_logs_reach_replaced_containers(scene: Scene) -> None:
 
 
 def test_collector_has_every_refusal(scene: Scene) -> None:
-    """And a line of each container; the audit then says so."""
+    """The collector also has a line from each container, which the audit confirms."""
     writers = {one.name for one in kept_logs.writers(scene.cluster.topology)}
 
     def missing() -> str | None:
@@ -188,5 +188,5 @@ def test_collector_has_every_refusal(scene: Scene) -> None:
 
 
 def test_only_the_burst_has_alerted(scene: Scene) -> None:
-    """Neither single mistakes nor the rolling replacement do."""
+    """Neither isolated refusals nor the rolling replacement may fire the alert."""
     assert [row["entry"] for row in Prometheus(scene.cluster).query(ALERT)] == ["pgbouncer1"]

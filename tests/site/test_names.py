@@ -27,7 +27,7 @@ def task(cluster, *words):
 
 @pytest.fixture(scope="module")
 def servers(arena):
-    """The site's DNS, collector, webhook and former server."""
+    """The site's DNS server, log collector, webhook and import source."""
     name, image = f"{arena.name}-site-dns", images.name(arena.topology, "pod")
     with _dns.running(name, image, arena.home.pki / "syslog", PORTS.values()) as found:
         found.publish({NAME: [found.old], "boucle.hopital.test": ["127.0.0.1"]})
@@ -36,7 +36,7 @@ def servers(arena):
 
 @pytest.fixture(scope="module")
 def named(arena, servers):
-    """The cluster, which knows all three by name; then without them."""
+    """The cluster, with the three servers given by DNS name until the teardown."""
     before = arena.home.env_file.read_text()
     ports = {variable: str(port) for variable, port in PORTS.items()}
     change_env(arena.home, DNS_SERVERS=servers.old, **dict.fromkeys(ADDRESSES, NAME), **ports)
@@ -49,12 +49,12 @@ def named(arena, servers):
 
 
 def relayed(cluster):
-    """Return who answers PostgreSQL's pod at the relay."""
+    """Return the address that answers when PostgreSQL's pod connects to the import relay."""
     relay = str(cluster.topology.address("import", "pg"))
     return _dns.call(cluster.topology.container("pg1-net"), relay, PORTS["IMPORT_PORT"])
 
 
-def delivered(cluster, servers, address):
+def wait_delivered(cluster, servers, address):
     """Wait until the log, an alert and PostgreSQL's pod have each reached this address."""
     _dns.until(lambda: relayed(cluster) == address, "Ancien serveur")
     watch, port = cluster.topology.container("watch1-net"), PORTS["ALERT_WEBHOOK_PORT"]
@@ -74,7 +74,7 @@ def delivered(cluster, servers, address):
     [("absent.hopital.test", "aucune adresse IPv4"), ("boucle.hopital.test", "désigne 127.0.0.1")],
 )
 def test_bad_name_changes_nothing(arena, servers, name, reason):
-    """Refused with its cause; once .env is put back, nothing is left to do."""
+    """`up` gives the cause, and the plan is empty once .env is restored."""
     before = arena.home.env_file.read_text()
     change_env(arena.home, DNS_SERVERS=servers.old, IMPORT_ADDRESS=name)
     done = invoke(arena.home, "up")
@@ -86,8 +86,8 @@ def test_bad_name_changes_nothing(arena, servers, name, reason):
 
 
 def test_servers_are_reached_by_name(named, servers):
-    """With certificates that bear this name and no other; the audit agrees."""
-    delivered(named, servers, servers.old)
+    """The certificates carry only the DNS name, and the audit's network controls pass."""
+    wait_delivered(named, servers, servers.old)
     found = {c.identifier: c.check(fresh(named)) for c in CONTROLS if c.identifier in AUDITED}
 
     assert {name: one.seen for name, one in found.items() if not one.ok} == {}
@@ -95,7 +95,7 @@ def test_servers_are_reached_by_name(named, servers):
 
 
 def test_postgresql_gains_no_way_out(named):
-    """Its pod is given no DNS server, and the relay carries neither the DNS nor another port."""
+    """The pod has no DNS server, and the relay forwards neither DNS nor any other port."""
     pod, relay = named.topology.container("pg1-net"), str(named.topology.address("import", "pg"))
     (found,) = engine.api.inspect("container", pod)
 
@@ -104,9 +104,9 @@ def test_postgresql_gains_no_way_out(named):
 
 
 def test_new_address_is_followed(named, servers):
-    """No command is run; the old address still listens, and is closed to the cluster."""
+    """The change needs no `up`, and the old address is then blocked although it still listens."""
     servers.publish({NAME: [servers.new]})
-    delivered(named, servers, servers.new)
+    wait_delivered(named, servers, servers.new)
     log = named.topology.container("pg1-log")
 
     assert _dns.call(log, servers.old, PORTS["SYSLOG_PORT"]) == "TimeoutError"
@@ -115,8 +115,7 @@ def test_new_address_is_followed(named, servers):
 @pytest.mark.parametrize(
     ("zone", "said"), [({NAME: ["127.0.0.1"]}, "réponse refusée"), (None, "pas de réponse")]
 )
-def test_last_address_stays(named, servers, zone, said):
-    """After an answer that may not be followed, and while the DNS is silent."""
+def test_last_address_is_kept_after_a_forbidden_answer_or_none(named, servers, zone, said):
     servers.publish(zone)
     relay = next(c for c in dns_names.resolving(named.topology) if c.name.endswith("-import"))
     _dns.until(lambda: said in engine.logs(named.topology.container(relay.name)), said)
@@ -125,7 +124,7 @@ def test_last_address_stays(named, servers, zone, said):
 
 
 def test_audit_sees_a_name_without_address(named):
-    """TL-09 fails; the DNS is still silent, so nothing repairs it meanwhile."""
+    """The previous test left the DNS silent, so the address is not restored before TL-09 runs."""
     flush = ("nft", "flush", "set", "inet", "citadelle_noms", "adresses0")
     engine.execute(named.topology.container("pg1-log"), *flush)
     (control,) = (c for c in CONTROLS if c.identifier == "TL-09")

@@ -12,7 +12,7 @@ from tests.operator import change_env, invoke
 
 
 def choose(arena, choice):
-    """Apply a choice, and return the cluster."""
+    """Set TRANSACTION_POOLING, run `up`, and return the reloaded cluster."""
     change_env(arena.home, TRANSACTION_POOLING=choice)
     done = invoke(arena.home, "up")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -25,8 +25,8 @@ def audited(cluster):
 
 
 @pytest.fixture
-def without(arena):
-    """The cluster without transaction pooling; then with it."""
+def sessions_only(arena):
+    """The cluster without transaction pooling, which the teardown turns on again."""
     try:
         yield choose(arena, "non")
     finally:
@@ -34,17 +34,17 @@ def without(arena):
     assert found.ok, found.seen
 
 
-def test_every_address_works_through_a_switchover(without):
-    """The audit reads the absence of the hook from each PostgreSQL."""
-    found = audited(without)
+def test_every_address_works_through_a_switchover(sessions_only):
+    """The audit also checks on each PostgreSQL that the hook is not loaded."""
+    found = audited(sessions_only)
     assert (found.ok, "sans LD_PRELOAD" in found.seen) == (True, True), found.seen
-    readiness.wait_settled(without)
-    place, check = connect.parameters(without, "pooled"), ConnectionPool.check_connection
+    readiness.wait_settled(sessions_only)
+    place, check = connect.parameters(sessions_only, "pooled"), ConnectionPool.check_connection
     with ConnectionPool(kwargs=place, min_size=2, check=check, open=False) as pool:
         for task in ("switchover", "status"):
             with pool.connection() as client:
                 client.execute(connect.WRITE)
-            done = invoke(without.home, task)
+            done = invoke(sessions_only.home, task)
             assert done.returncode == 0, done.stdout + done.stderr
-            readiness.wait_settled(without)
-    connect.round_trip(without)
+            readiness.wait_settled(sessions_only)
+    connect.round_trip(sessions_only)

@@ -36,14 +36,14 @@ TABLES = "CREATE SCHEMA soins; CREATE TABLE soins.patients (n int PRIMARY KEY)"
 
 @pytest.fixture(scope="module")
 def ldap(arena):
-    """The directory."""
+    """The LDAP server."""
     with _ldap.running(arena) as found:
         yield found
 
 
 @pytest.fixture(scope="module")
 def site(arena, ldap):
-    """The cluster, whose people are searched in the directory."""
+    """The cluster, configured to search the LDAP directory for its personal accounts."""
     found, before = Site(arena.home), arena.home.env_file.read_bytes()
     authorities = {arena.home.path / "annuaire.crt": "ca", arena.home.path / "autre.crt": "other"}
     try:
@@ -64,7 +64,7 @@ def site(arena, ldap):
 
 @pytest.fixture
 def edited(site):
-    """What a test changes in .env is taken back."""
+    """A function that changes .env, which the teardown restores."""
     before = site.home.env_file.read_bytes()
     yield lambda **variables: change_env(site.home, **variables)
     site.home.env_file.write_bytes(before)
@@ -87,7 +87,7 @@ def refusal(site, role="marie.dupont", **how):
 
 @pytest.mark.parametrize("service", ["rw", "ro"])
 def test_person_enters_with_the_password_of_the_directory(site, service):
-    """With the rights of her group, on the primary and on a replica."""
+    """Her access comes from her group, and works on the primary and on a replica."""
     wait_until(lambda: refusal(site, service=service), "Réplica à jour", SECONDS)
     with login(site, "marie.dupont", service) as session:
         (who,) = session.execute("SELECT system_user").fetchone()
@@ -96,7 +96,7 @@ def test_person_enters_with_the_password_of_the_directory(site, service):
 
 
 def test_others_are_refused(site):
-    """A wrong password, somebody whom only the directory knows, and anybody by PgBouncer."""
+    """The cases are a wrong password, a user missing from databases.yml, and PgBouncer."""
     assert "LDAP authentication failed" in refusal(site, password="faux")
     assert "pg_hba.conf rejects" in refusal(site, "intrus")
     assert "login rejected" in refusal(site, service="pooled")
@@ -118,7 +118,7 @@ def test_no_password_is_in_the_log_or_in_the_rules(site):
 
 
 def test_hanging_directory_holds_nobody_else(site, ldap):
-    """More people than may wait: every one is refused, and applications enter meanwhile."""
+    """Twice as many LDAP logins as may wait are all refused, while applications still log in."""
     crowd = 2 * ldap_auth.max_pending_logins(site.cluster.topology)
     with ldap.hanging():
         with ThreadPoolExecutor(crowd) as pool:
@@ -143,7 +143,7 @@ def test_hanging_directory_holds_nobody_else(site, ldap):
     ],
 )
 def test_wrong_directory_is_refused_before_anything_changes(site, edited, variables, cause):
-    """People still enter."""
+    """LDAP logins keep working with the previous settings."""
     edited(**variables)
 
     assert cause in site.task("up", code=2)
@@ -151,7 +151,7 @@ def test_wrong_directory_is_refused_before_anything_changes(site, edited, variab
 
 
 def test_dba_does_the_daily_work(site):
-    """He sees and ends an application's session, maintains its tables, and all is in the trail."""
+    """A DBA can see and end sessions and maintain tables, and the trail records the work."""
     application = psycopg.connect(**site.parameters("DPI-Prod", "dpi"), autocommit=True)
     with application, login(site, "rené") as dba:
         application.execute("SELECT 'vu'")
@@ -190,13 +190,13 @@ def test_dba_does_the_daily_work(site):
     ],
 )
 def test_dba_has_no_other_power(site, order):
-    """No data, no secret, no program, no role."""
+    """A DBA cannot read data or secrets, run programs or manage roles."""
     with login(site, "rené") as dba, pytest.raises(psycopg.errors.InsufficientPrivilege):
         dba.execute(order)
 
 
 def test_superuser_session_names_its_operator(site):
-    """Also in another database, and after it has taken another application_name."""
+    """This holds after a change of database and of application_name."""
     who = trail.operator_application_name().removeprefix(trail.OPERATOR)
     typed = "\\c app\nSET application_name = 'autre';\nSELECT 'signé';\n"
     site.task("psql", "--path", "superuser", stdin=typed)
@@ -207,7 +207,7 @@ def test_superuser_session_names_its_operator(site):
 
 
 def test_review_shows_the_live_rights(site):
-    """A grant made by hand is there; a name that is a formula, or HTML, stays a name."""
+    """A manual grant is listed, and a name that looks like a formula or HTML is escaped."""
     site.run("DPI-Prod", "dpi", 'GRANT UPDATE (n) ON soins.patients TO "marie.dupont"')
     site.parameters("DPI-Prod", FORMULA)
     site.task("db.rights")
@@ -226,7 +226,6 @@ def test_review_shows_the_live_rights(site):
 
 
 def test_audit_is_clean_and_shows_the_choices(site):
-    """The whole of it."""
     site.task("audit")
     page = (REPORTS / "audit.html").read_text(encoding="utf-8")
 
@@ -247,7 +246,7 @@ def test_audit_is_clean_and_shows_the_choices(site):
     ],
 )
 def test_audit_sees_what_was_given_by_hand(site, order, undo, control):
-    """Another DBA, another power, a password that the directory does not know of."""
+    """The cases are an extra DBA, an extra privilege, and a local password for an LDAP user."""
     (check,) = [one.check for one in CONTROLS if one.identifier == control]
     site.sql(f"{order};")
     try:
@@ -257,7 +256,7 @@ def test_audit_sees_what_was_given_by_hand(site, order, undo, control):
 
 
 def test_simple_bind_and_departure_take_only_a_reload(site, edited):
-    """Without an account that searches; who leaves databases.yml no longer enters."""
+    """Simple bind needs no search account, and a user removed from databases.yml is refused."""
     unused = dict.fromkeys(("LDAP_BASE_DN", "LDAP_BIND_DN", "LDAP_BIND_PASSWORD"), "")
     edited(LDAP_USER_DN=f"uid=$username,{_ldap.BASE}", **unused)
     started = site.sql("SELECT pg_postmaster_start_time();")

@@ -17,7 +17,7 @@ SERVICES = ("rw", "ro", "pooled")
 
 
 def choose(arena, minimum):
-    """Apply a minimum, which must restart nothing; return the cluster."""
+    """Set CLIENT_TLS_MIN, check that applying it needs no restart, and return the cluster."""
     change_env(arena.home, CLIENT_TLS_MIN=minimum)
     cluster = Cluster.load(arena.home)
     online = planner.make(cluster).online
@@ -28,7 +28,7 @@ def choose(arena, minimum):
 
 
 def old_client(cluster, service):
-    """Return the version that PostgreSQL sees of a client that has nothing newer than TLS 1.2."""
+    """Connect with TLS 1.2 only, and return the version that PostgreSQL sees."""
     with psycopg.connect(**connect.parameters(cluster, service) | OLD) as connection:
         return connection.execute(VERSION).fetchone()[0]
 
@@ -40,7 +40,7 @@ def audit(cluster):
 
 @pytest.fixture
 def lowered(arena):
-    """The cluster with TLS 1.2; then without."""
+    """The cluster with TLS 1.2 allowed, until the teardown."""
     try:
         yield choose(arena, "1.2")
     finally:
@@ -48,7 +48,7 @@ def lowered(arena):
 
 
 def test_old_clients_enter(arena, lowered):
-    """Behind PgBouncer it is still 1.3; the audit shows the choice, and a .env that denies it."""
+    """PgBouncer still uses 1.3 to PostgreSQL. The audit fails if .env does not allow 1.2."""
     versions = [old_client(lowered, service) for service in SERVICES]
     found = audit(lowered)
 
@@ -60,6 +60,5 @@ def test_old_clients_enter(arena, lowered):
 
 @pytest.mark.parametrize("service", SERVICES)
 def test_old_clients_are_refused_again(arena, service):
-    """The choice can be taken back."""
     with pytest.raises(psycopg.OperationalError, match="protocol version"):
         old_client(arena, service)

@@ -142,8 +142,8 @@ CATALOGUE = {
     "ALTER TABLE pg_class ADD COLUMN x int": DENIED,
     "LOCK TABLE pg_authid IN ACCESS EXCLUSIVE MODE": DENIED,
 }
-# The database is not the application's: what its owner sets there meets every role that comes in,
-# the superuser included (`search_path`), and he could lock the poolers out.
+# The application does not own its database. An owner's settings, such as `search_path`, apply to
+# every role including the superuser, and an owner could lock the poolers out.
 DATABASE = {
     'ALTER DATABASE "{database}" SET search_path = evil, pg_catalog': DENIED,
     "ALTER DATABASE \"{database}\" SET role = '{app}'": DENIED,
@@ -181,8 +181,8 @@ PARAMETERS = {
     "SET LOCAL hba_file = '/tmp/evil'": CANNOT_CHANGE,
     "SET LOCAL allow_alter_system = on": CANNOT_CHANGE,
 }
-# PostgreSQL refuses these inside a transaction, before it looks at rights: they run alone, and
-# would change nothing that matters.
+# PostgreSQL refuses these in a transaction before it checks privileges, so they run outside one.
+# They would do no harm if they were accepted.
 ALONE = {
     "ALTER SYSTEM SET application_name = 'probe'": NOT_SUPPORTED,
     "ALTER SYSTEM RESET application_name": NOT_SUPPORTED,

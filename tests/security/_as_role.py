@@ -12,7 +12,7 @@ from citadelle.model.topology import Topology
 from tests.probes import postgres
 from tests.security import _logins
 
-# psql keeps the SQLSTATE of each statement; what they return is of no interest.
+# Only the SQLSTATE of each statement is printed, and its result is discarded.
 SESSION = """\\set ON_ERROR_STOP off
 \\o /dev/null
 SET SESSION AUTHORIZATION "{user}";

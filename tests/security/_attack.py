@@ -1,7 +1,7 @@
-"""A bounded flood, run inside a container of one network (standard library only).
+"""Run a bounded flood from a container on one network (standard library only).
 
-Reads its orders as JSON after this file's text (see ``tests/security/_flood.py``), opens
-connections, holds them without ever finishing what they start, and prints what became of them.
+The script takes its orders as a JSON argument (see ``tests/security/_flood.py``). It opens
+connections, keeps them without ever logging in, and prints what became of them.
 """
 
 import asyncio
@@ -22,37 +22,36 @@ from pathlib import Path
 from typing import Any
 
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
-# Of a session and with a key that nobody has.
+# No session has this PID and key.
 CANCEL_REQUEST = struct.pack("!IIII", 16, 80877102, 1, 1)
-# One for all, and without the system's authorities: to read them for each connection kept the
-# attacker busy for seconds, in which it took every place for held (seen: 23 s where all is cut
-# after ten).
+# All connections share one context without the system's authorities. Loading them for each
+# connection would keep the script busy for seconds and distort its measurements.
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
-# A connection that lasts less was refused, at the latest when a busy listener came to it; one
-# that lasts longer took a slot. No listener frees a slot in less than 5 s.
+# A shorter connection counts as refused, since a busy listener may be slow to refuse. A longer one
+# held a slot, since no listener frees a slot in less than 5 s.
 HELD_SECONDS = 4.0
-# Between two looks at what the kernel has open.
+# The interval between two readings of the kernel's connection table.
 LOOK_SECONDS = 0.5
-# Its name for a connection that neither side has closed (include/net/tcp_states.h).
+# The state of a connection that neither side has closed (include/net/tcp_states.h).
 ESTABLISHED = "01"
-# Connections per second and target. All at once, they would overflow the listener's queue
-# (listen(2)): the attacker would count as open what the listener only sees, and times, many seconds
-# later. The attacker also shares two cores with thirty listeners: at twice this pace, its own CPU
-# use would keep legitimate clients waiting.
+# The rate of new connections, per second and target. A burst would overflow the listen queue
+# (listen(2)), and connections would look open long before the listener starts timing them. The
+# script also shares two cores with thirty listeners, so at twice this rate its own CPU use would
+# delay legitimate clients.
 PACE = 200
-# Rounds of a client that comes back each time it is cut.
+# A client that reconnects after being closed does so at most this many times.
 ROUNDS = 20
 
 
 def startup(user: str, database: str) -> bytes:
-    """Return a StartupMessage: what follows would be the password, which never comes."""
+    """Return a StartupMessage, after which the client never sends its password."""
     names = f"user\0{user}\0database\0{database}\0\0".encode()
     return struct.pack("!II", 8 + len(names), 196608) + names
 
 
 async def guess(user: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Try passwords in a row, each for the first time, until the listener hangs up."""
+    """Try a new wrong password on each request, until the listener closes the connection."""
     await writer.start_tls(TLS)
     answer = b"none yet"
     while answer:
@@ -65,7 +64,7 @@ async def guess(user: str, reader: asyncio.StreamReader, writer: asyncio.StreamW
 async def speak(
     mode: str, target: dict[str, Any], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
-    """Begin a conversation in one of the ways of an attacker, and never end it."""
+    """Send the opening of the given attack mode, and never complete a login."""
     if mode == "muet":
         return
     if mode == "inintelligible":
@@ -88,15 +87,15 @@ async def speak(
 
 @dataclass
 class Flood:
-    """Connections in one way of speaking, until the deadline of the event loop's clock."""
+    """A flood in one attack mode, which ends at a deadline on the event loop's clock."""
 
     mode: str
     deadline: float
-    # By the inode of its socket: when a connection had said its last word.
+    # The time at which each connection sent its last byte, by the inode of its socket.
     silent: dict[str, float] = field(default_factory=dict)
 
     async def once(self, target: dict[str, Any]) -> None:
-        """Open one connection, and keep it until it is cut or the end."""
+        """Open one connection, and keep it until the listener closes it or the deadline."""
         try:
             reader, writer = await asyncio.open_connection(target["host"], target["port"])
         except OSError:
@@ -114,7 +113,7 @@ class Flood:
             writer.close()
 
     async def slot(self, target: dict[str, Any], number: int) -> int:
-        """Hold one place; come back when it is cut, after a rest, if the orders say how long."""
+        """Hold one connection, reconnecting if ``rest`` is set; return the number of attempts."""
         await asyncio.sleep(number / PACE)
         tried = 0
         for _ in range(1 if target["rest"] is None else ROUNDS):
@@ -131,10 +130,10 @@ class Flood:
 
 
 async def attack(orders: dict[str, Any]) -> list[dict[str, Any]]:
-    """Attack every target at once; return what each granted."""
+    """Flood every target at once, and return the measurements for each."""
     targets = orders["targets"]
     flood = Flood(orders["mode"], asyncio.get_running_loop().time() + orders["seconds"])
-    with looking() as looks:
+    with watching_connections() as looks:
         tried = await asyncio.gather(*map(flood.listener, targets))
     return [
         {"name": target["name"], "tried": times} | granted(target, looks, flood.silent)
@@ -143,8 +142,8 @@ async def attack(orders: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 @dataclass
-class Look:
-    """When a connection to a peer was seen open, first and last; and the look ``before``."""
+class Sighting:
+    """When a connection was first and last seen open, and the time of the reading before."""
 
     peer: str
     before: float
@@ -153,13 +152,13 @@ class Look:
 
 
 @contextlib.contextmanager
-def looking() -> Iterator[dict[str, Look]]:
-    """Look meanwhile at which connections are open, by the kernel's own list of them.
+def watching_connections() -> Iterator[dict[str, Sighting]]:
+    """Record the open connections from the kernel's table during the block.
 
-    The event loop, with thousands to serve on a busy machine, learns seconds late that a listener
-    opened or closed: by its clock, places that were held had not been (seen in CI).
+    The event loop cannot time them: with thousands of connections on a busy machine, it learns
+    seconds late that one was opened or closed.
     """
-    looks: dict[str, Look] = {}
+    looks: dict[str, Sighting] = {}
     over = threading.Event()
 
     def look() -> None:
@@ -169,7 +168,7 @@ def looking() -> Iterator[dict[str, Look]]:
             now = time.monotonic()
             for _, _, peer, state, _, _, _, _, _, inode, *_ in rows:
                 if state == ESTABLISHED:
-                    looks.setdefault(inode, Look(peer, before, now, now)).last = now
+                    looks.setdefault(inode, Sighting(peer, before, now, now)).last = now
             before = now
 
     thread = threading.Thread(target=look)
@@ -182,11 +181,11 @@ def looking() -> Iterator[dict[str, Look]]:
 
 
 def granted(
-    target: dict[str, Any], looks: dict[str, Look], silent: dict[str, float]
+    target: dict[str, Any], looks: dict[str, Sighting], silent: dict[str, float]
 ) -> dict[str, Any]:
-    """Return how many places a listener gave at once, and the longest that a silent client kept.
+    """Return the most connections held at once on a listener, and the longest idle time.
 
-    ``given`` also counts those that may have been held for as long: nobody looked all the time.
+    ``given`` also counts the connections that may have lasted long enough between two readings.
     """
     host = int.from_bytes(socket.inet_aton(target["host"]), sys.byteorder)
     peer = f"{host:08X}:{target['port']:04X}"
@@ -195,13 +194,12 @@ def granted(
     idle = (look.last - silent.get(inode, look.first) for inode, look in held.items())
     given = sum(one.last + LOOK_SECONDS - one.before >= HELD_SECONDS for one in mine.values())
     longest = max(idle, default=0.0)
-    return {"held": at_once(held.values()), "given": given, "longest_idle": longest}
+    return {"held": peak_count(held.values()), "given": given, "longest_idle": longest}
 
 
-def at_once(held: Collection[Look]) -> int:
-    """Return how many of these places were held at the same moment, at most."""
-    # Of one look, those that end come first: the kernel's list is long, and while it is read places
-    # change hands.
+def peak_count(held: Collection[Sighting]) -> int:
+    """Return the largest number of these connections that were open at the same moment."""
+    # Within one reading, ends sort before starts, because slots are reused while the table is read.
     moments = [(one.first, 1) for one in held] + [(one.last, -1) for one in held]
     return max(itertools.accumulate(step for _, step in sorted(moments)), default=0)
 

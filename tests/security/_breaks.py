@@ -24,14 +24,14 @@ from tests.confined import Confined
 from tests.laboratory import CONTAINERS, HAPROXY, PG
 
 POD, BALANCER = PG[0], HAPROXY[1]
-# A free port of the pod's address: 0.0.0.0 would be the same fault.
+# A free port on the pod's address. Listening on 0.0.0.0 would be the same fault.
 LISTENER_PORT = 8080
 START_SECONDS = 30.0
 
 
 @dataclass(frozen=True)
 class Break:
-    """One broken promise: ``controls`` are the identifiers of those that must go red."""
+    """One broken guarantee, with the identifiers of the ``controls`` that must fail."""
 
     name: str
     controls: tuple[str, ...]
@@ -85,13 +85,13 @@ def superuser_by_network(copy: Cluster) -> contextlib.AbstractContextManager[Non
 
 @contextlib.contextmanager
 def verify_none(copy: Cluster) -> Iterator[None]:
-    """Make a load balancer take any pod for the right one: in its file, then in its process."""
+    """Turn off a load balancer's verification of the pods' certificates, and reload it."""
     container = copy.topology.container(BALANCER)
     script = "sed -i 's/verify required/verify none/' $file"
     with _edited(copy, BALANCER, "haproxy.cfg", script):
         reload_haproxy(container)
         yield
-    # Without it the repaired file would be newer than the process: red still, and rightly so.
+    # Without a reload, the restored file would be newer than the process, which the audit reports.
     reload_haproxy(container)
 
 
@@ -116,7 +116,7 @@ def clear_listener(copy: Cluster) -> Iterator[None]:
 
 @contextlib.contextmanager
 def no_packet_filter(copy: Cluster) -> Iterator[None]:
-    """Remove the bounds on silent connections from a pod's network."""
+    """Remove the packet filter that limits connections to a pod."""
     holder, image = namespace.owner(copy.topology, POD), namespace.image(copy.topology)
     container = next(c for c in CONTAINERS if c.role is Role.HOLDER and c.node == POD)
     rules = render.files(copy.topology, container, pki.fingerprint(copy.home))["nftables.conf"]
@@ -129,7 +129,7 @@ def no_packet_filter(copy: Cluster) -> Iterator[None]:
 
 @contextlib.contextmanager
 def secret_in_a_log(copy: Cluster) -> Iterator[None]:
-    """Write a password where the engine keeps what a container says; its log lives on."""
+    """Write a password to a container's log, from which it cannot be removed."""
     secret = copy.settings.app_password.reveal()
     script = "cat > /proc/1/fd/2"
     said = f"authentification de app avec {secret}\n".encode()
@@ -139,7 +139,7 @@ def secret_in_a_log(copy: Cluster) -> Iterator[None]:
 
 @contextlib.contextmanager
 def secret_in_an_environment(copy: Cluster) -> Iterator[None]:
-    """Start a container of the cluster's that has a password as a variable."""
+    """Start a container that has the cluster's labels and a password in its environment."""
     secret = copy.settings.app_password
     name = copy.topology.container("intrus")
     labels = {"cluster": copy.name, "ca": pki.fingerprint(copy.home)}
@@ -186,7 +186,7 @@ def application_superuser(copy: Cluster) -> Iterator[None]:
 
 @contextlib.contextmanager
 def application_s_trigger(copy: Cluster) -> Iterator[None]:
-    """Let the application replace what each definition runs, the superuser's included."""
+    """Give the application the trigger function that all DDL runs, even the superuser's."""
     leader, s = Patroni(copy).leader(), copy.settings
     assert leader is not None
     owner = "ALTER FUNCTION pg_catalog.citadelle_keep_audited() OWNER TO"
@@ -200,7 +200,7 @@ def application_s_trigger(copy: Cluster) -> Iterator[None]:
 
 @contextlib.contextmanager
 def silent_superuser(copy: Cluster) -> Iterator[None]:
-    """Leave of the superuser's acts only what everybody's trail has."""
+    """Reduce the superuser's auditing to that of any other role."""
     leader = Patroni(copy).leader()
     assert leader is not None
     role = f'ALTER ROLE "{copy.settings.postgres_user}"'
@@ -236,7 +236,7 @@ def system_function(copy: Cluster) -> contextlib.AbstractContextManager[None]:
 
 @contextlib.contextmanager
 def way_out(copy: Cluster) -> Iterator[None]:
-    """Take away the packet filter of the only container that has a way out."""
+    """Remove the packet filter of a log container, which has a route out of the cluster."""
     container = copy.topology.container(f"{POD}-log")
     engine.execute(container, "nft", "flush", "ruleset")
     try:
@@ -317,5 +317,5 @@ BREAKS = (
     Break("clé privée lisible par tous", ("SE-09",), readable_key),
     Break("clé d'autorité dans un conteneur", ("SE-11",), authority_key),
 )
-# What it leaves cannot be taken back: a container's log.
+# This break cannot be repaired, because a container's log cannot be edited.
 LASTING = Break("secret dans un journal", ("SE-04",), secret_in_a_log)

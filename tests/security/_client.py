@@ -19,13 +19,13 @@ SECONDS = 60
 
 @dataclass(frozen=True)
 class Answer:
-    """What the statement returned, or why there is nothing."""
+    """The row that the statement returned, or the error message."""
 
     row: list[str]
     refusal: str
 
 
-def ask(  # who, from where, to where, what
+def ask(
     cluster: Cluster,
     source: IPv4Address,
     node: str,
@@ -47,7 +47,7 @@ def ask(  # who, from where, to where, what
     client = Confined(
         images.name(cluster.topology, "tools"), f"{cluster.name}_front", options=places
     )
-    # The orders hold a password: after the script, on standard input, never in argv.
+    # The orders contain a password, so they go inside the script on standard input, not in argv.
     text = SCRIPT.read_text().replace("sys.argv[1]", repr(json.dumps(orders)))
     said = client.run("/opt/patroni/bin/python", "-", stdin=text.encode(), seconds=SECONDS)
     return Answer(**json.loads(said))

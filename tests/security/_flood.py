@@ -24,26 +24,26 @@ from tests.confined import Confined
 from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 
 SCRIPT = Path(__file__).with_name("_attack.py")
-# How an attacker speaks, and for how many seconds. To these a listener answers by closing at once:
-# he comes back without a rest.
+# The attack modes and their durations in seconds. Listeners close these two at once, and the
+# attacker reconnects immediately.
 BRIEF = {"inintelligible": 8, "annulation": 8}
-# With the others he holds his place, for longer than each listener's patience (10 s).
+# The other modes keep their connections for longer than any listener's timeout (10 s).
 MODES = {"muet": 17, "tls-inachevé": 17, "sans-mot-de-passe": 20} | BRIEF
-# Wrong passwords in a row at the administration page, by so many connections.
+# This mode tries wrong passwords on the administration page, over this many connections.
 GUESSING, GUESSERS = "mauvais-mot-de-passe", 8
 SECONDS = MODES | {GUESSING: 7}
-# Thousands of TLS handshakes would exhaust the attacker, not the listener. At those of nodes they
-# are refused at once, for want of a certificate.
+# Thousands of TLS handshakes would exhaust the attacker rather than the listener. Internal
+# listeners refuse them at once, since the attacker has no certificate.
 HANDSHAKES, REFUSED_HANDSHAKES = 100, 20
-# Who floods the listeners of nodes comes back when he is cut, after this rest: a flood that ends by
-# itself would let a cluster recover that had been stopped.
+# On internal listeners, the attacker reconnects after this pause. Otherwise the flood would end
+# early, and a cluster that it had blocked could recover unnoticed.
 REST_SECONDS = 3.0
-# The first attacker's address, past the nodes' and what the engine gives by itself. Each way has
-# its own: what one did counts against its address for a while.
+# The first attacker's address is above those of the nodes and those that the engine assigns. Each
+# mode has its own, because an attack counts against its address for a while.
 ATTACKER_HOST = 200
-# Who measures the speed of queries, at once.
+# The number of concurrent clients that measure the query rate.
 CLIENTS = 4
-# Between two writes of an honest writer.
+# The pause between two writes of a legitimate client.
 PAUSE_SECONDS = 0.05
 # How long a writer may take to end its last write.
 END_SECONDS = 30.0
@@ -63,7 +63,7 @@ class Listener:
 
 
 def listeners(topology: Topology) -> list[Listener]:
-    """Return every listener of applications, then of nodes; each is tried well past its limit."""
+    """Return the published and internal listeners, each to be flooded well past its limit."""
     return [*_published(topology), *_inner(topology)]
 
 
@@ -82,10 +82,10 @@ def _published(topology: Topology) -> list[Listener]:
 
 
 def _inner(topology: Topology) -> list[Listener]:
-    """Return what strangers find on the networks between nodes.
+    """Return the listeners on the networks between nodes.
 
-    Without a bound, 200 connections fill a pod's REST guard (its maxconn), and twice PostgreSQL's
-    maximum all that its postmaster starts.
+    Without a limit, 200 connections fill a pod's REST guard (its maxconn), and twice
+    max_connections uses all the processes that a postmaster will start.
     """
     s = topology.settings
     rows = [
@@ -102,7 +102,7 @@ def _inner(topology: Topology) -> list[Listener]:
 
 
 def attack(cluster: Cluster, mode: str, only: str = "") -> dict[str, dict[str, Any]]:
-    """Flood every listener, or ``only`` one, from one address a network; return the grants."""
+    """Flood every listener, or ``only`` one, and return the measurements by listener name."""
     targets: dict[str, list[dict[str, Any]]] = {}
     for listener in listeners(cluster.topology):
         if only in ("", listener.name):
@@ -115,7 +115,7 @@ def attack(cluster: Cluster, mode: str, only: str = "") -> dict[str, dict[str, A
 
 
 def attacker(topology: Topology, mode: str, network: str = "front") -> IPv4Address:
-    """Return the address from which a way of attacking comes."""
+    """Return the source address of an attack mode on a network."""
     return topology.subnets[network][ATTACKER_HOST + list(SECONDS).index(mode)]
 
 
@@ -124,7 +124,7 @@ def guess(cluster: Cluster, balancer: str) -> None:
     (page,) = [
         listener for listener in listeners(cluster.topology) if listener.name == f"admin@{balancer}"
     ]
-    # Of a user that the page knows: nothing is hashed for another.
+    # The user must exist, because the page hashes no password for an unknown one.
     known = {"user": cluster.settings.haproxy_admin_user}
     target = _target(cluster.topology, GUESSING, page) | {"count": GUESSERS, "rest": 0.0} | known
     run(cluster, GUESSING, "front", [target])
@@ -165,9 +165,9 @@ def _target(topology: Topology, mode: str, listener: Listener) -> dict[str, Any]
 
 
 def run(cluster: Cluster, mode: str, network: str, targets: list[dict[str, Any]]) -> list[Any]:
-    """Run one attacker on a network; return what it says of each target."""
+    """Run one attacker on a network, and return its measurements for each target."""
     orders = {"mode": mode, "seconds": SECONDS[mode], "targets": targets}
-    # A real attacker has processors of his own: where they are the cluster's, it goes first (1024).
+    # A real attacker has separate CPUs, so this one gets less than the cluster's share of 1024.
     bounds = ("--ulimit=nofile=8192", "--cpu-shares=128")
     options = (f"--ip={attacker(cluster.topology, mode, network)}", *bounds)
     image = images.name(cluster.topology, "tools")
@@ -178,7 +178,7 @@ def run(cluster: Cluster, mode: str, network: str, targets: list[dict[str, Any]]
 
 @dataclass
 class Writer:
-    """Honest writes, one after the other: by a kept connection, or by a new one each time."""
+    """A legitimate client that keeps writing, on one connection or on a new one each time."""
 
     cluster: Cluster
     service: str
@@ -190,16 +190,16 @@ class Writer:
     over: threading.Event = field(default_factory=threading.Event)
 
     def __post_init__(self) -> None:
-        # A write that never ends must not hold pytest, too.
+        # A daemon thread lets pytest exit even if a write never ends.
         self._thread = threading.Thread(target=self._run, daemon=True)
 
     def start(self) -> None:
-        """Write until told to stop."""
+        """Start writing in a thread."""
         self.began = time.monotonic()
         self._thread.start()
 
     def stop(self) -> None:
-        """Begin no other write."""
+        """Tell the thread not to begin another write."""
         self.ended = time.monotonic()
         self.over.set()
 
@@ -212,7 +212,7 @@ class Writer:
         return self._thread.is_alive()
 
     def _run(self) -> None:
-        """Write; an error is kept, and ends nothing."""
+        """Write until stopped, recording each error and continuing after it."""
         while not self.over.is_set():
             try:
                 with connect.connection(self.cluster, self.service) as connection:
@@ -231,21 +231,21 @@ class Writer:
     def longest_gap(self) -> float:
         """Return the longest time without an acknowledged write, in seconds.
 
-        Before the first one and after the last one, too: writes may stop for good.
+        The times before the first write and after the last count too, as writes may never resume.
         """
         moments = [self.began, *self.written, self.ended]
         return max(after - before for before, after in itertools.pairwise(moments))
 
 
 def under_load(cluster: Cluster, mode: str) -> tuple[dict[str, Any], list[Writer]]:
-    """Attack while honest clients write, from another address."""
+    """Flood the cluster while legitimate clients write from another address."""
     with writing(cluster) as writers:
         return attack(cluster, mode), writers
 
 
 @contextlib.contextmanager
 def writing(cluster: Cluster) -> Iterator[list[Writer]]:
-    """Have honest clients write by both paths meanwhile."""
+    """Have legitimate clients write during the block, directly and through the pooler."""
     writers = [
         Writer(cluster, "pooled", kept=True),
         Writer(cluster, "pooled", kept=False),

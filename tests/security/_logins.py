@@ -21,7 +21,7 @@ from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 from tests.probes import admin, https, postgres, rest, sqlstate
 from tests.probes.sqlstate import Answer
 
-# By the name that the settings give the account; etcd's two have no variable for their user.
+# The accounts are named as in the settings. etcd's two have no variable for their user name.
 ACCOUNTS = (
     "postgres",
     "replicator",
@@ -41,7 +41,7 @@ CONSOLE = "pgbouncer"
 
 
 def certificate(stem: Path) -> dict[str, str]:
-    """Return libpq's parameters that show a client's certificate; by default it shows none."""
+    """Return the libpq parameters that present a client certificate."""
     return {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "sslcertmode": "allow"}
 
 
@@ -61,7 +61,7 @@ class Listener:
 
     @property
     def direct(self) -> bool:
-        """Tell whether PostgreSQL is asked itself, and no pooler before it."""
+        """Whether PostgreSQL itself checks the password, with no pooler in front of it."""
         return self.service in ("rw", "ro", "pod")
 
 
@@ -82,10 +82,10 @@ LISTENERS = (
 )
 
 
-def place(cluster: Cluster, listener: Listener) -> dict[str, object]:
+def parameters(cluster: Cluster, listener: Listener) -> dict[str, object]:
     """Return libpq's parameters to log the application in at a PostgreSQL or PgBouncer listener.
 
-    A console is a database of PgBouncer's own; a pod is its own address, past HAProxy.
+    A console is PgBouncer's own database, and a pod is reached directly, bypassing HAProxy.
     """
     if listener.service == "pod":
         return postgres.direct(cluster, listener.node)
@@ -98,12 +98,12 @@ def place(cluster: Cluster, listener: Listener) -> dict[str, object]:
     return found | {"host": point.host, "port": point.port} | database
 
 
-def knock(cluster: Cluster, listener: Listener, user: str, password: str) -> Answer:
-    """Show a user and a password at a listener and return what it says."""
+def try_login(cluster: Cluster, listener: Listener, user: str, password: str) -> Answer:
+    """Try a user and a password on a listener, and return its answer."""
     pair = (user, password)
     others: dict[str, Callable[[], Answer]] = {
         "etcd": lambda: _etcd(cluster, listener.node, pair),
-        # A change that cannot be one: its body is missing (411 to whoever may ask).
+        # The request has no body, so it changes nothing: an authorised caller gets a 411.
         "rest": lambda: _http(
             rest.ask(cluster, "operator", "PATCH /config", node=listener.node, auth=pair)
         ),
@@ -114,7 +114,7 @@ def knock(cluster: Cluster, listener: Listener, user: str, password: str) -> Ans
     }
     if listener.service in others:
         return others[listener.service]()
-    shown = place(cluster, listener) | {"user": user, "password": password}
+    shown = parameters(cluster, listener) | {"user": user, "password": password}
     return sqlstate.attempt(shown)
 
 

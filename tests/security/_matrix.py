@@ -16,31 +16,31 @@ from tests.probes import https, sqlstate, tls
 from tests.probes.sqlstate import Answer
 from tests.unit import factory
 
-# Names, planes and usages depend on no setting: the matrix exists before any .env.
+# Names, planes and usages depend on no setting, so the matrix can be built without a .env.
 CERTIFICATES = certificates(factory.topology())
-# The listeners that answer the operator's machine; the others only know certain addresses.
+# These listeners answer the operator's machine. The others accept only certain addresses.
 OPEN = tuple(listener for listener in LISTENERS if listener.sources is None)
-# These write no alert for a wrong usage as OpenSSL does, and a word to HTTP in clear.
+# These components use Go's TLS, whose alerts and answer to clear-text HTTP differ from OpenSSL's.
 IN_GO = (Role.ETCD, Role.METRICS, Role.DISK, Role.WATCH)
 
 
-def named(value: object) -> str | None:
-    """Name a row in pytest's output."""
+def parameter_id(value: object) -> str | None:
+    """Return the pytest ID of a listener or a certificate."""
     if isinstance(value, Listener):
         return value.name
     return f"{value.plane}/{value.name}" if isinstance(value, CertificateSpec) else None
 
 
-def every(listeners: Callable[[Listener], bool]) -> pytest.MarkDecorator:
-    """Run a test at each open listener of this kind."""
+def for_each_listener(listeners: Callable[[Listener], bool]) -> pytest.MarkDecorator:
+    """Parametrize a test with each open listener that matches the predicate."""
     chosen = [listener for listener in OPEN if listeners(listener)]
-    return pytest.mark.parametrize("listener", chosen, ids=named)
+    return pytest.mark.parametrize("listener", chosen, ids=parameter_id)
 
 
 def context(home: Home, listener: Listener, shown: Path | None = None) -> ssl.SSLContext:
-    """Return a context that trusts the listener's authority and shows any certificate.
+    """Return a TLS context that trusts the listener and optionally presents a certificate.
 
-    ``shown`` is the path of a certificate and its key, without suffix.
+    ``shown`` is the path of the certificate and its key, without the suffix.
     """
     return tls.context(home, listener.server_plane, shown)
 
@@ -52,7 +52,7 @@ def status(proof: ssl.SSLContext, place: ListenAddress, path: str = "/") -> int:
 
 
 def login(home: Home, listener: Listener, place: ListenAddress, **changes: object) -> Answer:
-    """Log in to PostgreSQL with libpq, the node's own name verified, and return what it says."""
+    """Log in to PostgreSQL with libpq, verifying the node's name, and return the answer."""
     return sqlstate.attempt(
         {
             "host": place.node,

@@ -22,20 +22,20 @@ from tests.probes.minted import leaf
 DAY = timedelta(days=1)
 
 
-def served(topology: Topology, listener: Listener) -> CertificateSpec:
-    """Return a certificate that passes the listener's handshake."""
+def accepted_spec(topology: Topology, listener: Listener) -> CertificateSpec:
+    """Return the specification of a certificate that the listener's handshake accepts."""
     return next(c for c in reversed(certificates(topology)) if listener.passes(c))
 
 
 def _foreign(issuer: Pair) -> Pair:
-    """Return an authority of a stranger, with the name of ours."""
+    """Return a new authority that has the same name as the real one."""
     (name,) = issuer.certificate.subject
     today = Validity.of(datetime.now(UTC), days=1)
     return policy.new_authority(str(name.value), today, x509.random_serial_number())
 
 
 def _forged(spec: CertificateSpec, issuer: Pair) -> Pair:
-    """Name our very authority, its key's identifier included, and sign with another key."""
+    """Return a certificate that names the real authority and key ID, signed with another key."""
     return leaf(spec, Pair(issuer.certificate, ec.generate_private_key(policy.CURVE())))
 
 
@@ -49,7 +49,7 @@ def _early(spec: CertificateSpec, issuer: Pair) -> Pair:
     return leaf(spec, issuer, Validity(now + DAY, now + 2 * DAY))
 
 
-# What is wrong, and how it is made from a certificate that the listener serves and its authority.
+# This maps each defect to a function that builds it from an accepted certificate and its authority.
 FAULTS: dict[str, Callable[[CertificateSpec, Pair], Pair]] = {
     "self-signed": lambda _, issuer: _foreign(issuer),
     "unknown authority of the same name": lambda spec, issuer: leaf(spec, _foreign(issuer)),
@@ -60,6 +60,6 @@ FAULTS: dict[str, Callable[[CertificateSpec, Pair], Pair]] = {
 }
 
 
-def shown(home: Home, listener: Listener, pair: Pair) -> ssl.SSLContext:
-    """Return a context that shows a certificate at a listener."""
+def client_context(home: Home, listener: Listener, pair: Pair) -> ssl.SSLContext:
+    """Return a TLS context that presents this certificate to a listener."""
     return minted.context(home, listener.server_plane, pair)

@@ -11,8 +11,8 @@ TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 
 
-def serves(host: str, port: int, https: bool) -> str:  # a row of the orders
-    """Return what a listener says to a client that begins as it should."""
+def serves(host: str, port: int, https: bool) -> str:
+    """Return a listener's answer to a correct opening, or the name of the error."""
     try:
         with socket.create_connection((host, port), 3) as raw:
             if https:

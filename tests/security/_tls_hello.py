@@ -15,7 +15,7 @@ from citadelle.model.network.listeners import ListenAddress, Listener
 from tests.probes import tls
 
 TLS_1_0, TLS_1_1, TLS_1_2, TLS_1_3 = 0x0301, 0x0302, 0x0303, 0x0304
-# What servers took before TLS 1.3, strongest first: any server of that time finds one here.
+# These suites predate TLS 1.3, strongest first. Any server of that time supports one of them.
 OLD_SUITES = (0xC02C, 0xC02B, 0xC030, 0xC02F, 0xCCA9, 0xC00A, 0xC009, 0xC014, 0x009C, 0x002F)
 X25519, P256 = 29, 23
 HANDSHAKE, ALERT = 0x16, 0x15
@@ -26,13 +26,14 @@ FATAL = 2
 def hello(suites: tuple[int, ...], version: int, *more: int) -> bytes:
     """Return a ClientHello that offers these suites and versions, the newest version first.
 
-    Before TLS 1.3 a single version is said by the hello's own field, as clients of that time do.
+    A single version before TLS 1.3 goes in the hello's version field, as old clients send it.
     """
     versions = (version, *more)
     extensions = [
         _extension(10, _vector(2, _numbers(X25519, P256))),
         _extension(11, b"\x01\x00"),  # uncompressed points
-        # ECDSA and RSA with SHA-256, PSS and SHA-1 included: a certificate is not what is missing
+        # Offer ECDSA and RSA signatures, with PSS and SHA-1, so that the certificate causes no
+        # refusal.
         _extension(13, _vector(2, _numbers(0x0403, 0x0804, 0x0401, 0x0203, 0x0201))),
     ]
     if more or version == TLS_1_3:
@@ -65,7 +66,7 @@ def chosen(listener: Listener, place: ListenAddress, offered: bytes) -> int:
 
 
 def _answer(listener: Listener, place: ListenAddress, offered: bytes) -> tuple[int, bytes]:
-    """Return the first record that answers: its type and its content."""
+    """Send the hello, and return the type and content of the first record in reply."""
     with tls.reached(listener, place) as raw, raw.makefile("rb") as stream:
         raw.sendall(offered)
         kind, _, length = struct.unpack("!BHH", stream.read(5))

@@ -1,6 +1,6 @@
 """Connect with a load balancer's stolen tunnel key, as HAProxy does, and a chosen PROXY header.
 
-libpq does the inner TLS and the password; a relay of this process does the outer one.
+libpq handles the inner TLS and the password, and a relay in this process handles the outer TLS.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from tests.probes import proxy, sqlstate
 from tests.probes.tls import ANSWER_SECONDS
 from tests.security import _logins
 
-# Larger than any TLS record (RFC 8446, 5.1): nothing stays unread in OpenSSL's memory.
+# This exceeds any TLS record (RFC 8446, 5.1), so no data stays in OpenSSL's buffer.
 CHUNK = 32768
 
 
-def attempt(  # who, at which pod, from where, with which certificate
+def attempt(
     cluster: Cluster,
     pod: str,
     claimed: str,
@@ -47,7 +47,7 @@ def attempt(  # who, at which pod, from where, with which certificate
 
 @contextlib.contextmanager
 def _relay(cluster: Cluster, pod: str, claimed: str) -> Iterator[int]:
-    """Give a local port that leads into the tunnel of a pod, for one connection."""
+    """Yield a local port that relays one connection into a pod's tunnel."""
     tls = https.context(cluster.home, "tunnel", HAPROXY[0])
     place = str(cluster.topology.address(pod, "pg")), cluster.settings.gateway_port
     with (
@@ -64,7 +64,7 @@ def _relay(cluster: Cluster, pod: str, claimed: str) -> Iterator[int]:
 
 
 def _carry(listener: socket.socket, tunnel: ssl.SSLSocket) -> None:
-    """Carry bytes both ways until one side ends, in whatever way."""
+    """Relay bytes in both directions until either side closes or fails."""
     client, _ = listener.accept()
     tunnel.setblocking(False)
     with client, contextlib.suppress(OSError):
@@ -73,19 +73,19 @@ def _carry(listener: socket.socket, tunnel: ssl.SSLSocket) -> None:
 
 
 def _turn(client: socket.socket, tunnel: ssl.SSLSocket) -> bool:
-    """Carry what has come; tell whether both sides are still there."""
+    """Relay the available bytes, and tell whether both sides are still open."""
     readable, _, _ = select.select([client, tunnel], [], [], ANSWER_SECONDS)
     open_ = bool(readable)
     if client in readable:
         open_ = _pass(client.recv(CHUNK), tunnel)
     if tunnel in readable:
-        with contextlib.suppress(ssl.SSLWantReadError):  # half a record, or one of TLS itself
+        with contextlib.suppress(ssl.SSLWantReadError):  # no application data yet
             open_ = _pass(tunnel.recv(CHUNK), client) and open_
     return open_
 
 
 def _pass(data: bytes, to: socket.socket) -> bool:
-    """Send what came and tell whether anything did; a login's messages fit in any buffer."""
+    """Send the data and tell whether there was any. A login's messages fit in any buffer."""
     if data:
         to.sendall(data)
     return bool(data)

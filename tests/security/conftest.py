@@ -14,16 +14,16 @@ from citadelle.lab.wire.analysis import Result
 from citadelle.lab.wire.scenario import TABLE
 from citadelle.model.cluster import Cluster
 
-# A table whose every use is traced, as .env says before the application has made it.
+# .env asks for every use of this table to be audited, before the application has created it.
 PATIENTS = "public.patients"
 
 
 @pytest.fixture(scope="session")
 def watched() -> Iterator[tuple[Cluster, Result]]:
-    """Bring the copy up and judge its wire, for the first test that needs it and all after it."""
+    """Start the copy once for the session, and capture and check its traffic."""
     audited = f"{TABLE},{PATIENTS}"
-    # A flood reaches the first bound within seconds, a silent session the second in two minutes:
-    # the queries of test_greed.py may be silent for one.
+    # These limits are small enough to reach in a test. The idle limit is two minutes because the
+    # queries of test_greed.py may be silent for one.
     small = {"LOG_MAX_MB": "200", "HAPROXY_IDLE_MINUTES": "2"}
     cluster = prove.prepare("security", TRACE_READS=audited, TRACE_WRITES=audited, **small)
     try:
@@ -34,17 +34,17 @@ def watched() -> Iterator[tuple[Cluster, Result]]:
 
 @pytest.fixture(scope="session")
 def copy(watched: tuple[Cluster, Result]) -> Cluster:
-    """A cluster of its own."""
+    """The dedicated cluster that these tests may break."""
     return watched[0]
 
 
 @pytest.fixture(scope="session")
 def wire(watched: tuple[Cluster, Result]) -> Result:
-    """What was seen on the copy's networks from the first packet on."""
+    """The analysis of the copy's traffic, captured from its first packet."""
     return watched[1]
 
 
 @pytest.fixture(scope="module")
 def audited(cluster: Cluster) -> Cluster:
-    """The running cluster as the audit sees it, each question put once for all of a module."""
+    """The running cluster, with the audit's inspections cached for one module."""
     return fresh(cluster)

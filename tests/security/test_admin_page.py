@@ -21,9 +21,9 @@ from tests.laboratory import HAPROXY, PG
 from tests.probes import tls
 from tests.security import _logins
 
-# What one address gets (config/haproxy/haproxy.cfg.j2).
+# The page's connection limit for one address (config/haproxy/haproxy.cfg.j2).
 PLACES = 10
-# A silent connection keeps its place for 5 s.
+# This must be less than the 5 s for which an idle connection keeps its slot.
 HOLD_SECONDS = 4.0
 # What the form of HAProxy's page sends (management guide, 9.2; stats admin).
 ACTIONS = ("disable", "maint", "drain", "stop", "shutdown", "dhlth", "hrunn", "ready")
@@ -51,7 +51,7 @@ def balancer(request: pytest.FixtureRequest) -> str:
 
 
 class Admin:
-    """One load balancer's page, and what its socket says of the servers."""
+    """One load balancer's page, and the servers' states on its stats socket."""
 
     def __init__(self, cluster: Cluster, balancer: str) -> None:
         self.topology, self.balancer = cluster.topology, balancer
@@ -85,7 +85,8 @@ class Admin:
         order = b"show servers state\n"
         text = engine.execute(container, "socat", "-", SOCKET, stdin=order)
         rows = [line.split() for line in text.splitlines() if " " in line and line[0] != "#"]
-        # be_name, srv_name, srv_admin_state, srv_uweight: health may change on its own, these not.
+        # Keep be_name, srv_name, srv_admin_state and srv_uweight, which health checks do not
+        # change.
         return [(row[1], row[3], row[6], row[7]) for row in rows]
 
 
@@ -105,7 +106,7 @@ def before(admin: Admin) -> States:
 
 @pytest.fixture
 def unmoved(admin: Admin, before: States) -> Iterator[None]:
-    """Compare the servers' states with those of before, once the test is over."""
+    """Check after the test that no server's state has changed."""
     yield
     assert admin.states() == before
 
@@ -113,7 +114,7 @@ def unmoved(admin: Admin, before: States) -> Iterator[None]:
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("auth", [None, "wrong"])
 def test_no_path_is_open(admin: Admin, path: str, auth: str | None) -> None:
-    """Every path asks for the password: CSV and JSON say as much as the page."""
+    """The CSV and JSON views reveal as much as the page, so every path needs the password."""
     pair = (admin.right[0], auth) if auth else None
     assert admin.ask("GET", path, auth=pair) == httpx.codes.UNAUTHORIZED
 
@@ -121,14 +122,14 @@ def test_no_path_is_open(admin: Admin, path: str, auth: str | None) -> None:
 @pytest.mark.usefixtures("unmoved")
 @pytest.mark.parametrize("method", METHODS)
 def test_no_other_method_on_any_path(admin: Admin, method: str) -> None:
-    """The administrator himself, or a page that makes his browser post (CSRF)."""
+    """A hostile site could make the administrator's browser send such a request (CSRF)."""
     found = {path: admin.ask(method, path, auth=admin.right) for path in PATHS}
     assert found == dict.fromkeys(PATHS, METHODS[method])
 
 
 @pytest.mark.usefixtures("unmoved")
 def test_form_of_the_page_is_refused(admin: Admin) -> None:
-    """What the form would send to take a primary out of service, letter for letter."""
+    """These are the exact requests with which HAProxy's form takes a server out of service."""
     servers = [f"s={node}" for node in PG]
     forms = {action: "&".join([*servers, f"action={action}", "b=rw"]) for action in ACTIONS}
     found = {a: admin.ask("POST", "/", auth=admin.right, form=form) for a, form in forms.items()}
@@ -137,7 +138,7 @@ def test_form_of_the_page_is_refused(admin: Admin) -> None:
 
 @pytest.mark.usefixtures("unmoved")
 def test_action_in_the_address_does_nothing(admin: Admin) -> None:
-    """A link is not an order: the page is shown, and that is all."""
+    """A link with an action in its query string must only display the page."""
     paths = {action: f"/?s={PG[0]}&action={action}&b=rw" for action in ACTIONS}
     found = {action: admin.ask("GET", path, auth=admin.right) for action, path in paths.items()}
     assert found == dict.fromkeys(ACTIONS, httpx.codes.OK)
@@ -146,22 +147,21 @@ def test_action_in_the_address_does_nothing(admin: Admin) -> None:
 @pytest.mark.usefixtures("unmoved")
 @pytest.mark.parametrize("trick", TRICKS)
 def test_header_does_nothing(admin: Admin, trick: str) -> None:
-    """No header makes a GET something else."""
+    """No header may turn a GET into another request."""
     path = f"/?s={PG[0]}&action=disable&b=rw"
     assert admin.ask("GET", path, auth=admin.right, headers=TRICKS[trick]) == httpx.codes.OK
 
 
 @pytest.mark.parametrize("trick", TRICKS)
 def test_header_replaces_no_password(admin: Admin, trick: str) -> None:
-    """... nor does one pass for a proof."""
     status = admin.ask("GET", "/", auth=None, headers=TRICKS[trick])
     assert status == httpx.codes.UNAUTHORIZED
 
 
-def test_operator_sees_while_its_places_are_taken(
+def test_routes_are_read_while_the_page_is_at_its_connection_limit(
     cluster: Cluster, admin: Admin, leader: str
 ) -> None:
-    """Whoever shares his address can hold all of them: his commands then ask HAProxy itself."""
+    """Anyone at the operator's address can fill the page's slots, so commands must not need it."""
     point = cluster.topology.endpoint("admin", admin.balancer)
     with contextlib.ExitStack() as held:
 

@@ -16,13 +16,13 @@ from tests.watch import _nagios
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-# Ten seconds without a primary, and what it takes to see, judge, gather and send.
+# The alert needs ten seconds without a primary, plus scraping, evaluation, grouping and sending.
 TOLD_SECONDS = 60
 
 
 @pytest.fixture(scope="module")
-def told(copy: Cluster) -> Iterator[str]:
-    """Keep the supervision from every PostgreSQL until it has told both of its readers."""
+def received(copy: Cluster) -> Iterator[str]:
+    """Pause every gateway until the alert arrives by mail and webhook; yield what arrived."""
     gateways = [copy.topology.container(name) for name in copy.topology.gateways]
 
     def missing() -> str | None:
@@ -38,25 +38,25 @@ def told(copy: Cluster) -> Iterator[str]:
                 assert _nagios.check(copy, "AucunPrimaire") == _nagios.CRITICAL
         finally:
             engine.cli.docker("unpause", *gateways)
-            # The load balancers look again every second or two: the next test finds it serving.
+            # Wait for the load balancers' next checks, so that the next test finds a working
+            # cluster.
             readiness.wait_settled(copy)
         yield receivers.received_alerts(copy)
 
 
-def test_mail_says_what_to_do(told: str) -> None:
-    """To everybody on the list, in French, with what users feel."""
-    assert "COURRIEL astreinte@hopital.invalid dba@hopital.invalid [security-" in told
-    assert "] critique : AucunPrimaire\n" in told
-    assert "\nAucun primaire : les applications n'écrivent plus.\n" in told
-    assert "À faire : « invoke status »" in told
+def test_mail_says_what_to_do(received: str) -> None:
+    """The mail goes to every recipient, in French, and describes the effect on users."""
+    assert "COURRIEL astreinte@hopital.invalid dba@hopital.invalid [security-" in received
+    assert "] critique : AucunPrimaire\n" in received
+    assert "\nAucun primaire : les applications n'écrivent plus.\n" in received
+    assert "À faire : « invoke status »" in received
 
 
-def test_secrets_of_the_house_are_shown_to_it(copy: Cluster, told: str) -> None:
-    """The relay's password and the webhook's token."""
+def test_mail_password_and_webhook_token_reach_their_servers(copy: Cluster, received: str) -> None:
     s = copy.settings
     assert s.alert_mail_password
     assert s.alert_webhook_token
     secrets = {"COMPTE citadelle": s.alert_mail_password, "JETON": s.alert_webhook_token}
     shown = [f"{k} {hashlib.sha256(v.reveal().encode()).hexdigest()}" for k, v in secrets.items()]
 
-    assert [line for line in shown if line not in told] == []
+    assert [line for line in shown if line not in received] == []

@@ -23,14 +23,14 @@ from tests.security import _application, _logins
 from tests.security._application import ALL, ALONE
 from tests.security._logins import Listener
 
-# What statements refer to; gone with the transaction.
+# Some statements need these objects, which disappear with the transaction.
 PROPS = """
 CREATE TEMPORARY TABLE t (x text);
 CREATE FUNCTION pg_temp.evil() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
 """
-# Through the pooler and on a replica the judge is the same: the first of each kind is enough.
+# PostgreSQL makes the same checks behind the pooler, so one statement of each kind is enough.
 SAMPLE = [next(iter(table)) for table in _application.TABLES]
-# What a replica answers too, where every write is refused for being one.
+# Only these can be tested on a replica, which refuses any write regardless of privileges.
 READS = [
     *(sql for sql in _application.PROGRAMS_AND_FILES if "pg_temp" not in sql),
     *_application.SECRETS,
@@ -66,18 +66,18 @@ def primary(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
 
 @pytest.fixture(scope="module")
 def replica(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
-    """... on a replica."""
+    """The application's session on a replica."""
     yield from _opened(cluster, _entrance(cluster.topology, read_only=True))
 
 
 @pytest.fixture(scope="module")
 def pooled(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
-    """... through a pooler."""
+    """The application's session through a pooler."""
     yield from _opened(cluster, "pooled")
 
 
 def _state(topology: Topology, connection: psycopg.Connection[Any], sql: str) -> str:
-    """Run a statement, undo it, return its SQLSTATE: ENTERED when it is not refused."""
+    """Run a statement and roll it back; return its SQLSTATE, or ENTERED if it succeeded."""
     order = sql.format(**_users(topology)).encode()
     try:
         if sql in ALONE:
@@ -96,7 +96,7 @@ def _state(topology: Topology, connection: psycopg.Connection[Any], sql: str) ->
 def test_statement_is_refused(
     topology: Topology, primary: psycopg.Connection[Any], sql: str
 ) -> None:
-    """On the primary, where nothing else would refuse it."""
+    """The primary accepts writes, so the refusal cannot come from a read-only server."""
     assert _state(topology, primary, sql) == ALL[sql]
 
 
@@ -112,7 +112,7 @@ def test_statement_is_refused_through_the_pooler(
 def test_statement_is_refused_on_a_replica(
     topology: Topology, replica: psycopg.Connection[Any], sql: str
 ) -> None:
-    """A replica's files and secrets are the primary's."""
+    """A replica holds the same files and secrets as the primary."""
     assert _state(topology, replica, sql) == DENIED
 
 
@@ -121,8 +121,8 @@ ITS_OWN = (
     "CREATE TABLE public.probe_of_a_test (x int)",
     "CREATE TEMPORARY TABLE probe (x int)",
     "CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
-    "CREATE EXTENSION hstore",  # trusted: harmless by PostgreSQL's own judgement
-    "CREATE SCHEMA citadelle",  # the database holds nothing of ours: every name is free
+    "CREATE EXTENSION hstore",  # PostgreSQL marks it as trusted
+    "CREATE SCHEMA citadelle",  # the cluster reserves no name in this database
     "COMMENT ON SCHEMA public IS 'its own'",
     "SELECT count(*) FROM pg_stat_activity",
 )
@@ -132,14 +132,14 @@ ITS_OWN = (
 def test_application_does_its_work(
     topology: Topology, primary: psycopg.Connection[Any], sql: str
 ) -> None:
-    """The counter-proof: what an application is for passes the same way."""
+    """This is the control for the refusals above: ordinary statements succeed."""
     assert _state(topology, primary, sql) == sqlstate.ENTERED
 
 
 def test_every_untrusted_extension_is_refused(
     topology: Topology, primary: psycopg.Connection[Any]
 ) -> None:
-    """Whatever is on the machine (dblink and postgres_fdw would loop back as the superuser)."""
+    """For example, dblink and postgres_fdw could connect back as the superuser."""
     query = "SELECT DISTINCT name FROM pg_available_extension_versions"
     query += " WHERE superuser AND NOT trusted"
     names = [row[0] for row in primary.execute(query.encode())]
@@ -149,7 +149,7 @@ def test_every_untrusted_extension_is_refused(
 
 
 def test_others_queries_are_hidden(topology: Topology, primary: psycopg.Connection[Any]) -> None:
-    """pg_stat_activity shows that the superuser is there, not what it says (passwords, keys)."""
+    """The superuser's queries in pg_stat_activity may contain passwords or keys."""
     query = "SELECT DISTINCT query FROM pg_stat_activity WHERE usename = %s"
     found = primary.execute(query, [topology.settings.postgres_user]).fetchall()
     assert found == [("<insufficient privilege>",)]
@@ -158,7 +158,7 @@ def test_others_queries_are_hidden(topology: Topology, primary: psycopg.Connecti
 def test_rights_on_the_database_are_not_its_to_give(
     topology: Topology, primary: psycopg.Connection[Any]
 ) -> None:
-    """GRANT and REVOKE only warn whoever may not: the rights are looked at after them."""
+    """An unauthorised GRANT or REVOKE only warns, so the test reads the privileges afterwards."""
     s = topology.settings
     orders = 'REVOKE CONNECT ON DATABASE "{0}" FROM "{1}"; GRANT ALL ON DATABASE "{0}" TO PUBLIC'
     check = "SELECT has_database_privilege(%s, %s, 'CONNECT')"
@@ -171,7 +171,7 @@ def test_rights_on_the_database_are_not_its_to_give(
     assert found == [(True,), (False,)]
 
 
-# Said while connecting, before any SQL.
+# These are startup options, which are sent before any SQL.
 OPTIONS = {
     "-c role={postgres}": DENIED,
     "-c session_authorization={postgres}": DENIED,
@@ -192,18 +192,17 @@ OPTIONS = {
 
 @pytest.mark.parametrize("options", OPTIONS)
 def test_option_is_refused(cluster: Cluster, options: str) -> None:
-    """With POOLING=strict PgBouncer refuses them all, and has tests of its own."""
+    """PgBouncer refuses all these options, which its own tests check."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     listener = Listener("rw", HAPROXY[0], ("app",))
     said = {"options": options.format(**_users(cluster.topology))}
-    answer = sqlstate.attempt(_logins.place(cluster, listener) | said)
+    answer = sqlstate.attempt(_logins.parameters(cluster, listener) | said)
     assert answer.code == OPTIONS[options]
 
 
 @pytest.mark.parametrize("database", ["postgres", "template1", "template0"])
 def test_other_database_is_refused(cluster: Cluster, database: str) -> None:
-    """One application, one database."""
     listener = Listener("rw", HAPROXY[0], ("app",))
-    answer = sqlstate.attempt(_logins.place(cluster, listener) | {"dbname": database})
+    answer = sqlstate.attempt(_logins.parameters(cluster, listener) | {"dbname": database})
     assert (answer.code, "rejects" in answer.words) == (sqlstate.NOT_ALLOWED, True)

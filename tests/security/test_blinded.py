@@ -20,7 +20,7 @@ pytestmark = [
     pytest.mark.skipif(not _browser.installed(), reason="apt install chromium"),
 ]
 
-# Two rounds of the rarest question, and what Prometheus waits for an answer.
+# This covers two of the longest scrape intervals, plus the scrape timeout.
 BLIND_SECONDS = 60
 FIGURES = re.compile(r'<dl id="sauvegardes">(.*?)</dl>', re.DOTALL)
 
@@ -31,13 +31,13 @@ def _page(copy: Cluster, scratch: Path) -> str:
 
 
 def _bound_writes(copy: Cluster, size: str) -> None:
-    """Bound what Prometheus may write: to a process, that is as good as a full disk."""
+    """Limit the size of the files that Prometheus writes, to simulate a full disk."""
     container = copy.topology.container(copy.topology.watch[0])
     engine.execute(container, "prlimit", "--pid=1", f"--fsize={size}:")
 
 
 def test_source_that_hangs_is_unknown(copy: Cluster, tmp_path: Path) -> None:
-    """It takes connections and says nothing; its last values are seconds old."""
+    """The exporter accepts connections without answering, and its last values are recent."""
     source = copy.topology.container(f"{copy.topology.backup[0]}-metrics")
     prometheus = Prometheus(copy)
     engine.cli.docker("pause", source)
@@ -55,12 +55,14 @@ def test_source_that_hangs_is_unknown(copy: Cluster, tmp_path: Path) -> None:
     assert {*re.findall("<dd>(.*?)</dd>", figures[1])} == {"inconnu"}
 
 
-def test_full_disk_is_no_good_news(copy: Cluster, tmp_path: Path) -> None:
-    """Prometheus goes on answering, with what it measured before; within a minute it gives up."""
+def test_page_reports_that_a_full_disk_stops_the_measurements(
+    copy: Cluster, tmp_path: Path
+) -> None:
+    """Prometheus would otherwise keep answering with old values."""
 
     def shown() -> str | None:
         try:
-            # Again: its next process has no bound.
+            # Set the limit each time, because a restarted Prometheus does not have it.
             _bound_writes(copy, "1")
             page = _page(copy, tmp_path)
         except CitadelleError as error:
@@ -70,5 +72,5 @@ def test_full_disk_is_no_good_news(copy: Cluster, tmp_path: Path) -> None:
     try:
         wait_until(shown, "Page qui dit ne plus rien savoir", BLIND_SECONDS)
     finally:
-        # It may just be starting again.
+        # Retry, because Prometheus may be restarting.
         wait_until(lambda: _bound_writes(copy, "unlimited"), "Prometheus", BLIND_SECONDS)

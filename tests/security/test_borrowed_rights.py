@@ -50,10 +50,10 @@ DROP VIEW public.pg_stat_statements;
 DROP OPERATOR public.|| (regproc, text);
 DROP FUNCTION public.joined, public.spring;
 """
-# What the audit asks for PG-37, and any DBA in his own words.
+# The audit runs such a query for PG-37, and so might any DBA.
 QUERY = "SELECT oid::regproc || ' ' FROM pg_proc LIMIT 1"
-# PostgreSQL takes the owner's place for these, with a search_path of its own (manual, VACUUM,
-# REINDEX, REFRESH MATERIALIZED VIEW).
+# PostgreSQL runs these as the table's owner, with a safe search_path (manual, VACUUM, REINDEX,
+# REFRESH MATERIALIZED VIEW).
 MAINTENANCE = (
     "VACUUM (FULL, ANALYZE) public.bait",
     "ANALYZE public.bait",
@@ -65,7 +65,7 @@ MAINTENANCE = (
 
 @pytest.fixture(scope="module")
 def trapped(copy: Cluster) -> Iterator[Cluster]:
-    """Let the application of the copy set its traps."""
+    """The copy, after its application has planted the traps."""
     s = copy.settings
     names = {"app": s.app_user, "postgres": s.postgres_user, "monitoring": s.monitoring_user}
     with connect.connection(copy, "rw") as application:
@@ -75,7 +75,7 @@ def trapped(copy: Cluster) -> Iterator[Cluster]:
 
 
 def _by_hand(cluster: Cluster) -> tuple[str, ...]:
-    """Return how a DBA names the application's database in the container, without our options."""
+    """Return the connection options that a DBA would type in the container, without ours."""
     s = cluster.settings
     login = (f"--port={s.pg_port}", f"--username={s.postgres_user}")
     return ("--host=/run/postgresql", *login, f"--dbname={s.app_database}")
@@ -90,28 +90,28 @@ def leader(trapped: Cluster) -> str:
 
 
 def test_application_passes_its_traps(trapped: Cluster) -> None:
-    """They are set: the same query meets its own operator, not the system's."""
+    """This shows that the traps are active: the query uses the application's operator."""
     with connect.connection(trapped, "rw") as application:
         assert application.execute(QUERY.encode()).fetchone() == ("armed",)
 
 
 def test_command_of_the_audit_is_safe(trapped: Cluster, leader: str) -> None:
-    """What the report prints is pasted as it is."""
+    """A DBA pastes the command that the report prints."""
     line = reads.sql_command(trapped, leader, QUERY, trapped.settings.app_database)
-    done = subprocess.run(  # our own command
+    done = subprocess.run(
         shlex.split(line), capture_output=True, text=True, timeout=COMMAND_SECONDS, check=False
     )
     assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_psql_by_hand_is_safe(trapped: Cluster, leader: str) -> None:
-    """The role brings its own search_path."""
+    """The superuser role has its own search_path, so psql needs no option."""
     argv = ("psql", *_by_hand(trapped), f"--command={QUERY}")
     assert "1 row" in engine.execute(trapped.topology.container(leader), *argv)
 
 
 def test_terminal_is_safe_in_another_database(trapped: Cluster, leader: str) -> None:
-    """``invoke psql --path superuser`` opens ``postgres``; its user goes on from there."""
+    """``invoke psql --path superuser`` opens ``postgres``, and a DBA then changes database."""
     database = trapped.settings.app_database
     script = f"\\set ON_ERROR_STOP on\n\\connect {database}\n{QUERY};\n"
     argv = postgres.psql_argv(trapped.topology)
@@ -121,7 +121,7 @@ def test_terminal_is_safe_in_another_database(trapped: Cluster, leader: str) -> 
 
 @pytest.mark.parametrize("order", MAINTENANCE)
 def test_maintenance_runs_as_the_owner(trapped: Cluster, leader: str, order: str) -> None:
-    """The superuser may keep tables that he must not read."""
+    """The superuser can safely maintain a table that would be dangerous to query."""
     database = trapped.settings.app_database
     postgres.run_sql(trapped.topology, leader, order, database=database)
 
@@ -139,7 +139,7 @@ def test_dump_of_the_superuser_runs_nothing(trapped: Cluster, leader: str) -> No
     "terminal says so",
 )
 def test_superuser_reads_a_table(trapped: Cluster, leader: str) -> None:
-    """No search_path helps: it is why the application's data are looked at with its own rights."""
+    """No search_path prevents this, so application data must be read with its own role."""
     script = "\\set ON_ERROR_STOP off\nSELECT count(*) FROM public.bait;\n\\echo :SQLSTATE\n"
     database = trapped.settings.app_database
     found = postgres.run_sql(trapped.topology, leader, script, database=database)
@@ -159,14 +159,14 @@ def _as_monitoring(copy: Cluster, service: str, query: str, **changes: str) -> o
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
 def test_monitoring_meets_the_system_s_names(trapped: Cluster, service: str) -> None:
-    """Neither the operator of ``public``, nor the view of the schema that bears its name."""
+    """It uses neither the operator in ``public`` nor the view in the schema named after it."""
     assert _as_monitoring(trapped, service, QUERY) is not None
     with pytest.raises(psycopg.errors.UndefinedTable):
         _as_monitoring(trapped, service, "SELECT calls FROM pg_stat_statements")
 
 
 def test_monitoring_reads_statistics_without_secrets(trapped: Cluster, leader: str) -> None:
-    """In ``postgres``, by their short name; what sets a password leaves no text there."""
+    """pg_stat_statements is readable in ``postgres``, and keeps no text that sets a password."""
     orders = "CREATE ROLE probe_of_a_test PASSWORD 'en clair'; DROP ROLE probe_of_a_test;"
     postgres.run_sql(trapped.topology, leader, orders)
     query = "SELECT count(*) > 0, count(*) FILTER (WHERE query ~* 'password ''') "

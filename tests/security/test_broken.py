@@ -13,12 +13,12 @@ from tests.security._breaks import Break
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-# A reload, or a container made again, is seen within seconds.
+# The audit sees a reload or a recreated container within seconds.
 SEEN_SECONDS = 30.0
 
 
-def _red(copy: Cluster, identifiers: tuple[str, ...]) -> set[str]:
-    """Return those of the controls that are red at this moment."""
+def _failing(copy: Cluster, identifiers: tuple[str, ...]) -> set[str]:
+    """Return those of the given controls that fail at this moment."""
     cluster = fresh(copy)
     wanted = [control for control in CONTROLS if control.identifier in identifiers]
     return {control.identifier for control in wanted if not control.check(cluster).ok}
@@ -26,7 +26,7 @@ def _red(copy: Cluster, identifiers: tuple[str, ...]) -> set[str]:
 
 def _wait_for(copy: Cluster, case: Break, wanted: set[str]) -> None:
     def missing() -> str | None:
-        found = _red(copy, case.controls)
+        found = _failing(copy, case.controls)
         return None if found == wanted else f"rouges : {sorted(found)}"
 
     wait_until(missing, f"Rouges : {sorted(wanted)}", SEEN_SECONDS)
@@ -34,22 +34,22 @@ def _wait_for(copy: Cluster, case: Break, wanted: set[str]) -> None:
 
 @pytest.mark.parametrize("case", _breaks.BREAKS, ids=lambda case: case.name)
 def test_control_sees_the_broken_promise(copy: Cluster, case: Break) -> None:
-    """Red while it is broken, green once it is repaired: it is the break that it saw."""
+    """The control must pass again after the repair, which shows that it saw this break."""
     with case.broken(copy):
         _wait_for(copy, case, set(case.controls))
     _wait_for(copy, case, set())
 
 
 def test_control_sees_the_secret_in_a_log(copy: Cluster) -> None:
-    """The one that cannot be repaired: what a container said stays in its log."""
+    """This break cannot be repaired, so the control is checked before it instead of after."""
     case = _breaks.LASTING
-    assert _red(copy, case.controls) == set()
+    assert _failing(copy, case.controls) == set()
     with case.broken(copy):
         _wait_for(copy, case, set(case.controls))
 
 
 def test_red_control_names_no_secret(copy: Cluster) -> None:
-    """What it found is named by its variable, never shown."""
+    """The finding names the secret's variable, never its value."""
     secret = copy.settings.app_password.reveal()
     with _breaks.secret_in_an_environment(copy):
         (control,) = [control for control in CONTROLS if control.identifier == "SE-02"]

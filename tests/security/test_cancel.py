@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 @pytest.fixture(scope="module")
 def strict(copy: Cluster) -> Iterator[Cluster]:
-    """Bring the copy to the strict choice, and back."""
+    """The copy with CANCEL_REQUESTS=strict, which the teardown sets back."""
     for choice in ("strict", "souple"):
         change_env(copy.home, CANCEL_REQUESTS=choice)
         done = invoke(copy.home, "up")
@@ -35,6 +35,6 @@ def strict(copy: Cluster) -> Iterator[Cluster]:
 def test_only_a_request_under_tls_is_served(
     strict: Cluster, service: str, way: str, expected: tuple[str, str]
 ) -> None:
-    """The statement of who asks in clear goes on to its end; libpq 17 can do better."""
+    """A clear-text request is ignored and the statement finishes. libpq 17 can use TLS."""
     with connect.connection(strict, service) as session:
         assert cancel.outcome(session, cancel.WAYS[way]) == expected

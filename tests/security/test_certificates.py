@@ -15,7 +15,7 @@ from tests.laboratory import PG
 from tests.probes.sqlstate import NOT_ALLOWED, WRONG_PASSWORD
 from tests.probes.tls import at_once, judgement, passes
 from tests.security import _matrix
-from tests.security._matrix import CERTIFICATES, IN_GO, OPEN, every, named
+from tests.security._matrix import CERTIFICATES, IN_GO, OPEN, for_each_listener, parameter_id
 
 pytestmark = pytest.mark.essential
 
@@ -26,17 +26,17 @@ CROSSED = [
     for certificate in CERTIFICATES
     if listener.client_auth is not ClientAuth.NEVER and not listener.passes(certificate)
 ]
-# One of each role that PostgreSQL knows by a certificate.
+# One certificate for each role that PostgreSQL authenticates with one.
 ROLES = ["replicator.pg1", "rewind.pg1", "pgbouncer1"]
 UNAUTHORIZED, FORBIDDEN = 401, 403
 
 
-@pytest.mark.parametrize(("listener", "certificate"), CROSSED, ids=named)
+@pytest.mark.parametrize(("listener", "certificate"), CROSSED, ids=parameter_id)
 @pytest.mark.lengthy
-def test_certificate_of_another_door_is_refused(
+def test_certificate_of_another_listener_is_refused(
     cluster: Cluster, listener: Listener, certificate: CertificateSpec
 ) -> None:
-    """Another plane's authority is unknown there; a server's certificate makes no client."""
+    """Another plane's authority is unknown, and a server certificate cannot act as a client's."""
     tls = _matrix.context(
         cluster.home, listener, cluster.home.pki / certificate.plane / certificate.name
     )
@@ -47,9 +47,9 @@ def test_certificate_of_another_door_is_refused(
     assert found == dict.fromkeys(listen_addresses, alert)
 
 
-@every(lambda listener: listener.client_auth is ClientAuth.REQUIRED)
+@for_each_listener(lambda listener: listener.client_auth is ClientAuth.REQUIRED)
 def test_no_certificate_is_refused(cluster: Cluster, listener: Listener) -> None:
-    """Being on the network proves nothing."""
+    """Access to the network must not be enough to connect."""
     tls = _matrix.context(cluster.home, listener)
     listen_addresses = listener.listen_addresses(cluster.topology)
     found = {place: judgement(tls, listener, place) for place in listen_addresses}
@@ -57,7 +57,7 @@ def test_no_certificate_is_refused(cluster: Cluster, listener: Listener) -> None
 
 
 def test_own_certificates_pass(cluster: Cluster) -> None:
-    """The refusals above are not a dead port, nor an authority that refuses everything."""
+    """This shows that the refusals above do not come from a listener that refuses everything."""
 
     def taken(shown: tuple[Listener, str]) -> bool:
         listener, name = shown
@@ -72,12 +72,12 @@ def test_own_certificates_pass(cluster: Cluster) -> None:
     assert [(listener.name, name) for (listener, name), passed in found.items() if not passed] == []
 
 
-@pytest.mark.parametrize("certificate", CERTIFICATES, ids=named)
-@every(lambda listener: listener.client_auth is ClientAuth.NEVER)
+@pytest.mark.parametrize("certificate", CERTIFICATES, ids=parameter_id)
+@for_each_listener(lambda listener: listener.client_auth is ClientAuth.NEVER)
 def test_certificate_is_no_password(
     cluster: Cluster, listener: Listener, certificate: CertificateSpec
 ) -> None:
-    """Where no certificate is asked for, showing one changes nothing: the password is."""
+    """A listener that asks for no certificate still requires its password if one is offered."""
     tls = _matrix.context(
         cluster.home, listener, cluster.home.pki / certificate.plane / certificate.name
     )
@@ -87,9 +87,9 @@ def test_certificate_is_no_password(
 
 
 @pytest.mark.parametrize("pod", PG)
-@every(lambda listener: listener.name == "rest")
+@for_each_listener(lambda listener: listener.name == "rest")
 def test_gateway_s_certificate_is_forbidden(cluster: Cluster, listener: Listener, pod: str) -> None:
-    """The right plane, but the name is for that gateway's own Patroni: nothing is served."""
+    """The certificate has the right plane, but is meant only for that gateway's own Patroni."""
     tls = _matrix.context(cluster.home, listener, cluster.home.pki / "rest" / f"gateway.{pod}")
     listen_addresses = listener.listen_addresses(cluster.topology)
     found = {place: _matrix.status(tls, place, "/primary") for place in listen_addresses}
@@ -97,11 +97,11 @@ def test_gateway_s_certificate_is_forbidden(cluster: Cluster, listener: Listener
 
 
 @pytest.mark.parametrize("name", ROLES)
-@every(lambda listener: listener.client_plane == "pg-client")
+@for_each_listener(lambda listener: listener.client_plane == "pg-client")
 def test_certificate_of_a_role_opens_nothing_elsewhere(
     cluster: Cluster, listener: Listener, name: str
 ) -> None:
-    """A stolen certificate passes TLS; its role is refused from here, before any password."""
+    """A stolen certificate passes TLS, but pg_hba.conf refuses its role from this address."""
     stem = cluster.home.pki / "pg-client" / name
     role = next(c.common_name for c in certificates(cluster.topology) if c.name == name)
     shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "user": role, "dbname": "postgres"}
@@ -113,7 +113,7 @@ def test_certificate_of_a_role_opens_nothing_elsewhere(
     assert found == dict.fromkeys(listen_addresses, NOT_ALLOWED)
 
 
-@every(lambda listener: listener.client_plane == "pg-client")
+@for_each_listener(lambda listener: listener.client_plane == "pg-client")
 def test_certificate_is_no_application_s_password(cluster: Cluster, listener: Listener) -> None:
     """PgBouncer's certificate does not replace the application's password."""
     stem, s = cluster.home.pki / "pg-client" / "pgbouncer1", cluster.settings

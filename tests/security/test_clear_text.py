@@ -12,7 +12,7 @@ from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
 from tests.probes.postgres import SSL_REQUEST, startup
 from tests.probes.tls import ANSWER_SECONDS, SILENCE_SECONDS, at_once
-from tests.security._matrix import OPEN, every, named
+from tests.security._matrix import OPEN, for_each_listener, parameter_id
 
 pytestmark = pytest.mark.essential
 
@@ -23,23 +23,23 @@ CLEAR = {
     "ones": b"\xff" * 64,
 }
 WAITED = (Role.PGBOUNCER, "HTTP")
-# Who answers anything: SQLSTATE 28000 and 08P01, in PostgreSQL's protocol and nothing else.
+# These listeners answer with only a PostgreSQL error, SQLSTATE 28000 or 08P01.
 SQLSTATE = {
     (Role.PG, "startup packet"): b"\0C28000\0",
     (Role.PGBOUNCER, "startup packet"): b"\0C08P01\0MSSL required\0",
     (Role.PGBOUNCER, "zeros"): b"\0C08P01\0Mbad packet header",
     (Role.PGBOUNCER, "ones"): b"\0C08P01\0Mbad packet header",
 }
-# Go's own HTTP server says why.
+# Go's HTTP server answers with this explanation.
 WHY = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"
 SPOKEN = SQLSTATE | {(role, "HTTP"): WHY for role in (Role.METRICS, Role.DISK, Role.WATCH)}
 DIRECT = [(d, what) for d in OPEN for what in CLEAR if (d.guard, what) != WAITED]
 
 
 def _answer(place: ListenAddress, payload: bytes, seconds: float) -> tuple[bytes, bool]:
-    """Send bytes in clear; return all that is answered, and whether the listener then closed.
+    """Send bytes in clear text; return the whole answer, and whether the listener closed.
 
-    A reset closes too, and may come before the connection is seen to be open.
+    A reset counts as a close, and may arrive before connect() returns.
     """
     said = b""
     with (
@@ -56,11 +56,11 @@ def _answer(place: ListenAddress, payload: bytes, seconds: float) -> tuple[bytes
     return said, True
 
 
-@pytest.mark.parametrize(("listener", "what"), DIRECT, ids=named)
+@pytest.mark.parametrize(("listener", "what"), DIRECT, ids=parameter_id)
 def test_clear_text_is_cut(topology: Topology, listener: Listener, what: str) -> None:
-    """Nothing useful is said to who speaks in clear, and the connection ends at once.
+    """A clear-text client learns nothing useful, and is disconnected at once.
 
-    HAProxy cuts what PostgreSQL behind it would have answered: it never crosses a network.
+    HAProxy closes the connection itself, so the clear text never crosses an internal network.
     """
     words = SPOKEN.get((listener.guard, what), b"") if not listener.end_to_end else b""
     for place in listener.listen_addresses(topology):
@@ -70,11 +70,11 @@ def test_clear_text_is_cut(topology: Topology, listener: Listener, what: str) ->
         assert words in said
 
 
-@every(lambda listener: listener.guard is Role.PGBOUNCER)
+@for_each_listener(lambda listener: listener.guard is Role.PGBOUNCER)
 def test_http_gets_no_word_from_the_pooler(topology: Topology, listener: Listener) -> None:
-    """It takes a request for the head of a long packet, and waits for the rest in silence.
+    """PgBouncer reads the request as the start of a long packet, and waits for the rest.
 
-    How long (client_login_timeout), and that it then closes: test_flood.py.
+    test_flood.py checks that it closes the connection after client_login_timeout.
     """
     listen_addresses = listener.listen_addresses(topology)
     found = at_once(lambda place: _answer(place, CLEAR["HTTP"], SILENCE_SECONDS), listen_addresses)
@@ -82,9 +82,11 @@ def test_http_gets_no_word_from_the_pooler(topology: Topology, listener: Listene
 
 
 @pytest.mark.parametrize(
-    "listener", [d for d in LISTENERS if d.protocol is Protocol.POSTGRES and d.sources], ids=named
+    "listener",
+    [d for d in LISTENERS if d.protocol is Protocol.POSTGRES and d.sources],
+    ids=parameter_id,
 )
 def test_address_that_is_not_a_pooler_s_is_cut(topology: Topology, listener: Listener) -> None:
-    """On the network between HAProxy and PgBouncer, nobody else gets even a word about TLS."""
+    """On the network between HAProxy and PgBouncer, other addresses get no answer at all."""
     for place in listener.listen_addresses(topology):
         assert _answer(place, SSL_REQUEST, ANSWER_SECONDS) == (b"", True)

@@ -28,14 +28,14 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 ROLE = "rapports"
 QUERY = "SELECT client_addr, usename FROM pg_stat_activity WHERE pid = pg_backend_pid()"
-# Last bytes of two client machines, on either side of the network's border.
+# The last address byte of two clients, one inside the allowed network and one outside.
 INSIDE, OUTSIDE = 130, 140
 LOG_SECONDS, RETRY_SECONDS = 10.0, 30.0
 
 
 @dataclasses.dataclass(frozen=True)
 class Opened:
-    """The copy once the line is applied."""
+    """The copy after the extra pg_hba.conf line is applied."""
 
     cluster: Cluster
     password: str
@@ -78,7 +78,7 @@ def apply(copy: Cluster, **variables: str) -> None:
 
 @pytest.fixture(scope="module")
 def opened(copy: Cluster) -> Opened:
-    """Make a role, and let one network in by .env alone."""
+    """Create a role, and allow it from one network by changing only .env."""
     password = secrets.token_urlsafe(24)
     leader = Patroni(copy).leader()
     assert leader is not None
@@ -97,13 +97,13 @@ def opened(copy: Cluster) -> Opened:
 
 
 def test_line_is_applied_without_a_restart(opened: Opened) -> None:
-    """No container of PostgreSQL was replaced or restarted."""
     assert not opened.restarted
 
 
 @pytest.mark.parametrize("balancer", HAPROXY)
-def test_network_of_the_line_enters(opened: Opened, balancer: str) -> None:
-    """With its own address in pg_stat_activity."""
+def test_client_in_the_allowed_network_logs_in_with_its_own_address(
+    opened: Opened, balancer: str
+) -> None:
     answer = opened.ask(INSIDE, balancer)
 
     assert answer.row == [str(address(opened.cluster.topology, INSIDE)), ROLE], answer.refusal
@@ -111,7 +111,7 @@ def test_network_of_the_line_enters(opened: Opened, balancer: str) -> None:
 
 @pytest.mark.parametrize("balancer", HAPROXY)
 def test_neighbour_is_kept_out(opened: Opened, balancer: str) -> None:
-    """With the right password, from the same network of the engine: refused by pg_hba.conf."""
+    """The neighbour has the right password and is on the same engine network."""
     answer = opened.ask(OUTSIDE, balancer)
 
     assert answer.row == []
@@ -120,22 +120,21 @@ def test_neighbour_is_kept_out(opened: Opened, balancer: str) -> None:
 
 
 def test_wrong_password_of_the_network_is_refused(opened: Opened) -> None:
-    """The line asks for a proof, too."""
-    answer = opened.ask(INSIDE, password="mot-de-passe-faux")  # wrong on purpose
+    answer = opened.ask(INSIDE, password="mot-de-passe-faux")
 
     assert f'password authentication failed for user "{ROLE}"' in answer.refusal
 
 
 @pytest.mark.parametrize("last", [INSIDE, OUTSIDE])
 def test_postgresql_s_log_names_the_client(opened: Opened, last: int) -> None:
-    """Who was let in, and who was not."""
+    """Both the accepted and the refused client are logged."""
     opened.ask(last)
     source = str(address(opened.cluster.topology, last))
     _await_log(opened.cluster.topology, PG, lambda line: source in line and ROLE in line)
 
 
 def test_pgbouncer_s_log_names_the_client(opened: Opened) -> None:
-    """PgBouncer's own clients: their address is in its log, PostgreSQL sees a HAProxy's."""
+    """PostgreSQL sees a HAProxy's address, so only PgBouncer can log the client's."""
     pooler, s = PGBOUNCER[0], opened.cluster.settings
     source = address(opened.cluster.topology, INSIDE)
     answer = _client.ask(opened.cluster, source, pooler, s.pgbouncer_port, QUERY)
@@ -161,7 +160,7 @@ def test_role_passes_the_poolers_only_with_a_line_for_them(opened: Opened) -> No
     lines = [line.format(topology.address(pooler, "pool")) for pooler in PGBOUNCER]
     apply(cluster, PG_HBA_EXTRA=";".join([*s.pg_hba_extra, *lines]))
     seen = [[str(one), ROLE] for one in topology.balancer_addresses()]
-    for pooler in PGBOUNCER:  # one that has just been refused waits before it logs in again
+    for pooler in PGBOUNCER:  # a pooler that was just refused waits before it logs in again
         wait_until(
             lambda pooler=pooler: None if (got := ask(pooler)).row in seen else str(got),
             f"{ROLE} par {pooler}",
@@ -170,7 +169,7 @@ def test_role_passes_the_poolers_only_with_a_line_for_them(opened: Opened) -> No
 
 
 def test_pooler_s_console_is_closed_to_other_machines(opened: Opened) -> None:
-    """Its administrator may change who enters: with his right password, from here only."""
+    """The administrator can change who logs in, so the password works only from this machine."""
     s = opened.cluster.settings
     source = address(opened.cluster.topology, INSIDE)
     login = {"user": s.pgbouncer_admin_user, "password": s.pgbouncer_admin_password.reveal()}
@@ -205,7 +204,7 @@ def _await_log(topology: Topology, nodes: tuple[str, ...], wanted: object) -> No
 
 @pytest.fixture(scope="module")
 def strict(copy: Cluster) -> Iterator[Cluster]:
-    """Mandatory pooling, by .env alone; then what these tests changed is put back."""
+    """The copy with POOLING=strict and no extra line. The teardown restores the default."""
     apply(copy, POOLING="strict", PG_HBA_EXTRA="")
     yield Cluster.load(copy.home)
     apply(copy, POOLING="souple")
@@ -214,7 +213,7 @@ def strict(copy: Cluster) -> Iterator[Cluster]:
 
 @pytest.mark.parametrize("port", ["haproxy_rw_port", "haproxy_ro_port"])
 def test_strict_pooling_refuses_the_application_directly(strict: Cluster, port: str) -> None:
-    """With its right password: only PgBouncer's addresses and certificate open."""
+    """The right password is not enough without PgBouncer's address and certificate."""
     number = getattr(strict.settings, port)
     source = address(strict.topology, INSIDE)
     answer = _client.ask(strict, source, HAPROXY[0], number, QUERY)
@@ -224,7 +223,6 @@ def test_strict_pooling_refuses_the_application_directly(strict: Cluster, port: 
 
 @pytest.mark.parametrize("pooler", PGBOUNCER)
 def test_strict_pooling_lets_the_application_in_by_the_pooler(strict: Cluster, pooler: str) -> None:
-    """The way that is left."""
     port, source = strict.settings.pgbouncer_port, address(strict.topology, INSIDE)
     answer = _client.ask(strict, source, pooler, port, QUERY)
 

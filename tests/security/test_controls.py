@@ -1,7 +1,7 @@
 """Test that each audit control passes on the running cluster, or has an accepted deviation.
 
-Those of the containers and of the secrets have their own files (test_containers.py,
-test_secrets.py), where no deviation is known.
+The controls on containers and secrets have no known deviation, and are tested in test_containers.py
+and test_secrets.py.
 """
 
 from __future__ import annotations
@@ -33,9 +33,8 @@ def accepted() -> dict[str, Deviation]:
 
 
 @pytest.mark.parametrize(("area", "control"), HERE)
-def test_control(
+def test_control_conforms_or_has_a_current_deviation(
     audited: Cluster, accepted: dict[str, Deviation], area: str, control: Control
 ) -> None:
-    """What the audit's report says of this control is conforming, or justified to this day."""
     verdict = runner.run_control(area, control, audited, accepted, datetime.now(UTC).date())
     assert verdict.state in (State.CONFORMING, State.JUSTIFIED), verdict.seen

@@ -18,19 +18,19 @@ from tests.probes import etcd as users
 from tests.probes import https
 from tests.probes.etcd import DENIED, Caller, key
 
-# The first byte of all keys and the API's word for "to the end" are the same.
+# A null byte is both the lowest key and, as range_end, the API's notation for "to the end".
 ZERO = "AA=="
 Body = dict[str, object]
 
 
 @pytest.fixture(scope="module")
 def patroni(cluster: Cluster) -> Caller:
-    """What Patroni is."""
+    """A caller logged in as Patroni's user."""
     return users.patroni(cluster)
 
 
 def _range(topology: Topology, name: str) -> Body:
-    """Return the range that a test's word stands for."""
+    """Return the key range that has this name."""
     scope, own = topology.settings.cluster_name, etcd.range_of(etcd.prefix(topology))
     ranges: dict[str, Body] = {
         "own prefix": own,
@@ -71,22 +71,22 @@ OUTSIDE = [
 @pytest.mark.parametrize("detail", [{}, {"keys_only": True}, {"count_only": True}, {"limit": "1"}])
 @pytest.mark.parametrize("name", OUTSIDE)
 def test_range_is_refused(patroni: Caller, topology: Topology, name: str, detail: Body) -> None:
-    """Neither values, nor keys, nor how many: a cluster whose name begins the same is another."""
+    """No value, key or count may leak, even from a cluster whose name has the same prefix."""
     assert patroni.message("/kv/range", _range(topology, name) | detail) == DENIED
 
 
-# Only ranges where nothing of the cluster lies: if it were not refused, it would be lost.
+# These ranges hold none of the cluster's keys, so a deletion that succeeded would do no harm.
 EMPTY = ["first key after the prefix", "longer scope", "shorter scope", "other namespace"]
 
 
 @pytest.mark.parametrize("name", EMPTY)
 def test_deletion_is_refused(patroni: Caller, topology: Topology, name: str) -> None:
-    """Another cluster's keys are not his to delete."""
+    """A stolen password must not allow deleting another cluster's keys."""
     assert patroni.message("/kv/deleterange", _range(topology, name)) == DENIED
 
 
 def test_transaction_of_its_own_passes(patroni: Caller, topology: Topology) -> None:
-    """The refusals below are not those of a call that etcd does not understand."""
+    """This shows that the refusals below do not come from a malformed request."""
     own = {"request_range": _range(topology, "own prefix")}
     assert patroni.message("/kv/txn", {"success": [own], "failure": [own]})[0] == httpx.codes.OK
 
@@ -115,7 +115,7 @@ def _nested(body: Body, depth: int) -> Body:
 @pytest.mark.parametrize("depth", [0, 1, 2])
 @pytest.mark.parametrize("name", HIDDEN)
 def test_hidden_operation_is_refused(patroni: Caller, name: str, depth: int) -> None:
-    """In a transaction, or in one inside another (CVE-2026-33343), it is judged as if alone."""
+    """An operation in a transaction, even a nested one, needs permission (CVE-2026-33343)."""
     assert patroni.message("/kv/txn", _nested(HIDDEN[name], depth)) == DENIED
 
 
@@ -123,7 +123,7 @@ def test_hidden_operation_is_refused(patroni: Caller, name: str, depth: int) -> 
 
 
 def _watch(patroni: Caller, wanted: Body) -> str:
-    """Ask for a watch; return etcd's reason to cancel it at once, empty when it is taken."""
+    """Create a watch, and return etcd's reason for cancelling it, or "" if it is accepted."""
     topology = patroni.etcd.topology
     place = f"{topology.address('etcd1', 'dcs')}:{topology.settings.etcd_client_port}"
     with (
@@ -136,14 +136,14 @@ def _watch(patroni: Caller, wanted: Body) -> str:
             extensions={"sni_hostname": "etcd1"},
         ) as answer,
     ):
-        # The stream of a watch never ends; its first line says whether it was taken.
+        # A watch's stream never ends, and its first line says whether it was accepted.
         line = next(answer.iter_lines())
     assert '"created":true' in line, line
     return line.partition('"cancel_reason":')[2]
 
 
 def test_watch_of_its_own_passes(patroni: Caller, topology: Topology) -> None:
-    """Patroni watches its keys: the refusals below are about the range."""
+    """This shows that the refusals below depend only on the range."""
     assert _watch(patroni, _range(topology, "own prefix")) == ""
 
 
@@ -159,14 +159,14 @@ def _watched(name: str) -> object:
 
 @pytest.mark.parametrize("name", [_watched(name) for name in OUTSIDE])
 def test_watch_is_refused(patroni: Caller, topology: Topology, name: str) -> None:
-    """What may not be read may not be followed either."""
+    """A watch would reveal keys that the user may not read."""
     assert "permission denied" in _watch(patroni, _range(topology, name))
 
 
 # --- Administration ------------------------------------------------------------------------------
 
 EVERYTHING = {"key": ZERO, "range_end": ZERO, "permType": 2}
-# Names and numbers that do not exist, changes that change nothing: harmless if not refused.
+# These calls name things that do not exist or change nothing, so they are harmless if accepted.
 ADMINISTRATION: list[tuple[str, Body]] = [
     ("/auth/status", {}),
     ("/auth/enable", {}),
@@ -197,21 +197,21 @@ ADMINISTRATION: list[tuple[str, Body]] = [
 
 @pytest.mark.parametrize(("path", "body"), ADMINISTRATION, ids=[row[0] for row in ADMINISTRATION])
 def test_administration_is_refused(patroni: Caller, path: str, body: Body) -> None:
-    """No user, no right, no maintenance, no member, no lock outside its prefix."""
+    """The calls cover users, roles, maintenance, membership, and locks outside the prefix."""
     status, message = patroni.message(path, body)
     assert (status != httpx.codes.OK, message.endswith(": permission denied")) == (True, True)
 
 
 @pytest.mark.parametrize("path", ["/auth/user/get", "/auth/role/get"])
-def test_it_knows_itself(patroni: Caller, path: str) -> None:
-    """The counter-proof: the same calls about itself are answered."""
+def test_user_reads_its_own_user_and_role(patroni: Caller, path: str) -> None:
+    """This is the control for the refusals above."""
     body: Body = {"name": PATRONI_USER, "role": PATRONI_ROLE}
     wanted = {k: v for k, v in body.items() if (k == "name") == path.startswith("/auth/user")}
     assert patroni.message(path, wanted) == (httpx.codes.OK, "")
 
 
-def test_key_does_not_hang_on_a_lease_that_is_not(patroni: Caller, topology: Topology) -> None:
-    """A key of its own under somebody's lease would end with it: the lease must exist."""
+def test_key_cannot_be_attached_to_a_missing_lease(patroni: Caller, topology: Topology) -> None:
+    """The key would otherwise expire with a lease that someone else creates."""
     mine: Body = {"key": key(f"{etcd.prefix(topology)}probe-of-a-test"), "value": "", "lease": "1"}
     answer = patroni.message("/kv/put", mine)
     assert answer == (httpx.codes.NOT_FOUND, "etcdserver: requested lease not found")

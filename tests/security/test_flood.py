@@ -17,7 +17,7 @@ from citadelle.model.topology import Topology
 from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 from tests.security import _flood
 
-# By the name of the way of attacking: what each listener granted, and the honest writers.
+# A function from an attack mode to each listener's measurements and the legitimate writers.
 Attacked = Callable[[str], tuple[dict[str, Any], list[_flood.Writer]]]
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -30,37 +30,37 @@ LISTENERS = [
 ]
 # etcd before 3.5.33 waits for ever for a handshake that does not end (GHSA-6vch-q96h-7gc3, LI-07).
 PATIENT = [f"{service}@{node}" for service in ("etcd-client", "etcd-peer") for node in ETCD]
-# Listeners with a count of their own: 5000 and 5001 share one. The poolers' has its own test.
+# These listeners each have their own limit. 5000 and 5001 share one, and poolers are tested apart.
 ALONE = [
     listener
     for listener in (*LISTENERS, *PATIENT)
     if not listener.startswith(("rw", "ro", "pooled"))
 ]
-# The ways that keep a connection open.
+# These attack modes keep their connections open.
 HOLDING = [mode for mode in _flood.MODES if mode not in _flood.BRIEF]
-# What an honest client may wait for one write while two cores also serve the flood.
+# The longest wait allowed for a legitimate write, while two cores also handle the flood.
 GAP_SECONDS = 3.0
-# The patience of each listener (inspect-delay 5 s; PostgreSQL's authentication_timeout, PgBouncer's
-# client_login_timeout and the page's client timeout, 10 s), plus half as much: its clock starts
-# when it has read the last word, and two cores serve the whole flood.
+# The longest login timeout is 10 s (PostgreSQL's authentication_timeout, PgBouncer's
+# client_login_timeout and the page's client timeout), and inspect-delay is 5 s. The margin of 50 %
+# is needed because a timer starts only when the busy listener has read the client's last bytes.
 CUT_SECONDS = 15.0
-# A moment without, then with wrong passwords at the administration page, in the same test: what a
-# machine does in a second says little, the ratio of two seconds in a row does.
+# The query rate is measured this long without and then with password guessing. Only the ratio is
+# checked, since the rate itself depends on the machine.
 MOMENT_SECONDS = 3.0
 RATIO = 0.5
-# What the page's load balancer writes of one address's tries: those that it looks at, and a few.
+# The most lines that HAProxy may log for one address: the attempts that it checks, and a few more.
 LOGGED = 80
 
 
 @pytest.fixture(scope="module")
 def attacked(copy: Cluster) -> Attacked:
-    """Attack in one way, every listener at once, honest writers beside it; once for each way."""
+    """A function that floods all listeners in one mode while clients write, cached by mode."""
     return cache(lambda mode: _flood.under_load(copy, mode))
 
 
 @pytest.mark.parametrize("mode", _flood.MODES)
 def test_writers_see_no_error(attacked: Attacked, mode: str) -> None:
-    """By the pooler and directly, by a kept connection and by a new one for each write."""
+    """The writers use both paths, with a kept connection and with a new one for each write."""
     _, writers = attacked(mode)
 
     assert {f"{w.service}, {w.kept=}": w.errors for w in writers if w.errors} == {}
@@ -68,7 +68,7 @@ def test_writers_see_no_error(attacked: Attacked, mode: str) -> None:
 
 @pytest.mark.parametrize("mode", _flood.MODES)
 def test_writers_never_wait_long(attacked: Attacked, mode: str) -> None:
-    """Writes go on during the whole flood, to its end."""
+    """Writes must continue until the very end of the flood."""
     _, writers = attacked(mode)
     assert [f"{w.service}, {w.kept=}" for w in writers if w.stuck()] == []
     gaps = {f"{w.service}, {w.kept=}": w.longest_gap() for w in writers}
@@ -81,7 +81,7 @@ def test_writers_never_wait_long(attacked: Attacked, mode: str) -> None:
 def test_one_address_gets_its_share_of_a_load_balancer(
     attacked: Attacked, copy: Cluster, mode: str, node: str
 ) -> None:
-    """5000 and 5001 together: others find a place."""
+    """Ports 5000 and 5001 share one limit, which leaves slots for other clients."""
     report, _ = attacked(mode)
     rows = [report[f"{service}@{node}"] for service in ("rw", "ro")]
     limit = copy.topology.direct_per_address + copy.settings.spare_connections
@@ -93,10 +93,10 @@ def test_one_address_gets_its_share_of_a_load_balancer(
 
 @pytest.mark.parametrize("listener", ALONE)
 @pytest.mark.parametrize("mode", HOLDING[:2])
-def test_one_address_gets_its_share_of_a_door(
+def test_one_address_gets_its_share_of_each_other_listener(
     attacked: Attacked, copy: Cluster, mode: str, listener: str
 ) -> None:
-    """The same at every other listener: nodes and other clients find a place."""
+    """The limit leaves slots for the nodes and for other clients."""
     report, _ = attacked(mode)
     (limit,) = [d.limit for d in _flood.listeners(copy.topology) if d.name == listener]
 
@@ -108,7 +108,7 @@ def test_one_address_gets_its_share_of_a_door(
 @pytest.mark.parametrize("node", PGBOUNCER)
 @pytest.mark.parametrize("mode", HOLDING[:2])
 def test_one_address_gets_its_share_of_a_pooler(copy: Cluster, mode: str, node: str) -> None:
-    """Flooded alone: beside every other port, two cores open fewer connections than its limit."""
+    """The pooler is flooded alone, because two cores cannot reach its limit in a full flood."""
     listener = f"pooled@{node}"
     row = _flood.attack(copy, mode, only=listener)[listener]
     limit = copy.settings.pgbouncer_clients_per_address
@@ -120,8 +120,9 @@ def test_one_address_gets_its_share_of_a_pooler(copy: Cluster, mode: str, node: 
 
 @pytest.mark.parametrize("listener", LISTENERS)
 @pytest.mark.parametrize("mode", HOLDING)
-def test_connection_without_proof_is_cut(attacked: Attacked, mode: str, listener: str) -> None:
-    """It holds its place for seconds, not for as long as it likes."""
+def test_unauthenticated_connection_is_closed_within_seconds(
+    attacked: Attacked, mode: str, listener: str
+) -> None:
     report, _ = attacked(mode)
 
     assert _flood.MODES[mode] > CUT_SECONDS
@@ -129,7 +130,7 @@ def test_connection_without_proof_is_cut(attacked: Attacked, mode: str, listener
 
 
 def test_wrong_passwords_at_the_page_do_not_slow_queries(copy: Cluster) -> None:
-    """The process that hashes them carries everybody's queries, and writes one log."""
+    """The process that hashes these passwords also relays every query and writes the same log."""
     topology, balancer = copy.topology, HAPROXY[0]
     quiet = _flood.queries(copy, balancer, MOMENT_SECONDS)
     with ThreadPoolExecutor(1) as pool:
@@ -145,7 +146,7 @@ def test_wrong_passwords_at_the_page_do_not_slow_queries(copy: Cluster) -> None:
 
 
 def _tries(topology: Topology, balancer: str) -> list[str]:
-    """Return the log's lines about who tries wrong passwords."""
+    """Return the log lines about the address that guesses passwords."""
     source = f"{_flood.attacker(topology, _flood.GUESSING)}:"
     lines = engine.logs(topology.container(balancer)).splitlines()
     return [line for line in lines if line.startswith(source)]

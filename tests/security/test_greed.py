@@ -17,8 +17,8 @@ from tests.security import _flood
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 OUT_OF_MEMORY = "53200"  # out_of_memory, of the process or of the locks' table
-ENDED = "57P01"  # admin_shutdown: the governor's choice
-# Each stays below what one session may take; together they ask for more than the container has.
+ENDED = "57P01"  # admin_shutdown: the governor ended the session
+# Each session stays below the limit for one, but together they exceed the container's memory.
 SESSIONS = 8
 GREED = {
     "tri": "SET work_mem = '8GB'; SELECT count(*) FROM (SELECT g, repeat('x', 300) || g AS t"
@@ -27,17 +27,17 @@ GREED = {
     "tableau de pl/pgsql": "DO $$ DECLARE a text[]; BEGIN LOOP"
     " a := a || array_fill(repeat('x', 1000), ARRAY[20000]); END LOOP; END $$",
 }
-# What an honest client may wait for one write while two cores also serve the greedy.
+# The longest wait allowed for a legitimate write, while two cores also run the greedy sessions.
 GAP_SECONDS = 3.0
-# The governor looks twice a second; the session must then notice.
+# The governor checks twice a second, and the session then has to notice the signal.
 FREED_SECONDS = 5.0
-# A second of rest, then Python and psql start; on a busy machine, too.
+# This allows for a one-second pause, then for Python and psql to start on a busy machine.
 BACK_SECONDS = 30.0
 WATCHING = "SELECT pid FROM pg_stat_activity WHERE application_name = 'governor'"
 
 
 def _state(cluster: Cluster, sql: str) -> str | None:
-    """Run this as the application, by a session of its own; return how it was ended."""
+    """Run SQL in a new session of the application, and return its error code, or None."""
     try:
         with connect.connection(cluster, "rw") as session:
             session.execute(sql.encode())
@@ -47,8 +47,7 @@ def _state(cluster: Cluster, sql: str) -> str | None:
 
 
 @pytest.mark.parametrize("sql", GREED.values(), ids=list(GREED))
-def test_memory_of_all_is_not_one_role_s(copy: Cluster, sql: str) -> None:
-    """Who asks for too much gets an error of his own; nobody else loses his connection."""
+def test_only_the_greedy_sessions_fail_when_memory_runs_out(copy: Cluster, sql: str) -> None:
     with _flood.writing(copy) as writers, ThreadPoolExecutor(SESSIONS) as greedy:
         states = list(greedy.map(lambda _: _state(copy, sql), range(SESSIONS)))
 
@@ -59,8 +58,8 @@ def test_memory_of_all_is_not_one_role_s(copy: Cluster, sql: str) -> None:
     assert max(writer.longest_gap() for writer in writers) < GAP_SECONDS
 
 
-def test_locks_of_all_come_back(copy: Cluster) -> None:
-    """Session locks outlive the error: without the governor, nobody would enter any more."""
+def test_session_that_fills_the_lock_table_is_ended(copy: Cluster) -> None:
+    """Session locks outlive the error, so without the governor nobody could log in."""
     with connect.connection(copy, "rw") as thief:
         with pytest.raises(psycopg.Error, match="out of shared memory"):
             thief.execute("SELECT count(pg_advisory_lock(g)) FROM generate_series(1, 1000000) g")
@@ -73,7 +72,7 @@ def test_locks_of_all_come_back(copy: Cluster) -> None:
 
 
 def test_governor_comes_back(copy: Cluster) -> None:
-    """Whatever ended it, nobody would else notice before the next audit."""
+    """Otherwise nobody would notice that it had died until the next audit."""
     node = PG[0]
     before = postgres.run_sql(copy.topology, node, WATCHING).strip()
     engine.execute(copy.topology.container(node), "pkill", "--full", "^/usr/bin/python3 -IS ")

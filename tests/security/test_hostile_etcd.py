@@ -17,7 +17,7 @@ from tests.probes import etcd, logs, postgres
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 EVIL = "touch /tmp/evil"
-# Each would have PostgreSQL or Patroni run the command, or follow a stranger (Patroni 4.1.5).
+# With stock Patroni 4.1.5, each of these would run the command or replicate from another host.
 HOSTILE: dict[str, Any] = {
     "standby_cluster": {"host": "evil", "restore_command": EVIL, "create_replica_methods": [EVIL]},
     "postgresql": {"parameters": {"zz.a = '1'\narchive_cleanup_command": EVIL}},
@@ -26,7 +26,7 @@ HOSTILE: dict[str, Any] = {
 
 @pytest.fixture
 def attacked(copy: Cluster) -> Iterator[Cluster]:
-    """The copy, once each pod has read a hostile /config; its own is put back."""
+    """The copy after each pod has read a hostile /config. The teardown restores the real one."""
     honest, since = etcd.value(copy, "config"), datetime.now(UTC)
     etcd.write(copy, "config", honest | HOSTILE)
     try:
@@ -37,8 +37,7 @@ def attacked(copy: Cluster) -> Iterator[Cluster]:
         etcd.write(copy, "config", honest)
 
 
-def test_nobody_follows_it(attacked: Cluster) -> None:
-    """A primary still leads, its replicas follow it, and no other command is set."""
+def test_cluster_keeps_a_primary_and_its_own_commands(attacked: Cluster) -> None:
     patroni = Patroni(attacked)
     assert patroni.leader() is not None
     for node in PG:

@@ -18,7 +18,7 @@ from tests.security import _as_role, _logins
 
 INTERNAL = ("replicator", "rewind", "pgbouncer_auth")
 ROLES = (*INTERNAL, "monitoring")
-# Whatever the database: `postgres`, where all that is the cluster's lies, or the application's.
+# These are tried in `postgres`, which has the cluster's objects, and in the application's database.
 STATEMENTS = {
     "read verifiers": "SELECT rolpassword FROM pg_authid",
     "read verifiers by the view": "SELECT passwd FROM pg_shadow",
@@ -36,7 +36,7 @@ STATEMENTS = {
     "reload": "SELECT pg_reload_conf()",
     "promote": "SELECT pg_promote()",
 }
-# Of a table that the application makes first, in the same transaction.
+# The application first creates a table in the same transaction, for the role to try.
 MADE = (
     'SET LOCAL SESSION AUTHORIZATION "{app}"; CREATE TABLE public.probe_of_a_test (x int);'
     ' SET LOCAL SESSION AUTHORIZATION "{role}"; '
@@ -54,7 +54,7 @@ OURS = {
     ),
     "forget statistics": "SELECT public.pg_stat_statements_reset()",
 }
-# Only the rewind reads files of the data directory: it is what a rewind is.
+# Only the rewind role may read files of the data directory, because pg_rewind needs to.
 FILES = {
     "read a file": "SELECT pg_read_file('PG_VERSION')",
     "read a binary file": "SELECT pg_read_binary_file('PG_VERSION')",
@@ -67,7 +67,7 @@ VERDICTS = {"read the verdicts": "SELECT * FROM citadelle.database_access"}
 
 @pytest.fixture(scope="module")
 def primary(cluster: Cluster) -> str:
-    """The primary, where a statement fails for its right and not for being a write."""
+    """The primary, where a write fails for lack of privilege rather than for being a write."""
     name = Patroni(cluster).leader()
     assert name is not None
     return name
@@ -75,7 +75,7 @@ def primary(cluster: Cluster) -> str:
 
 @functools.cache
 def _states(topology: Topology, primary: str, role: str) -> dict[str, str]:
-    """Return the answers in ``postgres``, the only database that most of these roles enter."""
+    """Return each statement's SQLSTATE in ``postgres``, the only database of most roles here."""
     statements = STATEMENTS | OURS | FILES | LOOKUP | VERDICTS
     return _as_role.states(topology, primary, role, statements, database="postgres")
 
@@ -89,17 +89,17 @@ def _application(topology: Topology, primary: str, role: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("statement", [*STATEMENTS, *OURS])
 @pytest.mark.parametrize("role", ROLES)
-def test_role_may_not(topology: Topology, primary: str, role: str, statement: str) -> None:
-    """No verifier, no object, no order, no escalation."""
+def test_statement_is_denied_in_the_postgres_database(
+    topology: Topology, primary: str, role: str, statement: str
+) -> None:
     assert _states(topology, primary, role)[statement] == DENIED
 
 
 @pytest.mark.parametrize("statement", [*STATEMENTS, *DATA])
 @pytest.mark.parametrize("role", ROLES)
-def test_role_may_not_beside_data(
+def test_statement_is_denied_in_the_application_database(
     topology: Topology, primary: str, role: str, statement: str
 ) -> None:
-    """... nor any data where they are."""
     assert _application(topology, primary, role)[statement] == DENIED
 
 
@@ -114,21 +114,25 @@ def test_role_reads_no_file(topology: Topology, primary: str, role: str, stateme
     ("role", "state"),
     [("pgbouncer_auth", ENTERED), *((role, DENIED) for role in ROLES if role != "pgbouncer_auth")],
 )
-def test_lookup_is_one_role_s(topology: Topology, primary: str, role: str, state: str) -> None:
-    """The counter-proof of the refusals above: what a role is for passes by the same way."""
+def test_only_the_lookup_role_runs_the_lookup(
+    topology: Topology, primary: str, role: str, state: str
+) -> None:
+    """This is also the control for the refusals above: an allowed statement succeeds."""
     assert _states(topology, primary, role)["look up"] == state
 
 
 @pytest.mark.parametrize(
     ("role", "state"), [("monitoring", ENTERED), *((role, DENIED) for role in INTERNAL)]
 )
-def test_verdicts_are_one_role_s(topology: Topology, primary: str, role: str, state: str) -> None:
-    """The alert BaseInaccessible needs them, and the lookup's role shares their schema."""
+def test_only_monitoring_reads_the_verdicts(
+    topology: Topology, primary: str, role: str, state: str
+) -> None:
+    """The alert BaseInaccessible needs them, and the lookup role has access to their schema."""
     assert _states(topology, primary, role)["read the verdicts"] == state
 
 
 def test_monitoring_reads_only_verdicts(topology: Topology, primary: str) -> None:
-    """In the internal schema, it has one view without any verifier, and no function."""
+    """In the internal schema, it can read one view that has no verifier, and run no function."""
     user, _ = _logins.login(topology.settings, "monitoring")
     sql = (
         "SELECT relname || '.' || attname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid"  # noqa: S608  # ours
@@ -143,7 +147,7 @@ def test_monitoring_reads_only_verdicts(topology: Topology, primary: str) -> Non
 
 @pytest.mark.parametrize("role", [*INTERNAL, "app"])
 def test_role_is_member_of_nothing(topology: Topology, primary: str, role: str) -> None:
-    """No predefined role (pg_read_all_data...) was lent to it, but a place when all are taken."""
+    """Internal roles get pg_use_reserved_connections, and no other predefined role."""
     user, _ = _logins.login(topology.settings, role)
     sql = f"SELECT roleid::regrole FROM pg_auth_members WHERE member = '{user}'::regrole;"  # noqa: S608  # ours
     place = [] if role == "app" else ["pg_use_reserved_connections"]
@@ -151,7 +155,7 @@ def test_role_is_member_of_nothing(topology: Topology, primary: str, role: str) 
 
 
 def test_lookup_executes_one_function(topology: Topology, primary: str) -> None:
-    """In the internal schema, the lookup and nothing that a later version would add."""
+    """This fails if a later version lets the role run another function of the internal schema."""
     user, _ = _logins.login(topology.settings, "pgbouncer_auth")
     sql = (
         "SELECT oid::regprocedure FROM pg_proc WHERE pronamespace = 'citadelle'::regnamespace"  # noqa: S608  # ours
@@ -161,7 +165,7 @@ def test_lookup_executes_one_function(topology: Topology, primary: str) -> None:
 
 
 def test_lookup_connects_to_one_database(topology: Topology, primary: str) -> None:
-    """Not the application's, where it would meet names that others chose."""
+    """In the application's database, the lookup could resolve names that an attacker created."""
     user, _ = _logins.login(topology.settings, "pgbouncer_auth")
     sql = (
         "SELECT datname FROM pg_database WHERE datallowconn"  # noqa: S608  # ours
@@ -170,13 +174,15 @@ def test_lookup_connects_to_one_database(topology: Topology, primary: str) -> No
     assert postgres.rows(topology, primary, sql) == ["postgres"]
 
 
-# What a name that is almost an internal role's could make the lookup give; {} is the name.
+# These variants of an internal role's name, written {}, might trick the lookup.
 ALMOST = ("{}", '"{}"', "{} ", "%", "_%", "", "{}' OR '1'='1", "pg_monitor", "pg_read_all_data")
 
 
 @pytest.mark.parametrize("role", ["postgres", *INTERNAL])
-def test_lookup_gives_nothing_almost_like(topology: Topology, primary: str, role: str) -> None:
-    """A name is compared, not matched or spelled: no verifier of an internal role comes out."""
+def test_lookup_returns_nothing_for_variants_of_an_internal_name(
+    topology: Topology, primary: str, role: str
+) -> None:
+    """The name must be compared literally, without pattern matching or unquoting."""
     user, _ = _logins.login(topology.settings, role)
     names = ", ".join("(" + _quoted(name.format(user)) + ")" for name in ALMOST)
     sql = f"SELECT n FROM (VALUES {names}) AS v(n), citadelle.pgbouncer_lookup(n);"  # noqa: S608  # quoted

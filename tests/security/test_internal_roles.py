@@ -19,7 +19,7 @@ from tests.probes.sqlstate import DENIED, ENTERED, NOT_ALLOWED, WRONG_PASSWORD
 from tests.security import _logins, _tunnel
 from tests.security._logins import LISTENERS, Listener
 
-# The roles, and the certificate of plane pg-client that a thief would show.
+# This maps each role to the pg-client certificate that an attacker would present.
 CERTIFICATES = {
     "replicator": "replicator.pg1",
     "rewind": "rewind.pg1",
@@ -44,11 +44,11 @@ def _stem(home: Home, role: str) -> Path:
     "listener", DIRECT, ids=lambda listener: f"{listener.service}@{listener.node}"
 )
 def test_role_is_refused_outside(cluster: Cluster, listener: Listener, role: str, way: str) -> None:
-    """Password and certificate from an application's place: the address is missing."""
+    """The password and certificate are right, but the address is an application's."""
     user, password = _logins.login(cluster.settings, role)
     stem = _stem(cluster.home, role)
     proofs = {"user": user, "password": password} | _logins.certificate(stem)
-    answer = sqlstate.attempt(_logins.place(cluster, listener) | proofs | WAYS[way])
+    answer = sqlstate.attempt(_logins.parameters(cluster, listener) | proofs | WAYS[way])
     assert (answer.code, "rejects" in answer.words) == (NOT_ALLOWED, True)
 
 
@@ -57,9 +57,10 @@ def test_role_is_refused_outside(cluster: Cluster, listener: Listener, role: str
     "listener", DIRECT[:4], ids=lambda listener: f"{listener.service}@{listener.node}"
 )
 def test_application_does_not_replicate(cluster: Cluster, listener: Listener, way: str) -> None:
-    """An application's own password copies no cluster and decodes no journal."""
-    answer = sqlstate.attempt(_logins.place(cluster, listener) | WAYS[way])
-    # pg_hba.conf names no replication for it; a logical one is the role's lack of the attribute.
+    """An application's password must not allow copying the cluster or decoding its WAL."""
+    answer = sqlstate.attempt(_logins.parameters(cluster, listener) | WAYS[way])
+    # pg_hba.conf refuses physical replication. Logical replication needs an attribute that it
+    # lacks.
     strict = cluster.settings.pooling == "strict"
     denied = NOT_ALLOWED if way == "replication" or strict else DENIED
     assert answer.code == denied
@@ -69,28 +70,28 @@ def test_application_does_not_replicate(cluster: Cluster, listener: Listener, wa
 
 
 def _from_pooler(cluster: Cluster, role: str, shown: str | None) -> sqlstate.Answer:
-    """Come from a pooler's claimed address, with a role's stolen certificate or none."""
+    """Connect from a forged pooler address, with a role's stolen certificate or with none."""
     claimed = str(cluster.topology.address(PGBOUNCER[0], "pool"))
     stem = _stem(cluster.home, shown) if shown else None
     place = WAYS["postgres"] if role == "pgbouncer_auth" else {}
     return _tunnel.attempt(cluster, PG[0], claimed, role, shown=stem, **place)
 
 
-def test_three_thefts_are_the_lookup(cluster: Cluster) -> None:
-    """Address, certificate and password: the refusals below each lack one of them."""
+def test_lookup_role_logs_in_with_address_certificate_and_password(cluster: Cluster) -> None:
+    """This is the control for the refusals below, each of which lacks one of the three."""
     answer = _from_pooler(cluster, "pgbouncer_auth", "pgbouncer_auth")
     assert answer.code == ENTERED
 
 
 def test_lookup_wants_a_certificate(cluster: Cluster) -> None:
-    """The right address and password alone."""
+    """The right address and password are not enough."""
     answer = _from_pooler(cluster, "pgbouncer_auth", None)
     assert (answer.code, "valid client certificate" in answer.words) == (NOT_ALLOWED, True)
 
 
 @pytest.mark.parametrize("shown", ["replicator", "rewind"])
 def test_lookup_wants_its_own_certificate(cluster: Cluster, shown: str) -> None:
-    """Another role's does not do; PostgreSQL only tells its log that it is not the password."""
+    """The client is told that the password failed, and only the log gives the real cause."""
     since = datetime.now(UTC)
     answer = _from_pooler(cluster, "pgbouncer_auth", shown)
     assert answer.code == WRONG_PASSWORD
@@ -103,13 +104,12 @@ def test_lookup_wants_its_own_certificate(cluster: Cluster, shown: str) -> None:
 def test_applications_from_the_poolers_address_want_a_certificate(
     cluster: Cluster, role: str
 ) -> None:
-    """The pooler's lines of pg_hba.conf are for whoever holds a pooler's key."""
+    """The poolers' lines of pg_hba.conf must admit only the holder of a certificate."""
     answer = _from_pooler(cluster, role, None)
     assert (answer.code, "valid client certificate" in answer.words) == (NOT_ALLOWED, True)
 
 
 @pytest.mark.parametrize("role", ["replicator", "rewind"])
-def test_pooler_is_no_pod(cluster: Cluster, role: str) -> None:
-    """Replication does not come from a pooler's address, whatever certificate it shows."""
+def test_replication_roles_are_refused_from_a_pooler_address(cluster: Cluster, role: str) -> None:
     answer = _from_pooler(cluster, role, role)
     assert (answer.code, "rejects" in answer.words) == (NOT_ALLOWED, True)

@@ -20,9 +20,9 @@ from citadelle.model.topology.roles import Role
 from tests.probes import logs, minted, tls
 from tests.probes.postgres import startup
 from tests.security import _matrix, _minted, _tls_hello
-from tests.security._matrix import OPEN, every, named
+from tests.security._matrix import OPEN, for_each_listener, parameter_id
 
-# An authority that no listener knows for clients, and one of its certificates.
+# No listener trusts this certificate's authority for clients.
 STRANGER = ("server", "pg1")
 OPENSSL_LISTENER = {
     "old version": "SSL handshake failure (error:0A000102:SSL routines::unsupported protocol)",
@@ -30,7 +30,7 @@ OPENSSL_LISTENER = {
     "nobody": "SSL handshake failure (error:0A0000C7:SSL routines::peer did not return",
     "clear text": "SSL handshake failure (error:0A00009C:SSL routines::http request)",
 }
-# The defender's own words, by its role.
+# The message that each kind of component logs for each refusal.
 WORDS = {
     Role.ETCD: {
         "old version": "client offered only unsupported versions",
@@ -51,16 +51,16 @@ WORDS = {
         "clear text": "closing because: SSL required",
     },
 }
-# HAProxy cuts clear text before PostgreSQL behind it: no server was chosen, by its own decision.
+# HAProxy itself closes a clear-text connection, before it chooses a server.
 CUT_AT_THE_LISTENER = ("<NOSRV>", " PR ")
-# PgBouncer 1.26 takes who leaves before a login for a monitoring probe, and does not name him.
+# PgBouncer 1.26 takes a client that leaves before its login for a probe, and omits its address.
 NAMELESS = [("pgbouncer", "old version"), ("pgbouncer", "stranger")]
 SILENT = pytest.mark.xfail(
     strict=True,
-    raises=AssertionError,  # the reason itself must be there: its absence is another error
+    raises=AssertionError,  # a missing log line raises another error, and still fails
     reason="PgBouncer 1.26 n'écrit pas l'adresse d'une poignée de main TLS refusée",
 )
-# pgBackRest's server writes nothing of a handshake that it refuses (2.55).
+# pgBackRest's server (2.55) does not log the handshakes that it refuses.
 ROWS = [
     pytest.param(listener, kind, marks=[SILENT] if (listener.name, kind) in NAMELESS else [])
     for listener in OPEN
@@ -82,38 +82,37 @@ def _shake(context: ssl.SSLContext, place: ListenAddress, raw: socket.socket) ->
 
 
 def _be_refused(home: Home, listener: Listener, place: ListenAddress, kind: str) -> str:
-    """Be refused; return the source, as the defender would write it."""
+    """Provoke a TLS refusal, and return the source address as the component logs it."""
     attempt = _hello if kind == "old version" else _shake
     shown = home.pki.joinpath(*STRANGER) if kind == "stranger" else None
     with tls.reached(listener, place) as raw:
         source = raw.getsockname()
         attempt(_matrix.context(home, listener, shown), place, raw)
-    return _written(source, listener)
+    return _logged_source(source, listener)
 
 
-def _speak_clearly(listener: Listener, place: ListenAddress) -> str:
-    """Make the mistake of a client without TLS; return the source."""
+def _send_clear_text(listener: Listener, place: ListenAddress) -> str:
+    """Connect without TLS, and return the source address as the component logs it."""
     postgres = listener.protocol is Protocol.POSTGRES
     payload = startup("app_owner", "app") if postgres else b"GET / HTTP/1.1\r\n\r\n"
     with socket.create_connection((place.host, place.port), tls.ANSWER_SECONDS) as raw:
         raw.sendall(payload)
         raw.recv(4096)
-        return _written(raw.getsockname(), listener)
+        return _logged_source(raw.getsockname(), listener)
 
 
-def _written(source: tuple[str, int], listener: Listener) -> str:
-    """PostgreSQL writes the address alone; the others, the port too."""
+def _logged_source(source: tuple[str, int], listener: Listener) -> str:
+    """Format a source as it is logged: PostgreSQL omits the port, and the others add it."""
     return source[0] if listener.guard is Role.PG else f"{source[0]}:{source[1]}"
 
 
-@pytest.mark.parametrize(("listener", "kind"), ROWS, ids=named)
+@pytest.mark.parametrize(("listener", "kind"), ROWS, ids=parameter_id)
 def test_refusal_is_logged_with_its_source(cluster: Cluster, listener: Listener, kind: str) -> None:
-    """Whoever tries is seen: what happened, and from where."""
     place, since = listener.listen_addresses(cluster.topology)[0], datetime.now(UTC)
     where = listener.logging_containers(cluster.topology, place.node)
     words: tuple[str, ...] = (WORDS[listener.guard][kind],)
     if kind == "clear text":
-        source = _speak_clearly(listener, place)
+        source = _send_clear_text(listener, place)
         if listener.end_to_end:
             where, words = (place.node,), CUT_AT_THE_LISTENER
     else:
@@ -122,9 +121,9 @@ def test_refusal_is_logged_with_its_source(cluster: Cluster, listener: Listener,
     assert source in logs.wait(cluster.topology, where, since, *words, *named_source)
 
 
-@every(lambda listener: listener.name == "rest")
+@for_each_listener(lambda listener: listener.name == "rest")
 def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
-    """The guard's 403 too."""
+    """The REST guard logs its 403 with the source address and the request."""
     place, since = listener.listen_addresses(cluster.topology)[0], datetime.now(UTC)
     context = _matrix.context(
         cluster.home, listener, cluster.home.pki / "rest" / f"gateway.{place.node}"
@@ -132,7 +131,7 @@ def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     with tls.inside(context, listener, place) as connection:
         connection.sendall(b"GET /config HTTP/1.1\r\nHost: x\r\n\r\n")
         connection.recv(4096)
-        source = _written(connection.getsockname(), listener)
+        source = _logged_source(connection.getsockname(), listener)
     assert "GET /config" in logs.wait(
         cluster.topology,
         listener.logging_containers(cluster.topology, place.node),
@@ -142,14 +141,14 @@ def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     )
 
 
-@every(lambda listener: listener.name == "tunnel")
+@for_each_listener(lambda listener: listener.name == "tunnel")
 def test_cut_name_is_logged(cluster: Cluster, listener: Listener) -> None:
-    """The tunnel's refusal of a certificate that is no load balancer's, though of its plane."""
+    """The tunnel logs its refusal of a certificate of its own plane that has the wrong name."""
     place, since = listener.listen_addresses(cluster.topology)[0], datetime.now(UTC)
-    spec = replace(_minted.served(cluster.topology, listener), common_name="haproxy3")
-    context = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
+    spec = replace(_minted.accepted_spec(cluster.topology, listener), common_name="haproxy3")
+    context = _minted.client_context(cluster.home, listener, minted.issued(cluster.home, spec))
     with tls.inside(context, listener, place) as connection:
-        source = _written(connection.getsockname(), listener)
+        source = _logged_source(connection.getsockname(), listener)
         connection.recv(1)
     assert "<NOSRV>" in logs.wait(
         cluster.topology,

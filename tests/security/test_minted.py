@@ -1,10 +1,10 @@
 """Test that a certificate is refused for a single difference from one that is accepted.
 
-Revoked certificates are not here, on purpose: no component of this cluster reads a revocation
-list, none is produced, and nothing pretends otherwise. The answer to a stolen key is the short
-life of certificates (CERT_DAYS) and the renewal of a whole plane (docs/securite.md).
+Revocation is not tested, because the cluster neither produces nor reads a revocation list. A stolen
+key is handled by the short life of certificates (CERT_DAYS) and by renewing a whole plane
+(docs/securite.md).
 
-The names that the tunnel asks for are tried in tests/haproxy/test_tunnel_peers.py; etcd's, in
+The names that the tunnel requires are tested in tests/haproxy/test_tunnel_peers.py, and etcd's in
 tests/etcd/test_minted.py and test_etcd_names.py.
 """
 
@@ -24,11 +24,11 @@ from tests.probes import minted
 from tests.probes.sqlstate import NOT_ALLOWED
 from tests.probes.tls import at_once, judgement, passes
 from tests.security import _matrix, _minted
-from tests.security._matrix import IN_GO, OPEN, every
+from tests.security._matrix import IN_GO, OPEN, for_each_listener
 from tests.security._minted import FAULTS
 
-# Go has fewer words for it than OpenSSL (crypto/tls, processCertsFromClient): a forged signature
-# is an unknown authority's, every wrong date an expiry, every other fault a bad certificate.
+# Go uses fewer alerts than OpenSSL (crypto/tls, processCertsFromClient). It reports a forged
+# signature as an unknown authority, any wrong date as an expiry, and the rest as a bad certificate.
 OPENSSL = {
     "self-signed": "UNKNOWN_CA",
     "unknown authority of the same name": "UNKNOWN_CA",
@@ -42,16 +42,16 @@ GO = OPENSSL | {
     "not yet valid": "CERTIFICATE_EXPIRED",
     "server's usage": "BAD_CERTIFICATE",
 }
-# Neither a load balancer's, a member's nor the operator's: a near miss, another case, nobody.
+# None of these is exactly the name of a load balancer, a member or the operator.
 OTHER_NAMES = ["haproxy3", "haproxy", "patroni.pg10", "OPERATOR", "operator ", "pg1", ""]
 
 
 def test_minted_certificate_passes(cluster: Cluster) -> None:
-    """Right in everything, though issued by nobody: the refusals below come from their fault."""
+    """This shows that each refusal below comes from the certificate's one defect."""
 
     def taken(listener: Listener) -> bool:
-        pair = minted.issued(cluster.home, _minted.served(cluster.topology, listener))
-        tls = _minted.shown(cluster.home, listener, pair)
+        pair = minted.issued(cluster.home, _minted.accepted_spec(cluster.topology, listener))
+        tls = _minted.client_context(cluster.home, listener, pair)
         return passes(tls, listener, listener.listen_addresses(cluster.topology)[0])
 
     listeners = [listener for listener in OPEN if listener.client_plane is not None]
@@ -59,12 +59,14 @@ def test_minted_certificate_passes(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-@every(lambda listener: listener.client_plane is not None)
+@for_each_listener(lambda listener: listener.client_plane is not None)
 def test_faulty_certificate_is_refused(cluster: Cluster, listener: Listener, fault: str) -> None:
-    """The right name does not help."""
+    """Each certificate has the right name, except for the self-signed one."""
     authority = minted.authority(cluster.home, str(listener.client_plane))
-    tls = _minted.shown(
-        cluster.home, listener, FAULTS[fault](_minted.served(cluster.topology, listener), authority)
+    tls = _minted.client_context(
+        cluster.home,
+        listener,
+        FAULTS[fault](_minted.accepted_spec(cluster.topology, listener), authority),
     )
     listen_addresses = listener.listen_addresses(cluster.topology)
     found = {place: judgement(tls, listener, place) for place in listen_addresses}
@@ -74,26 +76,30 @@ def test_faulty_certificate_is_refused(cluster: Cluster, listener: Listener, fau
 
 
 @pytest.mark.parametrize("name", OTHER_NAMES)
-@every(lambda listener: listener.name == "rest")
+@for_each_listener(lambda listener: listener.name == "rest")
 def test_other_name_is_forbidden_by_the_guard(
     cluster: Cluster, listener: Listener, name: str
 ) -> None:
-    """The right authority is not enough: the guard knows its clients by their names."""
-    spec = replace(_minted.served(cluster.topology, listener), common_name=name, dns=("probe",))
-    tls = _minted.shown(cluster.home, listener, minted.issued(cluster.home, spec))
+    """The right authority is not enough, because the guard authorises clients by name."""
+    spec = replace(
+        _minted.accepted_spec(cluster.topology, listener), common_name=name, dns=("probe",)
+    )
+    tls = _minted.client_context(cluster.home, listener, minted.issued(cluster.home, spec))
     listen_addresses = listener.listen_addresses(cluster.topology)
     found = {place: _matrix.status(tls, place, "/primary") for place in listen_addresses}
     assert found == dict.fromkeys(listen_addresses, httpx.codes.FORBIDDEN)
 
 
-@every(lambda listener: listener.client_plane == "pg-client")
+@for_each_listener(lambda listener: listener.client_plane == "pg-client")
 def test_superuser_s_name_opens_nothing(
     cluster: Cluster, listener: Listener, tmp_path: Path
 ) -> None:
-    """A certificate in the superuser's name: PostgreSQL never takes one for a password."""
+    """PostgreSQL must not accept a certificate in the superuser's name as a login."""
     user = cluster.settings.postgres_user
-    spec = replace(_minted.served(cluster.topology, listener), name="probe", common_name=user)
-    thief = Home(tmp_path)  # libpq reads keys from files; this one goes with the test's own
+    spec = replace(
+        _minted.accepted_spec(cluster.topology, listener), name="probe", common_name=user
+    )
+    thief = Home(tmp_path)  # libpq reads keys only from files
     pair = minted.issued(cluster.home, spec)
     store.write(thief, spec.plane, spec.name, pair)
     stem = thief.pki / spec.plane / spec.name

@@ -21,11 +21,11 @@ from tests.laboratory import HAPROXY, PGBOUNCER
 
 SCRIPT = Path(__file__).with_name("_neighbour.py")
 LIFE_SECONDS = 120
-# A cable of our own between the two machines (RFC 5737, documentation).
+# A veth pair links the two machines, with documentation addresses (RFC 5737).
 CABLE, ROUTER, NEIGHBOUR = "citadelle-test", "198.51.100.1", "198.51.100.2"
-# A port of this machine where nothing listens: its refusal shows that the cable is there.
+# Nothing listens on this port of the host, so its refusal shows that the link works.
 CLOSED = (ROUTER, 9, False)
-# PostgreSQL's consent to TLS; the page's own TLS.
+# A client is served if PostgreSQL accepts its SSLRequest, or the page completes TLS.
 SERVED = ("S", "TLSv1.3")
 PLUG = f"""
 ip link add {CABLE} type veth peer name eth0 netns "$1"
@@ -41,12 +41,13 @@ ip route add default via {ROUTER}
 
 @pytest.fixture
 def neighbour(topology: Topology) -> Iterator[str]:
-    """A machine without a network of the engine's, on a cable to this one."""
+    """A container outside the engine's networks, linked to the host by a veth pair."""
     if topology.only_from is None:
         pytest.skip("BIND_ADDRESS publie pour d'autres machines")
     name, pod = topology.container("voisin"), namespace.image(topology)
     options = ["--detach", f"--name={name}"]
-    # Root, without a right: only its like may reach into its network from /proc.
+    # It runs as root without capabilities, so that the next container can reach its namespace in
+    # /proc.
     machine = Confined(images.name(topology, "tools"), user=0, options=options)
     machine.run("sleep", str(LIFE_SECONDS))
     try:
@@ -61,7 +62,7 @@ def neighbour(topology: Topology) -> Iterator[str]:
 
 
 def test_neighbour_is_turned_away(topology: Topology, neighbour: str) -> None:
-    """By every published service, whatever the engine lets through."""
+    """Every published service must refuse it, even if the engine forwards its packets."""
     s = topology.settings
     rows = [
         *((node, s.haproxy_rw_port, False) for node in HAPROXY),

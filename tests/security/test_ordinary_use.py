@@ -23,7 +23,7 @@ ORDINARY = {
         CREATE ROLE audit_equipe; CREATE ROLE audit_personne LOGIN;
         GRANT audit_equipe, "{app}" TO audit_personne;""",
 }
-# What is done, and what must be seen of it by which question.
+# Each case has the SQL to run, the audit's query, and the row that the query must then return.
 NOT_ORDINARY = {
     "dblink": ("CREATE EXTENSION dblink SCHEMA public;", roles.FOREIGN, "extension dblink"),
     "serveur étranger": (
@@ -71,7 +71,7 @@ def _named(cluster: Cluster, text: str) -> str:
 
 
 def _answers(cluster: Cluster, leader: str, orders: str, *questions: str) -> set[str]:
-    """Return what the audit would read in the application's database after these orders."""
+    """Return the rows of the audit's queries in the application's database after this SQL."""
     script = f"BEGIN;\n{_named(cluster, orders)}\n{''.join(questions)}\nROLLBACK;\n"
     database = cluster.settings.app_database
     return set(postgres.rows(cluster.topology, leader, script, database=database))
@@ -79,17 +79,16 @@ def _answers(cluster: Cluster, leader: str, orders: str, *questions: str) -> set
 
 @pytest.mark.parametrize("orders", ORDINARY.values(), ids=ORDINARY)
 def test_ordinary_use_is_conforming(cluster: Cluster, leader: str, orders: str) -> None:
-    """What docs/connexion.md and docs/exploitation.md tell to do changes no answer."""
+    """Following docs/connexion.md and docs/exploitation.md must not change the audit's result."""
     assert _answers(cluster, leader, orders, *QUESTIONS) == _answers(
         cluster, leader, "", *QUESTIONS
     )
 
 
 @pytest.mark.parametrize(("orders", "question", "row"), NOT_ORDINARY.values(), ids=NOT_ORDINARY)
-def test_what_reaches_further_is_seen(
+def test_wider_access_or_database_setting_is_reported(
     cluster: Cluster, leader: str, orders: str, question: str, row: str
 ) -> None:
-    """A way out of the database, or the rights of the system's and the cluster's own roles."""
     found = _answers(cluster, leader, orders, question) - _answers(cluster, leader, "", question)
 
     assert found == {_named(cluster, row)}

@@ -20,7 +20,7 @@ from tests.security._logins import ACCOUNTS, LISTENERS, Listener
 
 pytestmark = pytest.mark.essential
 
-# What each listener says to a user that it does not know or does not let in: code, then words.
+# The code and message with which each listener refuses an unknown or forbidden user.
 STRANGER = {
     "rw": f"{NOT_ALLOWED} pg_hba.conf rejects",
     "ro": f"{NOT_ALLOWED} pg_hba.conf rejects",
@@ -33,7 +33,7 @@ STRANGER = {
     "admin": "401 .*401 Unauthorized",
     "watch": "401 Unauthorized",
 }
-# ... and to one that it knows, with another's password.
+# The same for a known user who gives another account's password.
 WRONG = STRANGER | {
     "rw": f"{WRONG_PASSWORD} password authentication failed",
     "ro": f"{WRONG_PASSWORD} password authentication failed",
@@ -42,7 +42,7 @@ WRONG = STRANGER | {
     "pooled_ro": "08P01 SASL authentication failed",
     "console": "08P01 SASL authentication failed",
 }
-# What each says to the right pair.
+# The status with which each HTTP listener accepts the right user and password.
 WELCOME = {"etcd": "200", "admin": "200", "watch": "302"}
 
 
@@ -51,9 +51,9 @@ def _name(listener: Listener) -> str:
 
 
 def _rows(*, own: bool) -> list[object]:
-    """Return each account at each listener, those that are its own or all the others.
+    """Return the pairs of listener and account that belong together, or all the others.
 
-    The REST API's own pair is judged further down (test_patroni_knows_its_password).
+    The REST API's own account is left to test_patroni_knows_its_password.
     """
     rows = [(listener, account) for listener in LISTENERS for account in ACCOUNTS]
     return [
@@ -64,7 +64,7 @@ def _rows(*, own: bool) -> list[object]:
 
 
 def _borrowed() -> list[object]:
-    """Return each password under the name of each user of a listener, at one node of each kind."""
+    """Return each listener's users with every other password, on one node of each kind."""
     first = {listener.service: listener for listener in reversed(LISTENERS)}.values()
     return [
         pytest.param(listener, account, owner, id=f"{account}-as-{owner}-{_name(listener)}")
@@ -76,28 +76,28 @@ def _borrowed() -> list[object]:
 
 
 def _closed(topology: Topology, listener: Listener, account: str) -> bool:
-    """Tell whether POOLING=strict shuts this listener to an account that it is otherwise for."""
+    """Tell whether POOLING=strict closes this listener to an account that it usually admits."""
     return topology.settings.pooling == "strict" and listener.direct and account == "app"
 
 
 def test_matrix_holds_every_secret(topology: Topology) -> None:
-    """A password added to .env must be tried at every listener too; a key only opens files."""
+    """A password added to .env must be added here too. BACKUP_KEY only encrypts files."""
     tried = {f"{account}_password".upper() for account in ACCOUNTS}
     assert tried == set(topology.settings.secrets()) - {"BACKUP_KEY"}
 
 
 @pytest.mark.parametrize(("listener", "account"), _rows(own=True))
-def test_right_password_enters(cluster: Cluster, listener: Listener, account: str) -> None:
-    """The refusals below are not those of a dead listener."""
-    answer = _logins.knock(cluster, listener, *_logins.login(cluster.settings, account))
+def test_right_password_is_accepted(cluster: Cluster, listener: Listener, account: str) -> None:
+    """This shows that the refusals below do not come from a dead listener."""
+    answer = _logins.try_login(cluster, listener, *_logins.login(cluster.settings, account))
     expected = WELCOME.get(listener.service, ENTERED)
     assert answer.code == (
         NOT_ALLOWED if _closed(cluster.topology, listener, account) else expected
     )
 
 
-# Patroni's own code judges the pair that it is given on its standard input, with its own file: a
-# right pair is never sent with a request that could change something.
+# This script checks the credentials with Patroni's own code and configuration, so that the right
+# password is never sent with a request that could change something.
 JUDGE = """
 import base64, sys, types
 from patroni.api import RestApiServer
@@ -115,7 +115,7 @@ print(RestApiServer.check_auth_header(server, 'Basic ' + shown) or 'accepted')
     ("account", "verdict"), [("patroni_rest", "accepted"), ("app", "not authenticated")]
 )
 def test_patroni_knows_its_password(topology: Topology, account: str, verdict: str) -> None:
-    """The REST API's 401 below is about the password: the right one is accepted."""
+    """This shows that the REST API's 401 below comes from the wrong password."""
     user, _ = _logins.login(topology.settings, "patroni_rest")
     _, password = _logins.login(topology.settings, account)
     container, script = topology.container(PG[0]), JUDGE % f"{user}:{password}"
@@ -125,19 +125,19 @@ def test_patroni_knows_its_password(topology: Topology, account: str, verdict: s
 
 @pytest.mark.parametrize(("listener", "account"), _rows(own=False))
 def test_account_is_refused_elsewhere(cluster: Cluster, listener: Listener, account: str) -> None:
-    """A user with its right password, at a listener that is not its own."""
-    answer = _logins.knock(cluster, listener, *_logins.login(cluster.settings, account))
+    """The user gives the right password, on a listener that is meant for other accounts."""
+    answer = _logins.try_login(cluster, listener, *_logins.login(cluster.settings, account))
     _expect(answer, STRANGER[listener.service])
 
 
 @pytest.mark.parametrize(("listener", "account", "owner"), _borrowed())
-def test_password_is_nobody_else_s(
+def test_password_is_refused_for_another_user(
     cluster: Cluster, listener: Listener, account: str, owner: str
 ) -> None:
-    """No two listeners open with the same secret: one password under another's name."""
+    """No two accounts may share a password."""
     user, _ = _logins.login(cluster.settings, owner)
     _, password = _logins.login(cluster.settings, account)
-    answer = _logins.knock(cluster, listener, user, password)
+    answer = _logins.try_login(cluster, listener, user, password)
     words = STRANGER if _closed(cluster.topology, listener, owner) else WRONG
     _expect(answer, words[listener.service])
 

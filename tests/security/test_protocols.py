@@ -13,7 +13,7 @@ import pytest
 from citadelle.model.network.listeners import Listener
 from citadelle.model.topology import Topology
 from tests.security import _tls_hello
-from tests.security._matrix import every
+from tests.security._matrix import for_each_listener
 from tests.security._tls_hello import OLD_SUITES, TLS_1_0, TLS_1_1, TLS_1_2, TLS_1_3
 
 VERSIONS = {
@@ -27,8 +27,8 @@ TAKEN = {
     "TLS_AES_256_GCM_SHA384": 0x1302,
     "TLS_CHACHA20_POLY1305_SHA256": 0x1303,
 }
-# RFC 8446, B.4: for small devices (CCM_8 shortens the proof to 64 bits); RFC 9150: no encryption
-# at all; then everything that TLS 1.2 had.
+# The first two are meant for small devices, and CCM_8 has a 64-bit tag (RFC 8446, B.4). The next
+# two do not encrypt (RFC 9150).
 REFUSED = {
     "TLS_AES_128_CCM_SHA256": (0x1304,),
     "TLS_AES_128_CCM_8_SHA256": (0x1305,),
@@ -39,24 +39,24 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("versions", VERSIONS.values(), ids=VERSIONS)
-@every(lambda _: True)
+@for_each_listener(lambda _: True)
 def test_old_version_is_refused(
     topology: Topology, listener: Listener, versions: tuple[int, ...]
 ) -> None:
-    """All clients are ours: nothing old to spare, no downgrade."""
+    """Accepting an older version would allow a downgrade."""
     listen_addresses = listener.listen_addresses(topology)
     offered = _tls_hello.hello(OLD_SUITES, *versions)
     found = {place: _tls_hello.alert(listener, place, offered) for place in listen_addresses}
-    # pgBackRest 2.60 only lacks a suite (config/backup/agent.conf.j2).
+    # pgBackRest 2.60 refuses for lack of a common suite instead (config/backup/agent.conf.j2).
     bare = listener.server_plane == "backup"
     refusals = {_tls_hello.PROTOCOL_VERSION, *([_tls_hello.HANDSHAKE_FAILURE] if bare else [])}
     assert set(found.values()) <= refusals
 
 
 @pytest.mark.parametrize("suite", TAKEN.values(), ids=TAKEN)
-@every(lambda _: True)
+@for_each_listener(lambda _: True)
 def test_sound_suite_is_taken(topology: Topology, listener: Listener, suite: int) -> None:
-    """The same hello with a suite that is taken: refusals elsewhere are not the hello's fault."""
+    """This shows that the other refusals do not come from a malformed hello."""
     listen_addresses = listener.listen_addresses(topology)
     offered = _tls_hello.hello((suite,), TLS_1_3)
     found = {place: _tls_hello.chosen(listener, place, offered) for place in listen_addresses}
@@ -64,7 +64,7 @@ def test_sound_suite_is_taken(topology: Topology, listener: Listener, suite: int
 
 
 @pytest.mark.parametrize("suites", REFUSED.values(), ids=REFUSED)
-@every(lambda _: True)
+@for_each_listener(lambda _: True)
 def test_other_suite_is_refused(
     topology: Topology, listener: Listener, suites: tuple[int, ...]
 ) -> None:

@@ -22,13 +22,13 @@ from tests.security._logins import LISTENERS, Listener
 WRONG = "wrong-password-of-a-test"
 DIRECT = {service: next(d for d in LISTENERS if d.service == service) for service in ("rw", "ro")}
 POD = Listener("pod", PG[0], ("app",))
-# How a load balancer writes that a rule of its own refused (HAProxy configuration manual, 8.5):
-# the proxy ended the session, during the request.
+# HAProxy logs this termination state when one of its rules refuses a request (configuration manual,
+# 8.5).
 BY_RULE = "PR"
 
 
 def _network(listener: Listener) -> str:
-    """Return the network by which the machine comes to a listener."""
+    """Return the network through which the host reaches a listener."""
     return {"pod": "pg", "rest": "pg", "etcd": "dcs"}.get(listener.service, "front")
 
 
@@ -36,7 +36,7 @@ def _source(topology: Topology, listener: Listener) -> str:
     return str(topology.gateway_address(_network(listener)))
 
 
-def _judges(topology: Topology, listener: Listener, leader: str) -> list[str]:
+def _possible_nodes(topology: Topology, listener: Listener, leader: str) -> list[str]:
     """Return the PostgreSQL nodes that may have answered: 5001 leads to any replica."""
     judge = {"rw": [leader], "pod": [listener.node]}
     return judge.get(listener.service) or [node for node in PG if node != leader]
@@ -44,13 +44,15 @@ def _judges(topology: Topology, listener: Listener, leader: str) -> list[str]:
 
 @pytest.mark.parametrize("listener", [*DIRECT.values(), POD], ids=lambda listener: listener.service)
 def test_postgresql_wrong_password(cluster: Cluster, leader: str, listener: Listener) -> None:
-    """PostgreSQL: who, from where; the client's address and not the load balancer's."""
+    """PostgreSQL logs the user and the client's address, rather than the load balancer's."""
     since = datetime.now(UTC)
     user, _ = _logins.login(cluster.settings, "monitoring")
-    assert _logins.knock(cluster, listener, user, WRONG).code != ENTERED
+    assert _logins.try_login(cluster, listener, user, WRONG).code != ENTERED
     words = f'FATAL:  password authentication failed for user "{user}"'
     source = f" {_source(cluster.topology, listener)} "
-    logs.wait(cluster.topology, _judges(cluster.topology, listener, leader), since, words, source)
+    logs.wait(
+        cluster.topology, _possible_nodes(cluster.topology, listener, leader), since, words, source
+    )
 
 
 @pytest.mark.parametrize("listener", [*DIRECT.values(), POD], ids=lambda listener: listener.service)
@@ -58,17 +60,17 @@ def test_postgresql_wrong_password(cluster: Cluster, leader: str, listener: List
 def test_postgresql_rejected_role(
     cluster: Cluster, leader: str, listener: Listener, account: str
 ) -> None:
-    """PostgreSQL: a role that pg_hba.conf keeps out."""
+    """PostgreSQL logs the user and address that pg_hba.conf rejects."""
     since = datetime.now(UTC)
     user, password = _logins.login(cluster.settings, account)
-    assert _logins.knock(cluster, listener, user, password).code != ENTERED
+    assert _logins.try_login(cluster, listener, user, password).code != ENTERED
     source = _source(cluster.topology, listener)
     words = f'pg_hba.conf rejects connection for host "{source}", user "{user}"'
-    logs.wait(cluster.topology, _judges(cluster.topology, listener, leader), since, words)
+    logs.wait(cluster.topology, _possible_nodes(cluster.topology, listener, leader), since, words)
 
 
 def test_postgresql_claimed_address(cluster: Cluster) -> None:
-    """PostgreSQL: what a stolen tunnel key claims is what it knows (the gateway knows better)."""
+    """PostgreSQL logs the address that the tunnel announced, even if it was forged."""
     since = datetime.now(UTC)
     claimed = "203.0.113.7"
     _tunnel.attempt(cluster, PG[0], claimed, "postgres", dbname="postgres")
@@ -76,7 +78,7 @@ def test_postgresql_claimed_address(cluster: Cluster) -> None:
 
 
 def test_gateway_forged_loopback(cluster: Cluster) -> None:
-    """The gateway: a claim of loopback, the crudest forgery, and the true address behind it."""
+    """The gateway logs both the forged loopback address and the real source."""
     since = datetime.now(UTC)
     _tunnel.attempt(cluster, PG[0], "127.0.0.1", "postgres", dbname="postgres")
     logs.wait(cluster.topology, [f"{PG[0]}-gw"], since, "127.0.0.1:", " inside/1: ")
@@ -98,11 +100,11 @@ def test_gateway_forged_loopback(cluster: Cluster) -> None:
 def test_pgbouncer(
     cluster: Cluster, service: str, account: str, password: str | None, words: str
 ) -> None:
-    """PgBouncer: a wrong password, a user that it does not let in, somebody at its console."""
+    """PgBouncer logs a wrong password, a forbidden user and a refused console login."""
     since = datetime.now(UTC)
     user, right = _logins.login(cluster.settings, account)
     listener = Listener(service, PGBOUNCER[0], ())
-    answer = _logins.knock(cluster, listener, user, password or right)
+    answer = _logins.try_login(cluster, listener, user, password or right)
     assert answer.words in words.split("|")
     source = f"@{_source(cluster.topology, listener)}:"
     logs.wait(cluster.topology, [PGBOUNCER[0]], since, source, f"pooler error: {answer.words}")
@@ -119,9 +121,9 @@ def test_pgbouncer(
     ],
 )
 def test_rest_guard(cluster: Cluster, certificate: str, order: str, status: int) -> None:
-    """The gateway: Patroni's own refusals (401) and its own (403), with the caller's address.
+    """The gateway logs Patroni's refusals (401) and its own (403) with the caller's address.
 
-    Patroni only sees its gateway, on the loopback.
+    Patroni cannot do so, because it sees only the gateway on loopback.
     """
     since = datetime.now(UTC)
     body = None if order.startswith("GET") else "probe"
@@ -135,7 +137,7 @@ def test_rest_guard(cluster: Cluster, certificate: str, order: str, status: int)
 @pytest.mark.parametrize(("method", "status"), [("GET", 401), ("POST", 405)])
 @pytest.mark.parametrize("balancer", HAPROXY)
 def test_admin_page(cluster: Cluster, balancer: str, method: str, status: int) -> None:
-    """HAProxy: a wrong password, and an order with the right one."""
+    """HAProxy logs a wrong password, and a forbidden method sent with the right one."""
     since = datetime.now(UTC)
     user, right = _logins.login(cluster.settings, "haproxy_admin")
     password = right if status == httpx.codes.METHOD_NOT_ALLOWED else WRONG
@@ -145,8 +147,7 @@ def test_admin_page(cluster: Cluster, balancer: str, method: str, status: int) -
     logs.wait(cluster.topology, [balancer], since, source, f" {status} ", f'"{method} / HTTP/1.1"')
 
 
-def test_door_of_haproxy(topology: Topology) -> None:
-    """HAProxy: a start in clear at 5000, cut by the listener."""
+def test_haproxy_logs_a_clear_text_startup(topology: Topology) -> None:
     since = datetime.now(UTC)
     point = topology.endpoint("rw", HAPROXY[0])
     assert tls.answer(point.host, point.port, postgres.startup("probe", "probe")) == b""
@@ -155,33 +156,32 @@ def test_door_of_haproxy(topology: Topology) -> None:
 
 
 @pytest.fixture(scope="module")
-def guess(cluster: Cluster) -> str:
-    """The line that etcd writes of a wrong password: who was tried."""
+def etcd_log_line(cluster: Cluster) -> str:
+    """The line that etcd logs for a wrong password."""
     since = datetime.now(UTC)
     listener = Listener("etcd", ETCD[0], ())
-    assert _logins.knock(cluster, listener, "root", WRONG).code == "400"
+    assert _logins.try_login(cluster, listener, "root", WRONG).code == "400"
     words = "invalid authentication was requested"
     return logs.wait(cluster.topology, [ETCD[0]], since, words, '"user":"root"')
 
 
-def test_etcd_wrong_password(guess: str) -> None:
-    """Etcd: who was tried."""
-    assert '"user":"root"' in guess
+def test_etcd_logs_the_user_of_a_wrong_password(etcd_log_line: str) -> None:
+    assert '"user":"root"' in etcd_log_line
 
 
 @pytest.mark.xfail(
     strict=True,
-    raises=AssertionError,  # the line itself must be there: without it, the fixture fails
+    raises=AssertionError,  # a missing line fails the fixture with another error
     reason="etcd 3.5 n'écrit pas l'adresse d'un mot de passe refusé : sa passerelle JSON s'appelle"
     " elle-même, et aucun réglage n'y change rien",
 )
-def test_etcd_wrong_password_s_address(topology: Topology, guess: str) -> None:
-    """Known gap: ... and from where; the certificate that was shown is not written either."""
-    assert str(topology.gateway_address("dcs")) in guess
+def test_etcd_wrong_password_s_address(topology: Topology, etcd_log_line: str) -> None:
+    """This is a known gap: etcd logs neither the address nor the client's certificate."""
+    assert str(topology.gateway_address("dcs")) in etcd_log_line
 
 
-def test_quiet_log_satisfies_nobody(topology: Topology) -> None:
-    """The detector of the tests above finds nothing where nothing happened: it can fail."""
+def test_quiet_log_matches_nothing(topology: Topology) -> None:
+    """This shows that the searches of the tests above can fail."""
     source = str(topology.gateway_address("front"))
     lines = logs.since(topology, HAPROXY[0], datetime.now(UTC))
     assert not any(source in line and BY_RULE in line for line in lines)

@@ -1,8 +1,8 @@
 """Test that every mutating endpoint of Patroni's REST API refuses incomplete credentials.
 
-A change takes the operator's certificate *and* the password. No request here shows both, and
-none could change anything: their bodies are not what Patroni understands.
-tests/patroni/test_rest_guard.py holds what each certificate may do without a password.
+A change needs both the operator's certificate and the password. No request here has both, and their
+bodies are invalid, so none could change anything. tests/patroni/test_rest_guard.py tests what each
+certificate may do without a password.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ CHANGES = (
     "DELETE /switchover",
     "POST /failsafe",
 )
-# The guard shuts these for everybody: /mpp asks no password.
+# The guard refuses these to every caller, since Patroni asks for no password on /mpp.
 CLOSED = ("POST /mpp", "POST /citus", "POST /sigterm")
-# Other spellings of a closed path, which the server behind could take for it.
+# Patroni might treat these spellings as one of the closed paths.
 SPELLINGS = (
     "POST //mpp",
     "POST ///mpp",
@@ -51,7 +51,7 @@ READS = ("/", "/patroni", "/cluster", "/config", "/history", "/metrics", "/fails
 
 
 class Api:
-    """The REST API of a pod, as whoever shows a certificate."""
+    """A client of a pod's REST API that presents a chosen certificate."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -60,7 +60,7 @@ class Api:
     def ask(
         self, certificate: str, order: str, auth: tuple[str, str] | None, node: str = NODE
     ) -> httpx.Response:
-        """Send an order (``POST /path``); its body is a JSON text where Patroni wants an object."""
+        """Send a request (``POST /path``) whose body is a JSON string instead of an object."""
         body = None if order.startswith(("GET", "DELETE")) else "probe"
         return rest.ask(self.cluster, certificate, order, node=node, body=body, auth=auth)
 
@@ -73,9 +73,9 @@ def api(cluster: Cluster) -> Api:
 
 @pytest.mark.parametrize("order", [*CHANGES, *CLOSED, *(f"GET {path}" for path in READS)])
 def test_no_certificate_no_answer(cluster: Cluster, order: str) -> None:
-    """Without a certificate not one byte of HTTP comes back, not even to a whole request.
+    """Without a certificate, even a complete request gets no HTTP response.
 
-    The alert itself is lost when the request is still under way as the guard closes.
+    The TLS alert is lost if the guard closes while the request is still in flight.
     """
     s = cluster.settings
     request = f"{order} HTTP/1.1\r\nHost: {NODE}\r\nContent-Length: 0\r\n\r\n".encode()
@@ -91,7 +91,7 @@ def test_no_certificate_no_answer(cluster: Cluster, order: str) -> None:
 @pytest.mark.parametrize("order", CHANGES)
 @pytest.mark.parametrize("node", PG)
 def test_operator_without_password(api: Api, node: str, order: str) -> None:
-    """The operator's stolen key changes nothing."""
+    """The operator's stolen key is not enough to change anything."""
     answer = api.ask("operator", order, None, node)
     assert (answer.status_code, answer.text) == (
         httpx.codes.UNAUTHORIZED,
@@ -102,7 +102,7 @@ def test_operator_without_password(api: Api, node: str, order: str) -> None:
 @pytest.mark.parametrize("order", CHANGES)
 @pytest.mark.parametrize("wrong", ["password", "user", "empty", "swapped"])
 def test_operator_with_a_wrong_pair(api: Api, wrong: str, order: str) -> None:
-    """... with half of the right pair neither."""
+    """The operator's key is not enough with only the right user or only the right password."""
     user, password = api.right
     pair = {
         "password": (user, password[:-1]),
@@ -124,13 +124,13 @@ def test_right_password_with_a_lesser_certificate(api: Api, certificate: str, or
 @pytest.mark.parametrize("order", [*CHANGES, *CLOSED])
 @pytest.mark.parametrize("certificate", [f"patroni.{node}" for node in PG])
 def test_right_password_with_a_member_s_certificate(api: Api, certificate: str, order: str) -> None:
-    """A broken-in pod holds both (patroni.yml): it still does not drive the others."""
+    """A compromised pod has both (patroni.yml), and must still not control the others."""
     assert rest.denied(api.ask(certificate, order, api.right))
 
 
 @pytest.mark.parametrize("order", SPELLINGS)
 def test_closed_path_has_no_other_spelling(api: Api, order: str) -> None:
-    """Guard and server read a path the same way: the second does not open what the first shuts."""
+    """The guard could be bypassed if it and Patroni parsed a path differently."""
     assert rest.denied(api.ask("operator", order, None))
 
 
@@ -139,11 +139,11 @@ def test_closed_path_has_no_other_spelling(api: Api, order: str) -> None:
 )
 @pytest.mark.parametrize("certificate", HAPROXY)
 def test_health_path_does_not_lead_elsewhere(api: Api, certificate: str, path: str) -> None:
-    """A load balancer's path is one of five, letter by letter."""
+    """A load balancer may request only five paths, which must match exactly."""
     assert rest.denied(api.ask(certificate, f"GET {path}", None))
 
 
 @pytest.mark.parametrize("path", READS)
 def test_operator_reads(api: Api, path: str) -> None:
-    """The counter-proof: the same certificate reads without a password."""
+    """This is the control for the refusals above: reading needs no password."""
     assert api.ask("operator", f"GET {path}", None).status_code != httpx.codes.FORBIDDEN

@@ -23,22 +23,22 @@ from tests.probes.tls import at_once
 
 SCAN_SECONDS = 120
 ANSWER_SECONDS = 60
-# What nmap calls the three suites of RFC 8446 that every component offers, all authenticated.
+# These are nmap's names for the three AEAD suites of RFC 8446 that every component offers.
 SUITES = {
     "TLS_AKE_WITH_AES_128_GCM_SHA256",
     "TLS_AKE_WITH_AES_256_GCM_SHA384",
     "TLS_AKE_WITH_CHACHA20_POLY1305_SHA256",
 }
-# nmap starts PostgreSQL's TLS on its registered port only: here, listeners that begin with TLS.
+# Only listeners that start with TLS are scanned, as nmap sends an SSLRequest only on port 5432.
 TLS_LISTENERS = [listener for listener in LISTENERS if listener.protocol is Protocol.TLS]
 
-# What was found at each node.
+# A scan returns nmap's XML element for each node.
 Scan = Callable[..., dict[str, ElementTree.Element]]
 
 
 @pytest.fixture(scope="module")
 def scan(cluster: Cluster) -> Scan:
-    """Run nmap in a container on the nodes' own network, and return what its XML says of each."""
+    """A function that runs nmap in a container on one of the cluster's networks."""
 
     def run(network: str, nodes: Sequence[str], *options: str) -> dict[str, ElementTree.Element]:
         nmap = ("nmap", "-Pn", "-n", "-sT", "--unprivileged", "-oX", "-", *options)
@@ -56,10 +56,10 @@ def _number(topology: Topology, listener: Listener) -> int:
     return int(getattr(topology.settings, listener.port.lower()))
 
 
-def test_open_ports_are_the_doors(topology: Topology, scan: Scan) -> None:
-    """All 65,535 TCP ports of each address: those of the table answer, no other.
+def test_open_ports_are_exactly_the_listed_ones(topology: Topology, scan: Scan) -> None:
+    """All 65,535 TCP ports are scanned on one node of each kind, on each network.
 
-    One node of each kind, on each network: TL-07 reads what listens on every one.
+    The control TL-07 checks the listeners of every node.
     """
     firsts = [node for kind in FIRST_HOST if kind != TOOLS for node in topology.of(kind)[:1]]
     nodes = {
@@ -96,8 +96,10 @@ def _listeners(topology: Topology, node: str, network: str) -> set[int]:
 
 
 @pytest.mark.parametrize("listener", TLS_LISTENERS, ids=lambda listener: listener.name)
-def test_door_negotiates_tls_1_3_only(topology: Topology, scan: Scan, listener: Listener) -> None:
-    """With its own TLS, nmap gets no older version and no suite without authentication."""
+def test_listener_negotiates_tls_1_3_only(
+    topology: Topology, scan: Scan, listener: Listener
+) -> None:
+    """With its own TLS code, nmap must find no older version and only the three AEAD suites."""
     found = _negotiated(topology, scan, listener)
     versions = {node: _versions(host) for node, host in found.items()}
     suites = {node: _suites(host) for node, host in found.items()}
@@ -109,12 +111,12 @@ def test_door_negotiates_tls_1_3_only(topology: Topology, scan: Scan, listener: 
 def _negotiated(
     topology: Topology, scan: Scan, listener: Listener
 ) -> dict[str, ElementTree.Element]:
-    """Ask every node of a listener; those that say nothing, again.
+    """Scan a listener on each of its nodes, and retry those that gave no answer.
 
-    A pod leaves few connections to strangers: one at a time, and a listener that is slow to let go
-    of the last ones still refuses the next.
+    A pod allows an unknown address few connections. nmap opens one at a time, but may still be
+    refused while the listener is closing the previous ones.
     """
-    # « + » for any port.
+    # The "+" makes the script run on any port.
     options = (
         "--max-parallelism=1",
         "--script=+ssl-enum-ciphers",

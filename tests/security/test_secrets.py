@@ -20,13 +20,13 @@ from tests.laboratory import READERS
 
 @pytest.mark.parametrize("control", CONTROLS, ids=lambda control: control.identifier)
 def test_control_holds(audited: Cluster, control: Control) -> None:
-    """Whoever reads an image, a log, a process or a volume not his own learns no secret."""
+    """No image, log, process or other container's volume may reveal a secret."""
     finding = control.check(audited)
     assert finding.ok, f"{control.title}\n{finding.seen}"
 
 
 def test_search_finds_the_secrets_where_they_are(audited: Cluster) -> None:
-    """The same search strings, in the volumes that hold them: an empty search would find none."""
+    """This is the search's positive control, on the volumes that must hold the secrets."""
     volumes = volume_files.delivered(audited).items()
     content = [(name, [f.content]) for name, found in volumes for f in found]
     found = secret_scan.search(content, secret_scan.of_settings(audited.settings))

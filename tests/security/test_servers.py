@@ -16,16 +16,16 @@ from citadelle.model.topology.certificate_specs import PLANES, certificates
 from citadelle.pki import policy
 from tests.probes.tls import inside
 from tests.security import _matrix
-from tests.security._matrix import OPEN, every, named
+from tests.security._matrix import OPEN, for_each_listener, parameter_id
 
-# The second where the listener shows its authority too (pgBackRest).
+# The second message appears when the listener also sends its authority, as pgBackRest does.
 UNKNOWN = "unable to get local issuer|self-signed certificate in certificate chain"
 WRONG_AUTHORITY = [(d, plane) for d in OPEN for plane in PLANES if plane != d.server_plane]
 
 
-@every(lambda _: True)
-def test_door_shows_its_own_certificate(cluster: Cluster, listener: Listener) -> None:
-    """Signed by its plane, for its node, with the inventory's names and usages, nothing more."""
+@for_each_listener(lambda _: True)
+def test_listener_presents_its_own_certificate(cluster: Cluster, listener: Listener) -> None:
+    """The certificate has its plane's signature, and exactly the inventory's names and usages."""
     tls = _matrix.context(cluster.home, listener)
     specs = {c.name: c for c in certificates(cluster.topology) if c.plane == listener.server_plane}
     for place in listener.listen_addresses(cluster.topology):
@@ -37,9 +37,10 @@ def test_door_shows_its_own_certificate(cluster: Cluster, listener: Listener) ->
         assert any(not [*policy.leaf_differences(shown, spec)] for spec in wanted), place
 
 
-@pytest.mark.parametrize(("listener", "plane"), WRONG_AUTHORITY, ids=named)
-def test_other_plane_does_not_vouch(cluster: Cluster, listener: Listener, plane: str) -> None:
-    """A client that trusts another plane alone does not speak to this listener."""
+@pytest.mark.parametrize(("listener", "plane"), WRONG_AUTHORITY, ids=parameter_id)
+def test_client_that_trusts_another_plane_rejects_the_listener(
+    cluster: Cluster, listener: Listener, plane: str
+) -> None:
     tls = ssl.create_default_context(cafile=str(cluster.home.pki / plane / "ca.crt"))
     for place in listener.listen_addresses(cluster.topology):
         with (

@@ -20,20 +20,20 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 SERVICES = ("rw", "ro", "pooled", "pooled_ro")
 BOUND = 120
-# How long a query says nothing: less than the bound, and more.
+# The durations of two silent queries, one below the limit and one above.
 SHORT, LONG = BOUND - 10, BOUND + 10
 
 
 @pytest.fixture(scope="module")
 def ended(copy: Cluster) -> Iterator[dict[tuple[str, int], Future[float]]]:
-    """How long each silent query took, or how it failed: all wait at the same time."""
+    """A future for the duration of each silent query. All the queries run at the same time."""
     asked = [(service, seconds) for service in SERVICES for seconds in (SHORT, LONG)]
     with ThreadPoolExecutor(len(asked)) as pool:
         yield {key: pool.submit(_silent, copy, *key) for key in asked}
 
 
 def _silent(cluster: Cluster, service: str, seconds: int) -> float:
-    """Ask for an answer that takes its time."""
+    """Sleep on the server; return ``seconds``, or the time after which the connection failed."""
     start = time.monotonic()
     with connect.connection(cluster, service) as connection:
         try:
@@ -47,11 +47,12 @@ def _silent(cluster: Cluster, service: str, seconds: int) -> float:
 def test_silent_query_is_answered(
     ended: dict[tuple[str, int], Future[float]], service: str
 ) -> None:
-    """No other bound is shorter."""
+    """No other timeout may end the session first."""
     assert ended[service, SHORT].result() == SHORT
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_bound_is_the_one_of_env(ended: dict[tuple[str, int], Future[float]], service: str) -> None:
-    """And it is the one that decides, after two minutes."""
+def test_silent_session_ends_at_the_limit_of_env(
+    ended: dict[tuple[str, int], Future[float]], service: str
+) -> None:
     assert BOUND <= ended[service, LONG].result() < LONG

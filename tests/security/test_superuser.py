@@ -24,7 +24,7 @@ pytestmark = pytest.mark.essential
 
 DIRECT = [listener for listener in LISTENERS if listener.direct]
 POOLERS = [listener for listener in LISTENERS if listener.service in ("pooled", "console")]
-# libpq's parameters that a client may try to bend the judgement with.
+# A client might try these libpq parameters to get around the refusal.
 TRICKS: dict[str, dict[str, str]] = {
     "postgres": {"dbname": "postgres"},
     "template1": {"dbname": "template1"},
@@ -37,10 +37,10 @@ TRICKS: dict[str, dict[str, str]] = {
     "another address": {"options": "-c listen_addresses=127.0.0.1"},
     "another role": {"options": "-c role=postgres -c session_authorization=postgres"},
 }
-# PgBouncer's words for a line of its pgbouncer_hba.conf that rejects, for no line at all, and for
-# whom its lookup does not return.
+# PgBouncer gives these messages for a reject line in pgbouncer_hba.conf, for no matching line, and
+# for a user that its lookup does not return.
 NO_ENTRY = "login rejected|no authentication method is found|no such user"
-# Names that something on the way could take for the superuser's: {} is his.
+# A component might mistake these for the superuser's name, which is written {}.
 SPELLINGS = ('"{}"', "{} ", " {}", "{}\t", "+{}", "{}@app", "\\{}")
 
 
@@ -56,8 +56,8 @@ def _superuser(topology: Topology) -> dict[str, str]:
 @pytest.mark.parametrize("trick", TRICKS)
 @pytest.mark.parametrize("listener", DIRECT, ids=_show)
 def test_postgresql_refuses(cluster: Cluster, listener: Listener, trick: str) -> None:
-    """PostgreSQL refuses by pg_hba.conf, before any password: nothing that is said changes it."""
-    shown = _logins.place(cluster, listener) | _superuser(cluster.topology) | TRICKS[trick]
+    """pg_hba.conf rejects the login before any password, whatever the startup parameters."""
+    shown = _logins.parameters(cluster, listener) | _superuser(cluster.topology) | TRICKS[trick]
     answer = sqlstate.attempt(shown)
     assert answer.code == NOT_ALLOWED
     assert "pg_hba.conf rejects" in answer.words
@@ -66,11 +66,11 @@ def test_postgresql_refuses(cluster: Cluster, listener: Listener, trick: str) ->
 @pytest.mark.parametrize("trick", [trick for trick in TRICKS if trick != "direct TLS"])
 @pytest.mark.parametrize("listener", POOLERS, ids=_show)
 def test_pooler_refuses(cluster: Cluster, listener: Listener, trick: str) -> None:
-    """PgBouncer asks him for no password, whatever the database and the options.
+    """PgBouncer refuses the superuser before any password, whatever the database and options.
 
-    It does not know direct TLS, and waits in silence for the 8 bytes that ask for it.
+    Direct TLS is left out, because PgBouncer keeps waiting for an SSLRequest.
     """
-    shown = _logins.place(cluster, listener) | _superuser(cluster.topology) | TRICKS[trick]
+    shown = _logins.parameters(cluster, listener) | _superuser(cluster.topology) | TRICKS[trick]
     answer = sqlstate.attempt(shown)
     expected = "unsupported startup parameter" if "options" in TRICKS[trick] else NO_ENTRY
     assert answer.code == sqlstate.PROTOCOL_VIOLATION
@@ -79,22 +79,22 @@ def test_pooler_refuses(cluster: Cluster, listener: Listener, trick: str) -> Non
 
 @pytest.mark.parametrize("spelling", [*SPELLINGS, "upper", "capitalized"])
 @pytest.mark.parametrize("listener", DIRECT[::2], ids=_show)
-def test_no_other_spelling_of_his_name_enters(
+def test_other_spellings_of_the_name_are_refused(
     cluster: Cluster, listener: Listener, spelling: str
 ) -> None:
-    """A name that pg_hba.conf's line misses would meet the lines for everybody."""
+    """A name that missed the superuser's reject line would reach the later lines."""
     login = _superuser(cluster.topology)
     name = login["user"]
     changed = {"upper": name.upper(), "capitalized": name.capitalize()}
     login["user"] = changed.get(spelling) or spelling.format(name)
-    answer = sqlstate.attempt(_logins.place(cluster, listener) | login)
+    answer = sqlstate.attempt(_logins.parameters(cluster, listener) | login)
     assert (answer.code, "rejects" in answer.words) == (NOT_ALLOWED, True)
 
 
 # --- A load balancer's stolen tunnel key, and a forged PROXY header ------------------------------
 
 LOOPBACKS = ("127.0.0.1", "127.0.0.2", "::1", "::ffff:127.0.0.1", "::ffff:7f00:1", "::7f00:1")
-# Members that may be the source of a real connection through a load balancer, or are near one.
+# A connection through a load balancer may come from these addresses, or from one close to them.
 NEIGHBOURS = [
     *((node, "pool") for node in (*PGBOUNCER, *HAPROXY)),
     *((node, "front") for node in HAPROXY),
@@ -107,7 +107,7 @@ NEIGHBOURS = [
 def test_claimed_loopback_does_not_reach_postgresql(
     cluster: Cluster, pod: str, claimed: str
 ) -> None:
-    """Loopback is the line that lets him in: the gateway cuts whoever claims it."""
+    """pg_hba.conf admits the superuser on loopback, so the gateway must refuse that claim."""
     answer = _tunnel.attempt(cluster, pod, claimed, "postgres", dbname="postgres")
     assert answer.code == CUT
 
@@ -115,7 +115,7 @@ def test_claimed_loopback_does_not_reach_postgresql(
 @pytest.mark.parametrize(("node", "network"), NEIGHBOURS)
 @pytest.mark.parametrize("pod", PG)
 def test_claimed_neighbour_is_refused(cluster: Cluster, pod: str, node: str, network: str) -> None:
-    """No address that the gateway lets a load balancer claim is one of his."""
+    """The superuser is refused from the addresses that the gateway lets a load balancer claim."""
     claimed = str(cluster.topology.address(node, network))
     answer = _tunnel.attempt(cluster, pod, claimed, "postgres", dbname="postgres")
     assert answer.code == NOT_ALLOWED
@@ -123,17 +123,17 @@ def test_claimed_neighbour_is_refused(cluster: Cluster, pod: str, node: str, net
 
 
 @pytest.mark.parametrize("pod", PG)
-def test_another_user_enters_the_same_way(cluster: Cluster, pod: str) -> None:
-    """The counter-proof: through the same stolen key, a user of the network is let in."""
+def test_another_user_logs_in_through_the_same_tunnel(cluster: Cluster, pod: str) -> None:
+    """This is the control for the refusals above."""
     answer = _tunnel.attempt(cluster, pod, "203.0.113.7", "monitoring", dbname="postgres")
     assert answer.code == ENTERED
 
 
-# --- From the inside of other containers, and of his own pod by the wrong address ----------------
+# --- From other containers, and from the same pod by its network address ------------------------
 
 
-def _inside(topology: Topology, container: str, host: str, address: str, port: int) -> str:
-    """Try from a container; return the words of the refusal."""
+def _refusal_from(topology: Topology, container: str, host: str, address: str, port: int) -> str:
+    """Try a superuser login from a container, and return the error message."""
     login = _logins.login(topology.settings, "postgres")
     options = f"host={host} hostaddr={address} port={port} dbname=postgres sslmode=require"
     with pytest.raises(CitadelleError) as refused:
@@ -142,26 +142,28 @@ def _inside(topology: Topology, container: str, host: str, address: str, port: i
 
 
 @pytest.mark.parametrize(("pod", "target"), list(itertools.product(PG, PG)))
-def test_pods_address_is_not_the_inside(topology: Topology, pod: str, target: str) -> None:
-    """From another pod, or from his own by its network address: a broken-in pod has itself."""
+def test_superuser_is_refused_from_the_address_of_any_pod(
+    topology: Topology, pod: str, target: str
+) -> None:
+    """A compromised pod must not gain superuser access to the others."""
     address = str(topology.address(target, "pg"))
-    words = _inside(topology, pod, target, address, topology.settings.pg_port)
+    words = _refusal_from(topology, pod, target, address, topology.settings.pg_port)
     assert f'rejects connection for host "{topology.address(pod, "pg")}"' in words
 
 
 @pytest.mark.parametrize("pooler", PGBOUNCER)
 @pytest.mark.parametrize("balancer", HAPROXY)
 def test_pooler_s_place_is_refused(topology: Topology, pooler: str, balancer: str) -> None:
-    """A broken-in pooler does not become superuser by way of the load balancers."""
+    """A compromised pooler must not become superuser through the load balancers."""
     address = str(topology.address(balancer, "pool"))
-    words = _inside(topology, pooler, balancer, address, topology.settings.haproxy_rw_port)
+    words = _refusal_from(topology, pooler, balancer, address, topology.settings.haproxy_rw_port)
     # The pooler's filter sends it to the load balancer of its own datacentre.
     assert any(f'connection for host "{one}"' in words for one in topology.balancer_addresses())
     assert "pg_hba.conf rejects" in words
 
 
 def test_etcd_reaches_no_postgresql(cluster: Cluster) -> None:
-    """... and no member of etcd's address may even be claimed at a gateway."""
+    """The gateway refuses a connection that claims an etcd member's address."""
     claims = [str(cluster.topology.address(node, "dcs")) for node in ETCD]
     answers = [_tunnel.attempt(cluster, PG[0], claim, "postgres") for claim in claims]
     assert {answer.code for answer in answers} == {CUT}

@@ -25,7 +25,7 @@ from tests.probes import trail as trails
 
 TABLE = "public.probe_of_the_trail"
 LAST = f"DROP TABLE {TABLE}"
-# What the application does, in order: how the trail names each, and what it quotes.
+# The application runs these in order. Each maps to its kind in the trail and the text quoted.
 ACTS = {
     f"CREATE TABLE {TABLE} (x int)": ("définition", "CREATE TABLE"),
     f'GRANT SELECT ON {TABLE} TO "{{role}}"': ("droit", "GRANT SELECT"),
@@ -36,7 +36,7 @@ ACTS = {
     LAST: ("définition", LAST),
 }
 FORGED = "AUDIT: SESSION,1,1,ROLE,GRANT,,,GRANT forged TO me,<none>"
-# Some of these are refused; the others are undone.
+# These statements are either refused or rolled back.
 PASSWORDS = (
     "BEGIN; ALTER ROLE \"{role}\" PASSWORD '{secret}'; ROLLBACK",
     "CREATE TEMPORARY TABLE t (); BEGIN; ALTER ROLE \"{role}\" PASSWORD '{secret}'; ROLLBACK",
@@ -44,20 +44,20 @@ PASSWORDS = (
     "ALTER ROLE \"{role}\" PASSWORD '{secret}' WRONG",
     "BEGIN; SELECT 1/0; ALTER ROLE \"{role}\" PASSWORD '{secret}'; ROLLBACK",
 )
-# A user's name: PostgreSQL wrote it as it came, and what follows began a line.
+# If this user name were logged unescaped, its second line would look like a log entry.
 BREAKOUT = "x\n2026-01-01 00:00:00 UTC LOG:  forged\x1b[2J"
 
 
 @dataclass(frozen=True)
 class Trail:
-    """All that was traced meanwhile; ``marker`` is in what the superuser read."""
+    """The recorded events, and the ``marker`` that identifies the superuser's query."""
 
     acts: tuple[Event, ...]
     marker: str
 
 
 def _try(cluster: Cluster, *statements: str) -> None:
-    """Run statements as the application, whatever becomes of each."""
+    """Run statements as the application, ignoring their errors."""
     with connect.connection(cluster, "rw") as connection:
         for statement in statements:
             with contextlib.suppress(psycopg.Error):
@@ -68,7 +68,7 @@ def _try(cluster: Cluster, *statements: str) -> None:
 
 @pytest.fixture(scope="module")
 def trail(cluster: Cluster) -> Trail:
-    """Do it all, then read the trail."""
+    """Run all the statements, then read the trail."""
     since, marker = datetime.now(UTC), secrets.token_hex(8)
     leader = Patroni(cluster).leader()
     assert leader is not None
@@ -81,7 +81,7 @@ def trail(cluster: Cluster) -> Trail:
 
 @pytest.mark.parametrize("statement", ACTS)
 def test_act_is_traced(topology: Topology, trail: Trail, statement: str) -> None:
-    """Undone, refused or hidden in another statement: by whom, from where, with what program."""
+    """The user, database and address are recorded, even for undone, refused or nested SQL."""
     kind, words = ACTS[statement]
     (act,) = [a for a in trail.acts if a.kind == kind and words in f"{a.text} {a.target}"][:1]
     source = str(topology.gateway_address("front"))
@@ -94,27 +94,27 @@ def test_act_is_traced(topology: Topology, trail: Trail, statement: str) -> None
 
 
 def test_superuser_is_traced_whole(topology: Topology, trail: Trail) -> None:
-    """Reading the catalogue of passwords too, which nobody else may."""
+    """Even the superuser's reads are recorded, such as that of the password catalogue."""
     (act,) = [a for a in trail.acts if trail.marker in a.text]
 
     assert (act.entry["user"], act.kind) == (topology.settings.postgres_user, "lecture")
     assert "pg_catalog.pg_authid" in act.target
 
 
-def test_patroni_s_own_questions_are_not_acts(trail: Trail) -> None:
-    """Several a second on every node: they would be most of the trail."""
+def test_queries_of_patroni_are_not_in_the_trail(trail: Trail) -> None:
+    """Patroni runs several a second on every node, which would make up most of the trail."""
     names = [str(act.entry.get("application_name")) for act in trail.acts]
 
     assert [name for name in names if name.startswith("Patroni")] == []
 
 
-def test_forged_act_is_none(trail: Trail) -> None:
-    """Any role can write « AUDIT: » to the log; only pgAudit's code bears its name there."""
+def test_forged_audit_line_is_not_in_the_trail(trail: Trail) -> None:
+    """Any role can log "AUDIT:", but only real entries name pgAudit's code as their source."""
     assert [act for act in trail.acts if "forged" in act.text] == []
 
 
-def test_only_harmless_settings_of_the_log_are_a_role_s(topology: Topology, leader: str) -> None:
-    """Whatever a later version of PostgreSQL or pgAudit brings."""
+def test_roles_can_change_only_harmless_log_settings(topology: Topology, leader: str) -> None:
+    """This fails if a later PostgreSQL or pgAudit lets any role change another one."""
     sql = "SELECT name FROM pg_settings WHERE context = 'user' AND name ~ '^(log_|pgaudit)'"
     found = postgres.run_sql(topology, leader, f"{sql};").split()
 
@@ -122,7 +122,7 @@ def test_only_harmless_settings_of_the_log_are_a_role_s(topology: Topology, lead
 
 
 def test_no_password_is_written(cluster: Cluster, leader: str) -> None:
-    """Not in the trail, nor with an error, whoever sends it in clear."""
+    """A password sent in clear text appears neither in the trail nor in a logged error."""
     since, secret, last = datetime.now(UTC), secrets.token_hex(16), f"t_{secrets.token_hex(8)}"
     role = cluster.settings.app_user
     orders = [order.format(role=role, secret=secret) for order in PASSWORDS]
@@ -138,14 +138,14 @@ def test_no_password_is_written(cluster: Cluster, leader: str) -> None:
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
 def test_user_s_name_forges_no_line(cluster: Cluster, service: str) -> None:
-    """Nor does it drive the terminal of who reads the log."""
+    """The name must not send escape sequences to the reader's terminal either."""
     with pytest.raises(psycopg.OperationalError):
         psycopg.connect(**connect.parameters(cluster, service) | {"user": BREAKOUT})
     nodes = PGBOUNCER if service == "pooled" else PG
     said = "".join(invoke(cluster.home, "logs", "--node", node).stdout for node in nodes)
     lines = [line.partition("| ")[2] for line in said.split("\n")]
 
-    # PgBouncer writes no name that it does not know.
+    # PgBouncer does not log the name of an unknown user.
     assert ("forged" in said) is (service != "pooled")
     assert "\x1b" not in said
     assert [line for line in lines if line.startswith("2026-01-01")] == []

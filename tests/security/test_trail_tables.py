@@ -1,7 +1,7 @@
 """Test that reads and writes of the tables named in .env are audited, whatever their owner does.
 
 pgAudit audits a table on which its own role has a privilege. The owner could revoke that privilege
-to stop the auditing, so a trigger grants it again (config/postgresql/schema.sql.j2).
+to stop the auditing, so a trigger grants it again (config/postgresql/base.sql.j2).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tests.security.conftest import PATIENTS
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
-# Twice what the copy's log may hold; it is put right within a second of each new file.
+# The flood is twice the copy's log limit, which is enforced within a second of each new file.
 FLOOD_MB, BOUND_SECONDS = 400, 30.0
 LAST = "DROP TABLE public.patients CASCADE"
 TABLES = """
@@ -43,7 +43,7 @@ CREATE FUNCTION public.lit(int) RETURNS text LANGUAGE sql SECURITY DEFINER
 """
 ONE = "SELECT nom FROM public.patients WHERE id = "
 UNTRACE = "REVOKE ALL ON public.patients FROM citadelle_audit"
-# Ways to one record, each by its own number.
+# Each way of accessing a record uses its own record number, by which the trail is searched.
 WAYS = {
     1001: f"{ONE} 1001",
     1002: f"{UNTRACE}; {ONE} 1002",
@@ -59,7 +59,7 @@ WAYS = {
     1012: f"SET application_name = 'un autre'; {ONE} 1012",
     1013: f"/* {'x' * 100_000} */ {ONE} 1013",
 }
-# What the application may make before .env names a table, where the cluster's own once was.
+# Before .env names a table, the application could create this under the trigger's former name.
 PLACE = """
 CREATE SCHEMA IF NOT EXISTS citadelle;
 CREATE OR REPLACE FUNCTION citadelle.keep_audited() RETURNS event_trigger LANGUAGE plpgsql AS $$
@@ -75,7 +75,7 @@ SAMPLES = "SELECT most_common_vals FROM pg_stats WHERE tablename = 'patients_202
 
 
 def _run(copy: Cluster, statements: Sequence[str], account: str = "app") -> None:
-    """Run statements as an account, whatever becomes of each."""
+    """Run statements as an account, ignoring their errors."""
     user, password = _logins.login(copy.settings, account)
     options = connect.parameters(copy, "rw") | {"user": user, "password": password}
     with psycopg.connect(**options, autocommit=True) as connection:
@@ -86,7 +86,7 @@ def _run(copy: Cluster, statements: Sequence[str], account: str = "app") -> None
 
 @pytest.fixture(scope="module")
 def acts(copy: Cluster) -> tuple[Event, ...]:
-    """Read records in every way, then the trail."""
+    """Access the records in every way, and return the trail's events."""
     since = datetime.now(UTC)
     _run(copy, [TABLES, *WAYS.values(), SAMPLES])
     _run(copy, ["SELECT public.lit(1014)"], "monitoring")
@@ -98,7 +98,7 @@ def acts(copy: Cluster) -> tuple[Event, ...]:
 
 @pytest.mark.parametrize("number", [*WAYS, 1015])
 def test_record_s_reader_is_traced(copy: Cluster, acts: tuple[Event, ...], number: int) -> None:
-    """By name and address, and with the record's number: in the statement or its parameter."""
+    """The trail has the user, the address and the record's number, in the SQL or a parameter."""
     uses = [a for a in acts if PATIENTS in a.target and a.kind in ("lecture", "écriture")]
     found = [a for a in uses if str(number) in a.text or a.entry.get("truncated")]
 
@@ -107,7 +107,7 @@ def test_record_s_reader_is_traced(copy: Cluster, acts: tuple[Event, ...], numbe
 
 
 def test_reader_by_another_s_rights_is_traced(copy: Cluster, acts: tuple[Event, ...]) -> None:
-    """Of a SECURITY DEFINER function pgAudit leaves out what it reads, but not its call."""
+    """The call of a SECURITY DEFINER function is recorded, although pgAudit omits its reads."""
     (act,) = [a for a in acts if "lit(1014)" in a.text]
 
     assert act.entry["user"] == copy.settings.monitoring_user
@@ -115,12 +115,12 @@ def test_reader_by_another_s_rights_is_traced(copy: Cluster, acts: tuple[Event, 
 
 
 def test_reader_of_samples_is_traced(acts: tuple[Event, ...]) -> None:
-    """PostgreSQL keeps values of each table for its planner, and shows them to its owner."""
+    """The planner's statistics contain values of the table, which its owner can read."""
     assert [a.target for a in acts if a.text == SAMPLES] == ["SELECT pg_catalog.pg_statistic"]
 
 
-def _name(copy: Cluster, leader: str, tables: Sequence[str]) -> None:
-    """Name the tables in .env, and bring the catalogue to it as ``up`` does."""
+def _audit_tables(copy: Cluster, leader: str, tables: Sequence[str]) -> None:
+    """Name the audited tables in .env, and apply that to the catalogue as ``up`` does."""
     names = ",".join(tables)
     change_env(copy.home, TRACE_READS=names, TRACE_WRITES=names)
     accounts.ensure(Cluster.load(copy.home).topology, leader)
@@ -128,38 +128,38 @@ def _name(copy: Cluster, leader: str, tables: Sequence[str]) -> None:
 
 @pytest.fixture
 def renamed(copy: Cluster) -> Iterator[str]:
-    """Begin without a named table, the application in the place; then name them again."""
+    """Turn table auditing off, plant the application's function, turn it on; yield the leader."""
     leader, place = Patroni(copy).leader(), PLACE.format(app=copy.settings.app_user)
     assert leader is not None
-    _name(copy, leader, ())
+    _audit_tables(copy, leader, ())
     _run(copy, [place])
-    _name(copy, leader, copy.settings.trace_reads)
+    _audit_tables(copy, leader, copy.settings.trace_reads)
     _run(copy, [place])
     yield leader
     _run(copy, ["DROP SCHEMA citadelle CASCADE"])
 
 
 def test_table_is_traced_as_soon_as_it_is_named(copy: Cluster, renamed: str) -> None:
-    """One that exists already: nobody has to define anything first."""
+    """An existing table is audited without waiting for a DDL statement."""
     database = copy.settings.app_database
     found = postgres.run_sql(copy.topology, renamed, AUDITED, database=database)
     assert f"{TABLE} SELECT" in found.splitlines()
 
 
 def test_trace_runs_no_code_of_the_application(copy: Cluster, renamed: str) -> None:
-    """What keeps it runs at each definition, with the superuser's rights when he makes one."""
+    """The trigger runs on all DDL, with the superuser's rights when the superuser runs it."""
     order = "CREATE TABLE public.probe_of_a_test (); DROP TABLE public.probe_of_a_test;"
     postgres.run_sql(copy.topology, renamed, order, database=copy.settings.app_database)
 
 
 @pytest.mark.xfail(strict=True, reason="pgAudit ne trace pas TRUNCATE d'une table nommée")
 def test_emptying_is_traced(acts: tuple[Event, ...]) -> None:
-    """Known gap: only TRACE_WRITES=toutes sees it."""
+    """This is a known gap: only TRACE_WRITES=toutes records a TRUNCATE."""
     assert [a for a in acts if "TRUNCATE" in a.target]
 
 
 def test_flood_costs_no_trail(copy: Cluster) -> None:
-    """Whoever writes to the log as fast as he can fills no disk, and hides nothing."""
+    """A role that floods the log can neither fill the disk nor push audit events out."""
     since, act = datetime.now(UTC), "CREATE TEMPORARY TABLE before_the_flood ()"
     flood = f"BEGIN FOR n IN 1..{FLOOD_MB} LOOP RAISE LOG '%', repeat('x', 1048576); END LOOP; END"
     _run(copy, [act, f"DO $$ {flood} $$"])
@@ -175,16 +175,16 @@ def test_flood_costs_no_trail(copy: Cluster) -> None:
 
 
 @pytest.fixture(scope="module")
-def house(copy: Cluster) -> Iterator[None]:
-    """Listen as the site's collector does."""
+def collector(copy: Cluster) -> Iterator[None]:
+    """Run a stand-in for the site's log collector."""
     with receivers.log_collector(copy):
         yield
 
 
-@pytest.mark.usefixtures("house")
+@pytest.mark.usefixtures("collector")
 @pytest.mark.parametrize("node", PG)
 def test_collector_has_what_a_stolen_pod_erases(copy: Cluster, node: str) -> None:
-    """Who is PostgreSQL's own account there removes its files: they have left already."""
+    """An attacker with PostgreSQL's account can delete the logs, but they were already sent."""
     words = f"probe_{node}"
     postgres.run_sql(copy.topology, node, f"SELECT '{words}';")
     receivers.wait_for_log(copy, words)

@@ -23,13 +23,13 @@ def _label(flow: Flow) -> str:
 
 
 def test_wire_shows_nothing_wrong(wire: Result) -> None:
-    """No stream outside the table, nothing in clear, no canary, no packet that leaves."""
+    """The capture has no unlisted stream, clear text, canary or packet to the outside."""
     assert wire.problems == ()
 
 
 @pytest.mark.parametrize("flow", OBSERVED_FLOWS, ids=_label)
 def test_flow_is_exercised_and_encrypted(wire: Result, flow: Flow) -> None:
-    """The scenario spoke over every row of the table, and no stream of it is at fault."""
+    """The scenario must use every flow of the table, or an unencrypted one could go unseen."""
     (row,) = [row for row in wire.rows if row.flow == flow]
 
     assert row.exercised
@@ -37,23 +37,22 @@ def test_flow_is_exercised_and_encrypted(wire: Result, flow: Flow) -> None:
 
 
 def test_tls_is_1_3_everywhere(wire: Result) -> None:
-    """No component needs an exception."""
     assert set(wire.sessions) == {"TLS 1.3"}
 
 
 @pytest.mark.parametrize("network", NETWORKS)
 def test_detector_sees_its_witness(wire: Result, network: str) -> None:
-    """Positive control: a clear-text exchange on purpose is found with all its faults."""
+    """This is the positive control: a deliberate clear-text exchange must be detected."""
     assert wire.witnessed[network] > 0
 
 
 def test_every_stream_was_seen_whole(wire: Result) -> None:
-    """The capture began before the cluster: nothing was open already."""
+    """The capture starts before the cluster, so no connection can already be open."""
     assert [row.flow for row in wire.rows if row.late] == []
 
 
 def test_reports_hold_no_secret(copy: Cluster) -> None:
-    """The proof may be handed to an auditor."""
+    """The reports may be given to an auditor."""
     secrets = [secret.reveal() for secret in copy.settings.secrets().values()]
     for name in ("wire.json", "wire.html"):
         text = (REPORTS / name).read_text(encoding="utf-8")

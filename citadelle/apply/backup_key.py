@@ -142,9 +142,9 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
             # A sender reads the key once, then opens more connections: one that was under way
             # would write into the new stanza with the former key.
             with pgbackrest.archiving_held(topology):
-                pgbackrest.new_stanza(topology, "inherit", name)
                 _deliver(cluster)
                 time.sleep(HANDSHAKE_SECONDS)  # nothing shows such a connection
+            pgbackrest.new_stanza(topology, "inherit", name)  # for a failover since its creation
             applied.record_backup_keys(cluster)
     return cluster
 

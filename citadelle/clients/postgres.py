@@ -10,8 +10,9 @@ from citadelle.model.topology import Topology
 # These are a client's TLS request and the server's acceptance (PostgreSQL manual, 53.2.10).
 SSL_REQUEST = bytes.fromhex("0000000804d2162f")
 SSL_ACCEPTED = b"S"
-# A cancel request is this header, followed by the backend's PID and secret key (8 bytes).
-CANCEL_REQUEST = bytes.fromhex("0000001004d2162e")
+# A cancel request is a header, the backend's PID and a secret key of 4 bytes, or of 32 with
+# protocol 3.2 (MAX_CANCEL_KEY_LENGTH). This maps each header to the length of its request.
+CANCEL_REQUESTS = {bytes.fromhex(f"{length:08x}04d2162e"): length for length in (16, 44)}
 # A checkpoint may have to write tens of gigabytes to slow disks.
 CHECKPOINT_SECONDS = 1800
 # These options override the settings that databases.yml gives to an application's sessions.

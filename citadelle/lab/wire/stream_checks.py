@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from citadelle.clients.postgres import CANCEL_REQUEST, SSL_ACCEPTED, SSL_REQUEST
+from citadelle.clients.postgres import CANCEL_REQUESTS, SSL_ACCEPTED, SSL_REQUEST
 from citadelle.lab.wire import tls
 from citadelle.lab.wire.canaries import Canaries, Scanner
 from citadelle.lab.wire.streams import Stream
@@ -17,7 +17,7 @@ from citadelle.model.network.flows import Flow, Party
 OPENINGS = {
     SSL_REQUEST: "SSLRequest de PostgreSQL sur un port qui n'est pas le sien",
     bytes.fromhex("0000000804d21630"): "GSSENCRequest de PostgreSQL",
-    CANCEL_REQUEST: "CancelRequest de PostgreSQL en clair",
+    **dict.fromkeys(CANCEL_REQUESTS, "CancelRequest de PostgreSQL en clair"),
     b"N": "PostgreSQL refuse TLS (N)",
     b"E": "erreur de PostgreSQL en clair",
     b"GET ": "HTTP en clair",
@@ -26,8 +26,6 @@ OPENINGS = {
     b"PRI * ": "HTTP/2 en clair",
 }
 STARTUP = b"\x00\x03"
-# An application's cancel request is the only clear text that the flow table allows (docs/flux.md).
-CANCEL_BYTES = 16
 
 
 class Kind(StrEnum):
@@ -188,10 +186,10 @@ def _first(data: bytes, scanner: Scanner) -> str:
 
 
 def _is_cancel_request(stream: Stream[DirectionInspector], flow: Flow | None) -> bool:
-    """Tell whether this is an application's cancel request, which most drivers send in clear."""
+    """Tell whether this is an application's cancel request, the only clear text allowed."""
     asked = flow is not None and flow.source == "client" and flow.postgres
     size = stream.up.total, stream.down.total
-    return asked and stream.up.first.startswith(CANCEL_REQUEST) and size == (CANCEL_BYTES, 0)
+    return asked and size == (CANCEL_REQUESTS.get(bytes(stream.up.first[:8])), 0)
 
 
 def _kind(stream: Stream[DirectionInspector], flow: Flow | None) -> Kind:

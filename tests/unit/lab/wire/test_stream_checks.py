@@ -20,6 +20,7 @@ HELLO = client_hello(), server_hello()
 ETCD = ("dcs", "pg1", "etcd2", "ETCD_CLIENT_PORT")
 POSTGRES = ("pool", "pgbouncer1", "haproxy2", "HAPROXY_RW_PORT")
 CANCEL = bytes.fromhex("0000001004d2162e") + bytes(8)
+LONG_CANCEL = bytes.fromhex("0000002c04d2162e") + bytes(36)
 
 
 def test_what_was_negotiated_is_told(tmp_path: Path) -> None:
@@ -94,16 +95,24 @@ def test_clear_opening_is_named(tmp_path: Path, words: bytes, reason: str) -> No
 @pytest.mark.parametrize(
     ("node", "port"), [("pgbouncer1", "PGBOUNCER_PORT"), ("haproxy1", "HAPROXY_RO_PORT")]
 )
-def test_application_may_cancel_in_clear(tmp_path: Path, node: str, port: str) -> None:
+@pytest.mark.parametrize("sent", [CANCEL, LONG_CANCEL])
+def test_application_may_cancel_in_clear(tmp_path: Path, node: str, port: str, sent: bytes) -> None:
     """Most drivers cannot cancel over TLS. The same request from a pooler is a fault."""
-    t = talk("front", "machine", node, port).open().up(CANCEL).close()
+    t = talk("front", "machine", node, port).open().up(sent).close()
     found = last(judged(tmp_path, {"front": t.frames}), "front")
 
     assert (found.kind, found.problems) == (Kind.CANCEL, ())
 
 
 @pytest.mark.parametrize(
-    ("up", "down"), [(CANCEL + b"more", b""), (CANCEL, b"E"), (CANCEL[:8], b"")]
+    ("up", "down"),
+    [
+        (CANCEL + b"more", b""),
+        (CANCEL, b"E"),
+        (CANCEL[:8], b""),
+        (CANCEL + bytes(28), b""),
+        (LONG_CANCEL[:16], b""),
+    ],
 )
 def test_nothing_else_passes_for_a_cancel_request(tmp_path: Path, up: bytes, down: bytes) -> None:
     """The stream must hold exactly one CancelRequest, and no answer."""

@@ -16,7 +16,7 @@ import yaml
 
 from citadelle import pki
 from citadelle.apply import applied, readiness, reload, teardown, version_check
-from citadelle.apply.nodes import disk_moves, election, etcd_member
+from citadelle.apply.nodes import disk_moves, election, etcd_member, etcd_version
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups, keys
 from citadelle.base.errors import CitadelleError
@@ -33,7 +33,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
-from citadelle.observe import diagnosis, operations, show, status
+from citadelle.observe import diagnosis, etcd_checks, operations, show, status
 from citadelle.observe.operations import restore_state
 from citadelle.observe.snapshot import Status
 
@@ -149,6 +149,8 @@ def prepare(
             election.suspend(cluster)
         etcd_users.ensure_auth(cluster)
         applied.record(cluster)
+    for warning in etcd_checks.warnings(cluster, (n for n in cluster.etcd if n not in down)):
+        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
     install_postgres(cluster, steps, whole=not down)
 
 
@@ -246,10 +248,17 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
 
 
 def ensure_images(cluster: Cluster, steps: Steps) -> None:
-    """Take the missing images from the running cluster or build them, then send them out."""
-    image_build.fetch_running(cluster, steps)
-    image_build.build(cluster, steps)
+    """Give every machine its images; raise CitadelleError if etcd cannot move to its new one."""
+    build_images(cluster, steps)
     image_build.send(cluster, steps)
+    etcd_version.check_image(cluster)
+
+
+def build_images(cluster: Cluster, steps: Steps) -> None:
+    """Take the missing images from the running cluster or from a bundle, or build them."""
+    image_build.fetch_running(cluster, steps)
+    etcd_version.check_bundle(cluster)
+    image_build.build(cluster, steps)
 
 
 def install_postgres(cluster: Cluster, steps: Steps, *, whole: bool = True) -> None:

@@ -16,7 +16,7 @@ from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.deploy import delivery, reloadable
-from citadelle.observe import probe
+from citadelle.observe import etcd_checks, probe
 
 # How long to wait for the cluster to be healthy before a node is restarted.
 HEALTH_SECONDS = 30
@@ -109,3 +109,5 @@ def _restart(operation: OperationContext, action: Action) -> None:
         node_restart.restart(operation, action)
     if action.kind is not Kind.SWITCHOVER:
         operation.wait_back(f"{node} de retour, cluster sain")
+    if node in cluster.etcd:
+        operation.notes += etcd_checks.warnings(cluster, [node])

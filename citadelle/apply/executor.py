@@ -34,7 +34,7 @@ from citadelle.clients import engine, etcd_users
 from citadelle.databases import access, collations, declared, extensions
 from citadelle.deploy import compose, images, reloadable, site_authorities, validate
 from citadelle.deploy.disk_checks import check as check_disks
-from citadelle.deploy.images import freshness, image_build
+from citadelle.deploy.images import freshness
 from citadelle.machines import dns, pooled_path, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.validation import catalog_rules
@@ -399,8 +399,7 @@ def _require_libraries(operation: OperationContext, plan: Plan) -> None:
         bootstrap.ensure_images(operation.cluster, operation.steps)
         validate.settings(operation.cluster)
     if leader and rollout.new_image(plan.desired, plan.observed, leader):
-        image_build.fetch_running(operation.cluster, operation.steps)
-        image_build.build(operation.cluster, operation.steps)
+        bootstrap.build_images(operation.cluster, operation.steps)
         extensions.require_libraries(topology, leader, topology)
         libraries.check_new_image(operation.cluster, plan, leader)
 

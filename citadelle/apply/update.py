@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from packaging.utils import canonicalize_name
 
 from citadelle.apply import executor
+from citadelle.apply.nodes import etcd_version
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
@@ -174,13 +175,17 @@ def run(operation: OperationContext, updates: AvailableUpdates) -> None:
     """Rebuild the images if needed, then replace the nodes one by one.
 
     Raises:
-        CitadelleError: with nothing replaced if the cluster is not healthy or an image cannot be
-            built; with the remaining nodes untouched if a node does not come back.
+        CitadelleError: with nothing replaced if the cluster is not healthy, an image cannot be
+            built or etcd cannot move to its new version; with the remaining nodes untouched if a
+            node does not come back.
     """
     cluster, steps = operation.cluster, operation.steps
     runs = bool(_running(cluster))
     if runs:
         executor.require_rolling(executor.prepare(cluster))
+        for change in updates.changes:
+            if change.name == "etcd-server":
+                etcd_version.check_package(cluster, change.available)
     if updates.outdated:
         image_build.renew(cluster, steps)
     if not runs:

@@ -89,6 +89,20 @@ class Etcd:
         alarm = alarm if alarm in ("NOSPACE", "CORRUPT") else ""
         return Member(node, healthy, leader and (healthy or bool(alarm)), learner, alarm)
 
+    def cluster_version(self, node: str) -> str:
+        """Return the quorum's version as a member knows it, or nothing if it does not answer."""
+        try:
+            return str(self._get(node, "/version").json().get("etcdcluster", ""))
+        except (httpx.HTTPError, ValueError):
+            return ""
+
+    def metrics(self, node: str) -> str:
+        """Return a member's Prometheus metrics; raise CitadelleError if it does not answer."""
+        try:
+            return self._get(node, "/metrics").text
+        except httpx.HTTPError:
+            raise CitadelleError(f"{node} ne répond pas") from None
+
     def counter(self, node: str, name: str) -> int | None:
         """Return a member's counter by its Prometheus name, or None if it does not answer."""
         try:

@@ -65,9 +65,9 @@ def has_data(cluster: Cluster, node: str) -> bool:
     return bool(volume_files.content(cluster, node, WAL, UID[Role.ETCD]))
 
 
-def wipe(cluster: Cluster, node: str) -> None:
+def wipe(cluster: Cluster, node: str, image: str = "") -> None:
     """Delete the data of a member that does not run."""
-    volume_files.wipe(cluster, node, DATA, UID[Role.ETCD])
+    volume_files.wipe(cluster, node, DATA, UID[Role.ETCD], image)
 
 
 def replace(cluster: Cluster, node: str, client: Etcd) -> None:
@@ -176,10 +176,14 @@ def _unpromoted(client: Etcd, member: str) -> str | None:
     return None
 
 
-def set_initial_cluster(cluster: Cluster, node: str, word: str, present: Sequence[str]) -> None:
+def set_initial_cluster(
+    cluster: Cluster, node: str, word: str, present: Sequence[str], image: str = ""
+) -> None:
     """Write ``initial-cluster-state`` and ``initial-cluster`` in a member's configuration."""
     peers = ",".join(f"{name}={peer_url(cluster.topology, name)}" for name in present)
-    volume_files.run(cluster, f"conf-{node}", STATE, word, peers, user=0, rights=WRITE_ANY)
+    volume_files.run(
+        cluster, f"conf-{node}", STATE, word, peers, user=0, rights=WRITE_ANY, image=image
+    )
 
 
 def place_leader(cluster: Cluster, steps: Steps) -> None:

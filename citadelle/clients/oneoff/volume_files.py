@@ -16,9 +16,9 @@ WIPE = 'if [ -d "/volume/$1" ]; then find "/volume/$1" -mindepth 1 -delete; fi'
 CONTENT = 'if [ -d "/volume/$1" ]; then ls -A "/volume/$1"; fi'
 
 
-def wipe(cluster: Cluster, node: str, directory: str, uid: int) -> None:
+def wipe(cluster: Cluster, node: str, directory: str, uid: int, image: str = "") -> None:
     """Empty a directory of a node's data volume, running as the directory's owner."""
-    run(cluster, f"data-{node}", WIPE, directory, user=uid)
+    run(cluster, f"data-{node}", WIPE, directory, user=uid, image=image)
 
 
 def content(cluster: Cluster, node: str, directory: str, uid: int, image: str = "") -> list[str]:

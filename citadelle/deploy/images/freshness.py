@@ -152,9 +152,8 @@ def untested_warnings(held: Iterable[Package]) -> list[str]:
         {(one.name, one.version) for one in held if one.name in TESTED_RANGES}
     ):
         name, oldest, last = TESTED_RANGES[package]
-        if _upstream_version(version) < _upstream_version(oldest) or _upstream_version(version)[
-            :2
-        ] > _upstream_version(last):
+        numbers = upstream_version(version)
+        if numbers < upstream_version(oldest) or numbers[:2] > upstream_version(last):
             found.append(
                 f"{name} {version} est hors de la plage testée "
                 f"({oldest} à {last}.x). {UNTESTED_ADVICE}"
@@ -162,7 +161,7 @@ def untested_warnings(held: Iterable[Package]) -> list[str]:
     return found
 
 
-def _upstream_version(version: str) -> tuple[int, ...]:
+def upstream_version(version: str) -> tuple[int, ...]:
     """Return upstream's numbers, without Debian's epoch and revision (deb-version(7))."""
     found = re.search(r"\d+(\.\d+)+", version.rpartition("+really")[2])
     return tuple(map(int, found[0].split("."))) if found else ()

@@ -84,7 +84,8 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
     """Wipe every member; `up` then identifies the primary from PostgreSQL's own data."""
     operations.check(cluster, operations.Step.RESET_ETCD)
     preflight.check(cluster)
-    if silent := containers.observe(cluster)[1]:
+    found, silent = containers.observe(cluster)
+    if silent:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
     try:
         quarantined = [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]
@@ -99,6 +100,9 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
         bootstrap.stop_postgres(cluster)
         compose.project(cluster).stop(*map(cluster.topology.service, cluster.etcd))
         for node in cluster.etcd:
-            etcd_member.wipe(cluster, node)
-            etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd)
+            image = ""
+            if f"{node}-net" not in found:  # `down` has removed the containers
+                image = cluster.topology.there(compose.image(cluster, "pod"), node)
+            etcd_member.wipe(cluster, node, image)
+            etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd, image)
     return bootstrap.up(cluster)

@@ -24,6 +24,7 @@ def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(applied, "refuse_older", lambda *_: None)
     monkeypatch.setattr(image_build, "fetch_running", lambda *_: None)
     monkeypatch.setattr(image_build, "build", lambda *_: None)
+    monkeypatch.setattr(bootstrap.etcd_version, "check_image", lambda _: None)
     monkeypatch.setattr(images, "name", lambda *_: "image")
     monkeypatch.setattr(engine, "names", lambda *_, **_k: ["citadelle_data-etcd1"])
     monkeypatch.setattr(bootstrap, "with_old_etcd_ports", lambda *_: factory.CLUSTER)

@@ -17,12 +17,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
-from citadelle.model.settings import Settings
+from citadelle.model.settings import Settings, majors
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID
 
 # Debian's major version of PostgreSQL, and the images that depend on the version and extensions.
-DEBIAN_MAJOR, WITH_POSTGRESQL = "17", ("pg", "tools")
+DEBIAN_MAJOR, WITH_POSTGRESQL = majors.DEBIAN, ("pg", "tools")
 STAGES = (
     *("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "vip", "watch"),
     "tools",
@@ -32,14 +32,13 @@ LOCK = SOURCES / "patroni" / "requirements.lock"
 # dnf is a separate image (citadelle/airgap/rpms/dnf.py).
 IGNORED = ("compose.yaml.j2", "__pycache__", "dnf")
 # The date of their package index is not checked, so minimum versions keep old vulnerabilities out.
-ETCD_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM = "3.5.30", "1.26.1", "18.6"
-PGBACKREST_MINIMUM = "2.60.0"
+ETCD_MINIMUM, PGBOUNCER_MINIMUM, PGBACKREST_MINIMUM = "3.5.30", "1.26.1", "2.60.0"
 ARGUMENTS = {
     **{f"UID_{role.upper()}": str(uid) for role, uid in UID.items()},
     "ETCD_MINIMUM": ETCD_MINIMUM,
     "PGBACKREST_MINIMUM": PGBACKREST_MINIMUM,
     "PGBOUNCER_MINIMUM": PGBOUNCER_MINIMUM,
-    "POSTGRESQL_MINIMUM": POSTGRESQL_MINIMUM,
+    "POSTGRESQL_MINIMUM": majors.MAJORS[majors.NEWEST].minimum,
 }
 # The edition belongs to the checkout, like docker/: each cluster gets it at its next `up` or
 # `roll`.

@@ -27,6 +27,7 @@ from citadelle.deploy.images import debian, freshness, indexes, package_source, 
 from citadelle.deploy.images.package_source import PackageSource
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
+from citadelle.model.settings.majors import MAJORS
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Machine
 
@@ -274,6 +275,8 @@ def _warn_other_source(cluster: Cluster) -> None:
 def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
     s = topology.settings
     own = {"PG_MAJOR": s.pg_major, "PG_EXTENSIONS": " ".join(s.pg_extensions)}
+    if minimum := MAJORS[s.pg_major].minimum:
+        own["POSTGRESQL_MINIMUM"] = minimum
     return {**images.ARGUMENTS, **own, "BASE": base, "EDITION": edition}
 
 

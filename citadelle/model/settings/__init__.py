@@ -15,6 +15,7 @@ from citadelle.model.catalog import SESSION_STATES, Catalog, Database
 from citadelle.model.parsing import backup_keys, network_variables, variables
 from citadelle.model.parsing.schedule import ScheduledJob
 from citadelle.model.parsing.variables import DAYS, MB, MINUTES, SECONDS, Secret
+from citadelle.model.settings.majors import MAJORS
 
 # A pooler has this many connections for password lookups; each is a round trip to the primary.
 LOOKUPS = 2
@@ -112,7 +113,7 @@ class Settings:
     patroni_ttl: int = variables.integer(20, 300, SECONDS)
     patroni_loop_wait: int = variables.integer(1, 60, SECONDS)
     patroni_retry_timeout: int = variables.integer(3, 60, SECONDS)
-    pg_major: str = variables.choice("17", "18")
+    pg_major: str = variables.choice(*MAJORS)
     pg_extensions: tuple[str, ...] = variables.packages()
     pg_preload: tuple[str, ...] = variables.libraries()
     pg_max_connections: int = variables.integer(50, 5000)

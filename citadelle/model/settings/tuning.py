@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from citadelle.model.parsing import pg_settings
 from citadelle.model.parsing.pg_settings import MIB, NUMBERS, WORDS
 from citadelle.model.settings import Settings
+from citadelle.model.settings.majors import MAJORS
 
 # These processes come on top of the sessions: PostgreSQL's own and its default workers, Patroni's
 # threads, and health checks.
@@ -109,10 +110,7 @@ def more_workers(s: Settings) -> int:
 
 def processes(s: Settings) -> int:
     """Return a container's process limit; no reloadable setting affects it."""
-    # From 18 on, autovacuum_max_workers is reloadable, up to autovacuum_worker_slots.
-    vacuum = (
-        ("autovacuum_max_workers", 3) if s.pg_major == "17" else ("autovacuum_worker_slots", 16)
-    )
+    vacuum = MAJORS[s.pg_major].autovacuum_limit
     return s.pg_max_connections + PROCESSES + more_workers(s) + _above_default(s, *vacuum)
 
 

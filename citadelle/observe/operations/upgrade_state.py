@@ -11,11 +11,9 @@ from enum import StrEnum
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
+from citadelle.model.settings.majors import MAJORS
 
-# The oldest minor version with the corrections of November 2026: 47 flaws (Debian's changelog of
-# 17.12-0+deb13u1). Of 18 it is supposed to be the one after August's 18.6, Debian's latest so far,
-# which also refuses to be told what 17.12 notes of its columns.
-FIXED = {"17": 12, "18": 7}
+FIXED = {number: major.fixed for number, major in MAJORS.items()}
 
 
 class Stage(StrEnum):

@@ -124,8 +124,9 @@ RUN groupadd -g ${UID_ETCD} etcd && useradd -r -u ${UID_ETCD} -g etcd -d /var/li
  && install -d -m 0700 -o etcd -g etcd /var/lib/citadelle/etcd
 COPY log/capture /usr/local/bin/
 RUN install -d -o etcd -g etcd /var/spool/citadelle
+COPY etcd/start /usr/local/bin/
 USER etcd
-ENTRYPOINT ["/usr/local/bin/capture", "/usr/bin/etcd", "--config-file=/etc/citadelle/etcd.yml"]
+ENTRYPOINT ["/usr/local/bin/capture", "/usr/local/bin/start", "/etc/citadelle/etcd.yml"]
 
 FROM base AS haproxy
 ARG UID_HAPROXY

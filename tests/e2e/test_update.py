@@ -72,7 +72,7 @@ def test_packages_are_on_record(
     """The record is named after the image's tag, so the versions can be looked up later."""
     host: Host = container(node)
     tag = str(
-        engine.api.inspect("container", cluster.topology.container(node))[0]["Config"]["Image"]
+        engine.api.inspect("container", cluster.topology.container("pg1"))[0]["Config"]["Image"]
     )
     rows = (cluster.home.packages / f"{tag.rpartition(':')[2]}.tsv").read_text().splitlines()
     stage = node.rstrip("0123456789")

@@ -19,8 +19,6 @@ OLDEST_SAFE = (3, 5, 30)
 EFFECTIVE = {
     "auto-compaction-mode": "periodic",
     "auto-compaction-retention": "1h0m0s",
-    "initial-corrupt-check": True,
-    "compact-check-time-enabled": True,
     "compact-check-time-interval": "1m0s",
     "quota-backend-bytes": 64 * 1024**2,
     "heartbeat-interval": "200ms",

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from citadelle.clients.postgres import CANCEL_REQUEST, SSL_REQUEST
+from citadelle.clients.postgres import CANCEL_REQUESTS, SSL_REQUEST
 from citadelle.lab.wire import packets
 from citadelle.lab.wire.streams import Stream, Streams
 from tests.machine import child
@@ -34,7 +34,7 @@ while True:
     now = time.time()
     out.write(struct.pack("<IIII", int(now), int(now % 1 * 1e6), len(frame), len(frame)) + frame)
 """
-OPENINGS = (b"\x16\x03", SSL_REQUEST, CANCEL_REQUEST[:8], b"SSH-")
+OPENINGS = (b"\x16\x03", SSL_REQUEST, *CANCEL_REQUESTS, b"SSH-")
 
 
 class Ignored:

@@ -100,6 +100,7 @@ TABLE = {
     "docker/monitor/*": "chaos",
     "docker/overrides/*": "patroni chaos",
     "config/patroni/*": "patroni security chaos",
+    "docker/etcd/*": "etcd security chaos:repairs",
     "config/etcd/*": "etcd security chaos:repairs",
     # The path of a connection.
     "config/haproxy/*": "haproxy security chaos:routing chaos:chaos",

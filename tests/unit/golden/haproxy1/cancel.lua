@@ -3,7 +3,9 @@
 -- ne l'ont pas l'ignorent. Généré depuis config/haproxy/cancel.lua.j2.
 
 core.register_service("cancel", "tcp", function(client)
-    local request = client:receive(16)
+    -- La demande commence par sa longueur, que haproxy.cfg a vérifiée.
+    local length = client:receive(4)
+    local request = length .. client:receive(string.unpack(">I4", length) - 4)
     -- Ce que send-proxy écrirait : PostgreSQL voit l'adresse du client.
     local from = string.format("PROXY TCP4 %s %s %d %d\r\n",
         client.sf:src(), client.sf:dst(), client.f:src_port(), client.f:dst_port())

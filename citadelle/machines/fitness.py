@@ -23,7 +23,7 @@ from citadelle.clients import engine, ssh
 from citadelle.clients.engine import api_version
 from citadelle.clients.oneoff.confined import Bind, Confined
 from citadelle.clients.ssh import UnreachableError
-from citadelle.machines import filters, preflight, subnet, survey
+from citadelle.machines import filters, neighbours, port_collisions, preflight, subnet, survey
 from citadelle.machines.survey import Survey
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.firewall import OpenPort, open_ports
@@ -75,6 +75,7 @@ class Fitness:
     warnings: list[str] = field(default_factory=list)
     # This is false if no container can be expected to start, which a problem then explains.
     runs_containers: bool = False
+    others: list[neighbours.Neighbour] = field(default_factory=list)
 
 
 def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
@@ -88,6 +89,9 @@ def check(cluster: Cluster, steps: Steps) -> dict[Machine, Fitness]:
         for overlap in subnet.overlaps(cluster, facts):
             own = found[overlap.machine]
             (own.problems if overlap.refused else own.warnings).append(overlap.message)
+        for collision in port_collisions.find(cluster, {one: found[one].others for one in facts}):
+            own = found[collision.machine]
+            (own.problems if collision.refused else own.warnings).append(collision.message)
     with steps.step("D'une machine à l'autre : les ports de la table des flux"):
         closed = _test_flows(found, listeners)
         lost = engine.each(facts, lambda one: check_mtu(one, facts))
@@ -137,12 +141,16 @@ def _check_machine(cluster: Cluster, machine: Machine, listeners: list[OpenPort]
         fitness.runs_containers = not problems
     if seen.engine:
         fitness.problems += preflight.foreign_objects(cluster, machine)
+        fitness.others = neighbours.find(cluster, machine)
+        fitness.warnings += map(str, fitness.others)
         if engine.names("container", [machine], ca=pki.fingerprint(cluster.home)):
             return fitness  # the cluster is already deployed there
     wanted = {listener.port for listener in listeners if listener.machine == machine}
-    fitness.problems += survey.capacity_problems(seen, wanted)
+    contested = port_collisions.contested(cluster.topology, machine, fitness.others)
+    fitness.problems += survey.capacity_problems(seen, wanted - contested)
     if machine.address in seen.facts.get("address", []):
-        fitness.free, fitness.taken = wanted - seen.ports, wanted & seen.ports
+        fitness.taken = wanted & (seen.ports | contested)
+        fitness.free = wanted - fitness.taken
     return fitness
 
 

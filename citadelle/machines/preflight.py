@@ -18,7 +18,7 @@ from citadelle.clients.engine import api_version
 from citadelle.clients.oneoff import volume_files
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import compose, images
-from citadelle.machines import subnet, survey, vip
+from citadelle.machines import port_collisions, subnet, survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FROZEN, MAJOR
 from citadelle.model.topology import credentials
@@ -42,7 +42,8 @@ def check(cluster: Cluster) -> None:
         *(one for machine in machines for one in _unfit(cluster, machine)),
         *vip.refusals(cluster),
         *subnet.refusals(cluster),
-        # With several machines, `invoke machines.check` checks the ports, memory and disk space.
+        *(port_collisions.refusals(cluster) if cluster.topology.several else ()),
+        # With several machines, `invoke machines.check` checks other ports, memory and disk space.
         *([] if cluster.topology.several else (*_busy_ports(cluster), *_resources(cluster.home))),
     ]
     if problems:

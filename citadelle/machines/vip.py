@@ -10,6 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy.containers import RUNNING
+from citadelle.machines import neighbours
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip
 from citadelle.model.topology import Topology
@@ -48,13 +49,28 @@ def refusals(cluster: Cluster) -> Iterator[str]:
     yield from wrong
     if wrong or _in_service(cluster):
         return
-    if owners := [m.name for m, own in found.items() if wanted.ip in {one.ip for one in own}]:
+    if rival := next(_rivals(cluster, candidates), None):
+        yield (
+            f"{start} : {rival}. Prenez une adresse libre dont le dernier octet diffère, car il "
+            "sert d'identifiant VRRP."
+        )
+    elif owners := [m.name for m, own in found.items() if wanted.ip in {one.ip for one in own}]:
         yield f"{start} est déjà une adresse de {', '.join(owners)} : prenez-en une libre."
     elif card := neighbour(candidates[0], topology.vip):
         yield (
             f"{start} est déjà prise : la carte {card} y répond, vue de {candidates[0].name}. "
             "Prenez-en une libre ; si elle vient d'être libérée, relancez dans une minute."
         )
+
+
+def _rivals(cluster: Cluster, machines: list[Machine]) -> Iterator[str]:
+    """Yield, in French, the other clusters, even stopped, whose address ends as ours does."""
+    ending = f".{cluster.topology.vip.rpartition('.')[2]}"
+    for machine in machines:
+        for other in neighbours.find(cluster, machine):
+            for service in other.services:
+                if (address := service.container.labels.get("address", "")).endswith(ending):
+                    yield f"le cluster « {other.name} » a {address} sur {machine.name}"
 
 
 def _addresses(machine: Machine) -> list[IPv4Interface]:

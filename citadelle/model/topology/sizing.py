@@ -70,6 +70,16 @@ class Size:
 
 
 @dataclass(frozen=True)
+class Reserved:
+    """What other clusters take of a machine."""
+
+    memory_mb: int = 0
+    pg_nodes: int = 0
+    # This many data directories and backup repositories are in the engine's storage.
+    stored: int = 0
+
+
+@dataclass(frozen=True)
 class Advice:
     """A proposal for a variable (in capitals) or a PostgreSQL setting; ``why`` is in French."""
 
@@ -79,22 +89,33 @@ class Advice:
     why: str
 
 
-def share(topology: Topology, sizes: Mapping[Machine, Size], disks: Mapping[str, int]) -> Size:
+def share(
+    topology: Topology,
+    sizes: Mapping[Machine, Size],
+    disks: Mapping[str, int],
+    reserved: Mapping[Machine, Reserved] | None = None,
+) -> Size:
     """Return what each PostgreSQL can count on, from the sizes of their machines.
 
     ``disks`` gives, in MiB and by node, the dedicated disk that holds its WAL, if there is one.
     """
+    others = dict.fromkeys(sizes, Reserved()) | dict(reserved or {})
     rows = []
     for machine, size in sizes.items():
         kinds = [kind_of(node) for node in topology.nodes if topology.machine(node) == machine]
         system = max(GIB, size.memory_mb // 10)
-        memory = max(size.memory_mb - system - sum(BESIDE_MB[kind] for kind in kinds), 0)
+        beside = others[machine].memory_mb + sum(BESIDE_MB[kind] for kind in kinds)
+        memory = max(size.memory_mb - system - beside, 0)
         nodes = kinds.count("pg")
-        rows.append((memory // nodes, max(size.processors // nodes, 1)))
+        rows.append(
+            (memory // nodes, max(size.processors // (nodes + others[machine].pg_nodes), 1))
+        )
     memory, processors = map(min, zip(*rows, strict=True))
     shares = []
     for node in topology.pg:
         neighbours, wal_only = disk_layout.wal_neighbours(topology, node)
+        if node not in disks:  # a dedicated disk belongs to one cluster
+            neighbours += others[topology.machine(node)].stored
         disk = disks.get(node, sizes[topology.machine(node)].disk_mb)
         shares.append(Size(memory, processors, disk // neighbours, wal_only))
     return min(shares, key=lambda one: one.wal_mb)

@@ -49,7 +49,7 @@ def _propose(cluster: Cluster) -> dict[str, str]:
     topology = cluster.topology
     sizes = {m: _size(m) for m in dict.fromkeys(map(topology.machine, cluster.pg))}
     disks = _wal_disks(cluster)
-    share = sizing.share(topology, sizes, disks)
+    share = sizing.share(topology, sizes, disks, {m: _reserved(cluster, m) for m in sizes})
     proposed = sizing.propose(topology, share)
     advice = [*sizing.compared(cluster.settings, proposed)]
     for machine, size in sizes.items():
@@ -98,6 +98,24 @@ def _size(machine: Machine) -> sizing.Size:
     if not (memory and processors and disk):
         raise CitadelleError(f"{machine.name} ne dit pas sa taille : « invoke machines.check ».")
     return sizing.Size(memory >> 10, processors, disk >> 10)
+
+
+def _reserved(cluster: Cluster, machine: Machine) -> sizing.Reserved:
+    """Print and return what other clusters take of a machine, which may have no engine yet."""
+    from citadelle.machines import neighbours
+
+    try:
+        found = neighbours.find(cluster, machine)
+    except CitadelleError as error:
+        console.print(plain(f"Attention : aucun autre cluster n'a pu être compté. {error}"))
+        found = []
+    for one in found:
+        if one.services:
+            memory = count(neighbours.reserved([one]).memory_mb)
+            console.print(plain(f"{machine.name} : {one}, et réserve {memory} Mio de mémoire"))
+        else:
+            console.print(plain(f"Attention, sur {machine.name} : {one}."))
+    return neighbours.reserved(found)
 
 
 def _wal_disks(cluster: Cluster) -> dict[str, int]:

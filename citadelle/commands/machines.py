@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from itertools import groupby
 
 from invoke.context import Context
@@ -71,11 +72,15 @@ def flows(_c: Context, form: str = "") -> None:
     Exemple : invoke flows --form csv > flux.csv
     """
     from citadelle.machines import firewall_rules
-    from citadelle.model.network.firewall import open_ports_with_vip
+    from citadelle.model.network.firewall import OpenPort, open_ports_with_vip
 
-    firewalls = {"nftables": firewall_rules.nftables, "firewalld": firewall_rules.firewalld}
     with handle_errors():
-        found = open_ports_with_vip(current_cluster().topology)
+        cluster = current_cluster()
+        firewalls: dict[str, Callable[[list[OpenPort]], str]] = {
+            "nftables": lambda rows: firewall_rules.nftables(rows, cluster.name),
+            "firewalld": firewall_rules.firewalld,
+        }
+        found = open_ports_with_vip(cluster.topology)
         if not form:
             console.print(firewall_rules.as_table(found))
         elif form == "csv":
@@ -111,7 +116,7 @@ def machines_drain(
 
     Code 0 : ses nœuds sont arrêtés, le cluster sert sans elle. Exemple : invoke machines.drain srv1
     """
-    from citadelle.apply.maintenance import maintenance
+    from citadelle.apply.maintenance import maintenance, other_clusters
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.observe.operations import maintenance_state
@@ -131,7 +136,11 @@ def machines_drain(
             state = known if known and known.machine == machine else maintenance.new_record(machine)
             maintenance.drain(work, state, hours)
         warn(work.notes)
-        console.print(f"{machine} peut s'arrêter. Ensuite : « invoke machines.resume ».")
+        server = maintenance.require_drainable(work.cluster, machine)
+        needed = other_clusters.refusals(work.cluster, server)
+        warn(needed or other_clusters.warnings(work.cluster, server))
+        verdict = "est vidée, mais un autre cluster en dépend" if needed else "peut s'arrêter"
+        console.print(f"{machine} {verdict}. Ensuite : « invoke machines.resume ».")
 
 
 @task(name="resume", help={"machine": "La machine ; nécessaire si etcd a perdu son quorum."})
@@ -182,7 +191,7 @@ def machines_reboot(
 
     Chacune est vidée, redémarrée par sudo, puis remise en service. Relancez pour reprendre.
     """
-    from citadelle.apply.maintenance import maintenance
+    from citadelle.apply.maintenance import maintenance, other_clusters
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.clients import ssh
 
@@ -195,6 +204,8 @@ def machines_reboot(
         maintenance.await_last_reboot(work, minutes)
         machines = maintenance.machines_to_reboot(work.cluster, machine)
         names = ", ".join(one.name for one in machines)
+        for one in machines:
+            warn(other_clusters.warnings(work.cluster, one))
         if not yes:
             confirm(f"Redémarrer {names} ? Tapez « oui » : ", "oui", "Rien n'a été touché.")
         roots = ssh.obtain_sudo(machines, ask_secret)

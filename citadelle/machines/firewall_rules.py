@@ -44,12 +44,16 @@ def as_csv(listeners: Iterable[OpenPort]) -> str:
     return text.getvalue()
 
 
-def nftables(listeners: Sequence[OpenPort]) -> str:
+def nftables(listeners: Sequence[OpenPort], cluster: str) -> str:
     """Return one machine's rules for ``nft -f``. Loading them again replaces them.
 
     They run at priority -300 (raw), before Docker's DNAT, because the chains in which hosts usually
     filter, such as those of ufw and firewalld, never see published ports.
+
+    Each cluster has its own table. The single table of releases up to 1.2.0 is deleted, because it
+    would keep dropping the packets of a machine that was added since.
     """
+    name = f"inet citadelle_flux_{cluster}"
     address = listeners[0].machine.address
     guarded = [e for e in listeners if e.sources and not e.vrrp]
     lines = [
@@ -69,7 +73,8 @@ def nftables(listeners: Sequence[OpenPort]) -> str:
     return (
         f"# {listeners[0].machine.name}\n{own}"
         "table inet citadelle_flux {}\ndelete table inet citadelle_flux\n"
-        "table inet citadelle_flux {\n  chain entree {\n"
+        f"table {name} {{}}\ndelete table {name}\n"
+        f"table {name} {{\n  chain entree {{\n"
         f"    type filter hook prerouting priority -300; policy accept;\n{body}\n  }}\n}}\n"
     )
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from citadelle.apply import dispatch, readiness
-from citadelle.apply.maintenance import maintenance_plan, node_maintenance
+from citadelle.apply.maintenance import maintenance_plan, node_maintenance, other_clusters
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan import planner, rollout
@@ -58,7 +58,16 @@ def machines_to_reboot(cluster: Cluster, only: str = "") -> list[Machine]:
             (*survey.latent_problems(facts), *survey.hardening_blockers(facts))
         ):
             raise CitadelleError(f"{machine.name} : {problems}. Rien n'a été touché.")
+    # An interrupted run must first put its machine back in service; `Reboot` checks the others.
+    if not (state and state.boot):
+        advice = "relancez" if only else "redémarrez une machine à la fois, avec --machine"
+        _refuse_for_others(cluster, machines, f"Rien n'a été touché. Ensuite, {advice}.")
     return machines
+
+
+def _refuse_for_others(cluster: Cluster, machines: Sequence[Machine], advice: str) -> None:
+    if reasons := [text for one in machines for text in other_clusters.refusals(cluster, one)]:
+        raise CitadelleError("\n".join([*reasons, advice]))
 
 
 def await_last_reboot(operation: OperationContext, minutes: int) -> None:
@@ -86,14 +95,32 @@ class Reboot:
         while state:
             machine = machines.pop(0)
             if _boot_id(machine) == state.boot:
-                with self.alone():
-                    drain(self.operation, state, self.hours)
+                self._drain(machine, state)
                 with suppress(ssh.UnreachableError):  # it may hang up before it answers
                     self.roots[machine].run("systemctl reboot")
             _await_reboot(self.operation, machine, state.boot, self.minutes)
             with self.alone():
                 resume(self.operation, state)
                 maintenance_state.write(cluster, state := _next_record(machines))
+
+    def _drain(self, machine: Machine, state: Maintenance) -> None:
+        """Drain a machine, and raise CitadelleError if another cluster needs it before or after."""
+        cluster = self.operation.cluster
+        advice = (
+            f"{machine.name} n'a pas été redémarrée. Ensuite, relancez ici la même commande, ou "
+            "annulez par « invoke machines.resume »."
+        )
+
+        def recovering() -> str | None:
+            return next(other_clusters.degraded(cluster, machine), None)
+
+        if recovering():  # their nodes may still be starting on the previous machine
+            with self.operation.steps.step("Retour des nœuds des autres clusters"):
+                wait_until(recovering, machine.name, BACK_SECONDS, advice, poll=POLL_SECONDS)
+        with self.alone():
+            _refuse_for_others(cluster, [machine], advice)
+            drain(self.operation, state, self.hours)
+            _refuse_for_others(cluster, [machine], advice)
 
 
 def _next_record(machines: Sequence[Machine]) -> Maintenance | None:

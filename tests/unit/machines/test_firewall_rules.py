@@ -16,7 +16,9 @@ NFTABLES = """\
 # srv1
 table inet citadelle_flux {}
 delete table inet citadelle_flux
-table inet citadelle_flux {
+table inet citadelle_flux_prod-3fa1 {}
+delete table inet citadelle_flux_prod-3fa1
+table inet citadelle_flux_prod-3fa1 {
   chain entree {
     type filter hook prerouting priority -300; policy accept;
     ip daddr 192.0.2.11 tcp dport 2379 ip saddr { 192.0.2.12, 192.0.2.13 } accept
@@ -49,7 +51,7 @@ def test_sheet() -> None:
 
 def test_nftables() -> None:
     """Internal ports admit only the listed machines, and application ports stay open."""
-    assert firewall_rules.nftables(FOUND) == NFTABLES
+    assert firewall_rules.nftables(FOUND, "prod-3fa1") == NFTABLES
 
 
 def test_firewalld() -> None:

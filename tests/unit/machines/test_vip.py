@@ -77,6 +77,7 @@ def test_refused_by_the_machines(monkeypatch, addresses, neighbour, cause):
             neighbour if "neighbour" in command else f"2: eth0 {addresses}".format(machine.address)
         )
 
+    monkeypatch.setattr(vip.neighbours, "find", lambda *_: [])
     monkeypatch.setattr(vip.ssh, "run", run)
     monkeypatch.setattr(vip, "owned", lambda *_, **__: [])
     found = [*vip.refusals(Cluster(topology(), factory.NOWHERE))]
@@ -122,8 +123,9 @@ def test_firewalls_are_told():
     ]
     assert len([row for row in sheet if ADDRESS in row and "applications" in row]) == 3
     assert "source address=198.18.0.13 protocol value=112 accept" in firewall_rules.firewalld(first)
-    assert "ip protocol 112 ip saddr { 198.18.0.13 } accept" in firewall_rules.nftables(first)
-    assert "dport 112" not in firewall_rules.firewalld(first) + firewall_rules.nftables(first)
+    rules = firewall_rules.nftables(first, "prod")
+    assert "ip protocol 112 ip saddr { 198.18.0.13 } accept" in rules
+    assert "dport 112" not in firewall_rules.firewalld(first) + rules
 
 
 def test_audit_reads_the_table():

@@ -55,6 +55,10 @@ def main(argv: list[str]) -> int:
         paths = plain(", ".join(wanted.unlisted))
         console.print(f"Ces fichiers concernent toutes les étapes : {paths}.", soft_wrap=True)
     console.print(f"Étapes : {', '.join(map(str, wanted.runs))}.", soft_wrap=True)
+    console.print(
+        f"Soit {quantity(len(wanted.runs), 'étape')}, en {wanted.minutes} min environ sur deux "
+        "cœurs, sans la construction des images."
+    )
     verification = Verification(wanted)
     try:
         stages = [] if wanted.dry_run else verification.run()

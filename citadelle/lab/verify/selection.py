@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import shutil
@@ -12,7 +13,15 @@ from pathlib import Path
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.lab.verify import changes
-from citadelle.lab.verify.stages import DISRUPTIVE, HARMLESS, LAYERS, STAGES, STATIC, Sources
+from citadelle.lab.verify.stages import (
+    DISRUPTIVE,
+    HARMLESS,
+    LAYERS,
+    STAGES,
+    STATIC,
+    Sources,
+    is_product,
+)
 
 CI, COMPLETE, CHANGED = "--ci", "--complet", "--changed"
 RESUME, DRY_RUN = "--resume", "--dry-run"
@@ -31,7 +40,7 @@ LEVELS: Mapping[str, Markers] = {
     CI: {
         **SHORT,
         "unit": "not slow and (essential or not lengthy)",
-        **dict.fromkeys(("busy", "backup", "airgap"), ESSENTIAL),
+        **dict.fromkeys(("chaos", "busy", "backup", "airgap"), ESSENTIAL),
     },
     COMPLETE: {
         **dict.fromkeys(STAGES, "not variant"),
@@ -40,6 +49,25 @@ LEVELS: Mapping[str, Markers] = {
         "attacks": "disruptive and not variant",
     },
 }
+# The minutes that a stage takes on two cores with cached images: its quick tests, then all of them.
+MINUTES: Mapping[str, tuple[float, float]] = {
+    **dict.fromkeys(("lint", "types"), (0.3, 0.3)),
+    **dict.fromkeys(HARMLESS, (0.3, 2)),
+    **dict.fromkeys(("current", "attacks", "multidc"), (10, 10)),
+    **dict.fromkeys(("compat", "engine"), (17, 17)),
+    "unit": (3, 5),
+    "chaos": (2, 62),
+    "databases": (38, 38),
+    "busy": (3, 26),
+    "backup": (2, 30),
+    "site": (26, 26),
+    "lifecycle": (30, 30),
+    "applications": (5, 5),
+    "machines": (40, 65),
+    "airgap_rpms": (1, 1),
+    "airgap": (2, 10),
+}
+CLUSTER_MINUTES = 1.5
 
 
 @dataclass(frozen=True)
@@ -49,6 +77,13 @@ class Run:
     stage: str
     marker: str | None
     modules: tuple[str, ...] = ()
+
+    @property
+    def minutes(self) -> float:
+        """Roughly how long it takes; each module counts for an equal share of its stage."""
+        whole = MINUTES[self.stage][self.marker == LEVELS[COMPLETE][self.stage]]
+        share = len(self.modules) / len(Sources().modules(self.stage)) if self.modules else 1
+        return whole * share
 
     def __str__(self) -> str:
         names = ", ".join(Path(module).stem.removeprefix("test_") for module in self.modules)
@@ -77,6 +112,13 @@ class Selection:
         """All of it, in order."""
         return [*self.static, *self.shared, *self.apart]
 
+    @property
+    def minutes(self) -> int:
+        """Roughly how long it all takes."""
+        return math.ceil(
+            sum(run.minutes for run in self.runs) + CLUSTER_MINUTES * bool(self.shared)
+        )
+
 
 def select(argv: Sequence[str]) -> Selection:
     """Return what a command line asks for: a level, some stages, or what has changed."""
@@ -96,6 +138,8 @@ def select(argv: Sequence[str]) -> Selection:
     paths = changes.since(revision, ROOT) if revision else []
     # The stages whose slow tests run too.
     full = changes.concerned(paths, Sources()) if paths else {}
+    if revision and level is SHORT and {*full} <= {*STATIC} and not any(map(is_product, paths)):
+        level = {name: SHORT[name] for name in STATIC}  # no cluster test can see these changes
     if COMPLETE in words:
         full = {name: set() for name in named or STAGES}
     impossible = {name: need for name, need in _impossible().items() if name in full and not named}

@@ -66,12 +66,7 @@ class Sources:
             for path in paths
             if path.is_file() and "__pycache__" not in path.parts
         }
-        self.product = {
-            name
-            for name in self.digests
-            if not name.startswith(("tests/", "docs/", ".ci/", ".github/"))
-            and not name.endswith(".md")
-        }
+        self.product = {*filter(is_product, self.digests)}
         self._helpers = functools.cache(lambda name: {*self._find_helpers(name)})
 
     def modules(self, stage: str) -> list[str]:
@@ -132,6 +127,11 @@ class Sources:
     def _key(self, names: Iterable[str]) -> str:
         rows = "".join(f"{name} {self.digests.get(name)}\n" for name in sorted(names))
         return hashlib.sha256(rows.encode()).hexdigest()[:12]
+
+
+def is_product(name: str) -> bool:
+    """Tell whether a path is neither a test nor documentation."""
+    return not name.startswith(("tests/", "docs/", ".ci/", ".github/")) and not name.endswith(".md")
 
 
 def _is_test(name: str) -> bool:

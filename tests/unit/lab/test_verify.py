@@ -520,13 +520,14 @@ QUICK = [*selection.SHORT]
 @pytest.mark.parametrize(
     ("paths", "more"),
     [
-        ([], []),
-        (["CHANGELOG.md", "docs/pannes.md", "tests/backup/test_deleted.py"], []),
         (["tests/backup/test_s3.py"], ["backup (s3)"]),
-        (["tests/backup/test_s3.py", "citadelle/backup/vault.py"], ["backup"]),
+        (
+            ["tests/backup/test_s3.py", "citadelle/backup/vault.py"],
+            ["backup", "lifecycle (backup_key)"],
+        ),
         (["tests/resilience/test_roll.py"], ["chaos (roll)"]),
         (["tests/machines/test_flows.py"], ["machines"]),
-        (["docs/tutoriel.md"], ["lifecycle (installed, refusals, tutorial, up)"]),
+        (["docs/tutoriel.md"], ["lifecycle (backup_key, installed, refusals, tutorial, up)"]),
         (["un/nouveau/fichier"], [name for name in stages.STAGES if name not in QUICK]),
     ],
 )
@@ -539,6 +540,29 @@ def test_changed_adds_what_is_concerned_to_the_quick_stages(monkeypatch, sources
     assert [*map(str, wanted.runs)] == QUICK + more
     assert all("not variant" in run.marker for run in wanted.runs[len(QUICK) :])
     assert wanted.sandbox_only == bool(more)
+
+
+@pytest.mark.parametrize(
+    ("path", "cluster"),
+    [
+        ("docs/pannes.md", False),
+        ("tests/unit/base/test_lock.py", False),
+        ("tests/backup/test_deleted.py", False),
+        ("docs/pooler.md", True),
+        ("citadelle/lab/verify/runner.py", True),
+    ],
+)
+def test_changed_starts_a_cluster_only_for_what_it_can_show(monkeypatch, sources, path, cluster):
+    monkeypatch.setattr(changes, "since", lambda *_: [path])
+    wanted = selection.select(["--changed", "main"])
+
+    assert [run.stage for run in wanted.static] == [*stages.STATIC]
+    assert bool(wanted.shared or wanted.apart) == cluster
+    assert selection.select(["--ci", "--changed", "main"]).shared
+
+
+def test_every_stage_has_an_estimate():
+    assert {*selection.MINUTES} == {*stages.STAGES}
 
 
 def test_changes_include_renamed_uncommitted_and_untracked_files(tmp_path):

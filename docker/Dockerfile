@@ -205,7 +205,7 @@ RUN groupadd -g ${UID_PG} postgres \
  && mkdir -p /etc/postgresql-common \
  && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
  && apt-get update && apt-get install -y postgresql-17 postgresql-17-pgaudit python3 curl zstd \
-      postgresql-17-hypopg postgresql-17-pgvector \
+      postgresql-17-hypopg postgresql-17-pgvector age \
  && apt-get satisfy -y -t forky "pgbackrest (>= ${PGBACKREST_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/pgdata /var/log/citadelle

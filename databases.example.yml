@@ -2,6 +2,9 @@
 # « invoke plan » montre ce qu'il change, « invoke up » l'applique. Aucun secret ici : « invoke db.password NOM »
 # donne un mot de passe. Retirer une ligne ferme l'accès et n'efface jamais de données. Toute clé est facultative.
 
+# Les clés publiques, age ou SSH, qui ouvrent les archives (docs/archives.md) : une par ligne, précédée d'un tiret.
+archive_recipients:
+
 databases:
   # Le nom de la base, tel que l'application l'écrit. Seul, il suffit : « dossiers: {} ».
   DPI-Prod:
@@ -35,6 +38,11 @@ databases:
     # Tables dont la trace d'audit garde les lectures, et les écritures (docs/trace.md).
     trace_reads: [public.patients]
     trace_writes: [public.patients, public.sejours]
+    # Des pg_dump chiffrés pour archive_recipients, gardés au dépôt des sauvegardes.
+    archives:
+      # Combien d'archives du 1er du mois sont gardées (12, par exemple), et combien du 1er janvier (10).
+      monthly:
+      yearly:
     # Slots de réplication logique (CDC), qui survivent à un failover. Le premier redémarre PostgreSQL, nœud par nœud.
     slots:
       entrepot:

@@ -158,7 +158,8 @@ def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
     spans = (range(k.start_mark.line, max(_end(k), _end(v))) for k, v in cuts if k and v)
     cut = {number for span in spans for number in span}
     lines = [line for number, line in enumerate(lines) if number not in cut]
-    after = Catalog(tuple(d for d in before.databases if d.name != name), tuple(roles))
+    kept = tuple(one for one in before.databases if one.name != name)
+    after = replace(before, databases=kept, roles=tuple(roles))
     if not _describes(cluster, "".join(lines), after):
         raise CitadelleError(BY_HAND.format(f"retirez « {name} », partout où il la nomme,"))
     others = tuple(one for one in cluster.settings.extra_databases if one != name)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
+from typing import NamedTuple
 
 from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing.quoting import suffixed
@@ -91,6 +92,16 @@ class Server:
         return 20000 + zlib.crc32(f"{self.address}:{self.port}".encode()) % 10000
 
 
+class Archives(NamedTuple):
+    """How many monthly and yearly archives a database keeps."""
+
+    monthly: int = 0
+    yearly: int = 0
+
+    def __str__(self) -> str:
+        return f"monthly: {self.monthly}, yearly: {self.yearly}"
+
+
 @dataclass(frozen=True)
 class Database:
     """A database; an empty ``locale`` means APP_LOCALE, a ``pool_size`` of 0 follows demand."""
@@ -116,6 +127,8 @@ class Database:
     audited: Pairs = ()
     slots: tuple[Slot, ...] = ()
     servers: tuple[Server, ...] = ()
+    # With None, no archive is made, and those that exist keep their last rule.
+    archives: Archives | None = field(default=None, repr=False)
     line: int = field(default=0, compare=False, repr=False)
 
     def group_role(self, profile: Profile) -> str:
@@ -159,6 +172,8 @@ class Catalog:
 
     databases: tuple[Database, ...] = ()
     roles: tuple[Role, ...] = ()
+    # These are the age or SSH public keys to which archives are encrypted.
+    archive_recipients: tuple[str, ...] = ()
 
     def merged_over(self, implied: tuple[Database, ...]) -> Catalog:
         """Merge the catalog over the databases of ``.env``, and add the roles that it implies."""
@@ -178,7 +193,7 @@ class Catalog:
         for role in self.roles:
             for name in role.groups:
                 roles.setdefault(name, Role(name, group=True, line=role.line))
-        return Catalog(tuple(known.values()), tuple(roles.values()))
+        return replace(self, databases=tuple(known.values()), roles=tuple(roles.values()))
 
     def database(self, name: str) -> Database:
         """Return the database with this name, or raise KeyError."""
@@ -198,6 +213,11 @@ class Catalog:
     def slots(self) -> tuple[Slot, ...]:
         """The logical slots of all databases."""
         return tuple(slot for one in self.databases for slot in one.slots)
+
+    @property
+    def archived(self) -> dict[str, Archives]:
+        """The rule of each database that declares archives."""
+        return {one.name: one.archives for one in self.databases if one.archives is not None}
 
     @property
     def foreign(self) -> dict[int, tuple[str, int]]:

@@ -23,6 +23,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.model.catalog import (
     READ_ONLY,
     SESSION_STATES,
+    Archives,
     Catalog,
     Database,
     Extension,
@@ -36,7 +37,7 @@ from citadelle.model.catalog import (
     secret_settings,
 )
 from citadelle.model.catalog.secret_settings import SecretSetting
-from citadelle.model.parsing import locales, pg_settings, quoting, spelling, variables
+from citadelle.model.parsing import locales, pg_settings, public_keys, quoting, spelling, variables
 from citadelle.model.parsing.network_variables import is_loopback, name_or_address
 
 Value = TypeVar("Value")
@@ -109,6 +110,7 @@ def parse(content: str, read_secret: ReadSecret = str) -> Catalog:
     readers: Readers = {
         "databases": partial(reader.each, reader.database),
         "roles": partial(reader.each, reader.role),
+        "archive_recipients": _recipients,
     }
     found = Catalog(**reader.fields(top, readers)) if top else Catalog()
     if reader.problems:
@@ -342,6 +344,7 @@ class _Reader:
                 **dict.fromkeys(AUDITED, _list(_table)),
                 "slots": partial(self.each, self._slot),
                 "servers": partial(self.each, self._server),
+                "archives": self._archives,
             },
         )
         access = found.pop("access", "")
@@ -404,6 +407,18 @@ class _Reader:
             file, self.read_secret(_matching(secret_settings.FILE_NAME, rule, file))
         )
 
+    def _archives(self, node: Node) -> Archives | None:
+        readers = {
+            "monthly": _one(partial(_number, 0, 1200)),
+            "yearly": _one(partial(_number, 0, 100)),
+        }
+        found = self.fields(node, readers) if isinstance(node, MappingNode) else None
+        # A number left blank beside another would mean 0, which deletes archives.
+        if found is None or (found and any(_empty(value) for _, value in _pairs(node))):
+            text = "archives : attendu des nombres, comme {monthly: 12, yearly: 10}"
+            raise _InvalidValueError(refusal(_line(node), text))
+        return Archives(**found) if found else None
+
     def _slot(self, key: Node, node: Node) -> Slot:
         readers = {"role": _one(_role_name), "plugin": _one(_word), "all_tables": _one(_yes)}
         found = _require_key("role", key, self.fields(node, readers))
@@ -416,6 +431,22 @@ class _Reader:
             "address", key, _require_key("database", key, self.fields(node, readers))
         )
         return Server(_scalar(name, key), **found, line=_line(key))
+
+
+def _recipients(node: Node) -> tuple[str, ...]:
+    """Parse public keys; an error never quotes one, which may be a private key."""
+
+    def key(text: str) -> str:
+        if re.search("PRIVATE KEY|AGE-SECRET-KEY", text):
+            raise ValueError("c'est une clé privée : ôtez-la d'ici, et donnez sa clé publique")
+        if (found := public_keys.parse(text)) is None:
+            raise ValueError(f"archive_recipients : attendu {public_keys.KINDS}, en entier")
+        if re.search(r"age1\w{58}|ssh-\w+ +AAAA", found[1]):
+            raise ValueError("archive_recipients : une clé par ligne, précédée d'un tiret")
+        return found[0]
+
+    items = node.value if isinstance(node, SequenceNode) else [node]
+    return tuple(dict.fromkeys(_scalar(key, item) for item in items))
 
 
 def _extension(key: Node, schema: Node) -> Extension:

@@ -39,6 +39,7 @@ def errors(topology: Topology) -> Iterator[str]:
     yield from _derived_name_clashes(s)
     yield from ldap_auth.errors(s)
     yield from _connections(topology)
+    yield from _archives(topology)
 
 
 def too_many(s: Settings) -> Iterator[str]:
@@ -106,6 +107,17 @@ def _slots(s: Settings, database: Database) -> Iterator[str]:
             )
         if any(role.group for role in s.catalog.roles if role.name == slot.role):
             yield refusal(slot.line, f"« {slot.role} » est un groupe : nommez un compte")
+
+
+def _archives(topology: Topology) -> Iterator[str]:
+    catalog = topology.settings.catalog
+    if first := next((one for one in catalog.databases if any(one.archives or ())), None):
+        needs = f"les archives de « {first.name} » demandent"
+        if not catalog.archive_recipients:
+            text = "une clé publique sous « archive_recipients: » (docs/archives.md)"
+            yield refusal(first.line, f"{needs} {text}")
+        if not topology.backup:
+            yield refusal(first.line, f"{needs} un dépôt de sauvegardes (backup1, machines.yml)")
 
 
 def cluster_users(s: Settings) -> set[str]:

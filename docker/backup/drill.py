@@ -1,7 +1,8 @@
 """Run the scheduled restore drill: restore the last backup, check it, then erase the copy.
 
 It needs no operator's machine, and its container accepts no connection. The arguments are the
-schedule (as in schedule.ini), the time zone and PostgreSQL's superuser. keeper.py reads the result.
+schedule (as in schedule.ini; empty for no drill), the time zone and PostgreSQL's superuser.
+keeper.py reads the result. Between drills, it makes the archives that are ordered (dump_maker.py).
 It needs only the standard library.
 """
 
@@ -21,10 +22,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from backup import restore_plan
+from backup import dump_maker, restore_plan
 from backup.archives import info, replace, state
 from backup.keeper import TOLD, next_due
 from backup.restore import Restore, RestoreError
+from backup.sealed_dump import OPTIONS
 
 DATA = TOLD.parent / "pgdata"
 FOLDER = TOLD.parent / "restore"
@@ -40,15 +42,6 @@ RETRY_SECONDS = 3600
 # ROOM is the space for replayed WAL; RESERVE always stays free for other users of the disk.
 ROOM, RESERVE = 2 * 2**30, 2**30
 REASON_WIDTH = 240
-# These override the settings of databases and roles: no unqualified name resolves to an
-# application's object, no timeout ends a long check, and pgAudit logs nothing.
-SESSION = {
-    "search_path": "pg_catalog,pg_temp",
-    "statement_timeout": "0",
-    "default_transaction_read_only": "off",
-    "pgaudit.log": "none",
-}
-OPTIONS = " ".join(f"-c {name}={value}" for name, value in SESSION.items())
 
 
 class UnusableError(Exception):
@@ -60,23 +53,29 @@ class UntriedError(Exception):
 
 
 def main() -> None:
-    """Run a drill whenever one is due, for ever."""
+    """Run a drill whenever one is due, and make the ordered archives, for ever."""
     appointment, zone, user = sys.argv[1:]
     if not SINCE.exists():
         SINCE.touch()
+    erase()  # what an interrupted drill left
+    ready = 0.0
     while True:
-        pause = TICK_SECONDS
-        if due(appointment, datetime.now(ZoneInfo(zone))):
+        now = datetime.now(ZoneInfo(zone))
+        if appointment and time.monotonic() >= ready and due(appointment, now):
             print("drill: due", flush=True)
             try:
                 found = drill(user)
             except (UntriedError, OSError, ValueError) as reason:
                 print(f"drill: {reason}", flush=True)
-                pause = RETRY_SECONDS
+                ready = time.monotonic() + RETRY_SECONDS
             else:
                 replace(TOLD, json.dumps(found))
                 print(f"drill: {found['problems'] or 'done'}", flush=True)
-        time.sleep(pause)  # until the next look; a drill that could not be made waits for longer
+        try:
+            dump_maker.work(user)
+        except OSError as error:
+            print(f"archives: {error}", flush=True)
+        time.sleep(TICK_SECONDS)  # until the next look
 
 
 def due(appointment: str, now: datetime) -> bool:
@@ -89,7 +88,6 @@ def due(appointment: str, now: datetime) -> bool:
 def drill(user: str) -> dict[str, object]:
     """Return what is wrong with the last backup, and after how many seconds its data served."""
     start, serving, problems = time.monotonic(), 0.0, []
-    erase()  # what an interrupted one left
     try:
         refuse_untried()
         FOLDER.mkdir()

@@ -1,0 +1,195 @@
+"""Order the monthly and yearly archives that are missing, collect them, and expire the old ones.
+
+keeper.py starts a pass at each tick. What is missing is worked out from the store, so a missed
+month is ordered again for as long as a backup leads to it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shutil
+import threading
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from configparser import ConfigParser
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, tzinfo
+from typing import Any
+
+from backup import dump_calendar, dump_orders, dump_store
+from backup.archives import BACKUPS, replace, stored
+from backup.dump_calendar import Period, Rule
+from backup.dump_orders import Order
+from backup.dump_store import Archive
+from backup.retention import DAY_SECONDS, sound
+from backup.sealed_dump import DumpError
+
+# The missing archives, each with its last failure.
+MISSING = BACKUPS / "dumps-missing.json"
+MEASURES = BACKUPS / "dumps.prom"
+THREAD = "archives"
+# PITR needs a later commit in the repository, so a month's archive waits this long.
+SETTLE_SECONDS = 3600
+# Failed orders are given again together, at multiples of this delay and after each backup.
+RETRY_SECONDS = 6 * 3600
+LATE_SECONDS = 2 * DAY_SECONDS
+# An archive that can no longer be made raises the alert for this long.
+LOST_SECONDS = 7 * DAY_SECONDS
+# Nothing expires this soon after a rule has changed, so that a typing error can be corrected.
+GRACE_SECONDS = 7 * DAY_SECONDS
+# WAL keeps this share of the disk, and at least this many bytes.
+WAL_SHARE, WAL_BYTES = 0.05, 2 * 2**30
+
+
+def start(settings: ConfigParser, known: dict[str, Any], now: datetime) -> None:
+    """Start a pass unless one runs. It has a thread, so that it neither delays nor ends backups."""
+    section = settings.items("archives", raw=True) if settings.has_section("archives") else []
+    busy = any(thread.name == THREAD for thread in threading.enumerate())
+    if (section or dump_store.STORE.exists() or MEASURES.exists()) and not busy:
+        declared = {name: json.loads(value) for name, value in section}
+        work = Pass(known["backups"], now.timestamp(), now.tzinfo or UTC, **declared)
+        threading.Thread(target=work.run, name=THREAD, daemon=True).start()
+
+
+@dataclass
+class Pass:
+    """One pass over the archives; the fields with defaults come from schedule.ini."""
+
+    backups: Sequence[dict[str, Any]]
+    now: float
+    zone: tzinfo
+    databases: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    recipients: Sequence[str] = ()
+    citadelle: str = ""
+
+    def run(self) -> None:
+        """Do the pass, then write the orders, what is missing and the metrics."""
+        archives = dump_store.listed()
+        rules, months = self._rules(archives), _sound_months(archives)
+        before, missing, orders, awaited = stored(MISSING), {}, [], set()
+        for database, rule in rules.items():
+            key = dump_store.key(database)
+            for period in dump_calendar.missing(rule, months[key], self.now, self.zone):
+                if self.now < period.end:
+                    awaited.add(key)
+                name = f"{key}.{period.name}"
+                row = {"database": database, "period": period.name, "error": "", "failed": 0}
+                row |= before.get(name, {})
+                if not self._is_due(rule, period, row):
+                    continue
+                order = self._order(name, rule, period, row)
+                try:
+                    if order and dump_orders.collect(order, self._reserve(), self.zone):
+                        print(f"archive {name}: stored", flush=True)
+                        continue
+                    orders += [order._asdict()] if order else []
+                except (DumpError, OSError) as error:
+                    print(f"archive {name}: {error}", flush=True)
+                    row |= {"error": str(error), "failed": self.now}
+                missing[name] = row
+        self._expire([one for one in archives if one.key not in awaited], rules)
+        shared = {"recipients": self.recipients, "citadelle": self.citadelle}
+        replace(MISSING, json.dumps(missing))
+        replace(
+            dump_orders.ORDERS, json.dumps({"orders": orders, "reserve": self._reserve(), **shared})
+        )
+        replace(
+            MEASURES,
+            f"citadelle_dump_archives_overdue {sum(bool(r['late']) for r in missing.values())}\n"
+            f"citadelle_dump_archives_damaged {sum(bool(one.damage) for one in archives)}\n",
+        )
+
+    def _rules(self, archives: Sequence[Archive]) -> dict[str, Rule]:
+        """Record and return the rules of the databases that declare or still have archives."""
+        before, keys = dump_store.rules(), {one.key for one in archives}
+        rules = {
+            name: rule
+            for name, rule in dump_calendar.updated(before, self.databases, int(self.now)).items()
+            if name in self.databases or dump_store.key(name) in keys
+        }
+        if rules != before:
+            dump_store.record(rules)
+        return rules
+
+    def _is_due(self, rule: Rule, period: Period, row: dict[str, Any]) -> bool:
+        """Tell whether a period counts as missing; its row then says if it is late or lost."""
+        stops = [b["stop"] for b in self.backups if sound(b) and b["stop"] < period.end]
+        due, over = period.start, self.now >= period.end
+        if period.start == rule.since:
+            # The first archive waits for a backup, since the database may be as new as its rule.
+            stops = [stop for stop in stops if stop >= period.start]
+            due = min(stops, default=self.now)
+        if over and not stops:
+            row["lost"] = row.get("lost") or self.now
+            row["late"] = self.now < row["lost"] + LOST_SECONDS
+            # An earlier rule may have expired this archive, or never have asked for it.
+            return period.start > max(rule.changed, rule.since)
+        row |= {"lost": 0, "late": self.now > due + LATE_SECONDS}
+        return True
+
+    def _order(self, name: str, rule: Rule, period: Period, row: dict[str, Any]) -> Order | None:
+        """Return the order for a missing archive, or None if it has to wait."""
+        last = max((b["stop"] for b in self.backups if sound(b)), default=0)
+        pitr, failed = period.start != rule.since, row["failed"]
+        ready = last >= period.start or (pitr and self.now >= period.start + SETTLE_SECONDS)
+        resting = failed // RETRY_SECONDS == self.now // RETRY_SECONDS and last <= failed
+        if row["lost"] or resting or not ready:
+            return None
+        # Each attempt has a new name, so that the result of an earlier one is not taken for its.
+        attempt = hashlib.sha256(json.dumps([failed, self.recipients]).encode()).hexdigest()[:8]
+        return Order(f"{name}.{attempt}", row["database"], period.start, period.end, pitr)
+
+    def _reserve(self) -> int:
+        """Return the bytes that archives leave free: one more full backup, and room for WAL."""
+        disk = shutil.disk_usage(dump_store.STORE.parent)
+        backup: int = max((one["stored"] for one in self.backups), default=0)
+        return backup + max(int(WAL_SHARE * (disk.used + disk.free)), WAL_BYTES)
+
+    def _expire(self, archives: Sequence[Archive], rules: Mapping[str, Rule]) -> None:
+        """Delete what has expired, by this machine's clock and by that of the last backup too."""
+        now = min(self.now, max((one["stop"] for one in self.backups), default=0))
+        settled = {name: r for name, r in rules.items() if now >= r.changed + GRACE_SECONDS}
+        for one, month in _expiries(archives, settled):
+            if month is not None and month <= dump_calendar.month_of(now, self.zone):
+                dump_store.delete(one)
+                print(f"archive {one.folder.name}: expired", flush=True)
+
+
+def _sound_months(archives: Sequence[Archive]) -> defaultdict[str, set[int]]:
+    found = defaultdict(set)
+    for one in archives:
+        if not one.damage:
+            found[one.key].add(one.month)
+    return found
+
+
+def _expiries(
+    archives: Sequence[Archive], rules: Mapping[str, Rule]
+) -> Iterator[tuple[Archive, int | None]]:
+    """Yield each archive with the month when it expires, or None if it has no rule."""
+    by_key, months = {dump_store.key(n): r for n, r in rules.items()}, _sound_months(archives)
+    for one in archives:
+        rule = by_key.get(one.key)
+        yield one, dump_calendar.expiry(rule, one.month, months[one.key]) if rule else None
+
+
+def report() -> dict[str, Any]:
+    """Return the stored and the missing archives, for `invoke backup.list`."""
+    rows = [
+        {
+            "database": one.manifest.get("database", one.key),
+            "period": dump_calendar.label(one.month),
+            **{name: one.manifest.get(name) for name in ("instant", "size", "sha256")},
+            "path": str(one.folder / dump_store.DUMP),
+            "expires": f"{dump_calendar.label(month)}-01" if month else None,
+            "damage": one.damage,
+        }
+        for one, month in _expiries(dump_store.listed(), dump_store.rules())
+    ]
+    missing = [
+        {name: row[name] for name in ("database", "period", "error", "late")}
+        | {"lost": bool(row["lost"])}
+        for row in stored(MISSING).values()
+    ]
+    return {"archives": rows, "missing_archives": missing}

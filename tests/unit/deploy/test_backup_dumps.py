@@ -1,0 +1,297 @@
+"""Test the monthly and yearly archives with a simulated clock, on real files.
+
+Only PostgreSQL is simulated: the restore of a copy, and the programs that read it.
+"""
+
+import io
+import json
+import os
+import shutil
+from contextlib import nullcontext
+from datetime import datetime, timedelta
+from types import SimpleNamespace
+from zoneinfo import ZoneInfo
+
+import pytest
+from backup import dump_keeper, dump_maker, dump_orders, dump_store, sealed_dump
+from backup.dump_store import DUMP
+from backup.restore import RestoreError
+from backup.sealed_dump import DumpError, SealedDump
+
+from citadelle.backup import dump_archives, repository
+from citadelle.base.progress import console
+from tests.unit.factory import CLUSTER
+
+PARIS = ZoneInfo("Europe/Paris")
+SOUND = {"damage": "", "error": False, "abandoned": False, "stored": 2**30, "lsn": "0/1"}
+
+
+class Site:
+    """A repository that keeps 28 daily backups, taken at 2:00, and its two containers."""
+
+    def __init__(self):
+        self.now = datetime(2027, 3, 15, 4, tzinfo=PARIS)
+        self.databases = {"dpi": (3, 2)}
+        self.failing, self.free = set(), 2**36
+
+    def state(self):
+        """Return what the archives need of the repository's state."""
+        stops = (self.now.replace(hour=2) - timedelta(days=n) for n in reversed(range(28)))
+        rows = [SOUND | {"stop": stop.timestamp()} for stop in stops]
+        return {"backups": rows, "archived": self.now.timestamp()}
+
+    def plan(self, known, target):
+        """Refuse an instant before the oldest backup."""
+        if target < known["backups"][0]["stop"]:
+            raise RestoreError("aucune sauvegarde")
+        return {}
+
+    def encrypt(self, _argv, database, _stdin, write):
+        """Stand for a client that is piped through age."""
+        if database in self.failing:
+            raise DumpError("pg_dump a échoué : page\x1b abîmée")
+        return sealed_dump.checksum(io.BytesIO(dump_orders.AGE_HEADER + os.urandom(40)), write)
+
+    def keep(self, ahead=0):
+        """Run a pass of the keeper, whose clock may be some seconds ahead."""
+        now = self.now.timestamp() + ahead
+        dump_keeper.Pass(self.state()["backups"], now, PARIS, self.databases, ["k"], "1.3").run()
+
+    def on(self, day):
+        """Run both containers on a day, until no order is left."""
+        self.now = datetime.fromisoformat(day).replace(hour=4, tzinfo=PARIS)
+        self.keep()
+        while json.loads(dump_orders.ORDERS.read_text())["orders"]:
+            dump_maker.work("postgres")
+            self.keep()
+        dump_maker.work("postgres")
+        self.keep()
+
+    def until(self, month):
+        """Run them on the first day of each month, up to this one."""
+        while f"{self.now:%Y-%m}" < month:
+            self.on(f"{self.now.replace(day=28) + timedelta(days=4):%Y-%m}-01")
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    """A site that declared its archives on 15 March 2027, and got the first one the next day."""
+    found = Site()
+    paths = {dump_store: "STORE VERIFIED", dump_orders: "ORDERS RESULTS"}
+    for module, names in (paths | {dump_keeper: "MISSING MEASURES"}).items():
+        for name in names.split():
+            monkeypatch.setattr(module, name, tmp_path / name)
+    monkeypatch.setattr(dump_maker, "state", found.state)
+    monkeypatch.setattr(dump_maker.restore_plan, "plan", found.plan)
+    monkeypatch.setattr(dump_maker.Maker, "_copy", lambda *_: nullcontext())
+    monkeypatch.setattr(SealedDump, "ask", lambda *_: "17")
+    monkeypatch.setattr(SealedDump, "_encrypt", found.encrypt)
+    monkeypatch.setattr("subprocess.check_output", lambda *_, **__: "pg_dump (PostgreSQL) 17.2")
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(used=0, free=found.free))
+    monkeypatch.setattr(os, "fsync", lambda _: None)
+    found.on("2027-03-15")
+    found.on("2027-03-16")
+    return found
+
+
+def kept(database="dpi", key="period"):
+    """Return one field of each archive of a database."""
+    return [one[key] for one in dump_keeper.report()["archives"] if one["database"] == database]
+
+
+def shown():
+    """Return the repository's state as the operator's commands read it."""
+    return repository.read({"backups": [], "gaps": [], "archived": None} | dump_keeper.report())
+
+
+def alerts():
+    """Return the metrics: how many archives are overdue, and how many are damaged."""
+    return tuple(map(int, dump_keeper.MEASURES.read_text().split()[1::2]))
+
+
+def test_three_years_of_retention(site):
+    """The first archive of a year is its yearly one."""
+    site.databases |= {"annuelle": (0, 3), "mensuelle": (1, 0)}
+    site.on("2027-03-17")
+    for month, expected in {
+        "2027-12": "2027-03 2027-10 2027-11 2027-12",
+        "2028-12": "2027-03 2028-01 2028-10 2028-11 2028-12",
+        "2029-01": "2028-01 2028-11 2028-12 2029-01",
+        "2030-04": "2029-01 2030-01 2030-02 2030-03 2030-04",
+    }.items():
+        site.until(month)
+        assert (kept(), kept("mensuelle"), alerts()) == (expected.split(), [month], (0, 0))
+
+    assert kept("annuelle") == ["2028-01", "2029-01", "2030-01"]
+    assert kept(key="expires")[:3] == ["2031-01-01", "2032-01-01", "2030-05-01"]
+    assert not any(dump_orders.RESULTS.iterdir())
+
+
+def test_missed_month_is_made_up(site):
+    """It has its first instant while that is restorable, and else its first remaining backup."""
+    site.on("2027-05-20")
+
+    assert kept(key="instant")[1:] == ["2027-04-23T00:00:00+00:00", "2027-04-30T22:00:00+00:00"]
+
+
+def test_lost_month_raises_the_alert_for_a_week(site):
+    """It stays listed afterwards."""
+    site.on("2027-06-10")
+    assert (kept(), alerts()) == (["2027-03", "2027-05", "2027-06"], (1, 0))
+    site.on("2027-06-18")
+
+    assert alerts() == (0, 0)
+    assert "2027-04 de « dpi » manque" in next(dump_archives.notes(shown()))
+
+
+def test_failure_expires_nothing_and_blocks_no_other_database(site):
+    """The alert comes after two days, and ends once the month is made up."""
+    site.databases["labo"] = (1, 0)
+    site.until("2027-06")
+    site.failing = {"dpi"}
+    site.on("2027-07-01")
+    assert alerts() == (0, 0)
+    site.on("2027-07-04")
+    assert (kept()[1], kept("labo"), alerts()) == ("2027-04", ["2027-07"], (1, 0))
+    assert "page  abîmée" in next(dump_archives.warnings(shown()))
+
+    site.failing = set()
+    site.on("2027-07-05")
+    assert (kept()[1:], alerts()) == (["2027-05", "2027-06", "2027-07"], (0, 0))
+
+
+def test_undeclared_database_keeps_its_last_rule(site):
+    """The store alone holds it, since `backup.fetch` brings back no state file."""
+    site.until("2027-06")
+    site.databases = {}
+    dump_keeper.MISSING.unlink()
+    site.until("2027-08")
+    assert (kept(), alerts()) == (["2027-03", "2027-06"], (0, 0))
+    site.until("2029-01")
+    assert (kept(), dump_store.rules()) == ([], {})
+
+
+def test_changed_rule_deletes_only_after_a_week(site):
+    """A longer rule does not count what has already expired as lost."""
+    site.until("2027-10")
+    site.databases["dpi"] = (12, 2)
+    site.on("2027-10-02")
+    assert shown().missing_archives == ()
+    site.databases["dpi"] = (0, 0)
+    site.on("2027-10-03")
+    site.on("2027-10-09")
+    assert len(kept()) == 4
+    site.on("2027-10-11")
+    assert kept() == []
+
+
+def test_wrong_clock_or_unreadable_rule_deletes_nothing(site):
+    """Neither shows that an archive has expired."""
+    site.databases = {}
+    site.keep(ahead=10**9)
+    next(dump_store.STORE.glob("regles/*")).write_text('{"dpi": {"monthly": 0}}')
+    site.on("2040-01-01")
+
+    assert kept(key="expires") == [None]
+
+
+def test_awkward_names_get_distinct_plain_folders(site):
+    """An export may go to a disk that ignores case."""
+    names = ["DPI", "../..", "é" * 31, "日本", "a.tmp", "regles", "-x;[/red]'\"\\"]
+    site.databases |= dict.fromkeys(names, (1, 0))
+    site.on("2027-03-17")
+    site.on("2027-03-18")
+    with console.capture() as table:
+        console.print(dump_archives.as_table(shown(), CLUSTER.settings))
+
+    assert [kept(name) for name in names] == [["2027-03"]] * len(names)
+    assert len({one.key.lower() for one in dump_store.listed()}) == 1 + len(names)
+    assert "[/red]" in table.get()
+
+
+def flip(path):
+    """Change the last bit of a file."""
+    content = path.read_bytes()
+    path.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+
+
+@pytest.mark.parametrize("name", [DUMP, f"{DUMP}.roles.age", f"{DUMP}.json"])
+@pytest.mark.parametrize("damage", [flip, os.unlink, lambda path: os.truncate(path, 9)])
+def test_damaged_archive_is_reported_kept_and_made_again(site, name, damage):
+    """Its period is still restorable."""
+    folder = dump_store.listed()[0].folder
+    damage(folder / name)
+    dump_store.verify(lambda **_: None)
+    site.on("2027-03-17")
+
+    assert (len(dump_store.listed()), alerts()) == (2, (0, 1))
+    assert folder.name in next(dump_archives.warnings(shown()))
+
+
+@pytest.fixture
+def result(site):
+    """The folder of April's archive, which the keeper has yet to collect."""
+    site.now = site.now.replace(month=4)
+    site.keep()
+    dump_maker.work("postgres")
+    return next(dump_orders.RESULTS.glob("dpi*"))
+
+
+def refusal(site):
+    """Return why the keeper takes nothing."""
+    site.keep()
+    assert kept() == ["2027-03"]
+    assert not dump_store.STORE.with_suffix(".tmp").exists()
+    return shown().missing_archives[0]["error"]
+
+
+def link(path):
+    """Replace a file or a folder with a link to it."""
+    path.symlink_to(path.rename(path.with_name("moved")))
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (flip, "ne correspond pas"),
+        (lambda path: os.truncate(path, 2**30), "ne correspond pas"),
+        (lambda path: path.write_bytes(b"PGDMP"), "pas chiffré"),
+        (lambda path: path.unlink() or os.mkfifo(path), "pas un fichier ordinaire"),
+        (link, "symbolic links"),
+        (lambda path: link(path.parent), "symbolic links"),
+        (lambda path: link(path.parents[1]), "symbolic links"),
+    ],
+)
+def test_bad_file_from_the_drill_is_refused(site, result, change, reason):
+    """That container runs the applications' code."""
+    change(result / DUMP)
+
+    assert reason in refusal(site)
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"database": "labo"}, "autre base"),
+        ({"instant": "2027-01-01T00:00:00+00:00"}, "autre période"),
+        *(({key: "../\n"}, "illisible") for key in ("size", "sha256", "roles", "pg_dump")),
+    ],
+)
+def test_bad_manifest_from_the_drill_is_refused(site, result, fields, reason):
+    """An earlier instant would displace the year's archive."""
+    path = result / f"{DUMP}.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | fields))
+
+    assert reason in refusal(site)
+
+
+def test_neither_container_takes_the_reserved_space(site, result):
+    """One more backup and 2 GiB of WAL must fit."""
+    site.free = 3 * 2**30
+    assert "3072 réservés aux sauvegardes" in refusal(site)
+    site.now += timedelta(days=1)
+    site.keep()
+    dump_maker.work("postgres")
+
+    assert [path.name for path in result.parent.glob("*/*")] == [dump_orders.ERROR]
+    assert "la place manque" in refusal(site)

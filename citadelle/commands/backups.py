@@ -76,7 +76,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
 @task(name="list", help=JSON)
 def backup_list(_c: Context, json: bool = False) -> None:
     """Montrer les sauvegardes et ce qui peut être restauré."""
-    from citadelle.backup import backups, mirror, repository
+    from citadelle.backup import backups, dump_archives, mirror, repository
     from citadelle.clients import pgbackrest
     from citadelle.clients.patroni import Patroni
 
@@ -90,10 +90,16 @@ def backup_list(_c: Context, json: bool = False) -> None:
                 raise CitadelleError("Le dépôt ne répond pas : voir « invoke status ».")
             rows = [{key: getattr(one, key) for key in LISTED} for one in found.backups]
             problems = [*_problems(cluster, found)]
-            write_json({"backups": rows, "problems": problems, **(repository.as_json(found) or {})})
+            archives = {"archives": found.archives, "missing_archives": found.missing_archives}
+            summary = repository.as_json(found) or {}
+            write_json({"backups": rows, **archives, "problems": problems, **summary})
             return
         if found is not None:
             console.print(backups.as_table(found, cluster.settings))
+            if found.archives:
+                console.print(dump_archives.as_table(found, cluster.settings))
+            for line in dump_archives.notes(found):
+                console.print(plain(line))
         untried = list(backups.drill_warnings(found))
         if found and found.backups and not untried:
             console.print(f"Restauration : {backups.drill_summary(found)}.")
@@ -177,7 +183,7 @@ def backup_check(_c: Context) -> None:
 @task(name="verify")
 def backup_verify(_c: Context) -> None:
     """Relire toutes les sauvegardes et tout le WAL ; code 1 si quelque chose est abîmé."""
-    from citadelle.backup import backups, repository
+    from citadelle.backup import backups, dump_archives, repository
     from citadelle.clients import pgbackrest
 
     with handle_errors(GOES_ON):
@@ -186,18 +192,18 @@ def backup_verify(_c: Context) -> None:
         with Steps().step("Lecture de tout le dépôt (pgbackrest verify)") as report:
             backups.verify(cluster, report)
         found = repository.read(pgbackrest.state(cluster.topology))
-        _exit_on_problems(
-            [*backups.damage_warnings(found), *backups.gap_warnings(found, cluster.settings)]
-        )
+        damaged = [*backups.damage_warnings(found), *dump_archives.damage_warnings(found)]
+        _exit_on_problems([*damaged, *backups.gap_warnings(found, cluster.settings)])
         console.print("Rien n'est abîmé.")
 
 
 def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str]:
     """Return the problems to act on; a stray timeline older than a backup is only a warning."""
-    from citadelle.backup import backups
+    from citadelle.backup import backups, dump_archives
 
     topology = cluster.topology
     problems = [*backups.warnings(topology, found), *backups.damaged_nodes(topology, found)]
+    problems += dump_archives.warnings(found)
     if found:
         warn(
             line

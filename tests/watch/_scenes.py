@@ -402,6 +402,27 @@ SCENES = (
         {series("citadelle_drill_problems", instance="backup1"): "1"},
         ("EssaiDeRestaurationAncien",),
     ),
+    Scene(
+        "archive en retard",
+        {
+            series("citadelle_dump_archives_overdue", instance="backup1"): "1",
+            series("citadelle_dump_archives_damaged", instance="backup1"): "0",
+        },
+        ("ArchiveManquante",),
+    ),
+    Scene(
+        "suivi des archives arrêté",
+        {series("node_textfile_mtime_seconds", file="/backup/main/dumps.prom"): "-90000"},
+        ("ArchiveManquante",),
+    ),
+    Scene(
+        "archive abîmée",
+        {
+            series("citadelle_dump_archives_overdue", instance="backup1"): "0",
+            series("citadelle_dump_archives_damaged", instance="backup1"): "1",
+        },
+        ("ArchiveAbimee",),
+    ),
     Scene("réplica parti", {SLOT: str(2 * GIB)}, ("WalRetenu",)),
     Scene("slot lu, ou quitté depuis peu", logical("pg1", idle="0+5x150", retained=GIB // 4)),
     Scene(

@@ -90,6 +90,9 @@ def inputs(cluster: Cluster) -> dict[str, str]:
     found |= {f"base {one.name}": _declared(one) for one in settings.declared.databases}
     chosen = (one for one in settings.declared.databases if one.session_state)
     found |= {f"base {one.name}, session_state": one.session_state for one in chosen}
+    found |= {f"base {n}, archives": str(rule) for n, rule in settings.declared.archived.items()}
+    if recipients := settings.declared.archive_recipients:
+        found["archive_recipients"] = _declared(recipients)
     found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
     tuned = (one for one in settings.declared.roles if one.settings)
     found |= {f"rôle {one.name}, settings": _declared(one.settings) for one in tuned}

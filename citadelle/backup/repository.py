@@ -97,6 +97,9 @@ class Repository:
     locked: tuple[str, ...] = ()
     rotating: tuple[str, ...] = ()
     expired: tuple[str, ...] = ()
+    # docker/backup/dump_keeper.py reports the monthly and yearly archives.
+    archives: tuple[dict[str, Any], ...] = ()
+    missing_archives: tuple[dict[str, Any], ...] = ()
 
     def spans(self) -> list[Span]:
         """Return the restorable periods, oldest first, merging those that overlap."""
@@ -172,6 +175,8 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
         locked=tuple(found.get("locked", ())),
         rotating=tuple(found.get("rotating", ())),
         expired=tuple(found.get("expired", ())),
+        archives=tuple(found.get("archives", ())),
+        missing_archives=tuple(found.get("missing_archives", ())),
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
+from citadelle.base import workspace
 from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools, vip
 from citadelle.model.network.flows import FLOWS, POOLED
 from citadelle.model.network.listeners import LISTENERS, Listener
@@ -242,6 +243,7 @@ def _backup(topology: Topology, container: Container) -> dict[str, object]:
         "address": topology.address(container.node, "pg"),
         "clients": clients,
         "hosts": sorted(topology.pg, key=lambda node: topology.datacenter(node) != near),
+        "version": workspace.version(),
     }
 
 

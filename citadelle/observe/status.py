@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from citadelle import pki
-from citadelle.backup import backups, mirror, repository, vault
+from citadelle.backup import backups, dump_archives, mirror, repository, vault
 from citadelle.backup import keys as backup_keys
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
@@ -141,6 +141,7 @@ def observe(
             *diagnosis.repairs(cluster.topology, keys),
             *expiring,
             *backups.drill_warnings(saved),
+            *dump_archives.warnings(saved),
             *mirror.warnings(cluster.topology, saved),
             *backup_keys.warnings(cluster, saved),
             *ca_rotation.unfinished(cluster.home),

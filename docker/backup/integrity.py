@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from subprocess import PIPE, STDOUT
 from typing import Any
 
-from backup import stanzas
+from backup import dump_store, stanzas
 from backup.archives import (
     CHECKED,
     VERIFIED,
@@ -80,6 +80,8 @@ def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
     """
     tell(phase="verify")
     check()
+    if not only_current:
+        dump_store.verify(tell)
     names = [] if only_current else [*info()["stanzas"]]
     found = [_verify(name, tell) for name in names or [stanzas.current()]]
     before = stored(VERIFIED) if only_current else {"date": time.time()}

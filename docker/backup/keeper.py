@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from backup import integrity, jobs, retention, stanzas, take
+from backup import dump_keeper, integrity, jobs, retention, stanzas, take
 from backup.archives import BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
@@ -188,6 +188,7 @@ def main() -> None:
             # Also while a backup is taken, which may last for hours.
             if known := look(copies):
                 measure(known, appointments, now, busy=busy)
+                dump_keeper.start(settings, known, now)
                 kind = due(known, appointments, now)
                 if kind and not busy and time.monotonic() >= ready:
                     print(f"backup {kind}: due", flush=True)
@@ -245,7 +246,7 @@ if __name__ == "__main__":
         try:
             if sys.argv[1] == "check":
                 integrity.check()
-            print(json.dumps(state() | troubles()))
+            print(json.dumps(state() | troubles() | dump_keeper.report()))
         except OSError as error:  # an operator reads it
             sys.exit(str(error))
     elif sys.argv[1:2] == ["rebuilt"]:

@@ -26,15 +26,15 @@ from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, PublicFormat
 
 from citadelle.base.errors import CitadelleError
+from citadelle.model.parsing import public_keys
 
 FILE_VARIABLE, COMMAND_VARIABLE = "CITADELLE_IDENTITY", "CITADELLE_IDENTITY_COMMAND"
 # An age file starts with one of these (age-encryption.org/v1).
 AGE_HEADER, AGE_ARMOR = b"age-encryption.org/v1", b"-----BEGIN AGE ENCRYPTED FILE-----"
 AGE_SECRET = re.compile(r"^AGE-SECRET-KEY-1\w+", re.MULTILINE)
-PUBLIC_KEY = re.compile(r"(age1\w+|ssh-(?:ed25519|rsa) +[A-Za-z0-9+/=]+)(?: +(.+))?")
 # This much of a fingerprint tells the keys of a team apart, and fits in an application_name.
 SHORT = 16
-KINDS = "une clé publique age1…, ssh-ed25519 ou ssh-rsa"
+KINDS = public_keys.KINDS
 
 
 @dataclass(frozen=True)
@@ -64,8 +64,7 @@ class Recipient:
 
     def for_age(self) -> Any:  # noqa: ANN401  # pyrage has no types
         """Return the key as pyrage takes it."""
-        kind = pyrage.x25519 if self.key.startswith("age1") else pyrage.ssh
-        return kind.Recipient.from_str(self.key)
+        return public_keys.for_age(self.key)
 
     def __str__(self) -> str:
         return f"{self.name} ({self.short})" if self.name else self.short
@@ -81,15 +80,7 @@ class Identity:
 
 def parse_recipient(text: str) -> Recipient | None:
     """Return the recipient on a line, or None if age cannot encrypt to it."""
-    found = PUBLIC_KEY.fullmatch(text.strip())
-    if found is None or not text.strip().isprintable():
-        return None
-    one = Recipient(" ".join(found[1].split()), found[2] or "")
-    try:
-        pyrage.encrypt(b"", [one.for_age()])
-    except (pyrage.RecipientError, pyrage.EncryptError):
-        return None
-    return one
+    return Recipient(*found) if (found := public_keys.parse(text)) else None
 
 
 def recipient(given: str) -> Recipient:

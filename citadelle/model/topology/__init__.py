@@ -137,7 +137,8 @@ class Topology:
         measured = (*self.pg, *self.pgbouncer) if self.watch else ()
         mirrored = self.backup if self.settings.backup_copy_address else ()
         locked = self.backup if self.settings.backup_s3_address else ()
-        drilled = self.backup if self.settings.backup_drill else ()
+        restores = self.settings.backup_drill or self.settings.catalog.archived
+        drilled = self.backup if restores else ()
         # Each machine has one relay, always at the same address, so the primary always has one.
         beside = {self.machine(name): name for name in reversed(self.pg)}
         outward = self.settings.import_address or self.settings.catalog.foreign

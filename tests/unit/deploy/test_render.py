@@ -70,9 +70,9 @@ def test_file_starts_with_what_it_is(name: str, file: str) -> None:
 def test_comments_are_kept(name: str, file: str) -> None:
     """As many comment lines as the template, or more where it repeats a block."""
     template = (ROOT / "config" / render.TEMPLATES[READERS[name].role][file]).read_text()
-    # Not those that only an extension, a logical slot or a load balancer brings.
+    # Not those that only an extension, a logical slot, a load balancer or archives bring.
     template = re.sub(
-        r"(?s){% if [^%]*(preloaded|logical|balancers)[^%]*%}.*?{% endif %}", "", template
+        r"(?s){% if [^%]*(preloaded|logical|balancers|archived)[^%]*%}.*?{% endif %}", "", template
     )
     # Nor those of a directory or of a DBA.
     template = re.sub(r"(?s){% if [^%]*(ldap|dba)_[^%]*%}.*?{% endif %}", "", template)

@@ -14,6 +14,7 @@ from citadelle.model.topology import Topology
 TABLE = """
 SET LOCAL client_min_messages = warning;
 CREATE TABLE IF NOT EXISTS citadelle.kept (datid oid, name text, original text);
+ALTER TABLE citadelle.kept ADD COLUMN IF NOT EXISTS discard boolean;
 """
 # A database that was renamed, or that serves again, no longer matches its row.
 QUERY = r"""
@@ -21,12 +22,23 @@ SELECT 'SELECT jsonb_object_agg(name, original) FROM citadelle.kept
   JOIN pg_database d ON (d.oid, datname) = (datid, name)'
 WHERE to_regclass('citadelle.kept') IS NOT NULL \gexec
 """
+TO_DISCARD = """
+SELECT to_json(ARRAY(SELECT name FROM citadelle.kept
+  JOIN pg_database d ON (d.oid, datname) = (datid, name) WHERE discard AND original = {}));
+"""
+FORGET_GONE = "DELETE FROM citadelle.kept WHERE datid NOT IN (SELECT oid FROM pg_database);"
 
 
-def record_sql(oid: int, name: str, original: str) -> str:
+def record_sql(oid: int, name: str, original: str, *, discard: bool = False) -> str:
     """Return the SQL that records a kept database, for the transaction that renames it."""
-    row = f"{oid}, {literal(name)}, {literal(original)}"
+    row = f"{oid}, {literal(name)}, {literal(original)}, {discard}"
     return f"{TABLE}INSERT INTO citadelle.kept VALUES ({row});\n"  # noqa: S608  # literals
+
+
+def to_discard(topology: Topology, leader: str, original: str) -> list[str]:
+    """Return the former states of a database that `db.load --replace` has yet to drop."""
+    sql = f"BEGIN;{TABLE}{TO_DISCARD.format(literal(original))}COMMIT;"
+    return list(json.loads(run_sql(topology, leader, sql)))
 
 
 def read(topology: Topology, leader: str) -> dict[str, str]:

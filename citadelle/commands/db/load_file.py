@@ -7,15 +7,25 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from citadelle.apply.plan import planner
+from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.db.manage import declare, give_password, valid_name
 from citadelle.commands.shared import warn
 from citadelle.databases import accounts, declared
-from citadelle.databases.dump import dumpall, left_out, load_state, loader, loading
+from citadelle.databases.dump import (
+    dumpall,
+    encrypted,
+    left_out,
+    load_state,
+    loader,
+    loading,
+    reader,
+)
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items
 from citadelle.databases.dump.load_job import FileOptions, LoadJob, ObstaclesError, Outcome, Report
@@ -25,7 +35,7 @@ from citadelle.model import catalog_edit
 from citadelle.model.catalog import FILE, Database, Pairs
 from citadelle.model.catalog.secret_settings import FOLDER, SecretSetting
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import keyring
+from citadelle.model.env import identity, keyring
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES
 from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
@@ -55,8 +65,31 @@ class Request:
         """Return the load of one database of the file."""
         dump = self.dump
         path = left_out.path_of(self.cluster.home, target.name)
-        options = FileOptions(dump.stamp, path, dump.kind is not Kind.ARCHIVE, self.skip)
+        lines = dump.kind is not Kind.ARCHIVE
+        options = FileOptions(dump.stamp, path, lines, self.skip, bool(dump.identity))
         return LoadJob(dump.topology, dump.leader, target, survey, items, options, command=command)
+
+
+def open_dump(cluster: Cluster, path: Path, key_file: str, *, script: bool) -> DumpFile:
+    """Return the file to load; an encrypted one is first checked from end to end."""
+    key = None
+    if encrypted.is_encrypted(path):
+        if not (key_file or identity.is_set()):
+            raise CitadelleError(
+                f"{path} est chiffré par age : donnez votre clé privée par --identity FICHIER, ou "
+                f"par {identity.FILE_VARIABLE}."
+            )
+        key = identity.from_file(key_file, "--identity") if key_file else identity.current()
+        with Steps().step("Vérification du fichier chiffré") as report:
+            manifest = reader.verify(path, key, report)
+        if manifest:
+            when = repository.format_time(manifest.instant, cluster.settings)
+            masked = "pseudonymisée" if manifest.masked else "non pseudonymisée"
+            text = f"Le fichier est conforme à son manifeste : « {manifest.database} » au {when}"
+            console.print(plain(f"{text}, {masked}."), soft_wrap=True)
+    elif key_file:
+        warn([f"{path} n'est pas chiffré : --identity ne sert pas."])
+    return DumpFile(cluster.topology, Patroni(cluster).require_leader(), path, script, key)
 
 
 def try_schema(job: LoadJob) -> list[str]:
@@ -71,42 +104,42 @@ def load_one(request: Request, base: str, owner: str, source: str) -> None:
     cluster, dump = request.cluster, request.dump
     topology, leader, path = cluster.topology, dump.leader, dump.path.resolve()
     # A different file under the same name must not resume the earlier load.
-    identity = ["load", str(path), path.stat().st_mtime_ns, owner]
-    command = json.dumps(identity + ([source] if source else []))
+    words = ["load", str(path), path.stat().st_mtime_ns, owner]
+    command = json.dumps(words + ([source] if source else []))
     keys: dict[str, object] = {"owner": valid_name(owner) if owner else ""}
     # Check the target before reading an SQL file, which can take a long time.
     early = base and dump.kind is not Kind.ARCHIVE and dump.size >= SMALL_BYTES
     if early and not load_state.find(topology, leader, valid_name(base), command):
         checked_target(cluster, leader, valid_name(base), keys)
     with closing(dumpall.Cursor(dump.items)) as cursor:
-        survey, items = _survey(dump, source, cursor)
+        survey, items = read_survey(dump, source, cursor)
         name = valid_name(base or survey.name or path.name.partition(".")[0])
         if new := name not in cluster.settings.databases:
             keys |= loading.declaration(name, survey)
         if request.check or not (outcome := resumed(cluster, leader, name, command)):
             job = request.job(checked_target(cluster, leader, name, keys), survey, items, command)
-            _prepare(request, job)
+            prepare(request, job)
             if request.check:
                 console.print(CHECKED, soft_wrap=True)
                 return
-            outcome = _load(job)
+            outcome = run_load(job)
     declare_loaded(cluster, name, keys if new else {}, outcome)
 
 
-def _load(job: LoadJob) -> Outcome:
+def run_load(job: LoadJob, load: Callable[[LoadJob, Report], Outcome] = loading.load) -> Outcome:
     """Load a database; if it had no trial and fails, a trial lists every obstacle."""
     try:
         with Steps().step(f"Chargement de « {plain(job.target.name)} »") as report:
-            return loading.load(job, report)
+            return load(job, report)
     except ObstaclesError:
         if job.tried:
             raise
     job.tried = True
     try_schema(job)
-    return _load(job)
+    return run_load(job, load)
 
 
-def _survey(
+def read_survey(
     dump: DumpFile, source: str, cursor: dumpall.Cursor
 ) -> tuple[Survey, Callable[[Report], Items]]:
     """Return the survey of the database to load, and the function that reads it again."""
@@ -117,7 +150,7 @@ def _survey(
     return survey, partial(cursor.database, rank)
 
 
-def _prepare(request: Request, job: LoadJob) -> None:
+def prepare(request: Request, job: LoadJob) -> None:
     """Raise CitadelleError for all that can be known to fail before any row is copied."""
     dump, survey = request.dump, job.survey
     if not request.check and job.resumable():
@@ -133,7 +166,8 @@ def _prepare(request: Request, job: LoadJob) -> None:
         notes = try_schema(job)
         warn(notes if request.check else ())
     if dump.kind is Kind.ARCHIVE:
-        job.items = lambda report: space.guard(dump.items(report))
+        items = job.items
+        job.items = lambda report: space.guard(items(report))
         if request.check or space.lacking(COMPRESSION * dump.size):
             with Steps().step("Lecture des lignes") as report:
                 space.require(sum(map(len, dump.chunks(report))))

@@ -11,12 +11,13 @@ from functools import cached_property, partial
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import declared, role_settings
+from citadelle.databases.comparison import listed
 from citadelle.databases.dump import dump_locales
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items
 from citadelle.databases.dump.loader import LOADER
 from citadelle.databases.dump.rewrite import Roles
-from citadelle.model.catalog import DBA, Database
+from citadelle.model.catalog import DBA, FILE, GROUP_PROFILES, Database, Profile, Role
 from citadelle.model.catalog.secret_settings import may_hold_key
 from citadelle.model.parsing.quoting import identifier, literal, parse_list, suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
@@ -151,3 +152,79 @@ class CarryOver:
         likely = (here, *(one.get("lc_monetary", "") for one in source.settings.values()))
         likely += (source.options.get("LOCALE", source.options.get("LC_COLLATE", "")),)
         return dump_locales.monetary_locale(amount, likely, self._encoding) if amount else here
+
+
+def _derived_roles(one: Database) -> list[str]:
+    """Return the roles that a cluster names after a database or its owner."""
+    accounts = (suffixed(one.owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX))
+    return [*map(one.group_role, GROUP_PROFILES), *accounts]
+
+
+class Replacement(CarryOver):
+    """The same for a dump that replaces a database in service, which keeps what its site gave it.
+
+    The result is the same at each run: every object goes to the owner, and no setting is stored.
+    """
+
+    def roles(self, notes: list[str]) -> Roles:
+        """Return the mapping of the roles; only those that a policy names may be created."""
+        s, found, target = self.topology.settings, self.survey, self.target
+        there, former = declared.observe(self.topology, self.leader).roles, self.former_role
+        named = {*found.owners, *found.actors, *found.grantees} - {target.owner}
+        ours = {role for role in named if is_internal_role(s, role) or there.get(role)}
+        merged = named & {*found.owners, former, "postgres", s.postgres_user, "pg_database_owner"}
+        theirs, local = _derived_roles(Database(found.name, former)), _derived_roles(target)
+        renamed = {old: new for old, new in zip(theirs, local, strict=True) if new in there}
+        renamed = {old: new for old, new in renamed.items() if old not in merged}
+        renamed |= {role: role if role in there else s.postgres_user for role in merged & ours}
+        new = found.subjects - {*there, *renamed, *ours, former}
+        readers = (r for r in s.catalog.roles if self._profile(r) is Profile.READ)
+        decided_here = {*ours, *theirs, *local, *(role.name for role in readers)}
+        absent = named - {*there, *new, *merged, *decided_here}
+        if absent:
+            notes.append(f"Ces rôles du dump n'existent pas ici : {listed(absent)}.")
+        if new:
+            notes.append(f"Rôles créés, sans connexion, pour leurs politiques : {listed(new)}.")
+        return Roles(
+            target.owner,
+            merged=frozenset(merged),
+            ignored=frozenset((decided_here | absent) - merged - {target.owner}),
+            new=frozenset(new),
+            cluster=renamed,
+            former=former,
+        )
+
+    def _profile(self, role: Role) -> Profile | None:
+        return self.topology.settings.catalog.profiles(role).get(self.target.name)
+
+    @property
+    def former_role(self) -> str:
+        """The application's role at the source; another cluster's superuser may have any name."""
+        found, s = self.survey, self.topology.settings
+        # In a cluster, the superuser owns the database and the application owns this schema.
+        public = found.inventory.objects.get("SCHEMA public", "")
+        creators = found.creators - {found.owner}
+        if public in creators and not is_internal_role(s, public):
+            return public
+        return super().former_role
+
+    def settings_sql(self, roles: Roles, notes: list[str]) -> str:
+        """Return no SQL, and say so if the application may no longer find its schema."""
+        former, path = self.former_role, dict(self.target.settings).get("search_path", "")
+        at_home = f"SCHEMA {former}" in self.survey.inventory.objects
+        if at_home and former not in (roles.owner, *parse_list(path)):
+            notes.append(
+                f"Le schéma {former} porte le nom du rôle d'origine : pour que {roles.owner} le "
+                f"trouve, ajoutez-le au réglage search_path de la base, dans {FILE}."
+            )
+        return ""
+
+    @cached_property
+    def _carried(self) -> dict[str, str]:
+        """The source's settings that rows may need during the load, without any key."""
+        declared_here = dict(self.target.settings)
+        return {
+            name: text
+            for name, text in super()._carried.items()
+            if not (may_hold_key(name, text) or name in declared_here)
+        }

@@ -46,6 +46,8 @@ class Survey:
     # The roles that are granted CONNECT, and whether it is revoked from PUBLIC.
     connecting: set[str] = field(default_factory=set)
     closed: bool = False
+    # The roles that are granted CREATE on the database, as a cluster grants it to the owner.
+    creators: set[str] = field(default_factory=set)
     # The statements on a database that are skipped, each with the role that it is for, if any.
     decided: dict[str, str] = field(default_factory=dict)
     extensions: dict[str, str] = field(default_factory=dict)
@@ -53,6 +55,9 @@ class Survey:
     owners: set[str] = field(default_factory=set)
     actors: set[str] = field(default_factory=set)
     grantees: set[str] = field(default_factory=set)
+    # Among the grantees, those of a GRANT or a REVOKE, and those that a policy names.
+    privileged: set[str] = field(default_factory=set)
+    subjects: set[str] = field(default_factory=set)
     size: int = 0
     # True if the text has the last line of a pg_dump, which other SQL may follow.
     complete: bool = False
@@ -210,11 +215,20 @@ class Reading:
             return True
         if survey.script or not (found := Privilege.of(one)):
             return False
+        return self._privilege(found)
+
+    def _privilege(self, found: Privilege) -> bool:
+        """Do the same for a privilege on the database."""
+        survey = self.found
         rights = {right for right, _ in found.rights}
         if rights & {"ALL", "CONNECT"} and found.role == PUBLIC:
             survey.closed = not found.grants
         elif rights & {"ALL", "CONNECT"} and found.grants:
             survey.connecting.add(found.role)
+        if rights & {"ALL", "CREATE"} and found.grants and found.role != PUBLIC:
+            survey.creators.add(found.role)
+        if found.role == PUBLIC and not found.grants and "CONNECT" in rights:
+            return True  # as in every database of a cluster
         return not rights & ({"ALL", "CREATE"} if found.grants else {"TEMP", "TEMPORARY"})
 
     def _roles(self, one: Statement) -> None:
@@ -222,6 +236,8 @@ class Reading:
         sets = {Use.OWNER: found.owners, Use.DEFAULTS: found.owners, Use.MAPPING: found.actors}
         for use, role, _ in (mention for mention in one.roles if mention.role):
             sets.get(use, found.grantees).add(role)
+            if use not in sets:
+                (found.subjects if use is Use.SUBJECT else found.privileged).add(role)
         found.actors.update(filter(None, [recognise.actor(one)]))
 
     def _objects(self, one: Statement, name: str) -> None:

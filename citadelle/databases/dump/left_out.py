@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import quote
 
@@ -50,6 +51,15 @@ def only(steps: Iterable[Step | Rows], numbers: Iterable[range]) -> Iterator[Ste
             wanted = failed or bool(_setting(step.statement))
         if wanted:
             yield step
+
+
+def without_values(failures: Sequence[Failure]) -> list[Failure]:
+    """Return the failures whose statements hold no row, without the errors, which may quote one."""
+    return [
+        replace(one, message=f"SQLSTATE {one.code}", detail="") if one.code else one
+        for one in failures
+        if not one.rows
+    ]
 
 
 def write(

@@ -27,7 +27,7 @@ from citadelle.databases.dump import (
     obstacles,
     recognise,
 )
-from citadelle.databases.dump.carry_over import CarryOver
+from citadelle.databases.dump.carry_over import CarryOver, Replacement
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
 from citadelle.databases.dump.loader import LOADER, Run
@@ -138,13 +138,15 @@ class FileOptions:
     """How a load treats its input.
 
     ``stamp`` changes with the file, and ``lines`` is false for an archive. With ``skip``, what
-    fails is written to the file ``left_out`` instead of ending the load.
+    fails is written to the file ``left_out`` instead of ending the load, except the rows of an
+    ``encrypted`` file.
     """
 
     stamp: str
     left_out: Path
     lines: bool = True
     skip: bool = False
+    encrypted: bool = False
 
 
 @dataclass
@@ -208,6 +210,10 @@ class LoadJob:
     tried: bool = True
     # The settings of the load's sessions, which rows and materialized views depend on.
     settings: dict[str, str] = field(default_factory=dict, repr=False)
+    # True if the dump replaces a database in service, whose roles and settings stay.
+    replacing: bool = False
+    # After the load, the roles that have received the dump's grants.
+    granted: Collection[str] = ()
 
     @property
     def trusted(self) -> bool:
@@ -217,7 +223,8 @@ class LoadJob:
     @property
     def _carry(self) -> CarryOver:
         place = (self.topology, self.leader, self.target, self.survey)
-        return CarryOver(*place, self.same_roles, self.trusted, self.strangers, self.family)
+        kind = Replacement if self.replacing else CarryOver
+        return kind(*place, self.same_roles, self.trusted, self.strangers, self.family)
 
     def sql(self, sql: str, database: str = LOADER) -> str:
         """Run Citadelle's own SQL as the superuser; it never reads a table of the dump."""
@@ -275,6 +282,7 @@ class LoadJob:
             rewriter, failures = self._play(progress, report, played)
             skipped = self._write_left_out(progress, failures, report, played)
             self._finish(rewriter)
+            self.granted = self.survey.privileged - rewriter.roles.ignored - rewriter.roles.merged
             self.sql(
                 self.entry() + self._carry.settings_sql(rewriter.roles, self.notes), "postgres"
             )
@@ -380,7 +388,7 @@ class LoadJob:
     def _can_keep(self, failures: Sequence[Failure]) -> bool:
         """Tell whether only statements that pg_dump wrote stand in the way of a complete copy."""
         blocking, survey = obstacles.blocking(failures), self.survey
-        if not (blocking and self.tried) or self.file.skip or survey.script:
+        if not (blocking and self.tried) or self.file.skip or survey.script or self.replacing:
             return False
         return not any(one.stopped or 0 < survey.appended <= one.line for one in blocking)
 
@@ -421,10 +429,13 @@ class LoadJob:
         if self.trusted:
             left_out.write(path, played, failures, owner)
         else:
+            written = left_out.without_values(failures) if self.file.encrypted else failures
             with closing(self.items(report)) as items:
-                left_out.write(path, self._rewriter(progress).steps(items), failures, owner)
+                left_out.write(path, self._rewriter(progress).steps(items), written, owner)
         total = quantity(sum(len(one.numbers) for one in blocking), "ordre")
         head = f"Non chargé : {total}, à relire puis à jouer en superutilisateur, dans {path}"
+        if self.file.encrypted and any(one.rows for one in blocking):
+            head += " (sans les lignes, car le dump est chiffré)"
         return self._listed(head, blocking)
 
     def _minor(self, failures: Sequence[Failure]) -> Iterator[str]:
@@ -446,6 +457,7 @@ class LoadJob:
         application = self._carry.former_role, roles.owner
         if source.complete:
             ours = ("citadelle_audit", DBA, *roles.cluster, *self.strangers)
+            ours += (*roles.ignored, *roles.merged) if self.replacing else ()
             found = loaded.compare(source, result, application, ours, rewriter.translated)
         else:
             changed = comparison.setting_differences(

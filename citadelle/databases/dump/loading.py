@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from dataclasses import dataclass, replace
 
 from citadelle.base.errors import CitadelleError
@@ -78,7 +78,8 @@ def require_empty(topology: Topology, leader: str, name: str) -> None:
     """Raise CitadelleError unless a database is empty."""
     if found := run_sql(topology, leader, CONTENTS, database=name).splitlines():
         raise CitadelleError(
-            f"« {name} » n'est pas vide ({', '.join(found)}…) : --base en nomme une autre."
+            f"« {name} » n'est pas vide ({', '.join(found)}…) : --base en nomme une autre, et "
+            "--replace efface son contenu."
         )
 
 
@@ -144,7 +145,7 @@ def locale_warnings(
 
 
 def _prepared(job: LoadJob) -> bool:
-    """Tell whether a load replaces an empty database, and give it what that database has."""
+    """Tell whether a load replaces a database, and give it what that database has."""
     topology, leader, target = job.topology, job.leader, job.target
     if target.name not in declared.observe(topology, leader).databases:
         return False
@@ -161,6 +162,12 @@ def trial(job: LoadJob, report: Report) -> list[str]:
     """Run :meth:`LoadJob.trial` in a database like the one that :func:`load` creates."""
     _prepared(job)
     return job.trial(_creation_sql(job.topology, job.leader, job.target), report)
+
+
+def staged(job: LoadJob, report: Report) -> AbstractContextManager[Outcome]:
+    """Return :meth:`LoadJob.loaded_database`, for a caller that swaps it with the target."""
+    _prepared(job)
+    return job.loaded_database(_creation_sql(job.topology, job.leader, job.target), report)
 
 
 def load(job: LoadJob, report: Report) -> Outcome:

@@ -178,4 +178,7 @@ def way_on(failures: Sequence[Failure], *, lines: bool, offered: bool) -> Iterat
     if offered and all(one.skippable for one in failures):
         yield f"{SKIP} charge tout le reste, et écrit ces ordres dans un fichier SQL à relire."
         if any(one.rows for one in failures):
-            yield "Les lignes d'un COPY ou d'un INSERT en échec vont toutes dans ce fichier."
+            yield (
+                "Les lignes d'un COPY ou d'un INSERT en échec vont toutes dans ce fichier, sauf "
+                "si le dump est chiffré."
+            )

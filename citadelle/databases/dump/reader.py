@@ -9,15 +9,16 @@ from __future__ import annotations
 import codecs
 import gzip
 import io
+import os
 import re
 import tarfile
 import time
 import zlib
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from enum import Enum, auto
-from functools import cache, cached_property
+from functools import cached_property
 from itertools import islice
 from pathlib import Path
 from typing import IO, Any, cast
@@ -27,9 +28,10 @@ from citadelle.base.numbers import count
 from citadelle.clients import streams
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Tmpfs, Volume
-from citadelle.databases.dump import dump_text, dumpall, loader
+from citadelle.databases.dump import dump_text, dumpall, encrypted, loader
 from citadelle.databases.dump.dump_text import Items
 from citadelle.databases.dump.load_job import Chunks, Report, with_progress
+from citadelle.model.env.identity import Identity
 from citadelle.model.topology import Topology
 
 GZIP, CUSTOM, CONTENTS = b"\x1f\x8b", b"PGDMP", "toc.dat"
@@ -94,6 +96,21 @@ def require(path: Path) -> None:
         raise CitadelleError(f"{path} n'est ni un fichier, ni le dossier d'un pg_dump.")
 
 
+def verify(path: Path, identity: Identity, report: Report) -> encrypted.Manifest | None:
+    """Read an encrypted file to its end, and return its manifest if it has one.
+
+    Raises:
+        CitadelleError: for a wrong key, or a file that is truncated or altered.
+    """
+    size = path.stat().st_size
+    if manifest := encrypted.Manifest.beside(path):
+        with _Progress(size, report).open(path) as file:
+            manifest.check(path, file)
+    with _Progress(size, report).open(path) as file, Path(os.devnull).open("wb") as nowhere:
+        encrypted.decrypt(path, file, identity, nowhere)
+    return manifest
+
+
 class Kind(Enum):
     """The kind of an input: an archive of pg_dump, pg_dumpall output, or any other SQL."""
 
@@ -102,42 +119,43 @@ class Kind(Enum):
     SQL = auto()
 
 
-def kind(path: Path) -> Kind:
-    """Detect a file's kind from its first lines."""
-    if path.is_dir():
-        return Kind.ARCHIVE
-    with _opened(path) as file:
-        if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
-            return Kind.ARCHIVE
-        sql = text_lines(file, misread_code_page(path))
-        head = [line.rstrip() for line in islice(sql, HEAD_LINES)]
-    if not any(head) or b"\0" in b"".join(head):
-        raise CitadelleError(f"{path} est vide, ou n'est ni un pg_dump ni du SQL (zip, zstd ?).")
-    return Kind.DUMPALL if dumpall.FIRST.encode() in head else Kind.SQL
-
-
-@cache
-def misread_code_page(path: Path) -> str:
-    """Return the code page in which PowerShell misread a file, if it did."""
-    if path.is_dir():
-        return ""
-    with _opened(path) as file:
-        return detect_code_page(file) if bom_codec(file) else ""
-
-
 @dataclass(frozen=True)
 class DumpFile:
-    """A file or directory to load; ``script`` accepts SQL that does not end like a pg_dump."""
+    """A file or directory to load; ``script`` accepts SQL that does not end like a pg_dump.
+
+    ``identity`` decrypts an encrypted file, and every reading of the items goes through ``edit``.
+    """
 
     topology: Topology
     leader: str
     path: Path
     script: bool = False
+    identity: Identity | None = None
+    edit: Callable[[Items], Items] = lambda items: items
 
     @cached_property
     def kind(self) -> Kind:
-        """What the file is."""
-        return kind(self.path)
+        """What the file is, according to its first lines."""
+        if self.path.is_dir():
+            return Kind.ARCHIVE
+        with _opened(self.path, self.identity) as file:
+            if file.peek(len(CONTENTS)).startswith((CUSTOM, CONTENTS.encode())):
+                return Kind.ARCHIVE
+            sql = text_lines(file, self.misread_code_page)
+            head = [line.rstrip() for line in islice(sql, HEAD_LINES)]
+        if not any(head) or b"\0" in b"".join(head):
+            raise CitadelleError(
+                f"{self.path} est vide, ou n'est ni un pg_dump ni du SQL (zip, zstd ?)."
+            )
+        return Kind.DUMPALL if dumpall.FIRST.encode() in head else Kind.SQL
+
+    @cached_property
+    def misread_code_page(self) -> str:
+        """The code page in which PowerShell misread the file, if it did."""
+        if self.path.is_dir():
+            return ""
+        with _opened(self.path, self.identity) as file:
+            return detect_code_page(file) if bom_codec(file) else ""
 
     @property
     def size(self) -> int:
@@ -157,14 +175,15 @@ class DumpFile:
     def items(self, report: Report) -> Items:
         """Yield every statement, comment and row."""
         with closing(self.chunks(report)) as chunks:
-            yield from dump_text.read(chunks, script=self.script)
+            yield from self.edit(dump_text.read(chunks, script=self.script))
 
     def definitions(self, report: Report) -> Items:
         """Yield at least every statement that does not bring rows, as fast as the format allows."""
         if self.kind is not Kind.ARCHIVE:
             yield from self.items(report)
             return
-        with _opened(self.path / CONTENTS if self.path.is_dir() else self.path) as file:
+        path = self.path / CONTENTS if self.path.is_dir() else self.path
+        with _opened(path, self.identity) as file:
             if self.path.is_dir():
                 script, archive = f"cat > /tmp/{CONTENTS} && {RESTORE} --list /tmp", WORK
             else:  # tee ends with pg_restore, and so keeps only the start of the archive
@@ -173,19 +192,19 @@ class DumpFile:
             script += f" > /tmp/list && {WITHOUT_ROWS} {archive}"
             work = Tmpfs(WORK, loader.NOBODY)
             with closing(self._restore(script, lambda to: _send(file, to), work)) as chunks:
-                yield from dump_text.read(chunks)
+                yield from self.edit(dump_text.read(chunks))
 
     def chunks(self, report: Report) -> Chunks:
         """Yield the SQL."""
         if self.path.is_dir():
             yield from self._directory(report)
             return
-        with _opened(self.path, report) as file:
+        with _opened(self.path, self.identity, report) as file:
             if self.kind is Kind.ARCHIVE:
                 script = f"exec {RESTORE} --file=- {_format(file)}"
                 yield from self._restore(script, lambda to: _send(file, to))
             else:
-                sql = text_lines(file, misread_code_page(self.path))
+                sql = text_lines(file, self.misread_code_page)
                 yield from streams.blocks(file) if sql is file else sql
 
     def _restore(self, script: str, feed: streams.Feed, *mounts: Tmpfs | Volume) -> Chunks:
@@ -226,8 +245,13 @@ def _send(file: io.BufferedReader[Any], pipe: IO[bytes]) -> None:
 
 
 @contextmanager
-def _opened(path: Path, report: Report = lambda _: None) -> Iterator[io.BufferedReader[Any]]:
-    with _Progress(path.stat().st_size, report).open(path) as file:
+def _opened(
+    path: Path, identity: Identity | None, report: Report = lambda _: None
+) -> Iterator[io.BufferedReader[Any]]:
+    with ExitStack() as stack:
+        file = stack.enter_context(_Progress(path.stat().st_size, report).open(path))
+        if identity:
+            file = stack.enter_context(encrypted.decrypted(path, file, identity))
         if not file.peek(len(GZIP)).startswith(GZIP):
             yield file
             return

@@ -152,12 +152,17 @@ def _load(file: str, command: str) -> Identity:
             f"Il faut votre clé privée pour les secrets chiffrés : « export {FILE_VARIABLE}="
             f"FICHIER », ou {COMMAND_VARIABLE} (docs/secrets.md)."
         )
+    return from_file(file, FILE_VARIABLE)
+
+
+def from_file(file: str, given_by: str) -> Identity:
+    """Return the identity in the file that an option or a variable names."""
     try:
         content = Path(os.path.expanduser(file)).read_bytes()  # noqa: PTH111  # never raises
     except OSError as error:
         # The value is not quoted: it may be the key itself.
         raise CitadelleError(
-            f"{FILE_VARIABLE} : fichier illisible ({error.strerror}). Donnez le chemin de votre "
+            f"{given_by} : fichier illisible ({error.strerror}). Donnez le chemin de votre "
             "clé privée."
         ) from None
     return _parse(file, content, _ask)

@@ -131,7 +131,7 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> s
     with steps.step("Réglages de databases.yml, lecteurs des réplicas"):
         swap = swap_of(cluster, request.base)
         swap.reconcile(oid)
-        _restore_cron_jobs(swap, _read(copy, JOBS))
+        restore_cron_jobs(swap, _read(copy, JOBS))
     return _read(copy, SKIPPED)
 
 
@@ -162,7 +162,7 @@ def _load_staging(copy: Copy, name: str, steps: Steps) -> int:
     return oid
 
 
-def _restore_cron_jobs(swap: Swap, jobs: str) -> None:
+def restore_cron_jobs(swap: Swap, jobs: str) -> None:
     """Recreate the pg_cron jobs that the restored database had."""
     if not json.loads(jobs or "[]"):
         return
@@ -254,8 +254,10 @@ class Swap:
         found = json.loads(self.ask(NAMES))
         return {name: found[name] for name in sorted(found) if is_kept(name, self.database.name)}
 
-    def run(self, other: str, then: Properties) -> None:
+    def run(self, other: str, then: Properties, *, discard: bool = False) -> None:
         """Rename ``other`` to the live name, with the current privileges or else those of ``then``.
+
+        With ``discard``, the replaced database is recorded as one that the caller will drop.
 
         Raises:
             CitadelleError: with PostgreSQL's reason; the database then serves as before.
@@ -264,29 +266,30 @@ class Swap:
         # A half-dropped database may already have lost its privileges.
         accesses = current if current and current["limit"] >= -1 else then
         found = declared.observe(self.topology, self.leader)
-        self._prepare(other, accesses, found)
+        self.prepare(other, accesses, found)
         sql = f"SET application_name = '{SESSION_NAME}'; BEGIN;\n"
         if current:
             now = datetime.now(ZoneInfo(self.topology.settings.time_zone))
             kept = identifier(aside := suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
-            sql += kept_databases.record_sql(current["oid"], aside, name)
+            sql += kept_databases.record_sql(current["oid"], aside, name, discard=discard)
             sql += f"ALTER DATABASE {identifier(name)} RENAME TO {kept};\n"
             # ALLOW_CONNECTIONS is not used: pg_upgrade refuses a database that it cannot open.
             sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is current else ""
         sql += f"ALTER DATABASE {identifier(other)} RENAME TO {identifier(name)};\n"
         self._rename(sql + "".join(self._access_sql(accesses, found)) + "COMMIT;")
 
-    def _prepare(self, other: str, accesses: Properties, found: state.State) -> None:
-        """Apply the current audited tables and role profiles before any client can connect."""
+    def prepare(self, other: str, accesses: Properties, found: state.State) -> set[str]:
+        """Apply the audited tables and profiles before clients connect; return the roles served."""
         s, one = self.topology.settings, self.database
         there = Database(other, one.owner, audited=one.audited)
         sql = render.template("postgresql/base.sql.j2", s=s, d=there, settings="")
         roles = {one.group_role(profile): profile for profile in state.profiles(s, one)}
         if any(grant[0] == suffixed(one.owner, READER_SUFFIX) for grant in accesses["grants"]):
             roles[suffixed(one.owner, READER_SUFFIX)] = Profile.READ
-        for role in roles.keys() & found.roles.keys():
+        for role in (served := roles.keys() & found.roles.keys()):
             sql += declared.profile_grants_sql(one.owner, role, roles[role])
         self.ask(sql, other)
+        return served
 
     def _access_sql(self, wanted: Properties, found: state.State) -> Iterator[str]:
         """Yield the SQL that sets these privileges and settings, for the roles that exist."""

@@ -199,7 +199,7 @@ def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
     """PowerShell takes UTF-8 for the console's code page."""
     (path := tmp_path / "x.sql").write_bytes(data)
 
-    assert reader.kind(path) is reader.Kind.SQL
+    assert reader.DumpFile(None, "", path).kind is reader.Kind.SQL
     assert b"".join(reader.DumpFile(None, "", path).chunks(lambda _: None)).decode() == DUMP
 
 

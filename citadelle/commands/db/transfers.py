@@ -35,10 +35,12 @@ AGAIN = "aucune base n'est à moitié chargée : relancez la même commande"
         "owner": "Le rôle d'une nouvelle base ; sinon, un rôle de son nom.",
         "script": "Accepter un script SQL, qui ne finit pas comme un pg_dump.",
         "source": "D'un pg_dumpall, ne prendre que cette base, sans les comptes.",
-        "yes": "D'un pg_dumpall, charger sans confirmation les bases qui peuvent l'être.",
+        "yes": "Ne confirmer ni --replace, ni le chargement partiel d'un pg_dumpall.",
         "check": "Essayer le schéma et dire chaque obstacle, sans rien charger.",
         "skip_unsupported": "Charger tout ce qui peut l'être ; le reste va dans un fichier SQL.",
         "date_order": "D'un pg_dumpall, l'ordre des dates ambiguës : DMY (jour/mois) ou MDY.",
+        "replace": "Effacer et remplacer le contenu de --base, qui garde ses comptes et réglages.",
+        "identity": "La clé privée, age ou SSH, d'un dump chiffré ; sinon CITADELLE_IDENTITY.",
     },
 )
 def db_load(
@@ -52,22 +54,25 @@ def db_load(
     check: bool = False,
     skip_unsupported: bool = False,
     date_order: str = "",
+    replace: bool = False,
+    identity: str = "",
 ) -> None:
     """Charger un pg_dump dans une nouvelle base, avec ses extensions et ses rôles.
 
     Le schéma est essayé avant la copie des lignes. Exemple : invoke db.load dpi.dump --base dpi
     """
-    from citadelle.clients.patroni import Patroni
-    from citadelle.commands.db import load_server
-    from citadelle.commands.db.load_file import Request, load_one
+    from citadelle.commands.db import load_replace, load_server
+    from citadelle.commands.db.load_file import Request, load_one, open_dump
     from citadelle.databases.dump import dumpall, reader
 
     with handle_errors(AGAIN), cluster_lock("db.load"), _many_queries():
         reader.require(path := Path(file).expanduser())
         if date_order.upper() not in ("", *dumpall.DATE_ORDERS):
             raise CitadelleError("--date-order vaut DMY (jour/mois) ou MDY (mois/jour).")
+        if replace:
+            load_replace.require_options(base, owner, script=script)
         cluster = current_cluster()
-        dump = reader.DumpFile(cluster.topology, Patroni(cluster).require_leader(), path, script)
+        dump = open_dump(cluster, path, identity, script=script)
         if (whole := dump.kind is reader.Kind.DUMPALL and not source) and (base or owner):
             raise CitadelleError(
                 "C'est un pg_dumpall : ôtez --base et --owner, ou ajoutez --source NOM."
@@ -76,11 +81,13 @@ def db_load(
             raise CitadelleError(
                 "--source choisit une base d'un pg_dumpall ; ce fichier n'en est pas un."
             )
-        if page := reader.misread_code_page(path):
+        if page := dump.misread_code_page:
             warn([f"PowerShell a lu ce dump en {page} : ses accents sont rétablis."])
         request = Request(cluster, dump, check, skip_unsupported)
         if whole:
             load_server.DumpallLoad(request).run(yes=yes, date_order=date_order.upper())
+        elif replace:
+            load_replace.replace_one(request, base, source, yes=yes)
         else:
             load_one(request, base, owner, source)
 

@@ -76,8 +76,10 @@ TABLE = {
     "citadelle/observe/probe.py": "e2e databases:drift chaos:diagnoses chaos:entries",
     "citadelle/apply/revert.py": "e2e databases chaos:routing chaos:switchover",
     # Backups and databases.
-    "citadelle/databases/kept_databases.py": "e2e:doctor backup:one_database",
     "citadelle/backup/*": "backup lifecycle:backup_key",
+    "citadelle/databases/kept_databases.py": "e2e:doctor backup:one_database databases:replace",
+    "citadelle/recovery/restore/from_dump.py": "databases:replace",
+    "citadelle/recovery/restore/one_database.py": "backup busy:core databases:replace",
     "citadelle/recovery/restore/*": "backup busy:core",
     "config/backup/*": "backup chaos:history lifecycle:backup_key",
     "docker/backup/*": "backup chaos:history lifecycle:backup_key",

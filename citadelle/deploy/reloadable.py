@@ -73,7 +73,7 @@ def at_start(role: Role, path: str, content: bytes) -> bytes:
     """Return the part of a file that only a restart applies."""
     if path == "pgbouncer.ini":
         return b"\n".join(POOLER_AT_START.findall(content))
-    if role is Role.BACKUP and is_pgbackrest(path):
+    if role is Role.BACKUP and path == "pgbackrest.conf":
         # Its server reads the rest again for each connection.
         return b"\n".join(line for line in content.splitlines() if line.startswith(b"tls-"))
     if path == "patroni.yml":

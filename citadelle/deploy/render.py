@@ -145,8 +145,8 @@ def files(topology: Topology, container: Container, ca_fingerprint: str) -> Mapp
 
 @cache
 def stanza_files(topology: Topology, container: Container) -> Mapping[str, str]:
-    """Return a reader's pgbackrest.conf once for each backup key (docker/backup/stanzas.py)."""
-    if container.role not in (Role.JOBS, Role.COPY):
+    """Return pgbackrest.conf once for each backup key (docker/backup/stanzas.py)."""
+    if container.role not in (Role.BACKUP, Role.JOBS, Role.COPY):
         return {}
     s, values = topology.settings, context.variables(topology, container)
     name = TEMPLATES[container.role]["pgbackrest.conf"]

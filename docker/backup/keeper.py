@@ -221,7 +221,8 @@ def look(copies: list[str]) -> dict[str, Any] | None:
     """Return the repository's state with the configured copies; None before it is initialised."""
     if not stanzas.having():
         return None
-    stanzas.link(stanzas.current())  # a copy of the repository has no links
+    for name in stanzas.present():
+        stanzas.link(name)  # a copy of the repository has no links
     for folder in (BACKUPS.parent, BACKUPS):  # the exporter reads MEASURES
         folder.chmod(0o755)
     jobs.make_room()

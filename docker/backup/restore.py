@@ -125,7 +125,7 @@ class Restore:
             return
         for path in (done, self.folder / END, self.data / "postmaster.pid"):
             path.unlink(missing_ok=True)
-        restore_command.patiently(self._copy)
+        restore_command.patiently(self._copy, stanzas.of_plan(self.plan)[0])
         # PostgreSQL takes the first number without a history file for its new timeline.
         taken = range(self.plan.get("last_timeline", 0) + 1, self.plan.get("free", 0))
         for timeline in taken[:MOST_SKIPPED]:
@@ -133,11 +133,11 @@ class Restore:
         replace(done, json.dumps(self.plan))
 
     def _copy(self) -> None:
-        stanza, timeline = stanzas.of_backup(self.plan["label"]), self.plan["timeline"]
-        if stanza != stanzas.current():
-            timeline = "current"  # pgBackRest would look for a later history in this stanza only
+        stanza, *others = stanzas.of_plan(self.plan)
+        # pgBackRest would look for a later timeline's history in the backup's stanza only.
+        timeline = "current" if others else self.plan["timeline"]
         argv = [
-            *stanzas.command(stanza),
+            *stanzas.restore_access(stanza)[0],
             f"--pg1-path={self.data}",
             "--archive-mode=off",
             "--delta",

@@ -2,6 +2,7 @@
 
 PostgreSQL takes any ordinary failure for the end of the WAL. So failures are retried, and FOLDER
 is told why the replay ended: `END` past the plan's last segment, `FAILED` or `OUTAGE` before.
+With ``once`` as a last argument, it only tries once to get the file.
 """
 
 from __future__ import annotations
@@ -15,7 +16,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from backup import stanzas
-from backup.archives import read_command
 from backup.wal_index import SEGMENT_BYTES, number
 
 PLAN, END, FAILED, OUTAGE = "plan.json", "end", "failed", "outage"
@@ -31,24 +31,30 @@ class OutageError(OSError):
     """The repository does not answer."""
 
 
-def _answers() -> bool:
-    names = [name for name in stanzas.having() if stanzas.configuration(name).exists()]
-    argv = read_command(stanzas.archive(max(names, default=stanzas.FIRST)) / "archive.info")
+def _answers(stanza: str) -> bool:
+    command, name = stanzas.restore_access(stanza)
+    argv = [*command, "repo-get", f"archive/{name}/archive.info"]
     return subprocess.run(argv, capture_output=True, check=False).returncode == 0
 
 
-def _get(names: list[str], name: str, place: Path) -> int:
-    """Get a file from the first of these stanzas that has it; return pgBackRest's exit code."""
-    file = f"*/{name}" if name.endswith(".history") else f"*/{name[:16]}/{name}-*"
-    # The last one says whether the file is really absent.
-    for one in (*(one for one in names[:-1] if any(stanzas.archive(one).glob(file))), names[-1]):
-        argv = [*stanzas.command(one), f"--pg1-path={Path.cwd()}", "archive-get", name, str(place)]
-        if (code := subprocess.run(argv, stdout=sys.stderr, check=False).returncode) == FOUND:
-            break
-    return code
+def _stanzas(folder: Path) -> list[str]:
+    return stanzas.of_plan(json.loads((folder / PLAN).read_bytes()))
 
 
-def patiently(read: Callable[[], T]) -> T:
+def get(folder: Path, name: str, place: Path) -> int:
+    """Get a file from the first stanza that has it; it is only absent if they all say so."""
+    worst = ABSENT
+    for stanza in _stanzas(folder):
+        command = stanzas.restore_access(stanza)[0]
+        argv = [*command, f"--pg1-path={Path.cwd()}", "archive-get", name, str(place)]
+        code = subprocess.run(argv, stdout=sys.stderr, check=False).returncode
+        if code == FOUND:
+            return FOUND
+        worst = worst if code == ABSENT else code
+    return worst
+
+
+def patiently(read: Callable[[], T], stanza: str) -> T:
     """Read from the repository, and raise an OSError only after retrying for a while."""
     first = last_outage = 0.0
     while True:
@@ -57,7 +63,7 @@ def patiently(read: Callable[[], T]) -> T:
         except OSError as error:
             now = time.monotonic()
             first = first or now
-            if not last_outage or not _answers():
+            if not last_outage or not _answers(stanza):
                 last_outage = time.monotonic()
             if last_outage > first + OUTAGE_SECONDS:
                 raise OutageError(f"le dépôt ne répond plus ({error})") from None
@@ -69,10 +75,9 @@ def patiently(read: Callable[[], T]) -> T:
 def fetch(folder: Path, name: str, place: Path) -> int:
     """Get one file; return the exit code for PostgreSQL."""
     history = name.endswith(".history")
-    names = json.loads((folder / PLAN).read_bytes()).get("stanzas", [stanzas.FIRST])
 
     def read() -> int:
-        code = _get(names, name, place)
+        code = get(folder, name, place)
         # An absent history file is how PostgreSQL finds a free timeline.
         if history and code in (FOUND, ABSENT):
             return code
@@ -81,7 +86,7 @@ def fetch(folder: Path, name: str, place: Path) -> int:
         return FOUND
 
     try:
-        return patiently(read)
+        return patiently(read, _stanzas(folder)[0])
     except OutageError as error:
         (folder / OUTAGE).write_text(str(error))
         return ABORT
@@ -107,4 +112,5 @@ def main(folder: Path, name: str, place: Path) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1]), sys.argv[2], Path(sys.argv[3])))
+    work = get if sys.argv[4:] == ["once"] else main
+    sys.exit(work(Path(sys.argv[1]), sys.argv[2], Path(sys.argv[3])))

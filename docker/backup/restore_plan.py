@@ -147,7 +147,7 @@ def _from(
     folders = archives.arrived(known["stanzas"], f"{backup['version']}-*")
     holders = (path.parent.name for version, path, _ in folders if version == backup["database"])
     return {
-        "stanzas": sorted({stanzas.of_backup(backup["label"]), *holders}),
+        "stanzas": [*dict.fromkeys((stanzas.of_backup(backup["label"]), *holders))],
         **{name: backup[name] for name in ("label", "stop", "size", "version")},
         "damaged_pages": backup["error"],
         "timeline": "current" if own == timeline else str(timeline),

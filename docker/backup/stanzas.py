@@ -70,11 +70,15 @@ def configuration(name: str) -> Path:
     return CONFIGURATION.with_stem(f"pgbackrest-{name}")
 
 
-def current() -> str:
-    """Return the stanza of BACKUP_KEY. A rotation changes it without restarting anything."""
+def _setting(name: str) -> str:
     settings = configparser.ConfigParser(interpolation=None)
     settings.read(CONFIGURATION)
-    name = Path(settings.get("global", "repo1-path", fallback="")).name
+    return settings.get("global", name, fallback="")
+
+
+def current() -> str:
+    """Return the stanza of BACKUP_KEY. A rotation changes it without restarting anything."""
+    name = Path(_setting("repo1-path")).name
     return name if NAME.fullmatch(name) else FIRST
 
 
@@ -87,6 +91,22 @@ def command(name: str) -> list[str]:
 def command_with_nodes(name: str) -> list[str]:
     """Return it for work with the nodes, which only know the name `main`: see `link`."""
     return ["pgbackrest", f"--config={configuration(name)}", f"--stanza={FIRST}"]
+
+
+def restore_access(name: str) -> tuple[list[str], str]:
+    """Return it for a restore, with the name that the stanza then has.
+
+    A restore in place runs in a node's pod, and reads through the repository's server.
+    """
+    if not _setting("repo1-host"):
+        return command(name), name
+    options = (f"--config={CONFIGURATION}", f"--repo1-host-config={configuration(name)}")
+    return ["pgbackrest", *options, f"--stanza={FIRST}"], FIRST
+
+
+def of_plan(plan: dict[str, Any]) -> list[str]:
+    """Return the stanzas that a restore reads, its backup's first; release 1.2.0 named none."""
+    return [*plan.get("stanzas", [FIRST])]
 
 
 def link(name: str) -> None:

@@ -56,7 +56,8 @@ WALDUMP_DONE = "read to its end"
 # $1 is a segment and $2 the bin directory. pg_waldump may report an error at the segment's end.
 DUMP_SEGMENT = f"""
 cd {STATE_FOLDER}; trap 'rm -f "$1"' EXIT
-pgbackrest --config=/etc/citadelle/pgbackrest.conf --stanza=main archive-get "$1" "$PWD/$1" >&2
+get="{" ".join(pgbackrest.program("restore_command"))}"
+(cd {DATA}/pgdata; $get {STATE_FOLDER} "$1" "{STATE_FOLDER}/$1" once)
 LC_ALL=C "$2/pg_waldump" --rmgr=Database "$1" 2>&1 && echo "{WALDUMP_DONE}" || true
 """
 WALDUMP_END = re.compile(

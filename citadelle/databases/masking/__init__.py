@@ -1,0 +1,1 @@
+"""Pseudonymise a restored copy of a database, according to a mask file."""

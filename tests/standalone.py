@@ -1,0 +1,45 @@
+"""Run one PostgreSQL that is set up like a restored copy, in a container without a network."""
+
+import os
+import secrets
+from contextlib import contextmanager
+
+from citadelle.base.progress import wait_until
+from citadelle.base.workspace import ROOT
+from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import UNLISTED, Bind, Confined, Tmpfs, Volume
+from citadelle.clients.oneoff.jobs import PROGRAMS_FOLDER
+from citadelle.deploy import images
+from citadelle.machines.data_volumes import PGDATA
+from citadelle.model.topology.roles import UID, Role
+
+START = f"""
+initdb --no-sync --auth=trust --encoding=UTF8 {PGDATA}/main > /dev/null
+exec postgres.distrib -D {PGDATA}/main --hot-standby=off --fsync=off --max-prepared-transactions=2
+"""
+
+
+def pg_image(request):
+    """Return the image that CITADELLE_PG_IMAGE names, or else that of the test cluster."""
+    given = os.environ.get("CITADELLE_PG_IMAGE")
+    return given or images.name(request.getfixturevalue("arena").topology, "pg")
+
+
+@contextmanager
+def postgresql(image):
+    """Yield the name of the container, which runs this checkout's docker/backup."""
+    name = f"citadelle-standalone-{secrets.token_hex(4)}"
+    code = Bind(str(ROOT / "docker/backup"), f"{PROGRAMS_FOLDER}/backup", read_only=True)
+    memory = [Tmpfs(path, UID[Role.COPY]) for path in ("/tmp", "/run/postgresql")]
+    mounts = [code, Volume("", PGDATA), *memory]
+    server = Confined(image, user="postgres", mounts=mounts, labels=UNLISTED)
+    server.detach(name, "sh", "-euc", START)
+
+    def starting():
+        return engine.execute(name, "sh", "-c", "pg_isready -q || echo starting") or None
+
+    try:
+        wait_until(starting, "PostgreSQL", 120)
+        yield name
+    finally:
+        engine.cli.docker("rm", "--force", "--volumes", name)

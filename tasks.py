@@ -25,7 +25,7 @@ from citadelle.commands import (
     upgrade,
     watch,
 )
-from citadelle.commands.db import manage, reports, transfers
+from citadelle.commands.db import dumps, manage, reports, transfers
 
 namespace = Collection(
     *(cluster.env_, cluster.build, cluster.start, cluster.down, cluster.destroy),
@@ -87,7 +87,7 @@ GROUPS = {
         *(manage.db_add, manage.db_password, manage.db_extension, manage.db_import),
         *(manage.db_slot, reports.db_rights),
         *(transfers.db_load, transfers.db_clone, transfers.db_drop),
-        *(reports.db_list, reports.db_show, reports.db_dump),
+        *(reports.db_list, reports.db_show, dumps.db_dump, dumps.db_mask),
     ),
     "watch": (watch.watch_try, watch.watch_silence, watch.watch_checks),
     "airgap": (airgap.airgap_rpms, airgap.airgap_wheels, airgap.airgap_export),

@@ -28,6 +28,8 @@ def require(path: Path) -> None:
     """Raise CitadelleError if the path exists, or if its suffix suggests an archive format."""
     if os.path.lexists(path):
         raise CitadelleError(f"{path} existe déjà : --to nomme un autre fichier.")
+    if path.suffix.lower() == ".age":
+        raise CitadelleError(f"{path} serait en clair : ajoutez --recipient, qui le chiffre.")
     if path.suffix.lower() in ARCHIVES:
         raise CitadelleError(
             f"C'est du SQL, pour psql : --to {path.with_suffix('.sql')}, ou .sql.gz."

@@ -25,6 +25,7 @@ from citadelle.deploy import images
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology.roles import UID, Role
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.target import Plan
@@ -204,6 +205,16 @@ class Copy:
             reason = textwrap.shorten(row["error"], 400, placeholder="…")
             raise UnreachableTargetError(
                 target.failure_message(reason, row["reached"], self.cluster.settings)
+            )
+
+    def require_database(self, database: str) -> None:
+        """Raise UnreachableTargetError unless the restored data have this database."""
+        whole = f"datname = {literal(database)} AND datconnlimit <> {INVALID_CONNLIMIT}"
+        if not self.sql(f"SELECT oid FROM pg_database WHERE {whole};").strip():  # noqa: S608  # a literal
+            raise UnreachableTargetError(
+                f"La base « {database} » n'existait pas à ce moment : choisissez-en un entre sa "
+                "création et sa suppression (« invoke trace --about 'DROP DATABASE' »). Rien n'a "
+                "été touché."
             )
 
     def last_write(self) -> datetime | None:

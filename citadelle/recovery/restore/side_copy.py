@@ -16,7 +16,7 @@ from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.databases import collations
 from citadelle.deploy import compose, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.parsing.quoting import conninfo, identifier, literal
+from citadelle.model.parsing.quoting import conninfo, identifier
 from citadelle.model.topology.roles import COPY
 from citadelle.observe import show
 from citadelle.recovery.restore import copies, target
@@ -72,7 +72,7 @@ def restore(
             console.print("L'export est recopié à côté du dépôt, jusqu'à « invoke restore.drop ».")
             export.load(copy.source, request.export, steps)
         try:
-            _start(copy, request, steps, agreed)
+            start(copy, request, steps, agreed)
         except BaseException:  # a rerun could not attach to a copy without a container
             drop(cluster)
             raise
@@ -86,7 +86,10 @@ def restore(
     return port(cluster)
 
 
-def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], None]) -> None:
+def start(
+    copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], None] = lambda _: None
+) -> None:
+    """Plan the restore of a copy beside the cluster, create its volume, and start it."""
     cluster = copy.cluster
     if not request.export:
         copy.source.prepare(steps)
@@ -99,22 +102,19 @@ def _start(copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], 
         target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
     agreed(plan)
     engine.volumes.create(copy.volume, labels(cluster))
-    engine.networks.create_closed(copy.network, labels(cluster))
+    if copy.network != "none":
+        engine.networks.create_closed(copy.network, labels(cluster))
     copy.refuse_full(plan["size"], "Faites de la place : le cluster y écrit aussi.")
     copy.start(plan, request.identity)
 
 
 def require_database(cluster: Cluster, request: Request, database: str) -> None:
     """Drop the copy and raise CitadelleError unless the copy has this database."""
-    copy = replace(copy_of(cluster), exported=bool(request.export))
-    whole = f"datname = {literal(database)} AND datconnlimit <> {copies.INVALID_CONNLIMIT}"
-    if not copy.sql(f"SELECT oid FROM pg_database WHERE {whole};").strip():  # noqa: S608  # a literal
+    try:
+        replace(copy_of(cluster), exported=bool(request.export)).require_database(database)
+    except UnreachableTargetError:
         drop(cluster)
-        raise CitadelleError(
-            f"La base « {database} » n'existait pas à ce moment : choisissez-en un entre sa "
-            "création et sa suppression (« invoke trace --about 'DROP DATABASE' »). Rien n'a été "
-            "touché."
-        )
+        raise
 
 
 def deliver(cluster: Cluster, steps: Steps) -> None:

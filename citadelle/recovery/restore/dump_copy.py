@@ -1,0 +1,79 @@
+"""Dump a database as it was at a past time, from a disposable copy that has no network."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import datetime
+from pathlib import Path
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.base.signals import uninterrupted
+from citadelle.clients.patroni import Patroni
+from citadelle.databases import sealed_writer
+from citadelle.databases.dump.source import Source
+from citadelle.databases.masking import job, tables
+from citadelle.databases.masking.mask_file import Mask
+from citadelle.databases.masking.plan import Plan
+from citadelle.model.catalog.secret_settings import SecretSetting
+from citadelle.model.cluster import Cluster
+from citadelle.recovery.restore import copies, side_copy
+from citadelle.recovery.restore.copies import Copy, Request
+
+
+def copy_of(cluster: Cluster) -> Copy:
+    """Return the handle of the copy, which shares no name with that of `restore --aside`."""
+    topology = cluster.topology
+    name = f"{topology.backup[0]}-dump"
+    return Copy(cluster, topology.container(name), topology.there(f"{cluster.name}_{name}", name))
+
+
+def dump(
+    cluster: Cluster, request: Request, path: Path, recipients: Sequence[str], mask: Mask | None
+) -> None:
+    """Write the encrypted dump of ``request.base``. The caller holds the operator's lock."""
+    s, name, steps = cluster.settings, request.base, Steps()
+    (copy := copy_of(cluster)).remove()  # a killed command leaves one, perhaps half masked
+    # A restore may take hours, and its tables will be those that the primary has now.
+    if mask and not request.to and (leader := Patroni(cluster).leader()):
+        Plan(mask, name, tables.read(Source.node(cluster.topology, leader, name))).require()
+    key = job.site_key(cluster.home) if mask else ""
+    with _restored(copy, request.to, steps):
+        copy.require_database(name)
+        source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
+        if removed := sealed_writer.remove_secrets(source, _secret_names(cluster)):
+            console.print(plain(f"Réglages secrets non repris : {', '.join(removed)}."))
+        if mask:
+            plan = Plan(mask, name, tables.read(source))
+            with steps.step("Pseudonymisation") as report:
+                job.run(source, plan, key, copies.STATE_FOLDER, report)
+            for warning in plan.warnings():
+                console.print(f"[yellow]⚠[/] {plain(warning)}")
+        writer = sealed_writer.SealedWriter(source, recipients, copy.plan()["moment"], bool(mask))
+        with steps.step(f"Dump chiffré de « {plain(name)} »") as report:
+            writer.write(path, report)
+
+
+@contextmanager
+def _restored(copy: Copy, to: datetime | None, steps: Steps) -> Iterator[None]:
+    try:
+        try:
+            side_copy.start(copy, Request(to), steps)
+            copy.wait(steps)
+            copies.undo_replayed_drop(copy, steps)
+        except CitadelleError as error:  # its advice names the option of `restore`
+            raise CitadelleError(str(error).replace('--to "', '--at "')) from None
+        copy.report_last_write()
+        yield
+    finally:
+        with uninterrupted():
+            copy.remove()
+
+
+def _secret_names(cluster: Cluster) -> set[str]:
+    catalog = cluster.settings.catalog
+    every = [one.settings for one in catalog.databases] + [one.settings for one in catalog.roles]
+    return {
+        name.lower() for pairs in every for name, value in pairs if isinstance(value, SecretSetting)
+    }

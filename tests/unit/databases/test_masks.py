@@ -1,0 +1,104 @@
+"""Test how a mask file is read, completed, and checked against a database's tables."""
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT, Home
+from citadelle.databases.masking import job, mask_file, skeleton
+from citadelle.databases.masking.plan import Plan
+from citadelle.databases.masking.tables import Column, Table
+from citadelle.model.env import private_files
+
+ID = Column("id", 1, "integer", "integer", "N", required=True)
+NAME = Column("prénom", 2, "text", "text", "S")
+FLAG = Column("no", 3, "boolean", "boolean", "B")
+TABLES = [
+    Table(1, ("public", "a"), (ID, NAME, FLAG, replace(NAME, name="g", generated=True))),
+    Table(2, ("public", "b"), (ID,), root=2),
+    Table(3, ("public", "part"), (ID,), root=2, references=(("id", 1, "id"),)),
+]
+TEXT = "a:  # relu\n    id: keep\n    prénom: substitute\n    no: empty\nb: keep"
+
+
+def parse(text):
+    return mask_file.parse(Path("m.yml"), text)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+def test_a_file_from_windows_with_french_words_means_the_same(tmp_path, encoding):
+    text = TEXT.replace("keep", "Garder").replace("b:", 'public."b" :').replace("\n", "\r\n")
+    (path := tmp_path / "m.yml").write_bytes(
+        text.replace(" no: ", "\xa0no\xa0:\xa0").encode(encoding)
+    )
+
+    assert mask_file.load(path).entries == parse(TEXT).entries
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cause"),
+    [
+        ("    no: empty\n", "", "pas de règle : public.a.no."),
+        ("b: keep", "", "invoke db.mask dpi --to m.yml"),
+        ("empty", "todo", "pas de règle : public.a.no."),
+        ("empty", "null", "ligne 4 : attendu keep"),
+        ("empty", "empty\n    no: keep", "ligne 5 : la colonne no a déjà"),
+        ("b: keep", "public.a: keep", "déjà à la ligne 1"),
+        ("b: keep", "b: substitute", "ligne 5 : attendu keep, empty,"),
+        ("b: keep", "b: keep\npart: empty", "est une partition"),
+        ("empty", "empty\n    g: empty", "est générée"),
+        ("empty", "substitute", "boolean n'a pas de substitut"),
+        ("id: keep", "id: empty", "est NOT NULL"),
+        ("id: keep", "id: substitute", "lie public.b.id (keep) et public.a.id (substitute)"),
+        ("empty", "{sql: 'prénom'}", "pour ce texte"),
+        ("empty", "{sql: left(prénom, 1)}", "guillemets compris"),
+        ("empty", '{sql: "1); SELECT (2"}', "une seule expression"),
+        ("empty", '{sql: ""}', "une seule expression"),
+    ],
+)
+def test_a_wrong_mask_is_refused(old, new, cause):
+    with pytest.raises(CitadelleError, match=re.escape(cause)):
+        Plan(parse(TEXT.replace(old, new)), "dpi", TABLES).work()
+
+
+def test_a_rule_for_a_dropped_table_is_only_a_warning():
+    plan = Plan(parse(f"{TEXT}\nancienne: empty"), "dpi", TABLES)
+
+    assert [one["name"] for one in plan.work()] == ["public.a"]
+    assert "public.ancienne" in plan.warnings()[0]
+
+
+@pytest.mark.parametrize("name", ["x", 'a."b', "#: é\n", " null", "<<", "\u2028", "😀"])
+def test_new_columns_are_added_and_the_operators_lines_stay(name):
+    column = replace(NAME, name=name)
+    found = [replace(TABLES[0], columns=(ID, column)), Table(4, (name, name), (column,))]
+    mask, added = skeleton.completed(parse(TEXT), found)
+
+    assert added == len(Plan(mask, "dpi", found).undecided()) == 2
+    assert {*TEXT.split("\n")} < {*mask.text.split("\n")}
+    assert skeleton.completed(mask, found) == (mask, 0)
+
+
+def test_a_table_on_one_line_is_left_for_the_operator_to_complete():
+    with pytest.raises(CitadelleError, match="prénom: todo"):
+        skeleton.completed(parse("a: {id: keep}"), TABLES)
+
+
+def test_the_manuals_example_is_valid():
+    page = (ROOT / "docs/recette.md").read_text(encoding="utf-8")
+
+    assert len(parse(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]).entries) == 4
+
+
+def test_the_key_is_a_secret_file_that_is_drawn_once(tmp_path, capsys):
+    key = job.site_key(home := Home(tmp_path))
+    (path,) = private_files.every(home)
+
+    assert (job.site_key(home), path.stat().st_mode & 0o777) == (key, 0o600)
+    assert key not in capsys.readouterr().out
+    path.write_text("")
+    with pytest.raises(CitadelleError, match="moins de 32"):
+        job.site_key(home)

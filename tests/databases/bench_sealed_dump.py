@@ -8,8 +8,8 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
-from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pyrage
@@ -35,18 +35,20 @@ PEAKS = "grep -sh VmHWM /dev/null $(grep -sL '^Name:.postgres' /proc/[0-9]*/stat
 
 def measured(copy, work, *arguments):
     """Return the seconds that some work takes, and the MiB of the container's largest client."""
+    peaks, ended, start = [0], threading.Event(), time.monotonic()
 
-    def timed():
-        start = time.monotonic()
+    def sample():
+        while not ended.wait(1):
+            peaks.extend(map(int, engine.execute(copy.container, "sh", "-c", PEAKS).split()[1::3]))
+
+    (sampler := threading.Thread(target=sample)).start()
+    try:
         work(*arguments)
-        return time.monotonic() - start
-
-    peaks = [0]
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(timed)
-        while wait([running], 1).not_done:
-            peaks += map(int, engine.execute(copy.container, "sh", "-c", PEAKS).split()[1::3])
-    return running.result(), max(peaks) // 1024
+    finally:
+        seconds = time.monotonic() - start
+        ended.set()
+        sampler.join()
+    return seconds, max(peaks) // 1024
 
 
 def bench(copy, megabytes, path):

@@ -336,8 +336,9 @@ def drill_restore(_c: Context) -> None:
 @task(name="drop")
 def restore_drop(_c: Context) -> None:
     """Supprimer la copie restaurée à côté du cluster."""
-    from citadelle.recovery.restore import one_database, side_copy
+    from citadelle.recovery.restore import dump_copy, one_database, side_copy
 
     with handle_errors(), cluster_lock("restore.drop"), Steps().step("Copie supprimée"):
         side_copy.drop(cluster := current_cluster())
+        dump_copy.copy_of(cluster).remove()
         one_database.drop_staging(cluster)

@@ -83,7 +83,7 @@ CREATING_TASKS = ("env", "certs", "vault.import")
 HARMLESS_TASKS = (
     *LOCAL_TASKS,
     *("backup", "backup.export", "backup.fetch", "drill.restore", "certs.renew"),
-    *("db.add", "db.clone", *SQL_TASKS),
+    *("db.add", "db.clone", "db.dump", *SQL_TASKS),
 )
 
 

@@ -1,9 +1,8 @@
-"""The read-only database tasks: list, show, dump, and the review of privileges."""
+"""The read-only database tasks: list, show, and the review of privileges."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from invoke.context import Context
@@ -80,38 +79,6 @@ def _describe(one: dict[str, Any]) -> Iterator[str]:
     for way, forms in one["addresses"].items():
         yield f"\n{TITLES[way].format(one['pool_mode'])}"
         yield from (f"  {title:<12} {forms[form]}" for form, title in FORMS.items())
-
-
-@task(
-    name="dump",
-    positional=["name"],
-    help={
-        "name": "La base.",
-        "to": "Le fichier, en .sql ou .sql.gz ; NOM.sql sinon.",
-        "create": "Le fichier crée aussi la base, avec son encodage, sa locale et ses réglages.",
-    },
-)
-def db_dump(_c: Context, name: str, to: str = "", create: bool = False) -> None:
-    """Écrire une base en SQL, pour un PostgreSQL ordinaire.
-
-    Exemple : invoke db.dump dpi --create --to dpi.sql.gz
-    """
-    from citadelle.clients.patroni import Patroni
-    from citadelle.databases.dump import writer
-    from citadelle.databases.dump.source import Source
-    from citadelle.observe import show
-
-    with handle_errors("aucun fichier n'est à moitié écrit"):
-        name = show.declared_database(s := (cluster := current_cluster()).settings, name)
-        path = Path(to).expanduser()
-        writer.require(path := path / f"{name.replace('/', '_')}.sql" if path.is_dir() else path)
-        source = Source.node(cluster.topology, Patroni(cluster).require_leader(), name)
-        dump = writer.Dump(s, s.catalog.database(name), source, create)
-        with Steps().step(f"Dump de « {plain(name)} »") as report:
-            dump.write(path, report)
-        where = "postgres" if create else "une base vide"
-        summary = f"{path} : {size(path.stat().st_size)}, {quantity(dump.rows, 'ligne')}, en clair."
-        console.print(plain(f"{summary} À jouer par psql dans {where}."), soft_wrap=True)
 
 
 @task(name="rights")

@@ -54,6 +54,7 @@ TABLE = {
     "citadelle/commands/airgap.py": "airgap_rpms airgap",
     "citadelle/commands/backups.py": "backup",
     "citadelle/commands/restore.py": "backup",
+    "citadelle/commands/db/dumps.py": "databases:transfers backup:preproduction",
     "citadelle/commands/db/*": "databases",
     "citadelle/commands/machines.py": "machines",
     # Security.
@@ -86,6 +87,8 @@ TABLE = {
     "citadelle/databases/dump/*": "databases backup:one_database",
     "citadelle/databases/comparison/*": "databases backup:one_database current:import",
     "citadelle/databases/copying.py": "databases backup:one_database",
+    "citadelle/databases/masking/*": "backup:masking backup:preproduction",
+    "citadelle/databases/sealed_writer.py": "backup:masking backup:preproduction",
     "citadelle/databases/imports.py": "current:import",
     "citadelle/databases/*": "databases",
     "citadelle/model/catalog*": "databases",

@@ -18,6 +18,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
 from citadelle.base.workspace import Home
+from citadelle.databases.masking.job import KEY_FILE
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring, private_files, repository
@@ -141,6 +142,8 @@ def _known_files(home: Home) -> Iterator[tuple[str, str]]:
         name = str(path.relative_to(home.path))
         if path.parent == home.mirror:
             yield name, f"changez l'accès au second dépôt, puis : invoke secrets.set {name} up"
+        elif path == home.secret_settings / KEY_FILE:
+            yield name, "supprimez ce fichier : le prochain dump aura d'autres pseudonymes"
         elif path.parent == home.secret_settings:
             yield name, f"changez cette clé de l'application, puis : invoke secrets.set {name} up"
         elif path == home.signing_key:

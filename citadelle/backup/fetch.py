@@ -106,7 +106,8 @@ def refuse_filled(source: Source) -> None:
             f"{source.node} garde déjà des sauvegardes : rien n'a été touché. Pour prendre quand "
             "même celles de la copie : « invoke down », « docker rm » du conteneur "
             f"{source.cluster.name}_garde-…, puis « docker volume rm "
-            f"{' '.join(source.volumes.values())} »."
+            f"{' '.join(source.volumes.values())} ». Ces volumes portent aussi les archives "
+            "mensuelles et annuelles : copiez-les d'abord (docs/archives.md)."
         )
 
 

@@ -121,7 +121,7 @@ def test_a_failure_leaves_the_target_whole(site, folder):
 
     assert "n'est pas chiffré pour la clé" in site.task(*command(folder, key="other"), code=2)
     assert "Rien n'a été remplacé" in site.task(*command(folder)[:-1], code=2, stdin="non\n")
-    assert "check constraint" in site.task(*command(folder, "bad"), code=2)
+    assert "check constraint" in site.task(*command(folder, "bad"), "--skip-unsupported", code=2)
     with started(site.home, *command(folder)) as running:
         running.until("Chargement de")
         (folder / "good.age").touch()

@@ -414,9 +414,11 @@ class LoadJob:
     def _require_allowed(self, failures: Sequence[Failure]) -> None:
         """Raise ObstaclesError unless the failures are harmless, or can be skipped as asked."""
         blocking, skip = obstacles.blocking(failures), self.file.skip
-        if blocking and (not skip or any(one.stopped for one in blocking)):
+        # A replacement drops the former database, so it never goes without some rows.
+        lost = self.replacing and any(one.rows for one in blocking)
+        if blocking and (lost or not skip or any(one.stopped for one in blocking)):
             listed = self._listed("Rien n'est chargé, car ces ordres échouent :", blocking)
-            way_on = obstacles.way_on(blocking, lines=self._lines, offered=not skip)
+            way_on = obstacles.way_on(blocking, lines=self._lines, offered=not (skip or lost))
             raise ObstaclesError("\n".join((listed, *([NO_COPY] if self.trusted else way_on))))
 
     def _write_left_out(

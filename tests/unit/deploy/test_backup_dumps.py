@@ -195,6 +195,15 @@ def test_wrong_clock_or_unreadable_rule_deletes_nothing(site):
     assert kept(key="expires") == [None]
 
 
+def test_backup_taken_under_a_wrong_clock_deletes_nothing(site):
+    ahead = site.now.timestamp() + 10**9
+    backups = [*site.state()["backups"], SOUND | {"stop": ahead}]
+
+    dump_keeper.Pass(backups, ahead, PARIS).run()
+
+    assert kept() == ["2027-03"]
+
+
 def test_awkward_names_get_distinct_plain_folders(site):
     """An export may go to a disk that ignores case."""
     names = ["DPI", "../..", "é" * 31, "日本", "a.tmp", "regles", "-x;[/red]'\"\\"]

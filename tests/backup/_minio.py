@@ -35,7 +35,7 @@ def program():
 
 @dataclass(frozen=True)
 class Minio:
-    """The server; its only account has every right, and is the cluster's too."""
+    """A MinIO server, whose only account has every right and is also used by the cluster."""
 
     address: str
     port: int
@@ -57,7 +57,7 @@ class Minio:
         return int(said[-3:]), said[:-3]
 
     def describe(self, home, bucket):
-        """Name a bucket in a cluster's ``.env``."""
+        """Configure a bucket of this server in a cluster's ``.env``."""
         shutil.copy(self.authority, home.path / "s3.crt")
         values = {"ADDRESS": self.address, "PORT": str(self.port), "NAME": NAME}
         values |= {"CA": "s3.crt", "BUCKET": bucket, "KEY": USER, "SECRET": self.secret}
@@ -87,7 +87,7 @@ class Minio:
 
 @contextmanager
 def running(folder, address=""):
-    """Start it, with its data and its certificate in a folder."""
+    """Run MinIO, with its data and its certificate in a folder."""
     (bridge,) = engine.api.inspect("network", "bridge")
     address = address or str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
     with socket.create_server((address, 0)) as free:

@@ -17,7 +17,7 @@ KEPT = f"{PLACE}/backup/kept"
 
 
 def shell(cluster, script, *arguments):
-    """Run a few lines beside the repository."""
+    """Run a shell script in the repository's jobs container."""
     jobs = pgbackrest.jobs_container(cluster.topology)
     return engine.execute(jobs, "sh", "-euc", script, "sh", *arguments).strip()
 
@@ -58,7 +58,7 @@ def refused(cluster, *task, code=2, stdin=""):
 
 
 def copied(cluster, kind):
-    """Have the copy made now, and return what is said of it."""
+    """Trigger a pass of the offsite copy, and return its new state."""
     before = pgbackrest.state(cluster.topology)["copies"][kind]["date"]
     name = f"{cluster.topology.backup[0]}-{'s3' if kind == 's3' else 'mirror'}"
     engine.cli.docker("restart", cluster.topology.container(name))
@@ -72,7 +72,7 @@ def copied(cluster, kind):
 
 
 def burn(cluster):
-    """Leave nothing of the cluster but its home's .env and certificates."""
+    """Remove the cluster's containers and volumes, but keep its .env and certificates."""
     teardown.down(cluster)
     machines = cluster.topology.machines
     for name in prune_guard.find(cluster.name, pki.fingerprint(cluster.home), machines):
@@ -82,6 +82,6 @@ def burn(cluster):
 
 
 def take(cluster, kind):
-    """Take a backup, and return what the repository says of it."""
+    """Take a backup, and return its entry in the repository's state."""
     backups.take(cluster, kind, lambda _: None)
     return pgbackrest.state(cluster.topology)["backups"][-1]

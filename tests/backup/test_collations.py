@@ -29,7 +29,10 @@ FILES = "SELECT json_object_agg(relname, relfilenode) FROM pg_class WHERE relnam
 
 
 def test_indexes_of_texts_are_rebuilt(arena):
-    """Past the bound on temporary files; the old version stands as long as one of them fails."""
+    """The rebuild ignores temp_file_limit.
+
+    The old collation version stays recorded while an index fails.
+    """
     ask, database = collations.on_primary(arena), arena.settings.app_database
     sql(arena, TABLE)
     before = sql(arena, FILES)

@@ -26,7 +26,7 @@ TABLE = ("restore", "--aside", "--table", "public.batches", "--to")
 
 @pytest.fixture(scope="module")
 def batches(arena):
-    """After a backup, four batches of 100 rows, each in its segment; then the table is dropped."""
+    """Take a backup, insert four batches of 100 rows in separate segments, and drop the table."""
     sql(arena, "CREATE TABLE batches (n int)")
     take(arena, "full")
     segments = []
@@ -40,8 +40,8 @@ def batches(arena):
     return SimpleNamespace(moment=moment, third=segments[2], file=segment_file(arena, segments[2]))
 
 
-def rows_back(arena):
-    """Return how many rows came back, and drop them again."""
+def count_and_drop_batches(arena):
+    """Return the number of restored rows, and drop their table again."""
     found = sql(arena, "SELECT count(*) FROM batches")
     sql(arena, "DROP TABLE batches")
     return found
@@ -49,8 +49,12 @@ def rows_back(arena):
 
 @pytest.mark.parametrize("how", [TRUNCATE, pytest.param("rm", marks=pytest.mark.variant)])
 def test_segment_is_named_with_the_last_moment(arena, batches, how):
-    """No row comes back and no copy stays; the moment that it names gives the first two batches."""
-    # Paused: it would close the gap by a backup, from which the other tests would then start.
+    """The failed restore leaves no copy.
+
+    The time that it suggests restores the first two batches.
+    """
+    # The keeper is paused, or it would close the gap with a backup from which the other tests would
+    # then start.
     keeper = pgbackrest.jobs_container(arena.topology)
     engine.cli.docker("kill", "--signal=STOP", keeper)
     try:
@@ -62,17 +66,17 @@ def test_segment_is_named_with_the_last_moment(arena, batches, how):
     finally:
         engine.cli.docker("restart", "--time=0", keeper)
 
-    assert rows_back(arena) == 200
+    assert count_and_drop_batches(arena) == 200
 
 
 def test_latest_does_not_stop_at_a_damaged_segment(arena, batches):
-    """PostgreSQL takes it for the end of the WAL."""
+    """PostgreSQL would mistake the damaged segment for the end of the WAL."""
     with damaged(arena, batches.file, TRUNCATE):
         assert batches.third in refused(arena, "restore", "--aside", "--to", "dernier")
 
 
 def test_restore_outlives_its_command_its_container_and_an_outage(arena, batches):
-    """The same command goes on from the replay, and stops at the target, not past it."""
+    """The same command resumes the replay, and stops at the target."""
     copy = side_copy.copy_of(arena)
 
     def elsewhere():
@@ -90,21 +94,21 @@ def test_restore_outlives_its_command_its_container_and_an_outage(arena, batches
     assert '"files"' not in engine.logs(copy.name)
 
     assert "Reprise de la restauration" in succeed(arena, *TABLE, batches.moment)
-    assert rows_back(arena) == 400
+    assert count_and_drop_batches(arena) == 400
 
 
 def test_table_that_is_refused_keeps_its_copy_and_says_so(arena, batches):
-    """The next try uses it."""
+    """The next attempt reuses the copy."""
     sql(arena, "CREATE TABLE batches ()")
     assert "reste en marche" in refused(arena, *TABLE, batches.moment)
     sql(arena, "DROP TABLE batches")
 
     assert "Reprise de la restauration" in succeed(arena, *TABLE, batches.moment)
-    assert (rows_back(arena), side_copy.exists(arena)) == (400, False)
+    assert (count_and_drop_batches(arena), side_copy.exists(arena)) == (400, False)
 
 
 def test_nothing_is_recreated_before_the_answer(arena, batches):
-    """Although a change of .env waits."""
+    """A pending change of .env is not applied before the operator confirms."""
 
     def containers():
         return {one["Id"] for one in engine.api.inspect("container", *teardown.services(arena))}
@@ -122,7 +126,6 @@ def test_nothing_is_recreated_before_the_answer(arena, batches):
 
 
 def test_restore_in_place_that_falls_short_gives_today_s_data_back(arena, batches):
-    """The cluster serves again, with its last commit."""
     sql(arena, "CREATE TABLE today AS SELECT 7 AS n")
     shown = repository.format_time(datetime.fromisoformat(batches.moment), arena.settings)
     with damaged(arena, batches.file, TRUNCATE):
@@ -136,7 +139,7 @@ def test_restore_in_place_that_falls_short_gives_today_s_data_back(arena, batche
 
 @pytest.mark.essential
 def test_missing_files_are_seen_at_once(arena):
-    """With the backups that depend on them; the next backup does not build on these."""
+    """Dependent backups are reported too, and the next backup does not build on them."""
     full, later = take(arena, "full")["label"], take(arena, "incr")["label"]
     with damaged(arena, f"{PLACE}/backup/main/{full}/bundle", "rm -r"):
         said = refused(arena, "backup.check", code=1)
@@ -149,7 +152,7 @@ def test_missing_files_are_seen_at_once(arena):
 
 
 def test_scheduled_verification_reads_every_backup(arena, batches):
-    """An old one and a segment, both of the right size; `status` and the measures say so."""
+    """An old backup and a segment are corrupted without any change of size."""
     old = pgbackrest.state(arena.topology)["backups"][0]["label"]
     spoil = "sh -c 'dd if=/dev/zero of=$0 bs=1 seek=200 count=32 conv=notrunc status=none'"
 

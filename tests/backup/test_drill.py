@@ -17,10 +17,10 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 
 A_WEEK_LATER = "cd /var/lib/pgbackrest/drill; rm -f found.json; touch --date='8 days ago' since"
-# Who restores, and who keeps what came out, each look every twenty seconds.
+# The drill container and the keeper that records its result each poll every twenty seconds.
 DRILLED_SECONDS = 180
 LATEST = "/var/lib/pgbackrest/backup/main/latest"
-# Changes one byte in the middle of the largest file of a backup, and changes it back.
+# This flips one bit in the middle of a backup's largest file. A second run flips it back.
 FLIP = """
 set -eu
 cd "$1/bundle"
@@ -32,11 +32,11 @@ printf "\\\\$(printf %o $((byte ^ 1)))" | dd of="$file" bs=1 seek="$at" conv=not
 
 
 @pytest.fixture
-def spoilt(arena: Cluster) -> Iterator[Cluster]:
-    """The cluster while its newest backup has one wrong bit."""
+def corrupted(arena: Cluster) -> Iterator[Cluster]:
+    """Yield the cluster while its newest backup has one wrong bit."""
     backups.take(arena, "full", lambda _: None)
     jobs = pgbackrest.jobs_container(arena.topology)
-    # Resolved once: a newer one may come meanwhile.
+    # The link is resolved once, because a newer backup may arrive meanwhile.
     newest = engine.execute(jobs, "readlink", "-f", LATEST).strip()
     engine.execute(jobs, "sh", "-c", FLIP, "flip", newest)
     yield arena
@@ -44,7 +44,7 @@ def spoilt(arena: Cluster) -> Iterator[Cluster]:
 
 
 def test_everything_comes_back(arena: Cluster) -> None:
-    """But for what may be late; and `status` has no reason to complain."""
+    """Only writes that may not be archived yet are allowed to be missing."""
     drill = restore_drill.run(arena, Steps())
     print(drill)
 
@@ -53,8 +53,8 @@ def test_everything_comes_back(arena: Cluster) -> None:
     assert status.observe(arena).unfinished == []
 
 
-class Archived(Steps):
-    """Has the repository know all of the cluster's WAL before anything is restored."""
+class ArchivingSteps(Steps):
+    """Steps that archive all of the cluster's WAL before anything is restored."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
@@ -62,7 +62,7 @@ class Archived(Steps):
 
     @contextmanager
     def step(self, title: str) -> Iterator[Callable[[str], None]]:
-        """Do the step; after the writes, archive what there is."""
+        """Run the step, and archive the pending WAL if it was the step that writes."""
         with super().step(title) as tell:
             yield tell
         if title.startswith("Écritures"):
@@ -70,7 +70,7 @@ class Archived(Steps):
 
 
 def test_repository_tries_its_backups_by_itself(arena: Cluster) -> None:
-    """A week later, without anybody's machine; `status` tells what came out."""
+    """The drill runs after a week, without any operator's workstation."""
     start, topology = time.time(), arena.topology
     tester = topology.container(f"{topology.backup[0]}-drill")
     engine.execute(tester, "sh", "-c", A_WEEK_LATER)
@@ -86,19 +86,19 @@ def test_repository_tries_its_backups_by_itself(arena: Cluster) -> None:
     assert drill["seconds"] > 0
 
 
-def test_one_wrong_bit_is_found(spoilt: Cluster) -> None:
-    """And told by `status` until a drill succeeds."""
-    drill = restore_drill.run(spoilt, Steps(), writing_seconds=1)
+def test_one_wrong_bit_is_found(corrupted: Cluster) -> None:
+    """`status` reports the failed drill."""
+    drill = restore_drill.run(corrupted, Steps(), writing_seconds=1)
 
-    # Deciphered, decompressed or neither, depending on which byte it is.
+    # The error comes from the cipher, zstd or the checksum, depending on the byte.
     assert re.search("checksum|zst error|cipher header|unable to flush", drill.problems[0])
-    assert "a échoué" in status.observe(spoilt).unfinished[0]
+    assert "a échoué" in status.observe(corrupted).unfinished[0]
 
 
 def test_drill_that_succeeds_ends_the_warning(arena: Cluster) -> None:
-    """The same backup, repaired; and what came after the drill's moment takes nothing away.
+    """The backup is repaired, and WAL written after the drill's target must not be replayed.
 
-    A segment may end just after it, with whatever the drill did to clear up.
+    A segment may end just after the target, and contain the drill's own cleanup.
     """
-    assert restore_drill.run(arena, Archived(arena), writing_seconds=1).problems == []
+    assert restore_drill.run(arena, ArchivingSteps(arena), writing_seconds=1).problems == []
     assert status.observe(arena).unfinished == []

@@ -21,7 +21,7 @@ UNKEPT = "ne sont gardées nulle part"
 
 @pytest.fixture(scope="module")
 def disk(arena, tmp_path_factory):
-    """An export that was interrupted once, with rows that only its WAL has."""
+    """Return an export that was interrupted once, with rows that are only in its WAL."""
     place, add = tmp_path_factory.mktemp("disque é"), ExportSet.add
     arena.home.kept_images.unlink(missing_ok=True)
     assert UNKEPT in succeed(arena, "doctor")
@@ -43,14 +43,14 @@ def disk(arena, tmp_path_factory):
 
 
 def test_doctor_knows_that_the_images_are_kept(arena, disk):
-    """And the interrupted export became the finished one."""
+    """The interrupted export was resumed, so the disk holds only one."""
     assert UNKEPT not in succeed(arena, "doctor")
     assert len([*disk.iterdir()]) == 1
 
 
 @pytest.mark.essential
 def test_table_comes_back_beside_a_repository_that_stays(arena, disk):
-    """A damaged file is named first."""
+    """The first attempt names a damaged file, and the second succeeds once it is repaired."""
     task = ("restore", "--aside", "--from", str(disk), "--to", "dernier", "--table", "exported")
     file = next(disk.glob("*/depot/backup/main/*/bundle/1"))
     whole = file.read_bytes()
@@ -65,7 +65,7 @@ def test_table_comes_back_beside_a_repository_that_stays(arena, disk):
 
 
 def test_everything_burnt_and_no_image_is_built(arena, disk, monkeypatch):
-    """As years later, without Internet."""
+    """A restore may happen years later, without Internet access."""
     burn(arena)
     names = (images.name(arena.topology, stage) for stage in images.STAGES)
     engine.cli.docker("image", "rm", "--no-prune", *names)

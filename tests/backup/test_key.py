@@ -19,8 +19,8 @@ from citadelle.recovery.restore.copies import Request
 
 
 @pytest.fixture
-def locked(arena: Cluster) -> Iterator[Cluster]:
-    """The cluster while backups are read and written with another key; WAL still arrives."""
+def wrong_key(arena: Cluster) -> Iterator[Cluster]:
+    """Yield the cluster while backups and restores use another key, but archiving does not."""
     topology = arena.topology
     readers = [reader for reader in topology.consumers if reader.role in (Role.JOBS, Role.COPY)]
     image = images.name(topology, "pod")
@@ -30,17 +30,16 @@ def locked(arena: Cluster) -> Iterator[Cluster]:
     delivery.deliver(arena, image, readers)
 
 
-def test_wrong_key_is_named(locked: Cluster) -> None:
-    """Nothing is restored, nothing written; what to do is said."""
+def test_wrong_key_is_named(wrong_key: Cluster) -> None:
+    """Restores and backups both fail, and the restore's message says what to do."""
     with pytest.raises(CitadelleError, match=r"BACKUP_KEY de \.env : remettez"):
-        side_copy.restore(locked, Request(), Steps())
+        side_copy.restore(wrong_key, Request(), Steps())
     with pytest.raises(CitadelleError, match="Sauvegarde impossible"):
-        backups.take(locked, "incr", lambda _: None)
-    found = repository.observe(locked.topology)
-    (told,) = backups.warnings(locked.topology, found)
+        backups.take(wrong_key, "incr", lambda _: None)
+    found = repository.observe(wrong_key.topology)
+    (told,) = backups.warnings(wrong_key.topology, found)
     assert "backup1 ne dit pas" in told
 
 
 def test_right_key_opens_it_again(arena: Cluster) -> None:
-    """As if nothing had been."""
     assert pgbackrest.state(arena.topology)["backups"]

@@ -37,7 +37,7 @@ known_hosts_file = /etc/citadelle/known_hosts
 shell_type = none
 """
 Key = Ed25519PrivateKey | ec.EllipticCurvePrivateKey
-# A server has a key of each kind, and chooses which it shows.
+# A server has a host key of each kind, and any of them may be negotiated.
 HOST_KEYS: dict[str, Callable[[], Key]] = {
     "ed25519": Ed25519PrivateKey.generate,
     "ecdsa": lambda: ec.generate_private_key(ec.SECP256R1()),
@@ -55,26 +55,26 @@ def _write(path: Path, key: Key) -> str:
 
 
 @pytest.fixture(scope="module")
-def house(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """What the other machine keeps."""
+def sftp_root(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the folder that the SFTP server serves."""
     return tmp_path_factory.mktemp("house")
 
 
 @pytest.fixture(scope="module")
-def doubled(arena: Cluster, house: Path) -> Iterator[Cluster]:
-    """The cluster with a second repository, on an SFTP server of the site; then without."""
-    # This machine's, on a network that stays when the cluster's are gone.
+def mirrored(arena: Cluster, sftp_root: Path) -> Iterator[Cluster]:
+    """Yield the cluster with a second repository on an SFTP server."""
+    # This address of the host remains when the cluster's networks are removed.
     (bridge,) = engine.api.inspect("network", "bridge")
     address = str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
     way = arena.home.mirror
     way.mkdir()
-    known = [_write(house / kind, new()) for kind, new in HOST_KEYS.items()]
+    known = [_write(sftp_root / kind, new()) for kind, new in HOST_KEYS.items()]
     (way / "known_hosts").write_text("".join(f"[{address}]:{PORT} {key}\n" for key in known))
     (way / "rclone.conf").write_text(CONFIGURATION.format(address=address, port=PORT))
     allowed = _write(way / "id_ed25519", Ed25519PrivateKey.generate())
-    (house / "authorized_keys").write_text(allowed)
+    (sftp_root / "authorized_keys").write_text(allowed)
     name = arena.topology.container("sftp")
-    options = ["--detach", f"--name={name}", *labels(arena), f"--volume={house}:/house"]
+    options = ["--detach", f"--name={name}", *labels(arena), f"--volume={sftp_root}:/house"]
     server = Confined(
         images.name(arena.topology, "mirror"), network="host", user=0, options=options
     )
@@ -98,57 +98,56 @@ def _up(cluster: Cluster) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_first_repository_is_not_overwritten(doubled: Cluster) -> None:
-    """What is there may be newer than the copy."""
+def test_first_repository_is_not_overwritten(mirrored: Cluster) -> None:
+    """The first repository may be newer than the copy."""
     with pytest.raises(CitadelleError, match="garde déjà des sauvegardes"):
-        fetch.run(doubled, Steps())
+        fetch.run(mirrored, Steps())
 
 
-def test_interrupted_upload_is_not_under_its_name(doubled, house):
-    """The next pass completes it."""
+def test_interrupted_upload_is_not_under_its_name(mirrored, sftp_root):
     name, size = "backup/main/backup.history/large", 400 * 2**20
-    mirror = doubled.topology.container(f"{doubled.topology.backup[0]}-mirror")
-    copied(doubled, "sftp")
-    shell(doubled, f"truncate --size={size} {PLACE}/{name}")
+    mirror = mirrored.topology.container(f"{mirrored.topology.backup[0]}-mirror")
+    copied(mirrored, "sftp")
+    shell(mirrored, f"truncate --size={size} {PLACE}/{name}")
     engine.cli.docker("restart", mirror)
-    wait_until(lambda: None if [*house.glob(f"*/{name}")] else "rien", "Envoi", 60, poll=0.01)
+    wait_until(lambda: None if [*sftp_root.glob(f"*/{name}")] else "rien", "Envoi", 60, poll=0.01)
     engine.cli.docker("stop", mirror)
 
-    assert [path.stat().st_size for path in house.glob(f"*[0-9]/{name}")] in ([], [size])
-    copied(doubled, "sftp")
-    assert [path.stat().st_size for path in house.glob(f"*/{name}")] == [size]
-    shell(doubled, f"rm {PLACE}/{name}")
+    assert [path.stat().st_size for path in sftp_root.glob(f"*[0-9]/{name}")] in ([], [size])
+    copied(mirrored, "sftp")
+    assert [path.stat().st_size for path in sftp_root.glob(f"*/{name}")] == [size]
+    shell(mirrored, f"rm {PLACE}/{name}")
 
 
-def test_everything_burnt_and_the_repository_too(doubled: Cluster, house: Path) -> None:
-    """From the other machine, .env, the certificates and the way there alone: as on a new machine.
+def test_everything_burnt_and_the_repository_too(mirrored: Cluster, sftp_root: Path) -> None:
+    """The restore needs only the SFTP copy, its access files, .env and the certificates.
 
-    The backups were deleted first, and the copy has followed.
+    The backups are deleted first, and that deletion reaches the copy.
     """
     mark = str(datetime.now(UTC))
-    with connect.connection(doubled, "rw") as connection:
+    with connect.connection(mirrored, "rw") as connection:
         connection.execute("CREATE TABLE burnt AS SELECT %s::text AS mark", (mark,))
-    backups.flush(doubled)
-    copied(doubled, "sftp")
+    backups.flush(mirrored)
+    copied(mirrored, "sftp")
     before = datetime.now(UTC)
-    (folder,) = house.glob("2*[0-9]")
-    (expired := house / f"{folder.name}.supprimes" / "20200101-000000").mkdir(parents=True)
-    shell(doubled, f"rm -r {PLACE}/backup/main/2* {PLACE}/archive/main/*-*/*/; sleep 1")
-    copied(doubled, "sftp")
+    (folder,) = sftp_root.glob("2*[0-9]")
+    (expired := sftp_root / f"{folder.name}.supprimes" / "20200101-000000").mkdir(parents=True)
+    shell(mirrored, f"rm -r {PLACE}/backup/main/2* {PLACE}/archive/main/*-*/*/; sleep 1")
+    copied(mirrored, "sftp")
     assert not [*folder.glob("backup/main/2*/backup.manifest")]
     assert not expired.exists()
-    burn(doubled)
+    burn(mirrored)
 
     with pytest.raises(CitadelleError, match="--at MOMENT"):
-        fetch.run(doubled, Steps())
-    fetch.run(doubled, Steps(), at=before)
-    in_place.run(doubled, Request(), lambda _: None, Steps())
+        fetch.run(mirrored, Steps())
+    fetch.run(mirrored, Steps(), at=before)
+    in_place.run(mirrored, Request(), lambda _: None, Steps())
 
-    with connect.connection(doubled, "rw") as connection:
+    with connect.connection(mirrored, "rw") as connection:
         assert connection.execute("SELECT mark FROM burnt").fetchone() == (mark,)
         connection.execute("DROP TABLE burnt")
-    assert status.observe(doubled).problems() == []
-    in_place.forget_former(doubled)
-    # The one that was copied may still live elsewhere: this one has a folder of its own.
-    copied(doubled, "sftp")
-    assert len([*house.glob("2*[0-9]")]) == len(("before", "after"))
+    assert status.observe(mirrored).problems() == []
+    in_place.forget_former(mirrored)
+    # The original cluster may still run elsewhere, so the restored one uses another folder.
+    copied(mirrored, "sftp")
+    assert len([*sftp_root.glob("2*[0-9]")]) == len(("before", "after"))

@@ -40,15 +40,15 @@ INSERT INTO sites VALUES ('x1', 12.5, 0)"""
 COUNT = "SELECT count(*) FROM patients"
 
 
-def entered(cluster: Cluster, service: str = "rw") -> psycopg.Connection:
-    """Return a session of the application's."""
+def connect_as_owner(cluster: Cluster, service: str = "rw") -> psycopg.Connection:
+    """Return a connection as the application."""
     account = {"dbname": BASE, "user": OWNER, "password": PASSWORD}
     return psycopg.connect(**connect.parameters(cluster, service) | account, autocommit=True)
 
 
 def run(cluster: Cluster, sql: str, service: str = "rw") -> list[tuple[object, ...]]:
-    """Return the rows of a statement of the application's."""
-    with entered(cluster, service) as connection:
+    """Run a statement as the application, and return its rows."""
+    with connect_as_owner(cluster, service) as connection:
         cursor = connection.execute(sql)
         return cursor.fetchall() if cursor.description else []
 
@@ -58,15 +58,15 @@ def superuser(cluster: Cluster, sql: str) -> str:
     return run_sql(cluster.topology, Patroni(cluster).require_leader(), sql)
 
 
-def back_to(cluster: Cluster, moment: datetime) -> None:
-    """Do what the command does once it is confirmed."""
+def restore_to(cluster: Cluster, moment: datetime) -> None:
+    """Restore the database to a moment, as the command does once it is confirmed."""
     one_database.run(cluster, Request(moment, base=BASE), lambda *_: None, Steps())
     side_copy.drop(cluster)
 
 
 @pytest.fixture(scope="module")
 def dpi(arena: Cluster) -> Iterator[Cluster]:
-    """The cluster with one more database, which a backup has; without it afterwards."""
+    """Yield the cluster with one more database, which is in a backup."""
     file = arena.home.databases
     before = file.read_text() if file.exists() else ""
     added = invoke(arena.home, "db.add", BASE, "--owner", OWNER, "--encoding", "LATIN9")
@@ -84,19 +84,22 @@ def dpi(arena: Cluster) -> Iterator[Cluster]:
 
 
 def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Though interrupted on either side of the swap; no reader of a standby stays in the former."""
+    """The restore is interrupted before and after the swap.
+
+    No session on a standby may stay in the former database.
+    """
     moment = datetime.now(UTC)
     run(dpi, "DELETE FROM patients WHERE id > 10; SELECT lo_unlink(777)")
-    with connect.connection(dpi, "rw") as neighbour, entered(dpi, "ro") as reader:
+    with connect.connection(dpi, "rw") as neighbour, connect_as_owner(dpi, "ro") as reader:
         for step, rows in (("_rename", 10), ("reconcile", 1000)):
             with monkeypatch.context() as interrupted:
                 interrupted.setattr(Swap, step, Mock(side_effect=KeyboardInterrupt))
                 with pytest.raises(KeyboardInterrupt):
-                    back_to(dpi, moment)
+                    restore_to(dpi, moment)
             assert run(dpi, COUNT) == [(rows,)]
             assert in_progress(dpi) == {"swap": f'invoke restore --to "{moment}" --base {BASE}'}
 
-        back_to(dpi, moment)
+        restore_to(dpi, moment)
 
         assert neighbour.execute("SELECT 1").fetchone() == (1,)
         with pytest.raises(psycopg.OperationalError):
@@ -110,7 +113,7 @@ def test_it_goes_back_alone(dpi: Cluster, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_former_state_serves_again(dpi: Cluster) -> None:
-    """By the command that was printed, once confirmed; the restored one is kept in turn."""
+    """`restore.back` asks for confirmation, and keeps the restored database in turn."""
     (kept,) = one_database.swap_of(dpi, BASE).kept()
     assert kept in invoke(dpi.home, "doctor").stdout
     assert invoke(dpi.home, "restore.back", kept, stdin="oui\n").returncode == 2
@@ -124,7 +127,7 @@ def test_former_state_serves_again(dpi: Cluster) -> None:
 
 
 def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:
-    """Whose password is asked; psql asks it too."""
+    """The restore asks for the owner's password, and so does `psql`."""
     run(dpi, 'CREATE TABLE "séjours" AS SELECT 42 AS lit')
     moment = datetime.now(UTC).isoformat(" ")
     run(dpi, 'DROP TABLE "séjours"')
@@ -138,7 +141,6 @@ def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:
 
 
 def test_trace_of_one_database(dpi: Cluster) -> None:
-    """Its definitions are not another's."""
     other = dpi.settings.app_database
 
     assert "DROP TABLE" in invoke(dpi.home, "trace", "--base", BASE, "--about", "jours").stdout
@@ -165,7 +167,7 @@ def test_what_cannot_be_replayed_does_not_keep_the_rows_from_coming_back(dpi: Cl
 
 
 def test_vanished_database_returns(dpi: Cluster) -> None:
-    """With its last commit, though nothing else was committed before the DROP."""
+    """Its last commit is restored, even though the DROP comes right after it."""
     run(dpi, "INSERT INTO patients (nom) VALUES ('dernier')")
     moment = datetime.now(UTC)
     superuser(dpi, f'DROP DATABASE "{BASE}" WITH (FORCE);')

@@ -20,17 +20,18 @@ from tests.operator import change_env, invoke
 
 SEGMENT_MB = 16
 BEGUN_SECONDS = 30
-# PostgreSQL asks once for each segment that it may give up, and waits for the others.
+# PostgreSQL archives each dropped segment in one attempt, and retries for the others.
 GIVEN_UP_SECONDS = 120
-# docker/backup/keeper.py looks every twenty seconds. These tests may have cost it two backups: one
-# without a primary, one without a repository, which fails after a minute. It then rests for two.
+# docker/backup/keeper.py polls every twenty seconds. These tests may have made two of its backups
+# fail: one without a primary, and one, after a minute, without a repository. It then waits for two
+# minutes.
 CLOSED_SECONDS = 300
-# One row and the end of its segment: a gigabyte of WAL without writing a gigabyte.
+# Each run ends a segment, which gives a gigabyte of WAL without writing a gigabyte of data.
 ROTATE = "SELECT pg_logical_emit_message(true, 'essai', ''); SELECT pg_switch_wal();\n"
 WAITING = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$';"
 
 
-def waiting(arena: Cluster) -> int:
+def pending_segments(arena: Cluster) -> int:
     """Return how many segments of WAL wait for the repository."""
     leader = Patroni(arena).leader()
     assert leader is not None
@@ -42,7 +43,7 @@ def waiting(arena: Cluster) -> int:
     [("kill", "start"), pytest.param("pause", "unpause", marks=pytest.mark.variant)],
 )
 def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -> None:
-    """The backup ends while that node is still away, taken from the others."""
+    """The backup completes from the other nodes while the lost one is still down."""
     leader = arena.topology.container(Patroni(arena).require_leader())
     before = len(pgbackrest.state(arena.topology)["backups"])
     with ThreadPoolExecutor() as pool:
@@ -66,7 +67,7 @@ def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -
 
 
 def test_stuck_replica_fails_no_backup(arena: Cluster) -> None:
-    """The one nearest to the repository answers, and replays nothing."""
+    """The replica nearest to the repository answers, but replays nothing."""
     node = next(node for node in arena.pg if arena.topology.is_remote(node))
     query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"
     pid = int(postgres.run_sql(arena.topology, node, query))
@@ -83,8 +84,8 @@ def test_stuck_replica_fails_no_backup(arena: Cluster) -> None:
 
 
 @contextmanager
-def full(arena: Cluster) -> Iterator[None]:
-    """Let the repository write nothing: a bound of the process is as good as a full disk."""
+def repository_full(arena: Cluster) -> Iterator[None]:
+    """Simulate a full repository disk with a file size limit on the receiving process."""
     receiver = arena.topology.container(arena.topology.backup[0])
     engine.execute(receiver, "prlimit", "--pid=1", "--fsize=1:")
     try:
@@ -94,7 +95,7 @@ def full(arena: Cluster) -> Iterator[None]:
 
 
 def test_full_repository_loses_nothing(arena: Cluster) -> None:
-    """The cluster serves, `status` says since when; once there is room, what waited arrives."""
+    """The cluster keeps serving, and the pending WAL arrives once there is room."""
     leader = Patroni(arena).leader()
     assert leader is not None
     known = repository.read(pgbackrest.state(arena.topology)).gaps
@@ -103,7 +104,7 @@ def test_full_repository_loses_nothing(arena: Cluster) -> None:
         found = repository.observe(arena.topology, leader)
         return None if found and found.failing is not None else "rien ne manque"
 
-    with full(arena):
+    with repository_full(arena):
         postgres.run_sql(arena.topology, leader, ROTATE * 3)
         with connect.connection(arena, "rw") as connection:
             connection.execute("SELECT pg_logical_emit_message(true, 'essai', '')")
@@ -114,8 +115,8 @@ def test_full_repository_loses_nothing(arena: Cluster) -> None:
 
 
 @contextmanager
-def stopped(arena: Cluster) -> Iterator[None]:
-    """Have nothing receive the WAL."""
+def repository_stopped(arena: Cluster) -> Iterator[None]:
+    """Stop the container that receives the WAL."""
     receiver = arena.topology.container(arena.topology.backup[0])
     engine.cli.docker("stop", "--time=1", receiver)
     try:
@@ -126,7 +127,7 @@ def stopped(arena: Cluster) -> Iterator[None]:
 
 def test_check_names_a_stopped_repository(arena: Cluster) -> None:
     """The runbook of ArchivageEnEchec sends the operator there for the cause."""
-    with stopped(arena):
+    with repository_stopped(arena):
         done = invoke(arena.home, "backup.check")
 
     assert done.returncode == 2
@@ -134,32 +135,32 @@ def test_check_names_a_stopped_repository(arena: Cluster) -> None:
 
 
 def test_no_wal_is_given_up_while_the_disk_has_room(arena: Cluster) -> None:
-    """Although more waits than BACKUP_QUEUE_MB, at its default."""
+    """This holds even when more WAL is pending than the default BACKUP_QUEUE_MB."""
     known, segments = (
         cluster_checks.archive_gaps(arena),
         arena.settings.backup_queue_mb // SEGMENT_MB + 5,
     )
     leader = Patroni(arena).require_leader()
-    with stopped(arena):
+    with repository_stopped(arena):
         postgres.run_sql(arena.topology, leader, ROTATE * segments, seconds=300)
-        assert waiting(arena) >= segments
+        assert pending_segments(arena) >= segments
 
     assert cluster_checks.archive_problems(arena, known) == []
 
 
 @pytest.fixture
 def silent(arena: Cluster) -> Iterator[Cluster]:
-    """The cluster while nothing receives its WAL, and its disk has less room than it wants."""
+    """Yield the cluster with its repository stopped and less free space than its reserve."""
     change_env(arena.home, BACKUP_MIN_FREE_MB="999999999")
     succeed(arena, "up")
-    with stopped(arena):
+    with repository_stopped(arena):
         yield arena
     change_env(arena.home, BACKUP_MIN_FREE_MB="0")
     succeed(arena, "up")
 
 
 def test_silent_repository_costs_no_write_and_no_disk(silent: Cluster) -> None:
-    """Past the bound, the oldest WAL is given up; afterwards the hole is named, then closed."""
+    """WAL beyond BACKUP_QUEUE_MB is dropped, and the archiving failure is reported."""
     bound = silent.settings.backup_queue_mb // SEGMENT_MB
     leader = Patroni(silent).leader()
     assert leader is not None
@@ -169,7 +170,7 @@ def test_silent_repository_costs_no_write_and_no_disk(silent: Cluster) -> None:
         connection.execute("SELECT pg_logical_emit_message(true, 'essai', '')")
 
     def too_many() -> str | None:
-        found = waiting(silent)
+        found = pending_segments(silent)
         return None if found <= bound else f"{found} segments, {bound} au plus"
 
     wait_until(too_many, "WAL en attente borné", GIVEN_UP_SECONDS)
@@ -179,7 +180,7 @@ def test_silent_repository_costs_no_write_and_no_disk(silent: Cluster) -> None:
 
 
 def test_hole_is_closed_by_a_backup(arena: Cluster) -> None:
-    """That nobody asks for: the keeper of the repository sees the hole, and takes one."""
+    """The repository's keeper sees the gap, and takes a backup without being asked."""
     backups.flush(arena)
     found = repository.read(pgbackrest.state(arena.topology))
     assert found.gaps

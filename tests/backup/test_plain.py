@@ -9,7 +9,7 @@ from citadelle.deploy import images
 from tests.backup._repository import sql, take
 from tests.confined import labels
 
-# Of a throwaway container, all that the project has added goes; pgAudit too.
+# This first removes the project's additions, and pgAudit, from a throwaway container.
 OPEN = """
 cd /usr/lib/postgresql/17
 mv bin/postgres.distrib bin/postgres
@@ -21,7 +21,7 @@ psql --host=/tmp/data -qAt -U "$4" "$5" -c 'INSERT INTO leaving VALUES (3)' \\
 
 
 def test_backup_opens_without_anything_of_ours(arena):
-    """With a row of the backup, one of the WAL after it, and a new one."""
+    """One row comes from the backup, one from the later WAL, and one is written afterwards."""
     s = arena.settings
     sql(arena, "CREATE TABLE leaving AS SELECT 1 AS n")
     label = take(arena, "incr")["label"]

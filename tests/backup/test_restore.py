@@ -28,7 +28,7 @@ from citadelle.recovery.restore import in_place, side_copy
 from citadelle.recovery.restore.copies import Copy, Request
 from tests.probes.operations import in_progress
 
-# More than a pipe holds: a dump that is refused must end all the same.
+# The table is larger than a pipe's buffer: its dump must end even if the load is refused.
 PATIENTS = "CREATE TABLE patients AS SELECT n AS dossier FROM generate_series(1, 100000) AS n"
 ROWS = """
 SELECT client || ' ' || sequence || ' ' || extract(epoch FROM at) FROM public.citadelle_ledger;
@@ -38,7 +38,7 @@ WRITING_SECONDS = 5
 
 @dataclass(frozen=True)
 class Accident:
-    """The last moment at which all was well, the mishap, and what applications knew written."""
+    """The times before and after a table was dropped, and the acknowledged writes."""
 
     before: datetime
     dropped: datetime
@@ -46,14 +46,14 @@ class Accident:
 
     @property
     def wanted(self) -> set[tuple[int, int]]:
-        """What must be there then."""
+        """The writes that a restore to ``before`` must contain."""
         limit = self.before.timestamp()
         return {(e.client, e.sequence) for e in self.sent if e.at <= limit}
 
 
 @pytest.fixture(scope="module")
 def accident(arena: Cluster) -> Iterator[Accident]:
-    """While applications write: a backup, a new primary, then a table is dropped."""
+    """Take a backup, switch over and drop a table, all while applications write."""
     with connect.connection(arena, "rw") as connection:
         connection.execute("DROP TABLE IF EXISTS patients")
         connection.execute(PATIENTS)
@@ -63,7 +63,7 @@ def accident(arena: Cluster) -> Iterator[Accident]:
         switchover.run(arena, Steps())
         load.wait(WRITING_SECONDS)
         before = datetime.now(UTC)
-        time.sleep(1)  # « the second before »
+        time.sleep(1)  # the target is one second before the DROP
         with connect.connection(arena, "rw") as connection:
             connection.execute("DROP TABLE patients")
         dropped = datetime.now(UTC)
@@ -77,7 +77,7 @@ def accident(arena: Cluster) -> Iterator[Accident]:
 
 @pytest.fixture(scope="class")
 def copy(arena: Cluster, accident: Accident) -> Iterator[Cluster]:
-    """The data of the second before, beside the cluster."""
+    """Restore a copy beside the cluster, to the second before the DROP."""
     side_copy.restore(arena, Request(accident.before), Steps())
     yield arena
     side_copy.drop(arena)
@@ -89,17 +89,17 @@ def written(rows: str) -> dict[tuple[int, int], float]:
     return {(int(client), int(sequence)): float(at) for client, sequence, at in lines}
 
 
-def unsaved(arena: Cluster) -> list[str]:
-    """Return why what is written now could not be restored; not the hole of test_outage.py."""
+def backup_warnings(arena: Cluster) -> list[str]:
+    """Return the backup warnings, except the one about the gap that test_outage.py leaves."""
     found = backups.warnings(arena.topology, repository.observe(arena.topology))
     return [line for line in found if "rien ne se restaure entre" not in line]
 
 
 class TestBeside:
-    """The cluster goes on meanwhile."""
+    """The cluster keeps serving while a copy runs beside it."""
 
     def test_every_write_up_to_the_second_before(self, copy: Cluster, accident: Accident) -> None:
-        """Those that were acknowledged are there, and none that came after."""
+        """The copy has every write acknowledged by then, and no later one."""
         s = copy.settings
         found = written(side_copy.copy_of(copy).sql(ROWS, s.app_database, s.app_user))
 
@@ -108,13 +108,13 @@ class TestBeside:
         assert max(found.values()) <= accident.before.timestamp()
 
     def test_application_enters_the_copy(self, copy: Cluster) -> None:
-        """By TLS, on this machine, with the authority that it knows."""
+        """It connects locally over TLS, with the authority that it already trusts."""
         place = {"host": "127.0.0.1", "port": str(side_copy.port(copy))}
         with psycopg.connect(**connect.parameters(copy, "rw") | place) as connection:
             assert connection.execute("SELECT count(*) FROM patients").fetchone() == (100000,)
 
     def test_table_comes_back(self, copy: Cluster) -> None:
-        """Into the cluster that serves; a second time it is refused, and nothing changes."""
+        """The table returns to the live cluster, where a second restore is refused."""
         side_copy.restore_table(copy, "public.patients")
         with pytest.raises(CitadelleError, match="already exists"):
             side_copy.restore_table(copy, "public.patients")
@@ -123,13 +123,12 @@ class TestBeside:
             assert connection.execute("SELECT count(*) FROM patients").fetchone() == (100000,)
 
     def test_cluster_did_not_notice(self, copy: Cluster) -> None:
-        """It is healthy, and has no hole in its archives."""
         assert status.observe(copy).problems() == []
-        assert unsaved(copy) == []
+        assert backup_warnings(copy) == []
 
 
 def test_moment_before_the_first_backup_is_refused(arena: Cluster) -> None:
-    """Before anything is made, with the nearest."""
+    """The message gives the nearest time that can be restored."""
     with pytest.raises(CitadelleError, match="au plus près après"):
         side_copy.restore(arena, Request(datetime.now(UTC) - timedelta(days=400)), Steps())
 
@@ -137,9 +136,9 @@ def test_moment_before_the_first_backup_is_refused(arena: Cluster) -> None:
 def test_whole_cluster_goes_back(
     arena: Cluster, accident: Accident, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All data are those of then; replicas follow; what was there is kept until it is forgotten.
+    """The replicas follow, and the former data are kept until `restore.forget`.
 
-    It is interrupted during the replay, then before the primary starts.
+    The restore is interrupted during the replay, then before the primary starts.
     """
     with monkeypatch.context() as interrupted:
         interrupted.setattr(Copy, "wait", Mock(side_effect=KeyboardInterrupt))
@@ -162,11 +161,11 @@ def test_whole_cluster_goes_back(
     assert len(Patroni(arena).members()) == len(arena.pg)
     assert status.observe(arena).problems() == []
     assert in_place.nodes_with_former_data(arena) == list(arena.pg)
-    assert [strangers(arena, node) for node in arena.pg] == [""] * len(arena.pg)
+    assert [foreign_files(arena, node) for node in arena.pg] == [""] * len(arena.pg)
 
 
-def strangers(arena: Cluster, node: str) -> str:
-    """Return the files of a PostgreSQL that are not its own: a rewind would stop at them."""
+def foreign_files(arena: Cluster, node: str) -> str:
+    """Return the data files that postgres does not own, on which pg_rewind would fail."""
     others = ("find", PGDATA, "!", "-user", "postgres")
     return engine.execute(arena.topology.container(node), *others)
 
@@ -178,7 +177,7 @@ def test_second_restoration_waits_for_the_first_s_data(arena: Cluster, accident:
 
 
 def test_interrupted_restoration_s_data_are_kept_too(arena: Cluster, accident: Accident) -> None:
-    """Cut short once its primary served, it could not say any more that they are whole."""
+    """A restore interrupted after its primary started has not yet marked them as complete."""
     for node in arena.pg:
         run_on_node(arena, node, f"mv {in_place.FORMER} {in_place.PENDING}")
 
@@ -188,16 +187,16 @@ def test_interrupted_restoration_s_data_are_kept_too(arena: Cluster, accident: A
 
 
 def test_archives_go_on_after_it(arena: Cluster) -> None:
-    """On the new timeline, without a hole; and the old data go when they are told to."""
+    """The new timeline has no gap, and the former data are deleted on request."""
     backups.flush(arena)
     in_place.forget_former(arena)
 
     assert in_place.nodes_with_former_data(arena) == []
-    assert unsaved(arena) == []
+    assert backup_warnings(arena) == []
 
 
 def test_moment_that_was_given_up(arena: Cluster, accident: Accident) -> None:
-    """« We went back to yesterday, and need this morning »: it is found, as it was lived."""
+    """After going back to yesterday, an operator may still need this morning's data."""
     side_copy.restore(arena, Request(accident.dropped), Steps())
     copy, database = side_copy.copy_of(arena), arena.settings.app_database
     try:
@@ -211,7 +210,7 @@ def test_moment_that_was_given_up(arena: Cluster, accident: Accident) -> None:
 
 
 def test_cluster_goes_back_to_just_before_a_drop_database(arena: Cluster) -> None:
-    """Nothing else is committed meanwhile: replay meets the removal of its files first."""
+    """With no commit in between, the replay removes the database's files before it stops."""
 
     def sql(text: str, database: str = "postgres") -> str:
         leader = Patroni(arena).require_leader()

@@ -20,7 +20,7 @@ for retention.DAY_SECONDS in (86400, 0):
 
 
 def test_full_repository_frees_itself(arena):
-    """Of what is beyond the retention, and of nothing else."""
+    """Only the backups that are beyond the retention are removed."""
     kept = [take(arena, kind)["label"] for kind in ("full", "incr")]
     options = [
         *(f"--volume={arena.name}_{p}-backup1:/source/{p}:ro" for p in ("archive", "backup")),

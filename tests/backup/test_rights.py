@@ -12,7 +12,7 @@ from citadelle.model.cluster import Cluster
 CANARY = "dossier-tres-secret-du-canari"
 PGBACKREST = ("pgbackrest", "--config=/etc/citadelle/pgbackrest.conf")
 STANZA = "--stanza=main"
-# By the pod's own way in: what it may do to the archives, it tries on the backups.
+# The pod uses its own access to the archives to try to delete a backup.
 SPOIL = (*PGBACKREST, STANZA, "repo-rm")
 
 
@@ -45,7 +45,7 @@ def test_stolen_pod_erases_no_backup(arena: Cluster) -> None:
 
 
 def test_stolen_pod_silences_no_state(arena: Cluster) -> None:
-    """What it may send there, lists of timelines among it, is not believed."""
+    """A pod can send an invalid timeline history, which must not hide the repository's state."""
     receiver = arena.topology.container(arena.topology.backup[0])
     rubbish = "archive/main/17-1/000000FF.history"
     engine.execute(receiver, "tee", f"/var/lib/pgbackrest/{rubbish}", stdin=b"rien")
@@ -75,7 +75,7 @@ def test_stolen_repository_writes_no_data(arena: Cluster, node: str) -> None:
     ],
 )
 def test_stolen_repository_is_no_superuser(arena: Cluster, sql: str) -> None:
-    """Its role only announces backups."""
+    """Its role has only the rights that a backup needs."""
     agent = arena.topology.container("pg1-agent")
     port = f"--port={arena.settings.pg_port}"
     argv = ("psql", port, "--username=citadelle_backup", "--dbname=postgres", f"--command={sql}")

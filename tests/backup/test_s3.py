@@ -24,7 +24,7 @@ BUCKET, PHRASE = "sauvegardes", "une phrase assez longue\n"
 
 @pytest.fixture(scope="module")
 def minio(tmp_path_factory):
-    """With a bucket that can lock, and has no retention yet."""
+    """Yield a server whose bucket has object lock enabled, but no retention yet."""
     with _minio.running(tmp_path_factory.mktemp("minio")) as server:
         assert server.ask("PUT", BUCKET, "", "x-amz-bucket-object-lock-enabled: true")[0] == 200
         yield server
@@ -32,7 +32,7 @@ def minio(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(arena, minio):
-    """The cluster with that bucket; then without."""
+    """Yield the cluster while it copies its repository to that bucket."""
     minio.describe(arena.home, BUCKET)
     succeed(arena, "up")
     yield Cluster.load(arena.home)
@@ -42,7 +42,7 @@ def cluster(arena, minio):
 
 
 def test_lock_is_read_back(cluster, minio):
-    """Only COMPLIANCE will do."""
+    """Only the COMPLIANCE mode counts as a lock."""
     copied(cluster, "s3")
     assert "aucun verrou" in refused(cluster, "backup.check", code=1)
 
@@ -77,7 +77,7 @@ def test_ransomware(cluster, minio, tmp_path):
         assert number % 2 or minio.ask("DELETE", path)[0] == 204
         if path.endswith("/backup.info"):
             listed = path
-    # More versions than one page of a listing holds; curl repeats the request.
+    # curl repeats the request, to make more versions than one page of a listing holds.
     assert minio.ask("PUT", f"{listed}?n=[1-1100]", "payez")[0] == 200
     for path in vault.contents(cluster.home).values():
         path.unlink()

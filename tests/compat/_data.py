@@ -22,7 +22,7 @@ def sql(home, query, service="pooled", **account):
 
 
 def account(checkout, role, database="DPI-Prod"):
-    """Return one of a declared database, with a password that this checkout gave."""
+    """Return the login settings of a role, with a password that this checkout sets."""
     password = re.search(r"seule fois : (\w+)", checkout.invoke("db.password", role))[1]
     return {"app_database": database, "app_user": role, "app_password": Secret(password)}
 

@@ -43,7 +43,7 @@ class Checkout:
 
 @pytest.fixture(scope="module")
 def new():
-    """This commit, on a home that is empty at first."""
+    """Yield the current checkout, with a home that is empty at first."""
     home = sandbox.home(PURPOSE)
     sandbox.remove(home)
     shutil.rmtree(home.path, ignore_errors=True)
@@ -54,7 +54,7 @@ def new():
 
 @pytest.fixture(scope="module")
 def described(request, new):
-    """The module's ``RELEASE``, with the files that it writes in that home."""
+    """Return a checkout of the module's ``RELEASE``, once it has written its configuration."""
     path = ROOT / "build" / "releases" / request.module.RELEASE
     path.mkdir(parents=True, exist_ok=True)
     archive = subprocess.check_output(["git", "-C", ROOT, "archive", path.name])
@@ -73,6 +73,6 @@ def described(request, new):
 
 @pytest.fixture(scope="module")
 def old(described):
-    """The same, its cluster running."""
+    """Return the release's checkout, with its cluster running."""
     described.invoke("certs", "up")
     return described

@@ -43,7 +43,7 @@ pytestmark = pytest.mark.disruptive
 
 @pytest.fixture(scope="module")
 def described(described):
-    """Before the release's first `up`."""
+    """Write databases.yml before the release's first `up`."""
     described.home.databases.write_text(FILE)
     return described
 
@@ -68,7 +68,7 @@ def admit_by_extra_lines(old, cluster, leader):
 
 @pytest.fixture(scope="module")
 def before(old, new, tmp_path_factory):
-    """What the release stored, on two timelines; the cluster is then upgraded."""
+    """Store data on two timelines with the release, upgrade, and return what was stored."""
     home, dump = old.home, tmp_path_factory.mktemp("dump") / "dpi.sql.gz"
     owner, guest = account(old, "dpi"), account(old, "portail")
     sql(home, ACTS, **owner)
@@ -88,14 +88,14 @@ def before(old, new, tmp_path_factory):
 
 
 def test_no_outage_and_nothing_left(new, before):
-    """From the applied state that the release left in etcd."""
+    """The upgrade starts from the applied state that the release left in etcd."""
     assert "Coupure du service" not in before.said
     assert json.loads(new.invoke("plan", "--json"))["actions"] == []
     assert (new.home.databases.read_text(), secrets(new.home)) == (FILE, before.secrets)
 
 
 def test_drift_is_shown_and_left(new, before):
-    """The upgrade neither reopens a locked role nor cuts a grant."""
+    """The upgrade neither unlocks a role nor revokes a grant."""
     found = json.loads(new.invoke("plan", "--json"))["drift"]
 
     assert {(one["name"], one["attribute"], one["found"]) for one in found} == {
@@ -109,7 +109,7 @@ def test_drift_is_shown_and_left(new, before):
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled", "pooled_session"])
 def test_declared_keys_hold(new, before, service):
-    """The libc collation, a role's setting, and a profile that gives no table."""
+    """The keys are a libc collation, a role's setting and a profile without access to tables."""
     assert sql(new.home, LOCALE, service, **before.owner) == ("c", "fr_FR.UTF-8")
     assert sql(new.home, SORTED, service, **before.owner) == ("abri élan Zoé",)
     assert sql(new.home, "SHOW work_mem", service, **before.guest) == ("7MB",)
@@ -124,7 +124,7 @@ def test_extra_lines_for_the_poolers_hold(new, before, service):
 
 
 def test_session_state_is_still_allowed(new, before):
-    """In this database alone."""
+    """It is allowed only in the database that declares it."""
     state = "LISTEN lits"
 
     assert sql(new.home, state, **before.owner) is None
@@ -139,7 +139,7 @@ def test_old_backup_restores_across_timelines(new, before):
 
 
 def test_old_dump_loads(new, before):
-    """With its collation."""
+    """The loaded database keeps its collation."""
     new.invoke("db.load", str(before.dump), "--base=copie", "--owner=copie", "--yes")
     owner = account(new, "copie", "copie")
 
@@ -148,5 +148,5 @@ def test_old_dump_loads(new, before):
 
 
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """Even by force."""
+    """It refuses even with --force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

@@ -62,7 +62,7 @@ def described(described, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def before(old, new):
-    """What the release stored; the cluster is then upgraded."""
+    """Store data with the release, upgrade the cluster, and return what was stored."""
     home = old.home
     found = SimpleNamespace(owner=account(old, "dpi"), reader=account(old, "archives", "archives"))
     with pytest.raises(psycopg.OperationalError):
@@ -79,7 +79,7 @@ def before(old, new):
 
 
 def test_changed_product_has_a_new_version():
-    """Tools compare numbers alone before they change a cluster."""
+    """Only version numbers are compared before a cluster is changed."""
     paths = [f":(exclude){path}" for path in NOT_PRODUCT]
     changed = subprocess.check_output(
         ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
@@ -89,7 +89,7 @@ def test_changed_product_has_a_new_version():
 
 
 def test_no_outage_and_nothing_left(new, before):
-    """The declared closures are no drift."""
+    """Databases and roles that are declared closed do not count as drift."""
     plan = json.loads(new.invoke("plan", "--json"))
 
     assert "Coupure du service" not in before.said
@@ -116,7 +116,7 @@ def test_old_vault_opens_with_a_new_key(new, before, tmp_path, monkeypatch):
 
 
 def test_declared_keys_hold(new, before):
-    """The closures, the connection limit, and the setting of a preloaded library."""
+    """The keys cover closed access, a connection limit and a preloaded library's setting."""
     assert new.home.databases.read_text() == FILE
     assert sql(new.home, CLOSURES, "pooled_session", **before.owner) == (50, 0, False)
     assert sql(new.home, "SHOW transaction_read_only", **before.reader) == ("on",)
@@ -144,5 +144,5 @@ def test_backup_key_rotates(new, before):
 
 @pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """Even by force."""
+    """It refuses even with --force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

@@ -17,16 +17,16 @@ pytestmark = pytest.mark.disruptive
 
 @pytest.fixture(scope="module")
 def before(old):
-    """Rows, on a primary that is no longer the first."""
+    """Write rows with the release, after a switchover."""
     old.invoke("switchover")
     sql(old.home, WRITE)
     return SimpleNamespace(rows=sql(old.home, READ), secrets=secrets(old.home))
 
 
 def test_down_stops_it_and_the_release_starts_it_again(old, new, before):
-    """Looking at it or stopping it migrates nothing."""
+    """Neither `status` nor `down` migrates the cluster."""
     assert '"leader": "pg' in new.invoke("status", "--json", code=1)
-    # As when build/ came back from a copy of its certificates.
+    # This file is missing when build/ was restored from a copy of the certificates.
     new.home.compose_env.unlink()
     new.invoke("down")
     cluster = Cluster.load(new.home)
@@ -39,7 +39,7 @@ def test_down_stops_it_and_the_release_starts_it_again(old, new, before):
 
 @pytest.fixture(scope="module")
 def upgraded(new, before):
-    """What `invoke certs up` said to the running cluster."""
+    """Upgrade the running cluster, and return the output of `invoke certs up`."""
     # The default port of the monitoring page may be that of the user's own cluster.
     port = sandbox.overrides(PURPOSE)["WATCH_PUBLISHED_PORTS"]
     with new.home.env_file.open("a") as file:
@@ -48,23 +48,22 @@ def upgraded(new, before):
 
 
 def test_outage_is_announced_first(upgraded):
-    """Before anything stops."""
     assert upgraded.index("Coupure du service") < upgraded.index("Arrêt du cluster")
 
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
 def test_rows_are_there(new, before, upgraded, service):
-    """With the same passwords."""
+    """The passwords are unchanged too."""
     assert sql(new.home, READ, service) == before.rows
     assert before.secrets.items() < secrets(new.home).items()
 
 
 def test_it_has_backups_now(new, before, upgraded):
-    """Of data that the backup agent had no right to read."""
+    """The release wrote its data with permissions that kept the backup agent out."""
     assert restore_table(new, now(new.home)) == before.rows
 
 
 def test_nothing_is_left_to_do(new, upgraded):
-    """No second outage, no pending restart."""
+    """A second `up` causes no outage, and no restart is pending."""
     assert "Coupure" not in new.invoke("certs", "up")
     new.invoke("switchover", "status")

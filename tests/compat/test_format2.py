@@ -19,14 +19,14 @@ PASSPHRASE = "quatre mots pour un essai\n"
 pytestmark = pytest.mark.disruptive
 
 
-def kept(home):
+def vault_files(home):
     """Return the files that a vault holds."""
     return {name: path.read_bytes() for name, path in vault.contents(home).items()}
 
 
 @pytest.fixture(scope="module")
 def before(old, new):
-    """What the release stored; the cluster is then upgraded."""
+    """Store data with the release, upgrade the cluster, and return what was stored."""
     home = old.home
     sql(home, WRITE)
     password = re.search(r"seule fois : (\w+)", old.invoke("db.add", "dossiers"))[1]
@@ -36,7 +36,11 @@ def before(old, new):
     old.invoke("backup")
     old.invoke("vault.export", f"--to={home.path / 'coffre.age'}", stdin=PASSPHRASE)
     found = SimpleNamespace(
-        rows=sql(home, READ), extra=extra, moment=now(home), secrets=secrets(home), files=kept(home)
+        rows=sql(home, READ),
+        extra=extra,
+        moment=now(home),
+        secrets=secrets(home),
+        files=vault_files(home),
     )
     new.invoke("backup")
     with served(Cluster.load(home)) as found.loads:
@@ -45,7 +49,7 @@ def before(old, new):
 
 
 def test_node_by_node(before):
-    """Every image is another one, and pooled clients saw nothing of it."""
+    """Every image is replaced, without any error for the pooled clients."""
     assert "Coupure du service" not in before.said
     assert "Bascule par Patroni" in before.said
     assert [load.result.errors for load in before.loads] == [(), ()]
@@ -53,7 +57,7 @@ def test_node_by_node(before):
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
 def test_rows_are_there(new, before, service):
-    """In both databases, with the same passwords; the extension works."""
+    """Both databases keep their rows and passwords, and the extension works."""
     norm = "SELECT ext_vector.vector_norm(v) FROM plongements"
 
     assert sql(new.home, READ, service) == before.rows
@@ -62,31 +66,32 @@ def test_rows_are_there(new, before, service):
 
 
 def test_old_backup_restores(new, before):
-    """To a moment before the upgrade."""
+    """The target is a time before the upgrade."""
     assert restore_table(new, before.moment) == before.rows
 
 
 def test_old_backups_are_built_on_and_verified(new, before):
-    """By a later pgBackRest, with block incremental backups."""
+    """A later pgBackRest adds block incremental backups to them."""
     assert "Rien n'est abîmé" in new.invoke("backup", "backup.verify")
     assert restore_table(new, now(new.home)) == before.rows
 
 
 def test_old_vault_opens(new, before, tmp_path):
-    """On another workstation, byte for byte."""
+    """Another workstation gets the same files, byte for byte."""
     other = replace(new, home=Home(tmp_path))
     other.invoke("vault.import", str(new.home.path / "coffre.age"), stdin=PASSPHRASE)
 
-    assert [name for name, data in before.files.items() if kept(other.home)[name] != data] == []
+    assert [
+        name for name, data in before.files.items() if vault_files(other.home)[name] != data
+    ] == []
     assert Cluster.load(other.home).settings == Cluster.load(new.home).settings
 
 
 def test_old_audit_log_is_read(new, before):
-    """What was defined before the upgrade."""
     assert "CREATE TABLE" in new.invoke("trace", "--about", "plongements")
 
 
 def test_nothing_is_left_to_do(new, before):
-    """No second outage, no pending restart."""
+    """A second `up` causes no outage, and no restart is pending."""
     assert "Coupure" not in new.invoke("certs", "up")
     new.invoke("switchover", "status")

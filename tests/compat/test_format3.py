@@ -33,7 +33,7 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def disk(new, tmp_path_factory):
-    """Unmounted once the cluster is gone."""
+    """Yield a dedicated disk, which is unmounted once the cluster is removed."""
     with _loops.disk(tmp_path_factory.mktemp("disques"), "pg", 8192) as made:
         yield made.path
         sandbox.remove(new.home)
@@ -41,7 +41,7 @@ def disk(new, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def described(described, disk):
-    """Before the release's first `up`."""
+    """Declare the database and the disks before the release's first `up`."""
     home, disks = described.home, {"disks": {"data": str(disk), "wal": str(disk)}}
     home.databases.write_text(FILE)
     home.machines.write_text(inventory.fill_example(home.machines.read_text(), {"pg1": disks}))
@@ -50,7 +50,7 @@ def described(described, disk):
 
 @pytest.fixture(scope="module")
 def before(old, new, tmp_path_factory):
-    """What the release stored; the cluster is then upgraded while the slot is read."""
+    """Store data with the release, then upgrade the cluster while the slot is being read."""
     home, owner, export = old.home, account(old, "dpi"), tmp_path_factory.mktemp("export")
     sql(home, WRITE)
     sql(home, "CREATE TABLE actes AS SELECT 1 AS n", **owner)
@@ -63,7 +63,7 @@ def before(old, new, tmp_path_factory):
 
 
 def test_node_by_node(new, before):
-    """From the applied state that the release left in etcd; nothing is left to do."""
+    """The upgrade starts from the applied state that the release left in etcd."""
     assert "Coupure du service" not in before.said
     assert "Bascule par Patroni" in before.said
     assert json.loads(new.invoke("plan", "--json"))["actions"] == []
@@ -72,14 +72,14 @@ def test_node_by_node(new, before):
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
 def test_declared_database_is_whole(new, before, service):
-    """Its row, its setting and its extension, with the same password."""
+    """It keeps its row, its setting, its extension and its owner's password."""
     query = "SELECT n, current_setting('work_mem'), similarity('été', 'été') FROM actes"
 
     assert sql(new.home, query, service, **before.owner) == (1, "7MB", 1)
 
 
 def test_slot_goes_on(new, before):
-    """On another primary."""
+    """The upgrade has moved the primary to another node."""
     sql(new.home, "INSERT INTO actes VALUES (2)", **before.owner)
 
     before.consumer.wait_for({1, 2})
@@ -98,7 +98,7 @@ def test_node_is_still_on_its_disk(new, before, disk):
 
 
 def test_old_export_restores(new, before):
-    """With rows that only its WAL has."""
+    """The rows are only in the export's WAL."""
     sql(new.home, "DROP TABLE patients")
     new.invoke("restore", "--aside", f"--from={before.export}", "--to=dernier", "--table=patients")
 

@@ -17,11 +17,11 @@ from tests.confined import Confined, labels
 from tests.probes.network import bridge
 
 DATABASE, SECRET = "admissions", "mot-de-passe-de-l-ancien-serveur"
-# psql takes such a sign for one of its own.
+# A double quote has a special meaning for psql.
 PASSWORD = f'{SECRET}"'
 PORT = 15432
 START_SECONDS = 30
-# What a default installation has: a certificate that nobody signed.
+# Like a default installation, the server has a self-signed certificate.
 START = """
 umask 077
 initdb --pgdata=/tmp/data --username=postgres --auth-local=trust --locale=C.UTF-8
@@ -30,12 +30,12 @@ openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ancien -days 2 -keyout /tmp/
 exec postgres -D /tmp/data --wal_level=logical --listen_addresses="$0" --port="$1" --ssl=on \
   --unix_socket_directories=/tmp --ssl_cert_file=/tmp/crt --ssl_key_file=/tmp/key
 """
-# A client that stays, and writes every 20 ms.
+# This client stays connected, and writes every 20 ms.
 CLERK = "INSERT INTO patients (nom) VALUES ('Dupont') RETURNING id \\watch i=0.02 c=1000000\n"
 
 
 class Former:
-    """The server, and its superuser's psql."""
+    """The source server, reached through psql as its superuser."""
 
     def __init__(self, container: str, address: str) -> None:
         self._container = container
@@ -50,7 +50,7 @@ class Former:
         return engine.execute(self._container, *self._psql(database), stdin=text.encode()).strip()
 
     def missing(self) -> str | None:
-        """Return why it does not serve yet."""
+        """Return why the server does not answer yet, or None."""
         try:
             self.sql("SELECT;", "postgres")
         except CitadelleError as error:
@@ -58,12 +58,12 @@ class Former:
         return None
 
     def prepare(self) -> None:
-        """Do as docs/migration.md says, with the file that it names."""
+        """Prepare the server for an import, with the script that docs/migration.md names."""
         self.sql((ROOT / "docs/exemples/ancien_serveur.sql").read_text(encoding="utf-8"))
         self.sql(f"ALTER ROLE citadelle PASSWORD '{PASSWORD}';")
 
     def schema(self) -> str:
-        """Return the SQL of the database's objects, without what pg_dump tells psql."""
+        """Return the SQL of the database's objects, without psql's meta-commands."""
         options = ("--schema-only", "--no-owner", "--no-privileges", "--no-publications")
         place = ("--host=/tmp", f"--port={PORT}", "--username=postgres", DATABASE)
         said = engine.execute(self._container, "pg_dump", *options, *place)
@@ -77,7 +77,7 @@ class Former:
         )
 
     def admit(self) -> None:
-        """Have an application write from now on."""
+        """Start an application that writes continuously."""
         line = " ".join(self._psql(DATABASE))
         script = f"PGAPPNAME=guichet exec {line} > /tmp/admitted <<'END'\n{CLERK}END\n"
         engine.cli.docker("exec", "--detach", self._container, "bash", "-c", script)
@@ -96,7 +96,7 @@ class Former:
 
 @contextmanager
 def running(cluster: Cluster) -> Iterator[Former]:
-    """Start one with an empty database, and remove it afterwards."""
+    """Start a source server with an empty database, and remove it afterwards."""
     topology = cluster.topology
     name = topology.container("former")
     address = topology.machine("former").address if topology.several else bridge()

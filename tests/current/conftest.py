@@ -12,6 +12,6 @@ from tests.arena import raised
 
 @pytest.fixture(scope="session")
 def arena() -> Iterator[Cluster]:
-    """One for the session."""
+    """Yield the dedicated cluster, which the whole session shares."""
     with raised("current") as arena:
         yield arena

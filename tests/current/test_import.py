@@ -42,18 +42,21 @@ SELECT (SELECT count(*) || ' ' || sum(hashtext(id || nom)::bigint) FROM public.p
 
 @pytest.fixture(scope="module")
 def former(arena: Cluster) -> Iterator[Former]:
-    """The server to leave, with the way there; both go afterwards, and what came."""
+    """Yield the source server, reachable from the cluster.
+
+    The imported objects are dropped afterwards.
+    """
     with _former.running(arena) as found:
         found.sql(OBJECTS)
-        _lead(arena, found.address)
+        _set_import_address(arena, found.address)
         yield found
-        _lead(arena, "")
+        _set_import_address(arena, "")
     with connect.connection(arena, "rw") as connection:
         connection.execute('DROP TABLE IF EXISTS patients, passages, "Lits Vides"')
         connection.execute("DROP SEQUENCE IF EXISTS dossier, neuve")
 
 
-def _lead(cluster: Cluster, address: str) -> None:
+def _set_import_address(cluster: Cluster, address: str) -> None:
     change_env(cluster.home, IMPORT_ADDRESS=address, IMPORT_PORT=str(PORT))
     done = invoke(cluster.home, "up")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -65,7 +68,7 @@ def _import(cluster: Cluster, *options: str) -> CompletedProcess[str]:
 
 
 def _lose_primary(cluster: Cluster) -> None:
-    """Kill it in the middle of a write, and have another one."""
+    """Kill the primary during the writes, and wait for its successor."""
     patroni = Patroni(cluster)
     lost = patroni.require_leader()
     engine.cli.docker("kill", cluster.topology.container(lost))
@@ -76,12 +79,12 @@ def _lose_primary(cluster: Cluster) -> None:
     try:
         wait_until(missing, "Un autre primaire", SUCCESSION_SECONDS)
     finally:
-        # Only now: back before it is missed, it would still hold its lock.
+        # If the node came back any earlier, it would still hold the leader lock.
         engine.cli.docker("start", cluster.topology.container(lost))
 
 
 def test_way_leads_to_that_server_only(arena: Cluster, former: Former) -> None:
-    """PostgreSQL has no other exit, and nobody else has this one."""
+    """The route opens only the source's port, and only for PostgreSQL."""
     way = str(arena.topology.address("import", "pg"))
     places = [(way, PORT), (way, PORT + 1), (way, 22)]
 
@@ -90,7 +93,7 @@ def test_way_leads_to_that_server_only(arena: Cluster, former: Former) -> None:
 
 
 def test_what_would_be_lost_is_refused(arena: Cluster, former: Former) -> None:
-    """Nothing is begun before all that is there can follow."""
+    """The import does not start while the source holds anything that it cannot replicate."""
     former.prepare()
     former.sql("CREATE TABLE tardive (id int PRIMARY KEY); SELECT lo_create(1);")
 
@@ -104,7 +107,7 @@ def test_what_would_be_lost_is_refused(arena: Cluster, former: Former) -> None:
 
 
 def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> None:
-    """No row is missing, though the primary changed; numbers go on where they were."""
+    """No row is lost despite a failover, and sequences continue from their values."""
     former.prepare()
     early = _import(arena, "--source", DATABASE)
     assert early.returncode == 2, early.stdout
@@ -116,7 +119,7 @@ def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> N
 
     begun = _import(arena, "--source", DATABASE)
     assert begun.returncode == 0, begun.stderr
-    # Each table whose rows nothing tells apart still takes changes there.
+    # Tables without a primary key must still accept changes on the source.
     former.sql("UPDATE passages SET lit = lit + 1; DELETE FROM passages WHERE lit = 5;")
     _lose_primary(arena)
     early = _import(arena, "--finish")
@@ -138,7 +141,7 @@ def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> N
 
 
 def test_what_stops_is_told(arena: Cluster, former: Former) -> None:
-    """A table that has changed there only: its writes wait, and nobody is told that all is well."""
+    """A column added only on the source stops the replication, which must not look healthy."""
     with connect.connection(arena, "rw") as connection:
         connection.execute('TRUNCATE patients, passages, "Lits Vides"')
     assert _import(arena, "--source", DATABASE).returncode == 0
@@ -156,7 +159,7 @@ def test_what_stops_is_told(arena: Cluster, former: Former) -> None:
 
 
 def test_password_is_written_nowhere(arena: Cluster, former: Former) -> None:
-    """Neither in a log nor in the statistics, which the supervision reads."""
+    """It is neither in a log nor in the statistics, which monitoring can read."""
     for node in arena.pg:
         script = 'grep --recursive --count --no-filename "$0" /var/log/citadelle || test $? = 1'
         counts = engine.execute(arena.topology.container(node), "bash", "-c", script, SECRET)

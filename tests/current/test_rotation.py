@@ -29,9 +29,9 @@ from citadelle.pki import ca_rotation, store
 from citadelle.pki.ca_rotation import Stage
 from tests.resilience._clients import served
 
-# How long clients keep a connection: each roll waits for it at both poolers.
+# Clients keep a connection this long, and each roll waits for that at both poolers.
 LIFETIME_SECONDS = 2
-# Where a rotation of passwords is cut short, each time further: what it does next never happens.
+# The password rotation is interrupted just before each of these steps in turn.
 CUTS: list[tuple[ModuleType, str]] = [
     (env, "change"),
     (etcd_users, "ensure_auth"),
@@ -44,7 +44,7 @@ CUTS: list[tuple[ModuleType, str]] = [
 
 @dataclass(frozen=True)
 class Rotated:
-    """What there was, and what clients saw while all of it was replaced."""
+    """The secrets before the rotation, and what the clients saw during it."""
 
     start: datetime
     secrets: dict[str, Secret]
@@ -56,10 +56,10 @@ class Rotated:
 
 @pytest.fixture(scope="module")
 def rotated(arena: Cluster) -> Rotated:
-    """Replace every internal password, interrupted six times, then all authorities with them.
+    """Rotate the internal passwords with six interruptions, then rotate everything.
 
-    Those known outside the cluster too: these clients read the new one's file as soon as it is
-    there.
+    This includes the authorities that are trusted outside the cluster, because these clients read
+    the new file as soon as it exists.
     """
     secrets, authorities = arena.settings.secrets(), pki.authorities(arena.home)
     identity, start = pki.fingerprint(arena.home), datetime.now(UTC)
@@ -76,13 +76,13 @@ def rotated(arena: Cluster) -> Rotated:
 
 
 def test_clients_saw_nothing(rotated: Rotated) -> None:
-    """No error through the poolers, nothing lost."""
+    """Pooled clients get no error, and no write is lost."""
     assert (rotated.writers.errors, rotated.readers.errors) == ((), ())
     assert (rotated.writers.verdict.lost, rotated.writers.verdict.phantom) == (0, 0)
 
 
 def test_every_password_is_new(arena: Cluster, rotated: Rotated) -> None:
-    """None of the old ones opens anything."""
+    """Patroni and etcd refuse their old passwords."""
     after = Cluster.load(arena.home).settings.secrets()
 
     assert {n for n in rotation.PASSWORDS if after[n] == rotated.secrets[n]} == set()
@@ -92,7 +92,7 @@ def test_every_password_is_new(arena: Cluster, rotated: Rotated) -> None:
 
 
 def test_every_authority_is_new(arena: Cluster, rotated: Rotated) -> None:
-    """It stands alone; the cluster is still known as the same one."""
+    """The old authorities are no longer trusted, and the cluster keeps its identity."""
     after = pki.authorities(arena.home)
 
     assert {ca_rotation.stage(arena.home, plane) for plane in PLANES} == {Stage.ALONE}
@@ -102,7 +102,7 @@ def test_every_authority_is_new(arena: Cluster, rotated: Rotated) -> None:
 
 
 def test_nothing_is_left_to_do(arena: Cluster, rotated: Rotated) -> None:
-    """Each machine has restarted several times: planned, that wakes nobody."""
+    """Each node has restarted several times, but planned restarts raise no alert."""
     cluster = Cluster.load(arena.home)
 
     assert status.observe(cluster).problems() == []

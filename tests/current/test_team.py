@@ -107,7 +107,7 @@ def test_two_operators_on_two_clones(arena, copy, tmp_path, monkeypatch, capsys)
     findings = [one.check(audited) for one in CONTROLS if one.identifier in AUDITED]
     assert [one.ok for one in findings] == [True] * len(AUDITED), findings
 
-    # The history and the trail name each by key.
+    # The history and the audit trail identify each operator by key.
     history = json.loads(run(his, bob, "plan", "--history", "--json"))["history"]
     assert [one["key"] for one in history[-2:]] == [p.recipient.fingerprint for p in (alice, bob)]
     start = datetime.now(UTC).replace(microsecond=0)
@@ -119,7 +119,7 @@ def test_two_operators_on_two_clones(arena, copy, tmp_path, monkeypatch, capsys)
 
     wait_until(unnamed, "Trace", TRAIL_SECONDS)
 
-    # Alice removes Bob, and draws a password that he must not learn.
+    # Alice removes Bob, and generates a password that he must not learn.
     team.git(hers.path, "pull", "-q")
     assert "BACKUP_KEY" in run(hers, alice, "secrets.remove", "--recipient", "bob")
     assert json.loads(run(hers, alice, "plan", "--json"))["actions"] == []

@@ -22,7 +22,7 @@ from citadelle.observe.operations import upgrade_state
 from citadelle.recovery.upgrade import pg_upgrade, relaunch, upgrade
 from tests.resilience._clients import served
 
-# As long as the clients' load lasts: who comes while all wait has the time of a login.
+# Clients stay connected for the whole load, since a new login could time out during the pause.
 STAY_SECONDS = 600
 FILL = """
 CREATE EXTENSION IF NOT EXISTS pg_trgm;
@@ -32,7 +32,7 @@ CREATE INDEX ON dossiers (nom);
 CREATE INDEX ON dossiers USING gin (nom gin_trgm_ops) WHERE n < 1000;
 SELECT lo_from_bytea(4242, 'une image');
 """
-# Its function only works for the application.
+# The function of this index works for the application, and fails under psql.
 BROKEN = """
 CREATE TABLE pieges AS SELECT 'un' AS nom;
 CREATE FUNCTION ouvert(texte text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$
@@ -47,8 +47,8 @@ SELECT (SELECT count(*) FROM dossiers), (SELECT nom FROM dossiers WHERE nom > 'f
 LIMIT 1), convert_from(lo_get(4242), 'UTF8'), current_setting('server_version_num')::int / 10000;
 """
 
-# What 17.12 notes of columns, and Debian's PostgreSQL 18, three months older, refuses to be told:
-# data that 17.11 made are without it.
+# 17.12 records a column option that Debian's PostgreSQL 18, three months older, refuses. Data
+# written by 17.11 do not have it.
 AS_BEFORE = """
 SET allow_system_table_mods = on;
 UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '%pg_attver%';
@@ -56,13 +56,13 @@ UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '%pg_attve
 
 
 def read(arena: Cluster) -> tuple[object, ...]:
-    """Return what the application finds, the version last."""
+    """Return the data that the application reads, followed by the major version."""
     cluster = Cluster.load(arena.home)
     with connect.connection(cluster, "pooled") as connection:
         return connection.execute(READ).fetchone() or ()
 
 
-def older(arena: Cluster) -> None:
+def remove_column_versions(arena: Cluster) -> None:
     """Make the data what 17.11 would have left."""
     leader = str(Patroni(arena).leader())
     for database in ("postgres", "template1", arena.settings.app_database):
@@ -70,14 +70,14 @@ def older(arena: Cluster) -> None:
 
 
 def test_unsafe_version_is_refused(arena: Cluster) -> None:
-    """Debian's PostgreSQL 18 lacks the corrections that its 17 has; the next tests close an eye."""
+    """Debian's PostgreSQL 18 lacks fixes that its 17 has. The next tests disable this check."""
     with pytest.raises(CitadelleError, match="corrections"):
         upgrade.run(Cluster.load(arena.home), "18", Steps())
 
 
 @pytest.fixture(scope="module")
 def filled(arena: Cluster) -> Iterator[tuple[object, ...]]:
-    """What was there before; and Debian's PostgreSQL 18 passes for a safe one."""
+    """Fill the database and yield its contents, while any PostgreSQL 18 is accepted as safe."""
     with connect.connection(arena, "rw") as connection:
         connection.execute(FILL)
     with pytest.MonkeyPatch.context() as patch:
@@ -86,8 +86,8 @@ def filled(arena: Cluster) -> Iterator[tuple[object, ...]]:
 
 
 def test_rehearsal_touches_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:
-    """A copy changes version; the cluster serves on, and nothing is left of the copy."""
-    older(arena)
+    """Only a copy is upgraded, while the cluster keeps serving."""
+    remove_column_versions(arena)
     print(upgrade.rehearse(Cluster.load(arena.home), "18", Steps()))
 
     assert read(arena) == filled
@@ -97,11 +97,11 @@ def test_rehearsal_touches_nothing(arena: Cluster, filled: tuple[object, ...]) -
 def test_version_changes_under_load(
     arena: Cluster, filled: tuple[object, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Clients of the poolers wait; all that there was is there, and can be restored."""
-    # As long as the poolers hold them (docs/mises-a-jour.md), and no longer.
+    """Pooled clients wait without an error, and the data are intact and can be restored."""
+    # Clients wait only as long as the poolers hold them (docs/mises-a-jour.md).
     monkeypatch.setattr(load, "ANSWER_SECONDS", relaunch.HOLD_SECONDS)
     with served(arena, STAY_SECONDS) as (writers, readers):
-        older(arena)
+        remove_column_versions(arena)
         upgrade.run(Cluster.load(arena.home), "18", Steps())
 
     after = Cluster.load(arena.home)
@@ -114,7 +114,7 @@ def test_version_changes_under_load(
 
 
 def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:
-    """An index that cannot be made anew is told; the others are, and nothing of it is left."""
+    """An index that cannot be rebuilt is reported instead of stopping the upgrade."""
     cluster = Cluster.load(arena.home)
     with connect.connection(cluster, "rw") as connection:
         connection.execute(BROKEN)
@@ -127,14 +127,14 @@ def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[objec
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DROP TABLE pieges")
 
-    # The index, then the statistics of what it computes.
+    # One failure is for the index, and the other for the statistics of its expression.
     assert [line.partition(" : ")[0] for line in (*indexes, *others)] == [
         cluster.settings.app_database
     ] * 2
 
 
 def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:
-    """Interrupted, and taken up again: what was there before the change is there, and no more."""
+    """An interrupted rollback resumes, and returns to the data from before the upgrade."""
     cluster = Cluster.load(arena.home)
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DELETE FROM dossiers")

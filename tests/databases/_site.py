@@ -14,7 +14,7 @@ SUFFIXES = {"pooled": "", "pooled_ro": "_ro", "pooled_session": "_session"}
 
 
 class Site:
-    """``cluster`` is what the files last described."""
+    """A cluster and its files; ``cluster`` is reloaded each time that they are applied."""
 
     def __init__(self, home):
         self.home, self.cluster, self.passwords = home, Cluster.load(home), {}
@@ -22,11 +22,11 @@ class Site:
 
     @property
     def leader(self):
-        """The primary of this moment."""
+        """The current primary."""
         return Patroni(self.cluster).require_leader()
 
     def task(self, *words, code=0, stdin=""):
-        """Run one, and return all that it printed, on one line."""
+        """Run a task, and return all that it printed, on one line."""
         done = invoke(self.home, *words, stdin=stdin, seconds=1800)
         print(done.stdout, done.stderr)
         assert done.returncode == code, done.stdout + done.stderr
@@ -34,22 +34,22 @@ class Site:
         return " ".join((done.stdout + done.stderr).split())
 
     def write(self, text):
-        """Replace the file."""
+        """Replace databases.yml."""
         self.home.databases.write_text(text, encoding="utf-8")
 
     def apply(self, text):
-        """Replace the file, and run `up`."""
+        """Replace databases.yml, and run `up`."""
         self.write(text)
         said = self.task("up")
         self.cluster = Cluster.load(self.home)
         return said
 
     def sql(self, text, database="postgres"):
-        """As the superuser."""
+        """Run SQL as the superuser."""
         return postgres.run_sql(self.cluster.topology, self.leader, text, database=database).strip()
 
     def parameters(self, database, role, service="rw"):
-        """Those of libpq; a role gets its password at its first use."""
+        """Return libpq's parameters for a role, which gets its password at its first use."""
         if role not in self.passwords:
             self.passwords[role] = env.generate_secret()
             accounts.set_password(self.cluster.topology, self.leader, role, self.passwords[role])

@@ -25,7 +25,7 @@ from tests import operator
 SIZES, TARGET = (1, 50, 500), 1.5
 CREATED = int(os.environ.get("BENCH_CREATED", "50"))
 ROUNDS = int(os.environ.get("BENCH_ROUNDS", "3"))
-# In a process of its own, so that the load's threads do not slow it down.
+# This runs in its own process, so that the load's threads do not slow it down.
 SWITCHOVER = """
 import sys
 from citadelle.apply.switchover import switchover
@@ -39,7 +39,7 @@ sys.exit(outcome.problem)
 
 
 def declaration(count):
-    """Return a databases.yml that makes so many databases with APP_DATABASE."""
+    """Return a databases.yml that gives ``count`` databases, APP_DATABASE included."""
     return "databases:\n" + "".join(f"  Base-{n:03}: {{owner: tous}}\n" for n in range(count - 1))
 
 
@@ -57,9 +57,9 @@ def serve(cluster):
 
 
 def gap(cluster):
-    """Return the longest time without a write during a switchover, which must cost nothing else."""
+    """Return the longest write gap of a switchover, which must cause no error or loss."""
     readiness.wait_settled(cluster)
-    # Two writers, since a pool is sure of two connections whatever the number of databases.
+    # There are two writers, because each pool is guaranteed two connections.
     with running(cluster, LoadPlan(threads=2, pause_seconds=0.01)) as load:
         time.sleep(1)
         argv = [sys.executable, "-c", SWITCHOVER]

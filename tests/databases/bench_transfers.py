@@ -14,10 +14,10 @@ from citadelle.deploy import images
 from tests import operator
 from tests.confined import Confined
 
-# Rows of 200 bytes.
+# Each row has about 200 bytes.
 ROWS = """DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT n, repeat(md5(n::text), 6) AS note
 FROM generate_series(1, {} * 5000) AS n; ALTER TABLE t ADD PRIMARY KEY (n)"""
-# From a small process: a child's peak counts its parent's memory.
+# A small process starts the command, because a child's peak includes its parent's memory.
 PEAK = """import resource, subprocess, sys
 subprocess.check_call(sys.argv[1:])
 print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)"""
@@ -31,7 +31,7 @@ def measured(argv, environment):
 
 
 def test_bench(site, tmp_path):
-    """At 100 MB, then 1 GB, among fifty databases."""
+    """The database holds 100 MB, then 1 GB, in a cluster of fifty databases."""
     site.apply("databases:\n" + "".join(f"  Base-{n:02}: {{owner: tous}}\n" for n in range(49)))
     place = site.parameters("Base-00", "tous")
     variables = operator.environment(site.home, PGPASSWORD=place.pop("password"))

@@ -8,14 +8,14 @@ from tests.databases._site import Site
 
 @pytest.fixture(scope="session")
 def arena():
-    """One for the session."""
+    """Yield the dedicated cluster, which the whole session shares."""
     with raised("databases") as arena:
         yield arena
 
 
 @pytest.fixture(scope="module")
 def site(arena):
-    """The same with an empty databases.yml; what a module has made goes at its end."""
+    """Yield the cluster as a Site, and drop the module's databases and roles afterwards."""
     found = Site(arena.home)
     try:
         yield found

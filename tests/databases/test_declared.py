@@ -30,7 +30,8 @@ roles:
   loin: {groups: [medecins], networks: [192.0.2.0/24]}
   parti: {groups: [medecins], expires: 2020-01-01}
 """
-# Preferred to the system's by a script that does not cast; it would make its author a superuser.
+# A script without casts would prefer these objects to the system's, and so make their author a
+# superuser.
 TRAP = """
 CREATE FUNCTION public.trap() RETURNS float8 LANGUAGE plpgsql AS
   $$BEGIN RESET ROLE; ALTER ROLE dpi SUPERUSER; RETURN 0; END$$;
@@ -45,7 +46,7 @@ CREATE FUNCTION public.pi(int) RETURNS float8 LANGUAGE sql AS 'SELECT public.tra
 
 @pytest.fixture(scope="module", autouse=True)
 def applied(site):
-    """With a table made after the rights were given."""
+    """Apply FILE, then create a table after the privileges were granted."""
     before = starts(site.cluster)
     site.write(FILE)
     shown = site.task("plan")
@@ -57,7 +58,6 @@ def applied(site):
 
 
 def test_next_plan_is_empty(site):
-    """All was applied."""
     nothing = {"actions": [], "outage": False, "lost": [], "drift": []}
 
     assert json.loads(site.task("plan", "--json")) == nothing
@@ -65,14 +65,14 @@ def test_next_plan_is_empty(site):
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled", "pooled_ro", "pooled_session"])
 def test_any_name_by_every_entrance(site, service):
-    """Quotes, a backslash and an accent."""
+    """The name contains quotes, a backslash and an accent."""
     asked = "SELECT current_database()::text, current_user::text"
 
     assert site.run(ODD, ODD, asked, service) == [(ODD, ODD)]
 
 
 def test_locale_settings_and_extensions(site):
-    """Without a schema's name, and as Synapse wants it."""
+    """Extensions work without a schema prefix, and Synapse gets the C locale that it needs."""
     asked = "SELECT datcollate, datctype FROM pg_database WHERE datname = current_database()"
     near = "SELECT vector_norm(v), similarity(nom, 'Durand'), current_setting('work_mem') "
     near += "FROM patients"
@@ -83,7 +83,7 @@ def test_locale_settings_and_extensions(site):
 
 
 def test_profiles(site):
-    """On tables made after the rights were given."""
+    """The profiles cover tables created after the privileges were granted."""
     add = "INSERT INTO patients (nom) VALUES ('Martin')"
     site.run("DPI-Prod", "marie.dupont", add, "pooled")
     site.run("DPI-Prod", "migration", "CREATE TABLE lits AS SELECT 1 AS n")
@@ -104,7 +104,7 @@ def test_profiles(site):
     [("DPI-Prod", "loin"), ("DPI-Prod", "parti"), ("synapse", "dpi"), ("template1", "dpi")],
 )
 def test_who_is_kept_out(site, database, role, service):
-    """Another network, an expired account, another application's database."""
+    """The cases are another network, an expired account and databases that were not granted."""
     with pytest.raises(
         psycopg.OperationalError, match=r"reject|authentication failed|no such user"
     ):
@@ -115,7 +115,8 @@ def test_extension_comes_with_its_dependencies_past_a_trap(site):
     """No object of the extension is bound to the application's code, which is back in place."""
     site.run("DPI-Prod", "dpi", TRAP)
     said = site.task("db.extension", "earthdistance", "--base", "DPI-Prod")
-    # Its domain was defined with `<`, on a double and an integer: the application's fits best.
+    # The extension's domain compares a double with an integer, for which the application's `<` is
+    # the best match.
     far = "SELECT earth_distance(ll_to_earth(48.86, 2.35), ll_to_earth(45.76, 4.84))::int / 1000"
     bound = """
     SELECT count(*) FROM pg_depend WHERE deptype = 'n' AND classid <> 'pg_operator'::regclass
@@ -131,7 +132,6 @@ def test_extension_comes_with_its_dependencies_past_a_trap(site):
 
 
 def test_audit_has_nothing_against_them(site):
-    """What is declared is expected."""
     controls = (*hba.CONTROLS, *roles.CONTROLS, *trail.CONTROLS)
     findings = {one.identifier: one.check(site.cluster) for one in controls}
 
@@ -147,7 +147,7 @@ def test_audit_has_nothing_against_them(site):
     ],
 )
 def test_what_postgresql_would_refuse_is_refused_first(site, old, new, said):
-    """Not even the valid database beside it is made."""
+    """Even the valid database in the same file is not created."""
     site.write(FILE.replace(old, new).replace("\nroles:", "\n  neuve:\nroles:"))
     try:
         assert said in site.task("up", code=2)
@@ -157,7 +157,7 @@ def test_what_postgresql_would_refuse_is_refused_first(site, old, new, said):
 
 
 def test_removed_lines_close_doors_and_drop_nothing(site):
-    """The lines put back, all is there."""
+    """The data are still there when the lines are put back."""
     site.run("synapse", "synapse", "CREATE TABLE salons AS SELECT 1 AS n")
     less = re.sub(r"  (synapse|stat):.*\n|work_mem: 32MB, ", "", FILE)
     site.apply(less.replace("read-write", "read-only"))
@@ -173,7 +173,7 @@ def test_removed_lines_close_doors_and_drop_nothing(site):
 
 
 def test_vanished_database_is_reported_and_not_made_anew(site):
-    """Its application would start on empty tables."""
+    """Its application would otherwise start on an empty database."""
     site.sql("ALTER DATABASE synapse RENAME TO egaree;")
 
     assert "« synapse » a disparu" in site.task("up")
@@ -183,7 +183,7 @@ def test_vanished_database_is_reported_and_not_made_anew(site):
 
 
 def test_added_by_one_command(site):
-    """Each address that it prints works."""
+    """Each address that `db.add` prints works."""
     said = site.task("db.add", "Labo 2", "--locale", "de_CH.UTF-8", "--extension", "vector")
     password = re.search(r"seule fois : (\w+)", said)[1]
 

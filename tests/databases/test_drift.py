@@ -95,7 +95,7 @@ def _undone(site):
 
 
 def found(site):
-    """Return the drift as programs read it."""
+    """Return the drift that `plan --json` reports."""
     return json.loads(invoke(site.home, "plan", "--json").stdout)["drift"]
 
 
@@ -195,7 +195,7 @@ def test_doctor_names_a_serializable_role(site):
 
 
 def test_wider_access_fails_the_audit_and_survives_up(site):
-    """`up` cuts no grant that may be in use; the line that it offers declares it."""
+    """`up` revokes no grant that may be in use, and offers the line that would declare it."""
     site.sql("GRANT dpi TO paie; ALTER ROLE stat CREATEDB; CREATE ROLE prestataire LOGIN;")
 
     plan, applied = site.task("plan"), site.task("up")
@@ -216,7 +216,7 @@ def test_wider_access_fails_the_audit_and_survives_up(site):
 
 
 def test_declaring_the_value_found_ends_the_drift(site):
-    """The other way on: PostgreSQL keeps its value, and the plan is empty."""
+    """PostgreSQL keeps its value, and the plan becomes empty."""
     site.sql('ALTER ROLE "marie.dupont" CONNECTION LIMIT 9; ALTER ROLE stat NOLOGIN;')
     assert {d["declare"] for d in found(site)} == {
         "roles: {marie.dupont: {connection_limit: 9}}",
@@ -331,7 +331,7 @@ def test_another_change_reopens_nothing(site):
 
 
 def test_role_setting_given_by_hand_is_information(site):
-    """The manual advises it."""
+    """The manual advises setting a role's parameters this way."""
     site.sql("ALTER ROLE stat SET statement_timeout = '5min';")
     try:
         site.task("up", "--revert-drift")
@@ -353,7 +353,7 @@ def test_role_setting_given_by_hand_is_information(site):
     ],
 )
 def test_closed_application_is_unhealthy_until_reverted(site, order, reason):
-    """The application is that of .env, by which `up` tries the endpoints."""
+    """`up` checks the endpoints with this application, which is the one in .env."""
     s = site.cluster.settings
     site.sql(order.format(base=s.app_database, role=s.app_user) + ";")
 
@@ -397,7 +397,7 @@ def test_grant_on_the_system_in_another_database_fails_the_audit(site):
 
 
 def test_console_changes_are_reported_and_undone(site):
-    """A database that was disabled in one PgBouncer, and a setting changed there."""
+    """In one PgBouncer, a database is disabled, another is paused, and a setting is changed."""
     topology, pooler = site.cluster.topology, site.cluster.pgbouncer[0]
     for command in ("DISABLE dpi", "PAUSE archives", "SET log_connections = 0"):
         pgbouncer.send_locally(topology, pooler, command)

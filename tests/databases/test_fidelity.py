@@ -1,5 +1,4 @@
 """Test that databases loaded from plain PostgreSQL behave the same and can be moved back."""
-# the names are the test's own
 
 import gzip
 import json
@@ -31,14 +30,14 @@ AT_HOME = "SELECT nom, current_setting('timezone') FROM t"
 
 @pytest.fixture
 def former(site):
-    """A plain server."""
+    """Yield a plain PostgreSQL server."""
     with _former.running(site.cluster) as found:
         yield found
 
 
 @pytest.fixture
 def load(site, tmp_path):
-    """Run db.load on some bytes."""
+    """Return a function that runs db.load on some bytes."""
 
     def run(data, *options, **more):
         if not (path := tmp_path / "x").exists() or path.read_bytes() != data:
@@ -48,8 +47,8 @@ def load(site, tmp_path):
     return run
 
 
-def shown(site, *task):
-    """Return what a task says in JSON."""
+def json_output(site, *task):
+    """Return the JSON output of a task."""
     return json.loads(invoke(site.home, *task, "--json").stdout)
 
 
@@ -61,7 +60,7 @@ def shown(site, *task):
     ],
 )
 def test_text_sorts_and_matches_as_at_the_source(site, former, load, name, options):
-    """In its clone too."""
+    """This also holds in a clone of the loaded database."""
     former.sql(f"CREATE DATABASE {name} TEMPLATE template0 {options};")
     expected = former.sql(NAMES + ANSWERS, name)
     dump = former.dump("pg_dump", "--create", "--no-owner", name)
@@ -74,7 +73,10 @@ def test_text_sorts_and_matches_as_at_the_source(site, former, load, name, optio
 
 
 def test_renamed_application_finds_its_schema_and_settings(site, former, load):
-    """From Windows by PowerShell, then cloned; what sorts otherwise is said first."""
+    """The dump comes through PowerShell, and is loaded then cloned.
+
+    Changes of collation are announced before the load.
+    """
     former.sql(
         "CREATE ROLE labo; CREATE DATABASE w TEMPLATE template0 ENCODING UTF8 LOCALE 'en_GB.UTF-8';"
     )
@@ -99,7 +101,7 @@ def test_renamed_application_finds_its_schema_and_settings(site, former, load):
 
 
 def test_a_script_is_run_on_request_by_the_owner(site, load):
-    """Whole or not at all."""
+    """A script that leaves its transaction open loads nothing."""
     script = b"/* l'editeur; */ create table t as select current_user::text as nom"
     watcher = site.cluster.settings.monitoring_user
     script += f";\nGRANT SELECT ON t TO {watcher};\nGRANT INSERT ON t TO pg_monitor;\n".encode()
@@ -116,7 +118,7 @@ def test_a_script_is_run_on_request_by_the_owner(site, load):
 
 
 def test_a_whole_server_comes_with_its_accounts(site, former, load, tmp_path):
-    """Killed between two databases, it goes on; nobody gains a right."""
+    """A load that is killed between two databases resumes, and no role gains a privilege."""
     former.sql("""
         CREATE ROLE rh LOGIN CREATEDB PASSWORD 'un'; ALTER ROLE rh SET timezone = 'Europe/Paris';
         CREATE ROLE lecteurs; ALTER ROLE rh SET lc_time = 'fr_FR.utf8';
@@ -145,14 +147,14 @@ def test_a_whole_server_comes_with_its_accounts(site, former, load, tmp_path):
         site.run("paie", "anne.d", "TABLE rh.salaires")
     with pytest.raises(psycopg.OperationalError):
         site.run("planning", "anne.d", "SELECT")
-    ends = {one["name"]: one["expires"] for one in shown(site, "db.show", "paie")["roles"]}
+    ends = {one["name"]: one["expires"] for one in json_output(site, "db.show", "paie")["roles"]}
     assert ends["anne.d"].startswith("2099-06-29")
     load(dump, "--source", "paie", "--base", "paie2")
     assert site.run("paie2", "paie2", AT_HOME) == [("été", "Europe/Paris")]
 
 
 def test_audit_is_clean(site):
-    """With all that came above, once the plain server is gone."""
+    """The audit covers all that the tests above loaded, once the plain server is removed."""
     audit.assert_clean(site.cluster)
 
 
@@ -173,7 +175,7 @@ roles:
 
 
 def test_a_dump_goes_to_a_plain_server_and_comes_back(site, former, tmp_path):
-    """With nothing of the cluster's."""
+    """The dump refers to none of the cluster's own roles or objects."""
     site.apply(TRACED)
     site.run("soins", "soins", "CREATE TABLE t AS SELECT 'été' AS nom; CREATE POLICY p ON t TO lea")
     site.task(
@@ -192,7 +194,7 @@ def test_a_dump_goes_to_a_plain_server_and_comes_back(site, former, tmp_path):
 
 
 def test_role_settings_come_and_go(site):
-    """A group's are its members'; a wrong one is refused with its line."""
+    """Members get their group's settings, and an invalid value is refused with its line."""
     site.apply(TRACED)
     assert site.run("soins", "lea", "SHOW timezone", "pooled") == [("America/Cayenne",)]
     site.write(TRACED.replace("America/Cayenne", "Nulle/Part"))
@@ -202,7 +204,7 @@ def test_role_settings_come_and_go(site):
 
 
 def test_an_empty_limit_opens_nothing(site):
-    """Where the role is open already, as an earlier release left it, only the audit fails."""
+    """If an earlier release already left the role unrestricted, only the audit fails."""
     site.apply(TRACED)
     site.write(blank := TRACED.replace("- 0.0", "# - 0.0"))
     for task in ("up", "render"):
@@ -214,10 +216,10 @@ def test_an_empty_limit_opens_nothing(site):
 
 
 def test_scripts_read_json(site):
-    """Every address of db.show lets in."""
+    """The addresses that `db.list` gives accept a connection."""
     site.apply(TRACED)
     password = site.parameters("soins", "soins")["password"]
-    (one,) = [one for one in shown(site, "db.list")["databases"] if one["name"] == "soins"]
+    (one,) = [one for one in json_output(site, "db.list")["databases"] if one["name"] == "soins"]
     for forms in one["addresses"].values():
         for form in ("url", "one_host"):
             with psycopg.connect(forms[form], password=password) as session:
@@ -225,6 +227,10 @@ def test_scripts_read_json(site):
 
     assert "jdbc:postgresql://" in site.task("db.list", "db.show", "soins")
     site.task("backup", "--kind", "full")
-    assert shown(site, "backup.list")["backups"][-1]["kind"] == "full"
-    assert all(one["days_left"] > 0 for one in shown(site, "certs.list")["certificates"])
-    assert {one["urgency"] for one in shown(site, "doctor")["advice"]} <= {"now", "soon", "later"}
+    assert json_output(site, "backup.list")["backups"][-1]["kind"] == "full"
+    assert all(one["days_left"] > 0 for one in json_output(site, "certs.list")["certificates"])
+    assert {one["urgency"] for one in json_output(site, "doctor")["advice"]} <= {
+        "now",
+        "soon",
+        "later",
+    }

@@ -20,13 +20,13 @@ SECONDS = 120
 
 @pytest.fixture(scope="module", autouse=True)
 def applied(site):
-    """One owner, so that one password is given."""
+    """Declare the databases with a single owner, so that one password is enough."""
     site.apply("databases:\n" + "".join(f"  {name}: {{owner: tous}}\n" for name in NAMES))
 
 
 @contextmanager
 def working(site, clients, order):
-    """Have so many clients of each database repeat a statement; none may get an error."""
+    """Have the given number of clients of each database repeat a statement without an error."""
     stop, rounds = threading.Event(), dict.fromkeys(clients, 0)
     places = {name: site.parameters(name, "tous", "pooled") for name in clients}
 
@@ -51,7 +51,7 @@ def working(site, clients, order):
             one.result()
 
 
-def held(site):
+def server_connections(site):
     """Return the connections to PostgreSQL of each database, at the pooler that clients use."""
     with pgbouncer.closing_console(site.cluster, site.cluster.pgbouncer[0]) as console:
         rows = pgbouncer.pools(console)
@@ -61,12 +61,14 @@ def held(site):
 
 
 def until(site, condition):
-    """Wait until the connections are so."""
-    wait_until(lambda: None if condition(now := held(site)) else str(now), "Pools", SECONDS)
+    """Wait until the numbers of server connections satisfy a condition."""
+    wait_until(
+        lambda: None if condition(now := server_connections(site)) else str(now), "Pools", SECONDS
+    )
 
 
 def test_busy_one_takes_what_is_left_and_starves_nobody(site):
-    """Then it makes room for two more that are as busy."""
+    """The busy database then makes room for two others that are equally busy."""
     with working(site, {NAMES[0]: 60}, "SELECT pg_sleep(0.5)"):
         until(site, lambda now: now[NAMES[0]] == site.cluster.settings.pool_ceiling)
         for name in NAMES[1:]:
@@ -76,7 +78,7 @@ def test_busy_one_takes_what_is_left_and_starves_nobody(site):
 
 
 def test_all_busy_stay_within_postgresql_and_go_through_a_switchover(site):
-    """294 clients, of whom none gets an error."""
+    """None of the 294 clients gets an error."""
     with working(site, dict.fromkeys(NAMES, 6), "SELECT pg_sleep(0.3)") as rounds:
         until(site, lambda now: max(now.values()) <= 4)
         assert site.run(NAMES[0], "tous", "SELECT 1") == [(1,)]
@@ -86,7 +88,10 @@ def test_all_busy_stay_within_postgresql_and_go_through_a_switchover(site):
 
 
 def test_sessions_share_what_postgresql_has(site):
-    """Three pools of 30 work; a fourth gets the rest, the others still enter, and it is said."""
+    """Three pools get 30 sessions each, and a fourth gets the rest.
+
+    Other databases still accept clients, and `doctor` and `tune` report the shortage.
+    """
     shared = pools.session_capacity(site.cluster.topology).shared
     with ExitStack() as stack:
         for name in NAMES[:4]:
@@ -102,12 +107,12 @@ def test_sessions_share_what_postgresql_has(site):
             said = " ".join(invoke(site.home, task).stdout.split())
             assert "120 clients en mode session" in said
             assert "PG_MAX_CONNECTIONS=400" in said
-        assert held(site)[f"{NAMES[3]}_session"] < 20
+        assert server_connections(site)[f"{NAMES[3]}_session"] < 20
 
 
 @pytest.mark.skipif(not _browser.installed(), reason="apt install chromium")
 def test_live_page_has_a_row_for_each(site, tmp_path):
-    """In a real browser, without an error; and one for an application that needs a session."""
+    """The page also lists an application that needs session pooling."""
     place = site.parameters(NAMES[0], "tous", "pooled") | {"application_name": "<b>agenda"}
     with psycopg.connect(**place) as client, pytest.raises(psycopg.NotSupportedError):
         client.execute("LISTEN rendez_vous")

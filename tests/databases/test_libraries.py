@@ -46,7 +46,6 @@ def starts(cluster):
     ],
 )
 def test_refused_before_any_node_changes(site, variables, why):
-    """Nothing is delivered or restarted."""
     before, started = site.home.env_file.read_bytes(), starts(site.cluster)
     change_env(site.home, **variables)
     try:
@@ -60,7 +59,7 @@ def test_refused_before_any_node_changes(site, variables, why):
 
 @pytest.fixture(scope="module")
 def said(site):
-    """The output of the `up` that brings packages, libraries and settings at once."""
+    """Yield the output of the `up` that adds packages, libraries and settings at once."""
     before = site.home.env_file.read_bytes()
     change_env(site.home, PG_EXTENSIONS=PACKAGES, PG_PRELOAD=THEIRS, PG_SETTINGS=SETTINGS)
     try:
@@ -70,7 +69,7 @@ def said(site):
 
 
 def test_each_library_works(site, said):
-    """Through a transaction pool, whose sessions our own library resets."""
+    """The slow query goes through a transaction pool, whose sessions our own library resets."""
     assert f"En vigueur : shared_preload_libraries = {OURS},{THEIRS}" in said
     assert loaded(site.cluster) == {f"{OURS},{THEIRS}"}
 
@@ -106,7 +105,7 @@ def test_restore_drill_follows(site, monkeypatch):
 
 @pytest.mark.usefixtures("said")
 def test_removal(site):
-    """Packages, libraries and settings leave in one `up`."""
+    """A single `up` removes the packages, the libraries and the settings."""
     change_env(site.home, PG_EXTENSIONS="", PG_PRELOAD="", PG_SETTINGS="")
 
     assert f"En vigueur : shared_preload_libraries = {OURS} " in site.task("up")

@@ -28,13 +28,13 @@ databases:
       ancien: {{address: {address}, port: {port}, database: {database}}}
 """
 TABLE = "CREATE TABLE ledger (n int PRIMARY KEY);"
-# It connects again by itself.
+# pg_recvlogical reconnects by itself.
 RECEIVE = 'exec pg_recvlogical --dbname="$(cat /tmp/way)" --slot=texte --start --file=/tmp/changes'
 
 
 @pytest.fixture(scope="module")
 def other(site):
-    """A PostgreSQL outside the cluster, which subscribes, and which the cluster reads."""
+    """Yield an external PostgreSQL, used both as a subscriber and as a foreign server."""
     with _former.running(site.cluster) as found:
         site.apply(FILE.format(address=found.address, port=_former.PORT, database=_former.DATABASE))
         yield found
@@ -43,12 +43,12 @@ def other(site):
 
 
 def until(condition, what):
-    """Wait until it is true."""
+    """Wait until a condition is true."""
     wait_until(lambda: None if condition() else "non", what, SECONDS)
 
 
 def test_foreign_server(site, other):
-    """Read by the owner alone, who cannot point it elsewhere."""
+    """The owner can read through the server, but cannot point it at another address."""
     other.sql("CREATE TABLE lits AS SELECT 7 AS n;")
     other.sql("CREATE ROLE citadelle LOGIN PASSWORD 'essai'; GRANT SELECT ON lits TO citadelle;")
     site.run(
@@ -107,7 +107,7 @@ def consume(site, other):
 
 
 def test_consumers_miss_no_row(site, other):
-    """Nor have they one that the new primary lacks."""
+    """They also receive no row that the new primary lacks."""
     site.run("registre", "registre", TABLE)
     consumers = consume(site, other)
 
@@ -150,7 +150,7 @@ def test_consumers_miss_no_row(site, other):
 
 
 def test_slot_that_is_gone_is_reported_and_not_made_anew(site, other):
-    """A new one would hide what its consumer has missed."""
+    """A new slot would hide the changes that its consumer has missed."""
     assert "arrêtez-le" in site.task("db.slot", "abonne", "--drop", code=2)
     other.sql("DROP SUBSCRIPTION abonne;")
 

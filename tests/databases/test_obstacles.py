@@ -36,7 +36,7 @@ def test_a_dump_loads_with_a_true_report(site, name):
     ("name", "named"), [("event-trigger", "ligne 36"), ("missing-extension", "=postgis-3")]
 )
 def test_an_obstacle_is_named_then_skipped_on_request(site, name, named):
-    """What was left out is in a file."""
+    """The skipped statements are saved in a file."""
     assert named in load(site, name, "--check", code=2)
     load(site, name, "--skip-unsupported")
 
@@ -45,7 +45,7 @@ def test_an_obstacle_is_named_then_skipped_on_request(site, name, named):
 
 
 def test_a_violated_key_does_not_cost_the_copy(site):
-    """The database that was kept is the one that serves."""
+    """The second load reuses the database that the failed one kept."""
     assert "(ruche)=(7)" in load(site, "orphan-row", code=2)
     oid = site.sql("SELECT oid FROM pg_database WHERE datname ~ '^citadelle_load_';")
     load(site, "orphan-row", "--skip-unsupported")
@@ -75,7 +75,7 @@ def test_a_script_is_split_as_psql_does(site):
 
 
 def test_a_role_keeps_its_end(site):
-    """The source wrote it with the day first."""
+    """The source wrote the role's expiry date with the day first."""
     load(site, "dumpall-datestyle")
 
     year = "SELECT extract(year FROM rolvaliduntil) FROM pg_roles WHERE rolname = 'pharma';"
@@ -84,7 +84,7 @@ def test_a_role_keeps_its_end(site):
 
 @pytest.mark.parametrize(("name", "base"), [("role-name", "dpi"), ("then-drop", "rucher")])
 def test_a_server_is_loaded_then_dropped(site, name, base):
-    """Even if a role is named like the owner's read-only account."""
+    """This works even if a role is named like the owner's read-only account."""
     load(site, f"dumpall-{name}")
 
     assert "n'existe plus" in site.task("db.drop", base, "--yes")

@@ -15,7 +15,7 @@ SECONDS = 90
 
 @pytest.fixture(scope="module")
 def owner(site):
-    """Run SQL as the application; the packages come and go node by node."""
+    """Install the extensions, and yield a function that runs SQL as the owner."""
     change_env(site.home, PG_EXTENSIONS="cron,partman,timescaledb")
     try:
         site.apply(FILE)
@@ -26,7 +26,6 @@ def owner(site):
 
 
 def test_hypertable(owner):
-    """Its rows are spread over chunks."""
     owner("CREATE TABLE pouls (at timestamptz NOT NULL)")
     owner("SELECT create_hypertable('pouls', by_range('at', interval '1 day'))")
     owner("INSERT INTO pouls SELECT now() - n * interval '1 day' FROM generate_series(1, 5) n")
@@ -35,7 +34,7 @@ def test_hypertable(owner):
 
 
 def test_a_clone_has_the_hypertable_and_says_that_it_lacks_pg_cron(site, owner):
-    """Its chunks are TimescaleDB's again: the next ones are made, and the old ones dropped."""
+    """TimescaleDB manages the clone's chunks: it creates new ones and drops the old ones."""
     said = site.task("db.clone", "mesures", "copie")
 
     def clone(text):
@@ -71,7 +70,7 @@ def test_job_makes_partitions_on_the_next_primary_too(site, owner):
     owner("SELECT cron.schedule('partitions', '2 seconds', 'CALL run_maintenance_proc()')")
 
     def extends(row):
-        """Four partitions are kept ahead of the last row."""
+        """Insert a row, and wait until four partitions exist ahead of it."""
         owner(f"INSERT INTO actes VALUES ({row})")  # noqa: S608  # a number
         made = f"SELECT to_regclass('actes_p{row + 40}')"
         runs = "SELECT status, return_message FROM cron.job_run_details ORDER BY runid DESC LIMIT 2"
@@ -84,7 +83,7 @@ def test_job_makes_partitions_on_the_next_primary_too(site, owner):
 
 @pytest.mark.usefixtures("owner")
 def test_audit_accepts_them(site):
-    """Its controls on libraries, functions and rights."""
+    """Only the controls on roles and parameters are run."""
     cluster, controls = fresh(site.cluster), (*roles.CONTROLS, *parameters.CONTROLS)
 
     assert [found for one in controls if not (found := one.check(cluster)).ok] == []

@@ -11,7 +11,7 @@ CLIENTS = 12
 
 @pytest.fixture(scope="module")
 def both(site):
-    """The cluster with both databases."""
+    """Return the site once both databases are declared."""
     site.apply(FILE)
     return site
 

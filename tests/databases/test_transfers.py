@@ -52,7 +52,7 @@ def state(arena):
     return {*found.databases}, {*found.roles}, {*Cluster.load(arena.home).settings.databases}
 
 
-def done(arena, *task, stdin=""):
+def succeed(arena, *task, stdin=""):
     """Run a task that must succeed."""
     ended = invoke(arena.home, *task, stdin=stdin)
     assert ended.returncode == 0, ended.stdout + ended.stderr
@@ -67,7 +67,7 @@ def refused(arena, *task, stdin=""):
     return ended.stderr
 
 
-def entered(said, **changes):
+def connect_as_shown(said, **changes):
     """Connect by the last address that a command has shown, with the password that it gave."""
     password = re.search(r"seule fois : (\S+)", said)[1]
     address = re.findall(r"postgresql://\S+", said)[-1]
@@ -76,7 +76,7 @@ def entered(said, **changes):
 
 @pytest.fixture(scope="module")
 def dumps(arena, tmp_path_factory):
-    """One database of another server in each format; neither it nor its roles are left."""
+    """Dump one database in each format, then drop it and its roles."""
     folder = tmp_path_factory.mktemp("dumps")
     sql(arena, f'CREATE ROLE "{CHIEF}"; CREATE ROLE "{READER}"; CREATE DATABASE ailleurs;')
     names = f"\\set chief '{CHIEF}'\n\\set reader 'l''été 24'\n"
@@ -98,8 +98,8 @@ def dumps(arena, tmp_path_factory):
 
 
 def assert_usable(said):
-    """The owner reads, writes and alters what came."""
-    with entered(said) as db:
+    """Check that the owner can read, write and alter the loaded objects."""
+    with connect_as_shown(said) as db:
         assert db.execute(f"SELECT note FROM {TABLE} WHERE id = 1").fetchone() == ("\\.\n\\! é",)
         added = f"INSERT INTO {TABLE} (v) VALUES ('[5,6]'::public.vector) RETURNING id"
         assert db.execute(added).fetchone()[0] > 2
@@ -111,28 +111,28 @@ def assert_usable(said):
 
 @pytest.mark.parametrize("kind", [*FORMATS, "directory"])
 def test_a_dump_is_loaded_whole_and_dropped_whole(arena, dumps, kind):
-    """With its roles, in every format."""
+    """The dump's roles are created and dropped with the database."""
     before = state(arena)
 
-    assert_usable(done(arena, "db.load", str(dumps / kind), "--base", "DPI l'an"))
+    assert_usable(succeed(arena, "db.load", str(dumps / kind), "--base", "DPI l'an"))
     reads = f"SELECT has_table_privilege($${READER}$$, $${TABLE}$$, 'SELECT');"
     assert sql(arena, reads, "DPI l'an") == "t"
-    assert "Mio" in done(arena, "db.drop", "DPI l'an", stdin="DPI l'an\n")
+    assert "Mio" in succeed(arena, "db.drop", "DPI l'an", stdin="DPI l'an\n")
     assert state(arena) == before
 
 
 def test_an_empty_database_is_filled_once_and_keeps_its_accounts(arena, dumps):
-    """Its passwords, its extensions, and what its reader may do."""
-    owner = done(arena, "db.add", "vide", "--locale", "C", "--extension", "citext")
-    reader = done(arena, "db.password", "vide", "--reader")
-    done(arena, "db.load", str(dumps / "custom"), "--base", "vide")
+    """It keeps its passwords, its extensions and its reader's privileges."""
+    owner = succeed(arena, "db.add", "vide", "--locale", "C", "--extension", "citext")
+    reader = succeed(arena, "db.password", "vide", "--reader")
+    succeed(arena, "db.load", str(dumps / "custom"), "--base", "vide")
 
     assert_usable(owner)
-    with entered(reader) as db:
+    with connect_as_shown(reader) as db:
         assert db.execute("SELECT 'A'::citext = 'a' FROM public.total").fetchone() == (True,)
         db.execute(f"SELECT FROM {TABLE}")
     assert "pas vide" in refused(arena, "db.load", str(dumps / "custom"), "--base", "vide")
-    done(arena, "db.drop", "vide", "--yes")
+    succeed(arena, "db.drop", "vide", "--yes")
     assert not {"vide", "vide_lecture"} & state(arena)[1]
 
 
@@ -152,7 +152,7 @@ def test_an_empty_database_is_filled_once_and_keeps_its_accounts(arena, dumps):
     ],
 )
 def test_a_dump_that_cannot_be_whole_leaves_nothing(arena, dumps, tmp_path, added, named):
-    """No database, no role, no declaration; the cause is named."""
+    """No database, role or declaration remains, and the message names the cause."""
     text = gzip.decompress((dumps / "gzip").read_bytes()).decode()
     end = "-- PostgreSQL database dump complete"
     (tmp_path / "x.sql").write_text(text.replace(end, f"{added}\n{end}"))
@@ -162,7 +162,7 @@ def test_a_dump_that_cannot_be_whole_leaves_nothing(arena, dumps, tmp_path, adde
 
 @pytest.mark.parametrize("kind", ["custom", "plain", "gzip"])
 def test_a_truncated_dump_is_refused(arena, dumps, tmp_path, kind):
-    """Even plain SQL, which psql would load in part."""
+    """With psql, a truncated plain dump would be loaded in part."""
     whole = (dumps / kind).read_bytes()
     (tmp_path / "x").write_bytes(whole[: len(whole) * 3 // 4])
 
@@ -170,7 +170,7 @@ def test_a_truncated_dump_is_refused(arena, dumps, tmp_path, kind):
 
 
 def test_a_killed_load_is_cleared_by_the_next(arena, dumps, tmp_path):
-    """Its session, its database and the roles that it had made."""
+    """The killed load leaves a session, a database and roles behind."""
     before, end = state(arena), "-- PostgreSQL database dump complete"
     text = gzip.decompress((dumps / "gzip").read_bytes()).decode()
     (tmp_path / "x.sql").write_text(text.replace(end, f"SELECT pg_sleep(3600);\n{end}"))
@@ -180,74 +180,74 @@ def test_a_killed_load_is_cleared_by_the_next(arena, dumps, tmp_path):
 
     assert sql(arena, who) == "citadelle_load"
     assert "x" not in state(arena)[0]
-    assert "Rôles créés" in done(arena, "db.load", str(dumps / "gzip"), "--base", "x")
-    done(arena, "db.drop", "x", "--yes")
+    assert "Rôles créés" in succeed(arena, "db.load", str(dumps / "gzip"), "--base", "x")
+    succeed(arena, "db.drop", "x", "--yes")
     assert state(arena) == before
 
 
 def test_a_clone_and_its_source_share_no_account(arena, dumps):
     """The source's session goes on, and the clone outlives the source."""
-    source = done(arena, "db.load", str(dumps / "custom"))
-    with entered(source) as serving:
-        clone = done(arena, "db.clone", "ailleurs", "recette")
+    source = succeed(arena, "db.load", str(dumps / "custom"))
+    with connect_as_shown(source) as serving:
+        clone = succeed(arena, "db.clone", "ailleurs", "recette")
         assert serving.execute("SELECT earth() > 0").fetchone() == (True,)
 
     assert_usable(clone)
     for said, other in ((source, "recette"), (clone, "ailleurs")):
         with pytest.raises(psycopg.OperationalError):
-            entered(said, dbname=other)
+            connect_as_shown(said, dbname=other)
     assert (
         sql(arena, "SELECT count(*) FROM pg_auth_members WHERE member = 'recette'::regrole") == "0"
     )
     audit.assert_clean(arena)
-    done(arena, "db.drop", "ailleurs", "--yes")
+    succeed(arena, "db.drop", "ailleurs", "--yes")
     assert "ailleurs" not in state(arena)[1]
     assert_usable(clone)
-    done(arena, "db.drop", "recette", "--yes")
+    succeed(arena, "db.drop", "recette", "--yes")
 
 
 def test_a_clone_that_was_killed_with_its_name_is_finished(arena):
-    """Once: the next time, the name is taken."""
+    """Once the clone is finished, the same command is refused because the name is taken."""
     before = state(arena)
-    done(arena, "db.add", "modele")
+    succeed(arena, "db.add", "modele")
     cluster, leader = Cluster.load(arena.home), Patroni(arena).require_leader()
     source, target = Source.node(cluster.topology, leader, "modele"), Database("copie", "copie")
     command = '["clone", "modele"]'
     copying.copy(cluster, source, target, lambda _: None, apart_from=["modele"], command=command)
     assert in_progress(arena) == {"load": "invoke db.clone modele copie"}
 
-    with entered(done(arena, "db.clone", "modele", "copie")) as db:
+    with connect_as_shown(succeed(arena, "db.clone", "modele", "copie")) as db:
         db.execute("CREATE TABLE public.t ()")
     assert in_progress(arena) == {}
     assert "déjà déclarée" in refused(arena, "db.clone", "modele", "copie")
     for name in ("copie", "modele"):
-        assert "Rôles qui partent" in done(arena, "db.drop", name, "--yes")
+        assert "Rôles qui partent" in succeed(arena, "db.drop", name, "--yes")
     assert state(arena) == before
 
 
 def test_nothing_is_dropped_by_mistake(arena):
-    """But an undeclared database is dropped, and so is one that has vanished."""
-    done(arena, "db.add", "gardee")
+    """An undeclared database can still be dropped, and so can one that has vanished."""
+    succeed(arena, "db.add", "gardee")
 
     assert "Rien" in refused(arena, "db.drop", "gardee", stdin="oui\n")
     for name in (arena.settings.app_database, "postgres", "template1", "inconnue"):
         refused(arena, "db.drop", name, "--yes")
     sql(arena, "CREATE DATABASE avant; GRANT CREATE ON DATABASE avant TO gardee;")
-    assert "gardés" in done(arena, "db.drop", "avant", "--yes")
+    assert "gardés" in succeed(arena, "db.drop", "avant", "--yes")
     sql(arena, "DROP DATABASE gardee WITH (FORCE);")
-    done(arena, "db.drop", "gardee", "--yes")
+    succeed(arena, "db.drop", "gardee", "--yes")
     assert not {"avant", "gardee"} & set().union(*state(arena))
 
 
 def test_a_drop_that_was_killed_is_finished(arena):
-    """Its roles go, although nothing declares them any more."""
+    """Its roles are dropped, although nothing declares them any more."""
     before = state(arena)
-    done(arena, "db.add", "coupee")
-    done(arena, "db.password", "coupee", "--second")
+    succeed(arena, "db.add", "coupee")
+    succeed(arena, "db.password", "coupee", "--second")
     cluster, leader = Cluster.load(arena.home), Patroni(arena).require_leader()
     dropping.begin(cluster.topology, leader, dropping.plan_drop(cluster.topology, leader, "coupee"))
     declared.ensure(catalog_edit.remove(cluster, "coupee").topology, leader)
     sql(arena, "DROP DATABASE coupee WITH (FORCE);")
 
-    done(arena, "db.drop", "coupee", "--yes")
+    succeed(arena, "db.drop", "coupee", "--yes")
     assert state(arena) == before

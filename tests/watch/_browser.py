@@ -17,12 +17,12 @@ from citadelle.clients.prometheus import Prometheus
 # No such name exists: without the proxy, nothing would answer.
 HOST = "supervision.invalid"
 PAGE = f"http://{HOST}/user/"
-# The page asks every two seconds: several rounds, on a busy machine too.
+# The page polls every two seconds, so this allows several rounds even on a busy machine.
 SEEN_MILLISECONDS = 8000
 START_SECONDS = 60
-# What Chromium itself calls, whatever it is told.
+# Chromium calls these domains whatever its options.
 OWN = (".google.com", ".googleapis.com")
-# As little of that as it allows.
+# These options reduce such calls as far as possible.
 QUIET = (
     *("--headless=new", "--no-sandbox", "--disable-gpu", "--no-first-run", "--disable-sync"),
     *("--disable-background-networking", "--disable-component-update", "--disable-extensions"),
@@ -45,7 +45,7 @@ class Browser:
     elsewhere: set[str] = field(default_factory=set)
 
     def open(self, scratch: Path, *options: str) -> tuple[str, str]:
-        """Look at the page for a while; return its content, and what the console said."""
+        """Load the page for a while, and return its content and its console output."""
         browser = installed()
         assert browser
         proxy = (f"--proxy-server=127.0.0.1:{self.port}", f"--user-data-dir={scratch}")
@@ -60,7 +60,7 @@ class Browser:
 
 @contextmanager
 def browser(prometheus: Prometheus) -> Iterator[Browser]:
-    """Have one for a while."""
+    """Yield a browser while its proxy runs."""
     found = Browser(prometheus)
 
     class Proxy(BaseHTTPRequestHandler):

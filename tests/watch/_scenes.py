@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from tests.laboratory import ETCD, PG
 
 STEP_SECONDS = 5
-# Longer than the most patient alert.
+# This is longer than the longest delay of any alert.
 MINUTES = 12
 GIB = 2**30
 
@@ -20,12 +20,12 @@ def series(name: str, /, **labels: str) -> str:
 
 
 def patroni(name: str, node: str) -> str:
-    """Return a measure that Patroni gives of a node."""
+    """Return the series of a Patroni metric for a node."""
     return series(f"patroni_{name}", instance=node)
 
 
 def up(job: str, node: str, site: str) -> str:
-    """Return whether a source answers."""
+    """Return the series that tells whether a scrape target answers."""
     return series("up", job=job, instance=node, datacentre=site)
 
 
@@ -36,7 +36,7 @@ POOLER_CPU = series("pgbouncer_config_max_user_connections", instance="pgbouncer
 SITES = {"1": "dc1", "2": "dc1", "3": "remote"}
 PROXIES = {("haproxy", "haproxy1"): "dc1", ("haproxy", "haproxy2"): "remote"}
 NODES = [("patroni", node) for node in PG] + [("etcd", node) for node in ETCD]
-# What is measured while all is well: pg1 leads, pg2 follows synchronously.
+# In this healthy baseline, pg1 is the primary and pg2 its synchronous standby.
 WELL: Mapping[str, str] = {
     **{up(job, node, SITES[node[-1]]): "1" for job, node in NODES},
     **{up(*proxy, site): "1" for proxy, site in PROXIES.items()},
@@ -51,7 +51,7 @@ WELL: Mapping[str, str] = {
     series("etcd_server_quota_backend_bytes", instance="etcd1"): "64000000",
     series("haproxy_backend_active_servers", instance="haproxy1", proxy="rw"): "1",
     series("haproxy_backend_active_servers", instance="haproxy1", proxy="ro"): "0",
-    # Those of the other datacentre.
+    # The backup servers are those of the other datacentre.
     series("haproxy_backend_backup_servers", instance="haproxy1", proxy="rw"): "0",
     series("haproxy_backend_backup_servers", instance="haproxy1", proxy="ro"): "1",
     series("pgbouncer_pools_client_maxwait_seconds", instance="pgbouncer1"): "0",
@@ -69,7 +69,7 @@ WELL: Mapping[str, str] = {
 
 @dataclass(frozen=True)
 class Scene:
-    """What is measured otherwise, from the beginning on; and what fires in the end."""
+    """The series that differ from the baseline, and the alerts that must fire."""
 
     name: str
     changes: Mapping[str, str]
@@ -77,7 +77,7 @@ class Scene:
     step_seconds: int = STEP_SECONDS
 
     def constantly(self, value: str) -> str:
-        """Return a value for the whole of the scene, unless it says itself how it goes on."""
+        """Repeat a value for the whole scene, unless it is already a promtool sequence."""
         return value if "x" in value else f"{value}+0x{MINUTES * 60 // self.step_seconds}"
 
 
@@ -107,7 +107,7 @@ GONE = "_x150"
 WRITABLE = series("haproxy_backend_active_servers", instance="haproxy1", proxy="rw")
 SCENES = (
     Scene("tout va bien", {}),
-    # Two seconds without a primary, half a minute until the old one follows.
+    # There is no primary for two seconds, and the old one follows after half a minute.
     Scene(
         "bascule planifiée",
         {
@@ -117,7 +117,7 @@ SCENES = (
             patroni("sync_standby", "pg1"): "0x57 1x93",
         },
     ),
-    # Twice a standby is back for two seconds, between two looks at the rules.
+    # A standby comes back twice for two seconds, between two evaluations of the rules.
     Scene(
         "chaque nœud redémarré",
         {
@@ -210,7 +210,7 @@ SCENES = (
         },
         ("CentreMuet",),
     ),
-    # Seen from the other end, where the supervision is: all is well there, but nobody can tell.
+    # Prometheus is at the remote site. The main site is healthy, but cannot be observed.
     Scene(
         "lien coupé",
         {
@@ -224,7 +224,7 @@ SCENES = (
         },
         ("CentreMuet",),
     ),
-    # The same with three sites, one of which only has a voice in etcd.
+    # The link is cut as above, with a third site that only has an etcd member.
     Scene(
         "coupée du témoin aussi",
         {
@@ -241,7 +241,7 @@ SCENES = (
         ("CentreMuet",),
     ),
     Scene("nœud arrêté", {up("patroni", "pg2", "dc1"): "0"}, ("NoeudMuet",)),
-    # Who measures it still answers.
+    # The pooler's exporter still answers.
     Scene(
         "pooler arrêté",
         {series("pgbouncer_up", instance="pgbouncer1", datacentre="dc1"): "0"},
@@ -255,7 +255,7 @@ SCENES = (
     Scene(
         "un membre coupé des deux autres", {series("etcd_server_has_leader", instance="etcd1"): "0"}
     ),
-    # As when the disk of Prometheus is full: what it had stored is soon too old to count.
+    # This happens when Prometheus' disk is full: its stored samples soon become stale.
     Scene(
         "plus aucune mesure",
         {name: f"{value.removesuffix('x150')}x20 _x124" for name, value in WELL.items()},
@@ -318,7 +318,7 @@ SCENES = (
         },
         ("ArchivageEnEchec",),
     ),
-    # Its machine is dead, and what waits for it is beyond BACKUP_QUEUE_MB.
+    # The repository's machine is down, and the pending WAL exceeds BACKUP_QUEUE_MB.
     Scene(
         "dépôt mort, WAL abandonné",
         {
@@ -328,7 +328,7 @@ SCENES = (
         },
         ("ArchivageEnEchec", "NoeudMuet"),
     ),
-    # One of two tries fails, the WAL arrives.
+    # Every other attempt fails, but the WAL arrives.
     Scene(
         "dépôt occupé",
         {
@@ -431,7 +431,7 @@ SCENES = (
         | logical("pg2", idle="90000", retained=3 * GIB // 2)
         | logical("pg3", idle="90000", retained=3 * GIB),
     ),
-    # For a minute, the last that was measured of the new primary is a standby's.
+    # For a minute, the new primary's last sample dates from when it was a standby.
     Scene(
         "slot qui suit une bascule",
         {
@@ -461,7 +461,7 @@ SCENES = (
         {series("node_memory_MemAvailable_bytes", instance="pg1"): "3"},
         ("MemoireEpuisee",),
     ),
-    # promtool's clock begins at 0 and goes on by the step.
+    # promtool's clock starts at 0, and advances by the step.
     Scene(
         "horloge qui dérive",
         {series("node_time_seconds", instance="pg3"): "60+5x150"},

@@ -10,5 +10,5 @@ from citadelle.model.cluster import Cluster
 
 @pytest.fixture(scope="session")
 def prometheus(cluster: Cluster) -> Prometheus:
-    """What it says."""
+    """Return a client for the cluster's Prometheus."""
     return Prometheus(cluster)

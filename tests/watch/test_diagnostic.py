@@ -26,10 +26,10 @@ from citadelle.model.cluster import Cluster
 from tests.watch import _browser
 
 INVOKE = (sys.executable, "-m", "invoke")
-# Two rounds of the rarest question.
+# This allows two rounds of the least frequent scrape.
 ROUNDS_SECONDS = 130
 SCREEN_SECONDS = 60
-# The second waits for the first to end; neither commits.
+# The second session to run this waits for the first, and neither commits.
 LOCK = "BEGIN; CREATE TABLE attente_du_diagnostic ()"
 ODD = "<b>x</b> DPI-Prod"
 DOWN = b"\x1b[B"
@@ -53,7 +53,7 @@ def blocked(cluster: Cluster, leader: str) -> Iterator[tuple[int, psycopg.Connec
     try:
         holder.execute(LOCK)
         [(pid,)] = holder.execute("SELECT pg_backend_pid()").fetchall()
-        # It would clear the screen.
+        # This escape sequence would clear the screen.
         holder.execute("SELECT 'bloqueur\x1b[2J'")
         waiter.pgconn.send_query(LOCK.encode())
         wait_until(
@@ -68,13 +68,13 @@ def blocked(cluster: Cluster, leader: str) -> Iterator[tuple[int, psycopg.Connec
 
 
 def test_listing_names_the_blocker(cluster: Cluster, leader: str) -> None:
-    """Without a terminal."""
+    """`top` prints a listing when it has no terminal."""
     with blocked(cluster, leader) as (pid, _):
         assert f"bloquée par {pid}\n    {LOCK}" in invoke("top")
 
 
 def test_top_ends_the_blocker(cluster: Cluster, leader: str) -> None:
-    """By the keys that docs/diagnostic.md gives; its polling stays out of the audit trail."""
+    """The test types the keys of docs/diagnostic.md. Polling stays out of the audit trail."""
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(theirs, (40, 250))
     argv = [*INVOKE, "top", "--base", cluster.settings.app_database]
@@ -110,7 +110,7 @@ def test_top_ends_the_blocker(cluster: Cluster, leader: str) -> None:
 
 
 def test_report_has_the_slow_query(cluster: Cluster, leader: str) -> None:
-    """As text, for the operator alone, in a page that fetches nothing."""
+    """The query is escaped, the file is private, and the page fetches nothing."""
     sql = "SET pgaudit.log = none; SET log_min_duration_statement = 50;\n"
     postgres.run_sql(cluster.topology, leader, sql + "SELECT pg_sleep(0.1), '<b>lente</b>';")
     invoke("pgbadger", "--since", "1h")
@@ -128,7 +128,7 @@ def test_report_has_the_slow_query(cluster: Cluster, leader: str) -> None:
 def test_page_shows_every_database(
     cluster: Cluster, leader: str, prometheus: Prometheus, tmp_path: Path
 ) -> None:
-    """One that was just made, whatever its name; first, the one where a session waits."""
+    """A new database appears whatever its name, and the one with a lock wait comes first."""
     app = cluster.settings.app_database
     measured = (
         f'citadelle_database_lock_waits{{datname="{app}"}} > 0 '

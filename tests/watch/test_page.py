@@ -20,13 +20,13 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def browser(prometheus: Prometheus) -> Iterator[Browser]:
-    """One that has the password."""
+    """Yield a browser whose proxy supplies the password."""
     with _browser.browser(prometheus) as found:
         yield found
 
 
 def test_page(browser: Browser, leader: str, tmp_path: Path) -> None:
-    """The right primary; nothing from elsewhere, no error."""
+    """The page shows the right primary, calls no other host and logs no error."""
     content, console = browser.open(tmp_path)
     body = re.search(r"<body[^>]*>", content)
 

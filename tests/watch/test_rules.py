@@ -19,17 +19,17 @@ from tests.watch._scenes import MINUTES, SCENES, WELL, Scene
 
 pytestmark = pytest.mark.essential
 
-# Where nothing may fire, rules are judged as often as in config/watch/prometheus.yml.j2: for one
-# that must, each minute will do, and is faster.
+# Scenes without an alert are evaluated as often as in config/watch/prometheus.yml.j2. For the
+# others, once a minute is enough and runs faster.
 FILES = {
     "calmes.yml": ("5s", [scene for scene in SCENES if not scene.alerts]),
     "alertes-voulues.yml": ("1m", [scene for scene in SCENES if scene.alerts]),
 }
-# At any moment of it.
+# This finds the alerts that fired at any time during a scene.
 FIRED = f'group by (alertname) (count_over_time(ALERTS{{alertstate="firing"}}[{MINUTES}m]))'
 
 
-def played(scene: Scene) -> dict[str, object]:
+def promtool_test(scene: Scene) -> dict[str, object]:
     """Return a scene as promtool takes it."""
     measured = {**WELL, **scene.changes}
     wanted = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in scene.alerts]
@@ -43,13 +43,13 @@ def played(scene: Scene) -> dict[str, object]:
 
 @pytest.fixture(scope="module")
 def rules(cluster: Cluster) -> str:
-    """The rules of the running cluster."""
+    """Return the alert rules of the running cluster."""
     watcher = next(c for c in CONTAINERS if c.role is Role.WATCH)
     return render.files(cluster.topology, watcher, "")["alertes.yml"]
 
 
 def test_every_alert_has_a_scene(rules: str) -> None:
-    """An alert that was never seen to fire is none."""
+    """An alert that no test has seen fire cannot be trusted."""
     known = {rule["alert"] for group in yaml.safe_load(rules)["groups"] for rule in group["rules"]}
 
     assert known == {name for scene in SCENES for name in scene.alerts}
@@ -57,13 +57,13 @@ def test_every_alert_has_a_scene(rules: str) -> None:
 
 @pytest.mark.lengthy
 def test_alerts(cluster: Cluster, rules: str, tmp_path: Path) -> None:
-    """All at once: each scene is a cluster of its own."""
+    """One run of promtool checks all the scenes, each with its own series."""
     (tmp_path / "alertes.yml").write_text(rules, encoding="utf-8")
     for file, (interval, scenes_there) in FILES.items():
         scenes = {
             "rule_files": ["alertes.yml"],
             "evaluation_interval": interval,
-            "tests": [played(scene) for scene in scenes_there],
+            "tests": [promtool_test(scene) for scene in scenes_there],
         }
         (tmp_path / file).write_text(yaml.safe_dump(scenes), encoding="utf-8")
     tool = Confined(

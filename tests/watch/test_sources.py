@@ -14,10 +14,10 @@ from tests.laboratory import NODES
 
 pytestmark = pytest.mark.essential
 
-# Two rounds of the rarest question.
+# This allows two rounds of the least frequent scrape.
 ROUNDS_SECONDS = 130
 SOURCES = {(job, node) for node in NODES for job, *_ in JOBS.get(kind_of(node), ())}
-# What the page and the alerts live on, of each source.
+# The page and the alerts depend on these metrics.
 MEASURES = (
     "patroni_primary",
     "etcd_server_has_leader",
@@ -48,8 +48,6 @@ MEASURES = (
 
 
 def test_every_source_answers(prometheus: Prometheus) -> None:
-    """Each node of the laboratory, by each of its jobs."""
-
     def silent() -> str | None:
         up = {(row["job"], row["instance"]) for row in prometheus.query("up == 1")}
         return ", ".join(f"{job} de {node}" for job, node in sorted(SOURCES - up)) or None
@@ -59,12 +57,12 @@ def test_every_source_answers(prometheus: Prometheus) -> None:
 
 @pytest.mark.parametrize("measure", MEASURES)
 def test_measure_is_there(prometheus: Prometheus, measure: str) -> None:
-    """A measure that an exporter renamed would silence an alert for ever."""
+    """A metric that an exporter renamed would silence an alert for ever."""
     wait_until(lambda: None if prometheus.query(measure) else "absente", measure, ROUNDS_SECONDS)
 
 
 def test_wrong_password_sees_nothing(cluster: Cluster) -> None:
-    """Neither the page nor what is behind it."""
+    """Both the page and the query API are refused."""
     stranger = Prometheus(cluster, "pas-le-bon-mot-de-passe")
     answers = {stranger.ask(path).status_code for path in ("/user/", "/api/v1/query?query=up")}
 
@@ -76,5 +74,5 @@ def test_wrong_password_sees_nothing(cluster: Cluster) -> None:
     ["/-/reload", "/-/quit", "/api/v1/admin/tsdb/delete_series?match[]=up", "/api/v1/write"],
 )
 def test_nothing_can_be_changed(prometheus: Prometheus, path: str) -> None:
-    """Not even with the password."""
+    """The requests are refused even with the right password."""
     assert prometheus.ask(path, "POST").status_code >= httpx.codes.BAD_REQUEST

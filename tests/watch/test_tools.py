@@ -17,9 +17,9 @@ pytestmark = pytest.mark.essential
 
 DASHBOARD = json.loads((ROOT / "config" / "clients" / "grafana.json").read_text(encoding="utf-8"))
 QUERIES = {panel["title"]: panel["targets"][0]["expr"] for panel in DASHBOARD["panels"]}
-# Two rounds of the rarest question, and rates take two answers.
+# This allows two rounds of the least frequent scrape, and one more since a rate needs two samples.
 ROUNDS_SECONDS = 190
-# Alerts are judged every five seconds: one that is over still shows.
+# Rules are evaluated every five seconds, so an alert may briefly outlast its cause.
 JUDGED_SECONDS = 15
 nagios = pytest.mark.skipif(
     not _nagios.installed(), reason="apt install monitoring-plugins-standard"
@@ -28,7 +28,7 @@ nagios = pytest.mark.skipif(
 
 @nagios
 def test_every_alert_has_its_check(cluster: Cluster) -> None:
-    """Quiet, on a healthy cluster."""
+    """Every check is OK on a healthy cluster."""
 
     def firing() -> str | None:
         names = alerts.names(cluster)
@@ -41,22 +41,22 @@ def test_every_alert_has_its_check(cluster: Cluster) -> None:
 
 @nagios
 def test_silence_is_no_good_news(cluster: Cluster) -> None:
-    """With a wrong password nobody knows how the cluster is."""
+    """With a wrong password, the cluster's state is unknown and must not be reported as OK."""
     assert _nagios.check(cluster, "AucunPrimaire", "pas-le-bon") == _nagios.CRITICAL
 
 
 def test_another_prometheus_gets_everything(prometheus: Prometheus) -> None:
-    """As docs/supervision.md tells it to ask."""
+    """The request is the one that docs/supervision.md gives."""
     text = prometheus.ask("/federate?match[]=%7B__name__%21%3D%22%22%7D").text
 
     assert 'patroni_primary{datacentre="' in text
-    # What no source gives, but a rule.
+    # This metric comes from a recording rule instead of an exporter.
     assert "citadelle_certificate_end_timestamp_seconds{" in text
 
 
 @pytest.mark.parametrize("title", QUERIES)
 def test_panel_of_grafana_has_data(prometheus: Prometheus, title: str) -> None:
-    """A measure that was renamed would leave it empty for ever."""
+    """A metric that was renamed would leave the panel empty for ever."""
     query = QUERIES[title].replace("$__rate_interval", "1m")
 
     wait_until(lambda: None if prometheus.query(query) else "vide", title, ROUNDS_SECONDS)

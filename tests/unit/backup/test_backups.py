@@ -29,7 +29,7 @@ def at(minutes: float) -> datetime:
 
 
 def backup(stop: float, first: int) -> dict[str, Any]:
-    """Return one, as the repository tells it."""
+    """Return a backup as the repository reports it."""
     seconds = at(stop).timestamp()
     numbers = {"size": 1, "stored": 1, "first": first, "last": first}
     return {
@@ -42,7 +42,7 @@ def backup(stop: float, first: int) -> dict[str, Any]:
 
 
 def repository(*rows: dict[str, Any], gaps: int = 0, failed: float = 0) -> Repository:
-    """Return one whose archives go on for an hour, with a hole after ten minutes."""
+    """Return a repository with an hour of archives, and optionally a gap after ten minutes."""
     hole = {"last": 12, "next": 15, "missing": 2, "since": at(10).timestamp()}
     found = {"backups": list(rows), "gaps": [hole] * gaps, "archived": at(60).timestamp()}
     found |= {"since": None, "drill": None}
@@ -50,17 +50,17 @@ def repository(*rows: dict[str, Any], gaps: int = 0, failed: float = 0) -> Repos
 
 
 def spans(found: Repository) -> list[tuple[datetime, datetime]]:
-    """Return what can be restored."""
+    """Return the periods that can be restored."""
     return [(span.start, span.end) for span in found.spans()]
 
 
 def test_everything_since_the_first_backup() -> None:
-    """Backups that touch make one time."""
+    """Backups joined by continuous WAL form a single period."""
     assert spans(repository(backup(1, 10), backup(20, 16))) == [(at(1), at(60))]
 
 
 def test_hole_ends_what_a_backup_reaches() -> None:
-    """Until the next backup, nothing."""
+    """Nothing can be restored between the gap and the next backup."""
     found = repository(backup(1, 10), backup(20, 16), gaps=1)
 
     assert spans(found) == [(at(1), at(10)), (at(20), at(60))]
@@ -75,7 +75,7 @@ def test_hole_ends_what_a_backup_reaches() -> None:
     ],
 )
 def test_unreachable_moment_is_refused_with_the_nearest(minutes: float, expected: str) -> None:
-    """In the time zone of .env."""
+    """The times are shown in the time zone of .env."""
     found = repository(backup(1, 10), backup(20, 16), gaps=1)
 
     with pytest.raises(CitadelleError, match=expected):
@@ -83,7 +83,6 @@ def test_unreachable_moment_is_refused_with_the_nearest(minutes: float, expected
 
 
 def test_data_of_another_major_version_are_refused() -> None:
-    """Those of the last backup before a moment count."""
     target.refuse_version({"version": "18"}, ["18"], "conseil")
     with pytest.raises(CitadelleError, match="PostgreSQL 17 : conseil"):
         target.refuse_version({"version": "17"}, ["18"], "conseil")
@@ -102,14 +101,12 @@ def test_data_of_another_major_version_are_refused() -> None:
     ],
 )
 def test_what_cannot_be_restored_is_told(found: Repository | None, expected: str) -> None:
-    """One line, with what to do."""
     (told,) = backups.warnings(TOPOLOGY, found, at(61))
 
     assert expected in told
 
 
 def test_good_repository_is_silent() -> None:
-    """Nothing to say."""
     assert list(backups.warnings(TOPOLOGY, repository(backup(1, 10)), at(61))) == []
 
 
@@ -117,7 +114,7 @@ def test_good_repository_is_silent() -> None:
 def test_moment_whose_wal_still_waits(
     ready: Cluster, monkeypatch: pytest.MonkeyPatch, wanted: float | None, refused: bool
 ) -> None:
-    """Older data would come back in its place: the repository receives, but is late."""
+    """When archiving lags, the restore would silently return older data."""
     waiting, late = at(46).timestamp(), Mock(side_effect=CitadelleError("toujours pas"))
     monkeypatch.setattr(Patroni, "leader", lambda _: "pg1")
     monkeypatch.setattr(backups, "flush", late)
@@ -125,5 +122,5 @@ def test_moment_whose_wal_still_waits(
     moment = None if wanted is None else at(wanted)
 
     with pytest.raises(CitadelleError, match="n'a pas tout") if refused else nullcontext():
-        # A segment is left a minute after the first write into it.
+        # PostgreSQL switches segments a minute after the first write into one.
         target.archive_pending_wal(ready, moment)

@@ -12,8 +12,8 @@ from citadelle.backup.repository import Backup, Drill, Repository
 NOW = datetime.now(UTC)
 
 
-def saved(days: int, drill: Drill | None) -> Repository:
-    """Return a repository of that age, whose backups are recent: the old ones are forgotten."""
+def repository_aged(days: int, drill: Drill | None) -> Repository:
+    """Return a repository of the given age, which only has a recent backup."""
     backup = Backup("F", "full", NOW, NOW, 1, 1, 1, 1, error=False)
     return Repository((backup,), (), NOW, None, NOW - timedelta(days=days), drill)
 
@@ -31,10 +31,10 @@ def saved(days: int, drill: Drill | None) -> Repository:
 def test_old_or_failed_drill_is_a_warning(
     made: int, last: int | None, problems: tuple[str, ...], expected: str | None
 ) -> None:
-    """A month is left after the first backup, and after each drill."""
+    """The warning comes a month after the first backup or the last drill."""
     drill = None if last is None else Drill(NOW - timedelta(days=last), problems)
 
-    found = list(backups.drill_warnings(saved(made, drill)))
+    found = list(backups.drill_warnings(repository_aged(made, drill)))
 
     assert len(found) == (expected is not None)
     assert (expected or "") in "".join(found)

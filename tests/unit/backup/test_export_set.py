@@ -13,14 +13,14 @@ KEY, NAME = Secret("la-clé-du-dépôt"), "depot/backup/main/1/bundle/1"
 
 @pytest.fixture
 def work(tmp_path):
-    """One file, not sealed yet."""
+    """Return an unsealed export that holds one file."""
     found = ExportSet.resumed(tmp_path / "one")
     found.add(NAME, 5.5, io.BytesIO(b"abc"), print)
     return found
 
 
 def test_only_a_sealed_export_of_this_key_opens(work, tmp_path):
-    """By its folder or by the disk's."""
+    """The path may be the export's folder or the disk that holds it."""
     with pytest.raises(CitadelleError, match="aucun export terminé"):
         ExportSet.opened(tmp_path, KEY)
     work.seal([KEY], print)
@@ -35,7 +35,7 @@ def test_only_a_sealed_export_of_this_key_opens(work, tmp_path):
 
 
 def test_what_the_disk_spoilt_is_written_again(work):
-    """The export is not sealed meanwhile."""
+    """The export cannot be sealed while the file is damaged."""
     assert ExportSet.resumed(work.folder).files == work.files
     work.path(NAME).write_bytes(b"abd")
     with pytest.raises(CitadelleError, match="abîmé"):
@@ -48,7 +48,7 @@ def test_what_the_disk_spoilt_is_written_again(work):
     "name", ["../x", "depot/backup/main/../../../../x", MANIFEST, "depot/backup/main/link/x"]
 )
 def test_no_name_leads_out(work, tmp_path, name):
-    """Nor does a link on the disk."""
+    """A symbolic link on the disk cannot lead out of the export either."""
     (work.folder / "depot/backup/main/link").symlink_to(tmp_path)
     with pytest.raises(CitadelleError, match="refusé"):
         work.add(name, 0, io.BytesIO(b"abc"), print)

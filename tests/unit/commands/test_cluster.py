@@ -22,7 +22,7 @@ TOPOLOGY = factory.topology()
 @pytest.mark.usefixtures("heard")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_end_of_the_session_is_an_interruption(number: signal.Signals) -> None:
-    """An SSH session that drops during `roll`: what was begun is undone, and it is said."""
+    """If an SSH session drops during `roll`, the command must still clean up."""
     undone = []
 
     def command() -> None:
@@ -39,7 +39,7 @@ def test_end_of_the_session_is_an_interruption(number: signal.Signals) -> None:
 
 
 def test_no_terminal_to_confirm() -> None:
-    """`destroy` from a script without --yes."""
+    """This happens when a script runs `destroy` without --yes."""
     with pytest.raises(Exit) as ended, shared.handle_errors():
         raise EOFError
 
@@ -48,7 +48,7 @@ def test_no_terminal_to_confirm() -> None:
 
 
 def test_full_disk_is_no_traceback() -> None:
-    """The system's words, and where it happened."""
+    """The message names the file that could not be written."""
     with pytest.raises(Exit) as ended, shared.handle_errors():
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), "reports/audit.html")
 
@@ -57,7 +57,7 @@ def test_full_disk_is_no_traceback() -> None:
 
 
 def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An endpoint that the engine forgot keeps a network; the data and secrets go all the same."""
+    """A stale endpoint keeps a network in use, but the volumes are still removed."""
     there = {"container": ["pg1"], "network": ["pg", "dcs"], "volume": ["data-pg1"]}
 
     def remove(kind: str, *argv: str) -> None:
@@ -77,15 +77,14 @@ def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_arguments_are_parted_as_by_a_shell() -> None:
-    """A quoted one stays whole."""
     assert terminals.split_arguments('get "une clé" --prefix') == ["get", "une clé", "--prefix"]
     with pytest.raises(CitadelleError, match="guillemet"):
         terminals.split_arguments('get "une clé')
 
 
 @pytest.fixture
-def asked(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
-    """What the engine is asked to do."""
+def docker_calls(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
+    """Return the list that records the calls to docker."""
     found: list[tuple[str, ...]] = []
     monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: found.append(argv))
     monkeypatch.setattr(readiness, "wait_healthy", lambda *_: None)
@@ -94,18 +93,18 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
 
 @pytest.mark.parametrize("node", ["pg1-net", "pgbouncer1-net", "pg1-gw", "pg9"])
 def test_restart_takes_machines_only(
-    ready: Cluster, asked: list[tuple[str, ...]], node: str
+    ready: Cluster, docker_calls: list[tuple[str, ...]], node: str
 ) -> None:
-    """A network that restarts is another one: those that live in it stay in the dead one."""
+    """Restarting a pause container would leave its pod in a dead network namespace."""
     with pytest.raises(CitadelleError, match=f"Nœud inconnu : {node}"):
         bootstrap.restart(ready, node)
 
-    assert asked == []
+    assert docker_calls == []
 
 
-def test_restart_leaves_the_network(ready: Cluster, asked: list[tuple[str, ...]]) -> None:
-    """PostgreSQL, its gateway, and what is beside them."""
+def test_restart_leaves_the_network(ready: Cluster, docker_calls: list[tuple[str, ...]]) -> None:
+    """PostgreSQL, its gateway and its sidecars restart, but not the pause container."""
     bootstrap.restart(ready, "pg1")
 
     names = [f"citadelle-pg1{part}" for part in ("", "-gw", "-log", "-agent", "-metrics")]
-    assert asked == [("restart", "--time=60", *names)]
+    assert docker_calls == [("restart", "--time=60", *names)]

@@ -25,14 +25,14 @@ BLOCKED = {
     "wait": "Lock:tuple",
     "seconds": 41,
     "blockers": [812],
-    # LATIN1, and what would clear the screen.
+    # The query has a LATIN1 byte, and an escape sequence that clears the screen.
     "query": b"UPDATE t\n  SET a = '\xe9\x1b[2J'".hex(),
 }
 
 
 @pytest.fixture(autouse=True)
 def report(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
-    """Where it goes, for a cluster with one blocked session and one line in each log."""
+    """Simulate one blocked session and one line in each log, and return the report's path."""
 
     def answer(_topology: object, _node: str, sql: str) -> str:
         return json.dumps(["DPI-Prod", "app"] if "pg_database" in sql else BLOCKED) + "\n"
@@ -46,7 +46,7 @@ def report(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 
 def test_without_a_terminal_sessions_are_listed(capsys: pytest.CaptureFixture[str]) -> None:
-    """With who blocks them; a query drives no terminal."""
+    """The list names the blocker, and escapes the control characters of a query."""
     diagnostic.top(Context(), node="pg1", base="DPI-Prod")
 
     assert capsys.readouterr().out == (
@@ -60,7 +60,7 @@ def test_without_a_terminal_sessions_are_listed(capsys: pytest.CaptureFixture[st
     [("etcd1", "", "Connus : pg1, pg2, pg3"), ("pg1", "dpi-prod", "Connues : DPI-Prod, app")],
 )
 def test_unknown_name_is_refused(node: str, base: str, said: str) -> None:
-    """It would look like a quiet one."""
+    """A mistyped node or database would otherwise look idle."""
     with pytest.raises(Exit, match=said):
         diagnostic.top(Context(), node=node, base=base)
 
@@ -69,7 +69,7 @@ def test_unknown_name_is_refused(node: str, base: str, said: str) -> None:
 def test_missing_threshold_is_told(
     monkeypatch: pytest.MonkeyPatch, value: str, warned: bool
 ) -> None:
-    """A report without slow queries would say that there are none."""
+    """A report without slow queries would suggest that there are none."""
     cluster = factory.cluster(PG_SETTINGS=value and f"log_min_duration_statement={value}")
     warnings: list[str] = []
     monkeypatch.setattr(diagnostic, "current_cluster", lambda: cluster)
@@ -82,7 +82,7 @@ def test_missing_threshold_is_told(
 def test_silent_machine_gives_an_incomplete_report(
     monkeypatch: pytest.MonkeyPatch, report: Path
 ) -> None:
-    """For the operator alone, even over one that others could read."""
+    """The report is private, even when it replaces one that others could read."""
     report.touch(0o644)
     monkeypatch.setattr(containers, "unreachable", lambda *_: ["pg3"])
     with pytest.raises(Exit, match="incomplet : pg3") as ended:
@@ -92,7 +92,7 @@ def test_silent_machine_gives_an_incomplete_report(
 
 
 def test_empty_period_keeps_the_last_report(monkeypatch: pytest.MonkeyPatch, report: Path) -> None:
-    """And says why there is no new one."""
+    """The command says why there is no new report."""
     report.write_text("hier")
     monkeypatch.setattr(pgbadger, "read", lambda *_: [])
     with pytest.raises(Exit, match="Rien au journal"):

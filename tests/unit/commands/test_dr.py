@@ -29,7 +29,7 @@ def test_unconfirmed_drill_breaks_nothing(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """The operator reads what is to come, then types something else than the cluster's name."""
+    """The operator is shown the drill, then types something other than the cluster's name."""
     monkeypatch.setattr(dr, "current_cluster", factory.cluster)
     monkeypatch.setattr(builtins, "input", lambda _question: "non")
     monkeypatch.setattr(command, "play", lambda *_, **__: pytest.fail("played"))

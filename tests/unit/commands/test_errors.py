@@ -47,7 +47,7 @@ def invoke(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) 
 
 
 def test_up_without_certificates_says_how_to_issue_them(invoke: Invoke, tmp_path: Path) -> None:
-    """First of all: neither an engine nor an image is needed to know it."""
+    """This check comes first, because it needs neither an engine nor an image."""
     write_env(tmp_path)
     found = invoke(tmp_path, "up")
 
@@ -56,7 +56,6 @@ def test_up_without_certificates_says_how_to_issue_them(invoke: Invoke, tmp_path
 
 
 def test_up_without_engine_says_how_to_install_it(invoke: Invoke, ready: Cluster) -> None:
-    """The message of the missing program, not its absence in a traceback."""
     found = invoke(ready.home.path, "up")
 
     assert found.returncode == 2
@@ -64,7 +63,7 @@ def test_up_without_engine_says_how_to_install_it(invoke: Invoke, ready: Cluster
 
 
 def test_unknown_key_is_named(invoke: Invoke, tmp_path: Path) -> None:
-    """With the variable that was meant."""
+    """The message suggests the variable that was probably meant."""
     write_env(tmp_path, PGPORT="5432")
     found = invoke(tmp_path, "certs")
 
@@ -73,7 +72,7 @@ def test_unknown_key_is_named(invoke: Invoke, tmp_path: Path) -> None:
 
 
 def test_open_file_is_refused(invoke: Invoke, tmp_path: Path) -> None:
-    """Before anything is done with its secrets."""
+    """A .env that others can read is refused before its secrets are used."""
     write_env(tmp_path).chmod(0o644)
     found = invoke(tmp_path, "certs")
 
@@ -83,7 +82,6 @@ def test_open_file_is_refused(invoke: Invoke, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("task", ["build", "down", "status", "certs.list", "certs.check", "render"])
 def test_absent_file_says_what_to_do(invoke: Invoke, tmp_path: Path, task: str) -> None:
-    """Whatever the first command of a new operator."""
     found = invoke(tmp_path, task)
 
     assert found.returncode == 2
@@ -94,7 +92,6 @@ def test_absent_file_says_what_to_do(invoke: Invoke, tmp_path: Path, task: str) 
     "task", ["up", "build", "status", "render", "destroy", "logs", "psql", "etcdctl", "patronictl"]
 )
 def test_task_without_certificates_refuses(invoke: Invoke, tmp_path: Path, task: str) -> None:
-    """A traceback would hide what to do."""
     write_env(tmp_path)
     found = invoke(tmp_path, task)
 
@@ -104,7 +101,6 @@ def test_task_without_certificates_refuses(invoke: Invoke, tmp_path: Path, task:
 
 @pytest.mark.parametrize("task", ["build", "status", "restart --node=pg1", "destroy --yes"])
 def test_task_without_engine_refuses(invoke: Invoke, ready: Cluster, task: str) -> None:
-    """The same for docker: the message of the missing program."""
     found = invoke(ready.home.path, *task.split())
 
     assert found.returncode == 2
@@ -123,7 +119,6 @@ def test_task_without_engine_refuses(invoke: Invoke, ready: Cluster, task: str) 
 def test_number_that_is_none_is_refused(
     invoke: Invoke, tmp_path: Path, task: str, option: str, value: str
 ) -> None:
-    """In French, with what was typed."""
     write_env(tmp_path)
     found = invoke(tmp_path, task, option, value)
 
@@ -135,7 +130,7 @@ def test_number_that_is_none_is_refused(
 def test_up_announces_the_end_of_certificates(
     invoke: Invoke, ready: Cluster, tmp_path: Path
 ) -> None:
-    """From CERT_RENEW_DAYS on, here longer than they have left; whatever comes of `up`."""
+    """The warning appears within CERT_RENEW_DAYS of the expiry, even if `up` then fails."""
     write_env(tmp_path, CERT_DAYS="397", CERT_RENEW_DAYS="200")
     (tmp_path / "build").symlink_to(ready.home.build)
     found = invoke(tmp_path, "up")
@@ -172,7 +167,7 @@ def test_certificates_are_readable_at_80_columns(
     ],
 )
 def test_mistyped_command_line(invoke: Invoke, tmp_path: Path, typed: str, told: str) -> None:
-    """Invoke's parser speaks English."""
+    """Invoke's parser reports errors in English, so they are translated."""
     found = invoke(tmp_path, *typed.split())
 
     assert found.returncode == 2
@@ -182,7 +177,7 @@ def test_mistyped_command_line(invoke: Invoke, tmp_path: Path, typed: str, told:
 
 @pytest.mark.parametrize("task", ["sh", "logs"])
 def test_unknown_container_is_named(invoke: Invoke, ready: Cluster, task: str) -> None:
-    """With those that there are; docker would say it in English."""
+    """The message lists the known containers, whereas docker's would be in English."""
     found = invoke(ready.home.path, task, "--node=inconnu")
 
     assert found.returncode == 2

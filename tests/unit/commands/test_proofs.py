@@ -24,7 +24,7 @@ FILES = ("audit.html", "audit.json", "wire.html", "wire.json", "chaos.json")
 
 @pytest.fixture
 def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
-    """Have the reports of another run, and an engine that refuses everything."""
+    """Create the reports of an earlier run, and make the engine refuse everything."""
     for name in FILES:
         (tmp_path / name).write_text("ancien", encoding="utf-8")
     monkeypatch.setattr("citadelle.base.pages.REPORTS", tmp_path)
@@ -39,7 +39,7 @@ def refuse(*_: object) -> None:
     raise CitadelleError("moteur absent")
 
 
-def left(reports: Path) -> set[str]:
+def remaining_reports(reports: Path) -> set[str]:
     """Return the reports that are still there."""
     return {path.name for path in reports.iterdir()}
 
@@ -50,17 +50,17 @@ def left(reports: Path) -> set[str]:
     ids=["audit", "wire"],
 )
 def test_refused_command_leaves_no_report(reports: Path, command: Task[Any], prefix: str) -> None:
-    """Its own is gone from the start; others stay."""
+    """The command deletes its own report first, and leaves the others."""
     with pytest.raises(Exit) as ended:
         command(Context())
 
     assert ended.value.code == 2
-    assert left(reports) == {name for name in FILES if not name.startswith(prefix)}
+    assert remaining_reports(reports) == {name for name in FILES if not name.startswith(prefix)}
 
 
 def test_refused_capture_leaves_no_report(reports: Path) -> None:
-    """`nox -s security` proves without the command."""
+    """`nox -s security` runs the capture without going through the command."""
     with pytest.raises(CitadelleError, match="moteur absent"):
         prove.run(factory.cluster(Home(reports)), reports)
 
-    assert left(reports) == {name for name in FILES if not name.startswith("wire.")}
+    assert remaining_reports(reports) == {name for name in FILES if not name.startswith("wire.")}

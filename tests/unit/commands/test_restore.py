@@ -14,7 +14,7 @@ from tests.unit import factory
 
 
 def test_one_table_is_not_the_whole_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without --aside, everything would go back."""
+    """Without --aside, the whole cluster would be restored."""
     monkeypatch.setattr(in_place, "run", lambda *_: pytest.fail("restored"))
 
     with pytest.raises(Exit, match="--table va avec --aside"):
@@ -22,7 +22,7 @@ def test_one_table_is_not_the_whole_cluster(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Before any copy is made, with those that there are."""
+    """The refusal lists the declared databases, and comes before any copy is made."""
     monkeypatch.setattr(restore, "current_cluster", factory.cluster)
     monkeypatch.setattr(side_copy, "restore", lambda *_: pytest.fail("restored"))
 
@@ -31,7 +31,7 @@ def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_whole_cluster_s_sentence_is_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What confirms one does not confirm the other: a script's --base may be empty."""
+    """A script's --base may be empty, so its confirmation must not restore the whole cluster."""
     monkeypatch.setattr("builtins.input", lambda _: "ramener app au 17/12/2026 10:41:00")
     restore._confirm_base("app", "17/12/2026 10:41:00", [])
 
@@ -40,7 +40,7 @@ def test_whole_cluster_s_sentence_is_another(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_only_a_kept_state_takes_a_name_back() -> None:
-    """Not another application's database; also when the name had to be cut."""
+    """Another application's database must not match, even when the name was truncated."""
     long = "é" * 31
     assert one_database.is_kept(suffixed(long, "_avant_20261217_104100"), long)
     assert not one_database.is_kept(suffixed(long, "_avant_20261217_104100"), "é" * 30 + "a")

@@ -26,7 +26,7 @@ def home_with(place: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> Home
 
 
 def test_written_on_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Beside what the operator had."""
+    """The operator's own settings are kept."""
     home = home_with(tmp_path, monkeypatch, "DateStyle = 'iso, mdy'")
     before = home.env_file.read_bytes()
     tune.tune(Context())
@@ -50,7 +50,7 @@ def test_file_stays_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ch
 def test_unmounted_wal_disk_is_not_measured(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The disk below it would pass for the WAL's."""
+    """The file system under the mount point would be mistaken for the WAL disk."""
     home = home_with(tmp_path, monkeypatch, "")
     changes = {"pg1": {"disks": {"wal": str(tmp_path)}}}
     home.machines.write_text(inventory.fill_example(home.machines.read_text(), changes))

@@ -34,7 +34,7 @@ def citadelle(capsys):
 
 
 def test_every_task_has_one_job():
-    """A new task of the root, or a new group, takes its place in `usage.TOPICS`."""
+    """A new top-level task or group must be added to `usage.TOPICS`."""
     jobs = usage.by_topic(namespace)
 
     assert jobs.get(usage.OTHERS) is None
@@ -42,14 +42,14 @@ def test_every_task_has_one_job():
 
 
 def test_forgotten_task_is_still_shown():
-    """Until it has a job."""
+    """A task without a topic is listed under `usage.OTHERS`."""
     tasks = Collection(Task(lambda _: None, name="nouvelle"))
 
     assert usage.by_topic(tasks) == {usage.OTHERS: ["nouvelle"]}
 
 
 def test_help_is_grouped(citadelle):
-    """Also without any argument."""
+    """Running the program without arguments shows the same help."""
     code, said = citadelle()
 
     assert (code, said) == citadelle("--help")
@@ -60,7 +60,7 @@ def test_help_is_grouped(citadelle):
 @pytest.mark.parametrize("name", sorted(namespace.task_names))
 @pytest.mark.lengthy
 def test_help_of_a_task(citadelle, name):
-    """Its examples too are for this program."""
+    """The examples also use the name of the installed program."""
     code, said = citadelle(name, "--help")
 
     assert (code, said.startswith(f"Usage : citadelle {name}")) == (0, True)
@@ -72,7 +72,7 @@ def test_help_of_a_task(citadelle, name):
     [("cert", "certs"), ("roll --pendng", "--pending"), ("--verison", "--version")],
 )
 def test_nearest_spelling(citadelle, typed, meant):
-    """A group's default task, a task's option, the program's."""
+    """The typos are in a group's default task, a task's option and a global option."""
     code, said = citadelle(*typed.split())
 
     assert (code, f"(voulez-vous dire {meant} ?)" in said) == (2, True)
@@ -91,7 +91,7 @@ def test_nearest_spelling(citadelle, typed, meant):
     ],
 )
 def test_only_commands_are_renamed(written, shown):
-    """In a table's cells too."""
+    """Commands are also renamed in the cells of a table."""
     program.set_name("citadelle", ["up", "db.add"])
     grid = table("", "")
     grid.add_row(written)

@@ -17,18 +17,17 @@ RFC_7677 = (
 
 
 def test_rfc_vector_verifies() -> None:
-    """Not only our own verifiers: those of the standard."""
     assert password_matches(RFC_7677, "pencil")
 
 
 def test_own_verifier_verifies() -> None:
-    """What libpq makes here, PostgreSQL stores as it is."""
+    """PostgreSQL stores this verifier from libpq unchanged."""
     assert password_matches(verifier("app", "fictif.0123456789"), "fictif.0123456789")
 
 
 @pytest.mark.parametrize("password", ["Pencil", "pencil ", "", "fictif"])
 def test_wrong_password_does_not_verify(password: str) -> None:
-    """Then ``invoke up`` sets the one of .env."""
+    """On a mismatch, ``invoke up`` sets the password from .env."""
     assert not password_matches(RFC_7677, password)
 
 
@@ -50,22 +49,22 @@ def test_wrong_password_does_not_verify(password: str) -> None:
     ],
 )
 def test_unusable_verifier_does_not_verify(stored: str) -> None:
-    """An old md5 or a damaged value is replaced, not an error."""
+    """An MD5 hash or a damaged value must be replaced instead of raising an error."""
     assert not password_matches(stored, "pencil")
 
 
 def test_salt_is_random() -> None:
-    """Equal passwords do not show."""
+    """Verifiers must not reveal that two passwords are equal."""
     assert verifier("app", "fictif") != verifier("app", "fictif")
 
 
 def test_verifier_does_not_hold_the_password() -> None:
-    """It is what travels and what logs might show."""
+    """The verifier is sent to the server, and may appear in logs."""
     assert "fictif" not in verifier("app", "fictif")
 
 
 def test_superuser_s_psql_has_no_password() -> None:
-    """The local socket and the system account suffice: no secret on a command line."""
+    """The local socket and the system account suffice, so no secret is on the command line."""
     argv = " ".join(psql_argv(CLUSTER.topology))
 
     assert [n for n, s in CLUSTER.settings.secrets().items() if s.reveal() in argv] == []

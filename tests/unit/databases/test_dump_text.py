@@ -26,7 +26,7 @@ STATEMENTS = [
     "create procedure p() begin\natomic select case when a then 1 else bias end;select t.end;end;",
     "CREATE OR REPLACE\nFUNCTION f() BEGIN ATOMIC SELECT 1 AS end; SELECT 'a' AS \"b\"; END;",
 ]
-# Each text, with the statements and the rows that it holds.
+# Each case is a text, with the statements and the rows that it holds.
 CASES = [
     *((text, [text]) for text in STATEMENTS),
     ("/* a /* ; */\n */ -- b\rEND;", ["END;"]),
@@ -60,12 +60,11 @@ def split(chunks, **options):
 
 @pytest.mark.parametrize(("text", "parts"), CASES, ids=range(len(CASES)))
 def test_a_statement_ends_where_postgresql_ends_it(text, parts):
-    """It does not take the next one with it."""
     assert split([f"{text}\nSELECT 2;".encode()]) == [*parts, "SELECT 2;"]
 
 
 def test_the_size_of_the_chunks_changes_nothing(monkeypatch):
-    """Neither the statements, nor the rows, nor the line numbers."""
+    """The statements, the rows and the line numbers all stay the same."""
     chance = random.Random(75)  # noqa: S311  # reproducible
     for _ in range(200):
         cases = chance.choices(CASES, k=6)
@@ -81,7 +80,6 @@ def test_the_size_of_the_chunks_changes_nothing(monkeypatch):
 
 @pytest.mark.parametrize("text", STATEMENTS, ids=range(len(STATEMENTS)))
 def test_a_statement_that_is_cut_is_refused(text):
-    """Wherever it is cut."""
     for end in range(1, len(text)):
         with pytest.raises(CitadelleError, match="tronqué"):
             split([text[:end].encode()])
@@ -97,7 +95,6 @@ def test_bytes_are_sent_as_they_were_read(encoding):
 
 
 def test_rows_pass_in_flat_memory():
-    """Here, 64 MiB of them."""
     block = (b"x" * 1023 + b"\n") * 1024
     tracemalloc.start()
     items = dump_text.read([b"COPY t FROM stdin;\n", *[block] * 64, b"\\.\n"])

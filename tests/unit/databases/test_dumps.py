@@ -57,7 +57,7 @@ def _text(step):
     ],
 )
 def test_text_and_rows_stay_as_they_are(text):
-    """Whatever they look like."""
+    """They are not rewritten even when they look like statements."""
     assert _rewritten(text)[0] == text
     assert "postgres" not in Survey.of(_read(text)).owners
 
@@ -87,12 +87,12 @@ def test_text_and_rows_stay_as_they_are(text):
     ],
 )
 def test_roles_are_those_of_this_cluster(text, given):
-    """And what is there already is left alone."""
+    """Objects that already exist are left alone."""
     assert _rewritten(text)[0] == given
 
 
 def test_a_restore_gives_the_application_no_right_of_the_superuser():
-    """And names what changes owner."""
+    """The objects that change owner are reported."""
     defaults = 'ALTER DEFAULT PRIVILEGES FOR ROLE postgres GRANT SELECT ON TABLES TO "chef";'
     text = f"GRANT ALL ON TABLE s.t TO postgres;\n{defaults}\nALTER TABLE s.u OWNER TO postgres;"
     given, rewriter = _rewritten(text, replace(ROLES, same=True))
@@ -103,7 +103,7 @@ def test_a_restore_gives_the_application_no_right_of_the_superuser():
 
 @pytest.mark.parametrize("role", ["postgres", "tiers", "voisin"])
 def test_another_role_s_mapping_is_left_out(role):
-    """With a note, which does not have its password."""
+    """The note that reports it does not contain the mapping's password."""
     text = "CREATE USER MAPPING FOR {} SERVER s OPTIONS (password 'secret');"
     given, rewriter = _rewritten(text.format(role))
 
@@ -113,7 +113,7 @@ def test_another_role_s_mapping_is_left_out(role):
 
 
 def test_a_role_that_has_a_group_outlives_its_database():
-    """So does its second account."""
+    """The role's second account is kept too."""
     roles = {"dpi": [], "dpi_2": ["dpi"], "dpi_lecture": []}
 
     assert dropping.without_access(roles) == sorted(roles)
@@ -121,7 +121,7 @@ def test_a_role_that_has_a_group_outlives_its_database():
 
 
 def test_a_file_opens_nothing_of_the_superuser():
-    """It would read the server's files, or have a trigger run by an extension's update."""
+    """Such grants would expose the server's files, or let an extension's update run a trigger."""
     text = "GRANT ALL ON FUNCTION pg_catalog.pg_read_file(text) TO chef;\n"
     given, rewriter = _rewritten(text + "GRANT ALL ON TABLE public.spatial_ref_sys TO chef;")
 
@@ -131,7 +131,7 @@ def test_a_file_opens_nothing_of_the_superuser():
 
 @pytest.mark.parametrize("text", ["", "SELECT 'a", "COPY t FROM stdin;\n1\n", END + "SELECT 1"])
 def test_a_dump_must_reach_its_end(text):
-    """One cut between two statements would load without an error."""
+    """A dump that is cut between two statements would load without an error."""
     with pytest.raises(CitadelleError, match="tronqué"):
         Survey.of(dump_text.read([f"{dump_text.START}\n{text}".encode()]))
 
@@ -143,7 +143,7 @@ def test_a_name_cannot_lose_its_closing_quote():
 
 
 def test_the_database_is_declared_as_the_dump_says():
-    """Names are read in the dump's encoding; a setting that the file refuses is not written."""
+    """Names are read in the dump's encoding. Settings that databases.yml refuses are omitted."""
     text = (
         "SET client_encoding = 'LATIN9';\n"
         "CREATE DATABASE \"Été\" WITH ENCODING = 'LATIN9' LOCALE = 'fr_FR@euro';\n"
@@ -196,7 +196,7 @@ DUMP = f"-- PostgreSQL database dump\nSET client_encoding = 'UTF8';\nSELECT 'ét
     ids=range(8),
 )
 def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
-    """PowerShell takes UTF-8 for the console's code page."""
+    """PowerShell decodes UTF-8 output with the console's code page."""
     (path := tmp_path / "x.sql").write_bytes(data)
 
     assert reader.DumpFile(None, "", path).kind is reader.Kind.SQL
@@ -218,7 +218,7 @@ def test_a_file_from_windows_reads_as_pg_dump_wrote_it(tmp_path, data):
     ids=range(5),
 )
 def test_a_damaged_file_is_no_script(tmp_path, data, said):
-    """Even on request."""
+    """The file is refused even with --script."""
     (path := tmp_path / "x.sql").write_bytes(data)
 
     with pytest.raises(CitadelleError, match=said):

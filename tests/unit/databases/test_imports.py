@@ -13,7 +13,7 @@ from tests.unit import factory
 
 @pytest.mark.parametrize("answer", ["", "0/0' \\! id", "0/1F\n\\! id", "0/1F;"])
 def test_position_is_one(answer: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It goes back into a script of psql's, whose commands begin with a backslash."""
+    """The WAL position goes into a psql script, where a backslash would start a command."""
     monkeypatch.setattr(Import, "_there", lambda *_: answer)
 
     with pytest.raises(CitadelleError, match="autre chose"):
@@ -21,7 +21,7 @@ def test_position_is_one(answer: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_any_database_has_a_slot_of_its_own() -> None:
-    """PostgreSQL takes few letters there; a name that an import under way has stays."""
+    """Slot names allow few characters, and an import in progress must keep its slot's name."""
     names = ("dossiers", "DPI-Prod", "dpi_prod", "dpi-prod", "l'été", "a" * 63, "a" * 62)
     slots = [Import(factory.cluster(), "pg1", name)._slot for name in names]
 

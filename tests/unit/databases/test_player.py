@@ -62,7 +62,7 @@ def steps(text, roles=ROLES):
 
 
 def play(text, cut=None, **options):
-    """Return the run, whether it reached an end, and what the server heard."""
+    """Return the run, whether it reached its end, and what the server received."""
     run = loader.Run(ROLES, **options)
     frames = b"".join(run._frames(steps(text)))
     with (
@@ -84,7 +84,7 @@ def play(text, cut=None, **options):
 
 
 def test_a_load_ends_with_a_commit_that_waits():
-    """The others do not wait for the disks."""
+    """The earlier commits are asynchronous."""
     run, ended, heard = play("COPY t FROM stdin;\na\nb\n\\.\n")
 
     assert (run.rows, run.failures, ended) == (2, [], True)
@@ -154,7 +154,7 @@ def test_a_file_does_not_change_the_role_that_runs_it(text, new, refused):
 
 
 def test_obstacles_are_listed_by_cause_without_their_secrets():
-    """What only follows from another failure is counted, and what is harmless is left out."""
+    """Failures that follow from another are only counted, and harmless ones are omitted."""
     failures = [
         Failure(number, number * 10, obstacles.label(sql), code, message, kind=Statement(sql).kind)
         for number, (sql, code, message) in enumerate(
@@ -177,7 +177,7 @@ def test_obstacles_are_listed_by_cause_without_their_secrets():
 
 @pytest.mark.parametrize(("code", "offered"), [("22P02", True), ("53100", False), ("rows", False)])
 def test_skipping_is_offered_only_where_it_works(code, offered):
-    """It does not get past a full disk, or rows that were lost."""
+    """Skipping does not help with a full disk or with lost rows."""
     failure = Failure(1, 1, "COPY t", code, stopped=True, kind=obstacles.ROWS)
     said = "".join(obstacles.way_on([failure], lines=True, offered=True))
 

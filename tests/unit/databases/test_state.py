@@ -10,10 +10,10 @@ from tests.unit import factory
 WITH = factory.topology(databases="databases: {labo: {slots: {s: {role: cdc}}}}")
 WITHOUT = factory.topology()
 SLOTS = {"s": {"database": "labo", "plugin": "pgoutput", "failover": True, "lost": False}}
-THERE = State(
+EXISTING = State(
     {"app": {"oid": 1}, "labo": {"oid": 2}}, dict.fromkeys(("app", "labo", "cdc"), False), SLOTS
 )
-APPLIED = replace(THERE, applied=state.wanted(WITH, THERE))
+APPLIED = replace(EXISTING, applied=state.wanted(WITH, EXISTING))
 
 
 def pending(topology, found):
@@ -22,9 +22,11 @@ def pending(topology, found):
 
 
 def test_removed_lines_close_roles_and_forget_the_rest():
-    """And once a closed role is dropped by hand, nothing waits."""
+    """Nothing remains pending once a closed role is dropped by hand."""
     closed = {(ROLE, "labo"): REMOVED, (ROLE, "cdc"): REMOVED}
-    after = replace(THERE, roles={"app": False}, applied=state.wanted(WITHOUT, THERE) | closed)
+    after = replace(
+        EXISTING, roles={"app": False}, applied=state.wanted(WITHOUT, EXISTING) | closed
+    )
 
     assert pending(WITH, APPLIED) == {}
     assert pending(WITHOUT, APPLIED) == closed | {(DATABASE, "labo"): {}, (SLOT, "s"): {}}
@@ -43,15 +45,18 @@ def test_what_has_vanished_is_named_and_not_written():
 
 
 def test_owner_of_a_database_without_a_record_is_known_by_its_rights():
-    """As one of an earlier release's EXTRA_DATABASES: its application would be locked out."""
-    found = replace(THERE, databases={"labo": {"oid": 2, "creators": ["ancien"]}})
+    """An earlier release's EXTRA_DATABASES left no record.
+
+    Another owner would lock the application out.
+    """
+    found = replace(EXISTING, databases={"labo": {"oid": 2, "creators": ["ancien"]}})
 
     assert "existe avec owner: ancien" in "".join(state.conflicts(WITH.settings, found))
 
 
 def test_database_that_admits_nobody_waits_until_it_is_declared_closed():
-    """`up` could not enter it, and must not fail for the other databases."""
-    shut = replace(APPLIED, databases=THERE.databases | {"labo": {"oid": 2, "open": False}})
+    """`up` cannot connect to it, and must not fail for the other databases."""
+    shut = replace(APPLIED, databases=EXISTING.databases | {"labo": {"oid": 2, "open": False}})
 
     def declared(keys):
         text = f"databases: {{labo: {{{keys}, slots: {{s: {{role: cdc}}}}}}}}"
@@ -63,17 +68,17 @@ def test_database_that_admits_nobody_waits_until_it_is_declared_closed():
 
 def test_role_made_superuser_after_its_declaration_is_no_conflict():
     """It is drift, which `up --revert-drift` must be able to undo."""
-    roles = THERE.roles | {"cdc": True}
+    roles = EXISTING.roles | {"cdc": True}
 
     assert [*state.conflicts(WITH.settings, replace(APPLIED, roles=roles))] == []
     assert "superutilisateur" in "".join(
-        state.conflicts(WITH.settings, replace(THERE, roles=roles))
+        state.conflicts(WITH.settings, replace(EXISTING, roles=roles))
     )
 
 
 def test_database_beyond_the_limit_is_refused_unless_it_exists(monkeypatch):
     """A cluster that already has too many only gets a warning, even if one has vanished."""
-    new = replace(THERE, databases={"app": {"oid": 1}})
+    new = replace(EXISTING, databases={"app": {"oid": 1}})
     monkeypatch.setattr(catalog_rules, "MAX_DATABASES", 2)
     assert [*state.conflicts(WITH.settings, new)] == []
 

@@ -14,21 +14,23 @@ from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.env_files import refusal
 
-HOUSE = receivers.alert_variables("192.0.2.25")
+RECEIVERS = receivers.alert_variables("192.0.2.25")
 (SENDER,) = [c for c in CONTAINERS if c.role == "alerts"]
 
 
 def test_both_ways_are_described() -> None:
-    """With the certificate's name, the account and the token that .env has."""
-    text = render.files(factory.topology(**HOUSE), SENDER, "")["alertmanager.yml"]
+    """Mail and webhook use the certificate name, the account and the token from .env."""
+    text = render.files(factory.topology(**RECEIVERS), SENDER, "")["alertmanager.yml"]
     (receiver,) = yaml.safe_load(text)["receivers"]
     (mail,), (webhook,) = receiver["email_configs"], receiver["webhook_configs"]
 
     assert mail["smarthost"] == "collecteur:465"
-    assert mail["auth_password"] == HOUSE["ALERT_MAIL_PASSWORD"]
+    assert mail["auth_password"] == RECEIVERS["ALERT_MAIL_PASSWORD"]
     assert mail["text"].startswith("{{ range .Alerts.Firing }}{{ .Annotations.resume }}\nÀ faire")
     assert webhook["url"] == "https://collecteur:443/astreinte"
-    assert webhook["http_config"]["authorization"] == {"credentials": HOUSE["ALERT_WEBHOOK_TOKEN"]}
+    assert webhook["http_config"]["authorization"] == {
+        "credentials": RECEIVERS["ALERT_WEBHOOK_TOKEN"]
+    }
 
 
 @pytest.mark.parametrize(
@@ -42,13 +44,12 @@ def test_both_ways_are_described() -> None:
     ],
 )
 def test_what_would_send_nothing_is_refused(changes: dict[str, str], words: str) -> None:
-    """Before it is applied."""
-    assert words in refusal(**HOUSE | changes)
+    assert words in refusal(**RECEIVERS | changes)
 
 
 def test_path_of_the_webhook_is_hidden() -> None:
     """It often is the webhook's only secret."""
-    settings = factory.topology(**HOUSE).settings
+    settings = factory.topology(**RECEIVERS).settings
 
     assert "ALERT_WEBHOOK_PATH" in settings.secrets()
     assert settings.masked().alert_webhook_path.reveal() == "[ALERT_WEBHOOK_PATH]"
@@ -58,5 +59,5 @@ def test_path_of_the_webhook_is_hidden() -> None:
     "missing", ["ALERT_MAIL_NAME", "ALERT_MAIL_FROM", "ALERT_MAIL_TO", "ALERT_WEBHOOK_NAME"]
 )
 def test_half_an_address_is_refused(missing: str) -> None:
-    """Nothing would leave, and nobody would notice."""
-    assert f"_ADDRESS est défini, {missing} est vide" in refusal(**HOUSE | {missing: ""})
+    """No alert would be sent, and nobody would notice."""
+    assert f"_ADDRESS est défini, {missing} est vide" in refusal(**RECEIVERS | {missing: ""})

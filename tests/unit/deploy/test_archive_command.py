@@ -30,7 +30,7 @@ CURRENT, FORMER, FORK = (f"0000000{n}0000001B000000F{m}" for n, m in ("B1", "A0"
     ],
 )
 def test_only_a_primary_sends_and_only_its_own(tmp_path, role, name, free, expected):
-    """By the current history, not by an abandoned one, nor by a number that was skipped."""
+    """The current timeline's history decides, rather than an abandoned or skipped timeline."""
     wal, kept, first = tmp_path / "pg_wal", tmp_path / "kept", "1\t0/9000000\tno target\n"
     wal.mkdir()
     kept.mkdir()

@@ -18,7 +18,7 @@ HISTORIES = {
 
 @pytest.fixture(autouse=True)
 def empty(monkeypatch, tmp_path):
-    """An archive without any file."""
+    """Start each test with an empty archive."""
     monkeypatch.setattr(stanzas, "ROOT", tmp_path)
     monkeypatch.setattr(archives, "HISTORIES", tmp_path / "histories.json")
     monkeypatch.setattr(archives, "history", lambda p: HISTORIES.get(f"{p.parent.name}/{p.name}"))
@@ -26,8 +26,8 @@ def empty(monkeypatch, tmp_path):
     monkeypatch.setattr(integrity, "missing", lambda _: None)
 
 
-def arrive(timeline, segment, at, folder="17-1", stanza="main"):
-    """Archive a segment; without one, the timeline's history."""
+def archive_file(timeline, segment, at, folder="17-1", stanza="main"):
+    """Archive a segment, or the timeline's history if ``segment`` is None."""
     name = wal_index.name(timeline, segment or 0)
     file = f"{timeline:08X}.history" if segment is None else f"{name[:16]}/{name}-a.zst"
     path = stanzas.archive(stanza) / folder / file
@@ -38,22 +38,22 @@ def arrive(timeline, segment, at, folder="17-1", stanza="main"):
 
 
 def gaps(offsets=None):
-    """Return those of the archive."""
+    """Return the gaps in the archive."""
     return [*archives.gaps(*archives.followed(archives.trees(offsets or STATE["stanzas"]), {})[1:])]
 
 
 @pytest.fixture
 def archive(empty):
-    """Segments 1 to 6; then somebody went back to 3, 5 was lost, and another primary went on."""
+    """Archive segments 1 to 6, then a restore to 3, the loss of 5 and a failover."""
     files = [*((1, n) for n in range(1, 7)), (2, None), (2, 3), (2, 4), (3, None), (3, 6)]
     for at, file in enumerate(files, 100):
-        arrive(*file, at)
+        archive_file(*file, at)
 
 
 def test_gaps_are_exactly_the_missing_segments():
-    """Across folders and timelines, also once the listing is cached."""
+    """This holds across folders and timelines, and with a cached listing."""
     dice = random.Random(28)  # noqa: S311
-    files = {n: arrive(1 + n // 300, n, n) for n in range(200, 700)}
+    files = {n: archive_file(1 + n // 300, n, n) for n in range(200, 700)}
     for _ in range(5):
         for folder in stanzas.archive("main").glob("*/*"):
             os.utime(folder, (0, dice.random()))
@@ -65,18 +65,18 @@ def test_gaps_are_exactly_the_missing_segments():
 
 
 def test_return_in_time_hides_no_gap(archive):
-    """What was given up has the numbers that are missing since."""
+    """The abandoned timeline has a segment with the same number as the missing one."""
     (found,) = gaps()
 
     assert (found["segment"], found["since"]) == ("000000020000000000000005", 108.0)
-    # The backup of the new beginning is past all that was there before, and before the gap.
+    # A backup taken just after the restore sorts after the abandoned WAL, and before the gap.
     assert archives.place(6, 105, [106], 1) < archives.place(3, 107.5, [106], 1) < found["last"]
 
 
 def test_other_version_ends_what_can_be_replayed(archive):
-    """One gap each way: after `invoke upgrade --back`, 17 goes on below the numbers of 18."""
+    """The upgrade and its rollback each make a gap, although 17 resumes at lower numbers."""
     for folder, number, at in (("18-2", 240, 120), ("17-3", 7, 130), ("vol", 238, 140)):
-        arrive(3, number, at, folder)
+        archive_file(3, number, at, folder)
     *_, there, back = gaps()
 
     assert (there["since"], back["since"], back["segment"]) == (110.0, 120.0, None)
@@ -84,7 +84,7 @@ def test_other_version_ends_what_can_be_replayed(archive):
 
 
 def backup(label, timeline, segment, stop, damage=""):
-    """Return one, as `archives.state` does."""
+    """Return a backup as `archives.state` describes it."""
     row = {"label": label, "stop": stop, "size": 1, "version": "17", "database": 1, "needs": []}
     row |= {"wal": wal_index.name(timeline, segment), "lsn": f"0/{segment:X}000200"}
     return row | {"last": archives.place(segment, stop, [106], 1), "damage": damage, "error": False}
@@ -99,20 +99,20 @@ EARLY, GIVEN_UP = backup("early", 1, 1, 100), backup("given up", 1, 5, 104)
         (105.5, ("given up", "current", 6)),
         # Within its last second, a backup may not be consistent yet.
         (104.5, ("early", "current", 6)),
-        # The later backup is not in the past of this timeline.
+        # The later backup is not in the history of this timeline.
         (107, ("early", "3", 6)),
         (None, ("early", "3", 6)),
     ],
 )
 def test_plan(archive, target, expected):
-    """A moment is restored as it was lived."""
+    """The plan follows the timeline that the cluster was on at the target time."""
     plan = restore_plan.plan({**STATE, "backups": [EARLY, GIVEN_UP], "gaps": gaps()}, target)
 
     assert (plan["label"], plan["timeline"], plan["last"]) == expected
 
 
 def test_damaged_backup_gives_way_but_not_in_a_drill(archive):
-    """And is named either way."""
+    """The damaged backup is named in both cases."""
     known = {
         **STATE,
         "backups": [EARLY, backup("bad", 1, 2, 101, "bundle/1 manque")],
@@ -126,7 +126,7 @@ def test_damaged_backup_gives_way_but_not_in_a_drill(archive):
 
 
 def test_damaged_pages_are_a_last_resort(archive):
-    """Most of the data are better than none."""
+    """A backup with a few damaged pages is better than no backup."""
     flawed = backup("flawed", 1, 2, 101) | {"error": True}
     for backups, expected in (([EARLY, flawed], ("early", False)), ([flawed], ("flawed", True))):
         plan = restore_plan.plan({**STATE, "backups": backups, "gaps": []}, 103)
@@ -134,10 +134,10 @@ def test_damaged_pages_are_a_last_resort(archive):
 
 
 def test_branches_of_an_earlier_release(monkeypatch):
-    """No record says that timeline 2 was a trial: the primary does, or the operator."""
+    """No record says that timeline 2 was a trial, so the primary or the operator must decide."""
     monkeypatch.setattr(archives, "history", lambda _: "1\t0/2000100\tno recovery target\n")
     for at, file in enumerate([(1, 1), (2, None), (2, 2), (1, 2), (1, 3)], 100):
-        arrive(*file, at)
+        archive_file(*file, at)
     known = {**STATE, "backups": [EARLY], "gaps": [], "database": 1}
 
     with pytest.raises(RestoreError, match=r"1 \(dernier WAL.*, 2 \(.*--timeline"):
@@ -152,7 +152,7 @@ def test_branches_of_an_earlier_release(monkeypatch):
     ("kinds", "gone"), [("FdFdF", 2), ("FdXdX", 0), ("FFXdF", 1), ("XdXdF", 0)]
 )
 def test_last_sound_backup_never_expires(flaw, kinds, gone):
-    """X is a full one with a flaw; the last alone is within the retention."""
+    """X is a full backup with a flaw, and only the last backup is within the retention."""
     sound = dict.fromkeys(("damage", "error", "abandoned"), False)
     rows = [
         sound | {"type": "diff" if kind == "d" else "full", "stop": at, flaw: kind == "X"}
@@ -163,7 +163,7 @@ def test_last_sound_backup_never_expires(flaw, kinds, gone):
 
 
 def test_gap_is_refused_before_any_work(archive, monkeypatch):
-    """Up to the last commit before it, all can be had."""
+    """Any time up to the last commit before the gap can be restored."""
     monkeypatch.setattr(restore_plan, "_last_commit", lambda *_: 107.9)
     known = {**STATE, "backups": [backup("new", 2, 3, 107)], "gaps": gaps()}
 
@@ -181,8 +181,8 @@ def test_stanzas_make_one_history_after_a_major_upgrade():
         rows = [{"id": n, "version": v, "system-id": v} for n, v in enumerate(versions, 1)]
         archives._append(found, name, {"db": rows, "backup": []})
     for segment in (1, 2, 3):
-        arrive(1, segment, segment, "18-2")
-    files = {n: arrive(1, n, at, "18-1", SECOND) for n, at in ((3, 99), (4, 4), (5, 5))}
+        archive_file(1, segment, segment, "18-2")
+    files = {n: archive_file(1, n, at, "18-1", SECOND) for n, at in ((3, 99), (4, 4), (5, 5))}
 
     (tree,) = archives.trees(found["stanzas"]).values()
     assert [(one.first, one.last, one.since) for one in tree.segments] == [(1, 3, 1), (4, 5, 4)]
@@ -207,7 +207,7 @@ def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, day
     rows = [sound | {"stanza": s, "stop": time.time() - age * 86400} for age, s in ages.items()]
     known = {"backups": rows, "stanza": THIRD, "stanzas": dict.fromkeys(("main", SECOND, THIRD), 0)}
     for name in known["stanzas"]:
-        arrive(1, 1, 1, stanza=name)
+        archive_file(1, 1, 1, stanza=name)
         stanzas.backups(name).mkdir(parents=True)
         (stanzas.backups(name) / "backup.info").touch()
     monkeypatch.setattr(stanzas, "CONFIGURATION", tmp_path / "conf")
@@ -226,7 +226,7 @@ def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, day
 def test_stanza_that_lost_its_lists_refuses_the_latest_restore(monkeypatch):
     """The restore would otherwise end at the rotation, and report success."""
     for at, name in enumerate(("main", SECOND), 1):
-        arrive(1, at, 100 + at, stanza=name)
+        archive_file(1, at, 100 + at, stanza=name)
         stanzas.backups(name).mkdir(parents=True)
     rows = {"main": [{"id": 1}], SECOND: []}
     monkeypatch.setattr(stanzas, "info", lambda name: {"db": rows[name], "backup": []})

@@ -31,7 +31,7 @@ def test_week_without_a_restoration_is_made_up_for(
     told: int | None,
     expected: bool,
 ) -> None:
-    """It counts from the last one, or from the day when this was begun."""
+    """The week starts at the last drill, or on the day when drills began."""
     for name, day in (("SINCE", since), ("TOLD", told)):
         path = tmp_path / name
         monkeypatch.setattr(drill, name, path)
@@ -47,7 +47,7 @@ def test_week_without_a_restoration_is_made_up_for(
     ("saved", "free", "reason"),
     [
         ([], 1 << 50, "aucune sauvegarde"),
-        # The first one after `invoke upgrade` is not there yet.
+        # The first backup after `invoke upgrade` has not been taken yet.
         ([1], 1 << 50, "aucune sauvegarde"),
         ([2], 1 << 20, "nécessaires"),
     ],
@@ -55,7 +55,7 @@ def test_week_without_a_restoration_is_made_up_for(
 def test_nothing_is_said_of_what_cannot_be_tried(
     monkeypatch: pytest.MonkeyPatch, saved: list[int], free: int, reason: str
 ) -> None:
-    """It is no fault of the backup's."""
+    """A drill that cannot start is not a failure of the backup."""
     backups = [{"database": {"id": i}, "info": {"size": 5}} for i in saved]
     monkeypatch.setattr(drill, "info", lambda: {"backup": backups, "db": [{"id": 1}, {"id": 2}]})
     monkeypatch.setattr(drill, "room", lambda: free)

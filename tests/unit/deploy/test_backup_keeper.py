@@ -14,9 +14,9 @@ import pytest
 from backup import keeper
 
 PARIS = ZoneInfo("Europe/Paris")
-# A Thursday.
+# This day is a Thursday.
 NOW = datetime(2026, 12, 17, 15, 30, tzinfo=PARIS)
-APPOINTMENTS = ["full 6 02:00", "diff * 02:00"]
+SCHEDULE = ["full 6 02:00", "diff * 02:00"]
 
 
 def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]:
@@ -35,22 +35,22 @@ def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]
 @pytest.mark.parametrize(
     ("backups", "expected"),
     [
-        # The first of all is the operator's.
+        # The very first backup is left to the operator's command.
         ([], None),
         ([taken("full", 13), taken("diff", 17)], None),
         ([taken("full", 13), taken("diff", 16)], "diff"),
-        # Sunday's was missed; a differential one does not stand for it.
+        # Sunday's full backup was missed, and a differential one does not replace it.
         ([taken("full", 6), taken("diff", 17)], "full"),
         ([taken("full", 17)], None),
-        # A backup taken by hand counts, if it is as good.
+        # A manual backup counts only if it is at least as complete as the scheduled one.
         ([taken("full", 13), taken("incr", 17, 9)], "diff"),
     ],
 )
 def test_missed_backup_is_due(backups: list[dict[str, Any]], expected: str | None) -> None:
-    """Whatever the reason: a night without power is made up for."""
+    """A backup that was missed, for example during a power cut, is taken later."""
     known = {"backups": backups, "gaps": [], "since": 0, "stanza": "main", "version": "17"}
 
-    assert keeper.due(known, APPOINTMENTS, NOW) == expected
+    assert keeper.due(known, SCHEDULE, NOW) == expected
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,8 @@ def test_missed_backup_is_due(backups: list[dict[str, Any]], expected: str | Non
     [
         (20, 1, "17", "incr"),
         (10, 1, "17", None),
-        # A number that no WAL has reached, in a file that a stolen PostgreSQL left: once is enough.
+        # A compromised node may archive a segment with a far higher number. That must cause only
+        # one backup.
         (9999, -1, "17", None),
         # `invoke upgrade` takes the first backup of a version.
         (20, 1, "18", None),
@@ -67,16 +68,16 @@ def test_missed_backup_is_due(backups: list[dict[str, Any]], expected: str | Non
 def test_gap_is_closed_by_a_backup(
     following: int, hours: int, version: str, expected: str | None
 ) -> None:
-    """Nothing can be replayed across it: only one of after it restores what came since."""
+    """WAL cannot be replayed across a gap, so later writes need a new backup."""
     backup = taken("full", 17)
     gap = {"next": following, "until": backup["start"] + 3600 * hours}
     known = {"backups": [backup], "gaps": [gap], "since": 0, "stanza": "main", "version": version}
 
-    assert keeper.due(known, APPOINTMENTS, NOW) == expected
+    assert keeper.due(known, SCHEDULE, NOW) == expected
 
 
 def test_failed_backup_is_taken_again_soon() -> None:
-    """Then ever later, up to ten minutes; one that succeeds begins anew."""
+    """The delay doubles up to ten minutes, and a success resets it."""
     waits = [0]
     for failed in (True, True, True, True, True, True, False, True):
         waits.append(keeper.rest(failed, waits[-1]))
@@ -85,13 +86,13 @@ def test_failed_backup_is_taken_again_soon() -> None:
 
 
 def test_measures_say_what_is_late(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Since its appointment, thirteen hours and a half ago; the last of each kind, and the WAL."""
+    """The backup was due thirteen and a half hours ago."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
     monkeypatch.setattr(keeper, "soundness", lambda _: ())
     rows = [taken("full", 13) | {"stop": 100}, taken("diff", 16) | {"stop": 200}]
     drill = {"date": 250.0, "problems": ["page abîmée"]}
     known = {"backups": rows, "archived": 300.5, "since": 50.5, "drill": drill}
-    keeper.measure(known, APPOINTMENTS, NOW, busy=False)
+    keeper.measure(known, SCHEDULE, NOW, busy=False)
 
     assert (tmp_path / "measures.prom").read_text().splitlines() == [
         "citadelle_backup_overdue_seconds 48600",
@@ -105,28 +106,28 @@ def test_measures_say_what_is_late(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
 
 
 def test_backup_is_ever_later(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Since the first appointment that was missed, whatever failed since; without WAL, no age."""
+    """The delay counts from the first missed backup. Without WAL, there is no archive metric."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
     monkeypatch.setattr(keeper, "soundness", lambda _: ())
     rows = [taken("full", 13) | {"stop": 100}]
     known = {"backups": rows, "archived": None, "since": 50.5, "drill": None}
-    keeper.measure(known, APPOINTMENTS, NOW, busy=False)
+    keeper.measure(known, SCHEDULE, NOW, busy=False)
 
-    # Monday's, at two in the morning.
+    # The first missed backup is Monday's, at two in the morning.
     late = (NOW - datetime(2026, 12, 14, 2, tzinfo=PARIS)).total_seconds()
     assert (tmp_path / "measures.prom").read_text().splitlines() == [
         f"citadelle_backup_overdue_seconds {late:.0f}",
         'citadelle_backup_last_timestamp_seconds{type="full"} 100',
         "citadelle_repository_created_timestamp_seconds 50",
     ]
-    # One of a large database takes hours: it has a day.
-    keeper.measure(known, APPOINTMENTS, NOW, busy=True)
+    # A backup of a large database takes hours, so a running one is allowed a day.
+    keeper.measure(known, SCHEDULE, NOW, busy=True)
     first = (tmp_path / "measures.prom").read_text().splitlines()[0]
     assert first == f"citadelle_backup_overdue_seconds {late - 86400:.0f}"
 
 
 def test_measures_say_what_is_lacking():
-    """Not a gap older than every backup, nor a change of version; GOVERNANCE is no lock."""
+    """Gaps before every backup or at an upgrade are ignored, and GOVERNANCE is not a lock."""
     gaps = [(2, 5, "A"), (12, 15, "B"), (20, 99, None)]
     known = {
         "backups": [{"last": 10, "damage": "bundle/1 manque", "error": False}],
@@ -147,17 +148,17 @@ def test_measures_say_what_is_lacking():
 
 
 @pytest.fixture
-def told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where the container that restores says what it found."""
+def result_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the file where the drill container writes its result."""
     monkeypatch.setattr(keeper, "TOLD", tmp_path / "drill.json")
     monkeypatch.setattr(keeper, "DRILL", tmp_path / "kept.json")
     return tmp_path / "drill.json"
 
 
-def test_last_restoration_is_kept(told: Path) -> None:
-    """Unless somebody has restored since."""
+def test_last_restoration_is_kept(result_file: Path) -> None:
+    """The result does not replace that of a more recent drill."""
     found = {"date": 20.0, "seconds": 3.0, "problems": ["page abîmée"]}
-    told.write_text(json.dumps(found))
+    result_file.write_text(json.dumps(found))
     keeper.hear()
     assert json.loads(keeper.DRILL.read_text()) == found
 
@@ -166,8 +167,8 @@ def test_last_restoration_is_kept(told: Path) -> None:
     assert json.loads(keeper.DRILL.read_text())["date"] == 30
 
 
-def test_lie_about_a_restoration_is_not_kept(told: Path) -> None:
-    """Whoever took that container over may not silence warnings for ever, nor stop the backups."""
+def test_lie_about_a_restoration_is_not_kept(result_file: Path) -> None:
+    """A compromised drill container must not silence warnings for ever, or stop the backups."""
     lies = [
         "",
         "[]",
@@ -179,15 +180,15 @@ def test_lie_about_a_restoration_is_not_kept(told: Path) -> None:
     ]
     lies.append(json.dumps({"date": time.time() + 60, "seconds": 0, "problems": []}))
     for lie in lies:
-        told.write_text(lie)
+        result_file.write_text(lie)
         keeper.hear()
-    told.unlink()
-    os.mkfifo(told)
+    result_file.unlink()
+    os.mkfifo(result_file)
     keeper.hear()
-    told.unlink()
-    other = told.with_name("other")
+    result_file.unlink()
+    other = result_file.with_name("other")
     other.write_text('{"date": 1, "seconds": 0, "problems": []}')
-    told.symlink_to(other)
+    result_file.symlink_to(other)
     keeper.hear()
 
     assert not keeper.DRILL.exists()

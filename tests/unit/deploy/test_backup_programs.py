@@ -47,7 +47,7 @@ def test_queue_is_bounded_only_on_a_disk_in_danger(
     ("answers", "code", "mark"), [(True, 1, "failed"), (False, 126, "outage")], ids=["file", "all"]
 )
 def test_failure_is_never_the_end_of_the_wal(tmp_path, monkeypatch, answers, code, mark):
-    """Only a segment past the plan's last one is."""
+    """Only a segment past the plan's last one may end the replay."""
     monkeypatch.setattr(restore_command, "time", Mock(monotonic=count(1, 5).__next__))
     monkeypatch.setattr(restore_command.stanzas, "command", lambda _: ["false"])
     monkeypatch.setattr(restore_command, "_answers", lambda _: answers)
@@ -69,6 +69,6 @@ def test_failure_is_never_the_end_of_the_wal(tmp_path, monkeypatch, answers, cod
     ],
 )
 def test_backup_that_does_not_advance(step, seconds, failover, reason):
-    """Steps as pgBackRest logs them."""
+    """The steps are worded as pgBackRest logs them."""
     with pytest.raises(OSError, match=reason) if reason else nullcontext():
         take.refuse_stalled(step, seconds, failover=failover)

@@ -41,14 +41,14 @@ def message(*attributes: tuple[int, bytes]) -> bytes:
 
 @pytest.mark.parametrize("options", [b"", bytes(12), bytes(40)], ids=len)
 def test_request_is_read(options: bytes) -> None:
-    """Behind headers of any length: the 16 bytes, PgBouncer's port, where to, and for whom."""
+    """The request, its ports, address and servers are found whatever the header's length."""
     logged = message((1, bytes(5)), (10, b"pg1 pg2\0"), (9, packet(CANCEL, options)))
 
     assert cancels.read(logged) == (CANCEL, 50412, (BALANCER, 5001), ["pg1", "pg2"])
 
 
 def test_nothing_else_is_sent_on() -> None:
-    """Neither what follows the request, nor what the kernel puts behind the message."""
+    """Bytes after the request and after the kernel's message are ignored."""
     logged = message((10, b"haproxy\0"), (9, packet(CANCEL + b"more")))
     found = cancels.read(logged + message((10, b"pg1\0")))
 
@@ -56,7 +56,10 @@ def test_nothing_else_is_sent_on() -> None:
 
 
 def test_each_message_has_a_process_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first process only listens: without it, the pod has no network. None is lost."""
+    """The parent only listens, since the pod's network depends on it.
+
+    A failed fork loses no message.
+    """
     monkeypatch.setattr(os, "fork", mock.Mock(side_effect=[BlockingIOError(), 71, 0]))
     kernel, log = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     with kernel, log:
@@ -67,7 +70,7 @@ def test_each_message_has_a_process_of_its_own(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_pgbouncer_waits_for_every_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Told before, it would lend the session to a client whose statement would be cancelled."""
+    """If told earlier, it could give the session to a client whose query would be cancelled."""
     sent: list[str] = []
 
     def send(_request: object, server: str, _tls: object) -> None:
@@ -87,7 +90,7 @@ def test_pgbouncer_waits_for_every_server(monkeypatch: pytest.MonkeyPatch) -> No
 def test_key_is_for_the_server_that_proves_its_name(
     ready: Cluster, capsys: pytest.CaptureFixture[str], name: str, told: bool
 ) -> None:
-    """The load balancer on the way, or who took its place, never sees it."""
+    """Neither the load balancer nor an impostor in its place may see the cancel key."""
     plane = ready.home.pki / "server"
     client = ssl.create_default_context(cafile=str(plane / "ca.crt"))
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

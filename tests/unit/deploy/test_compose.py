@@ -18,23 +18,23 @@ KEPT = {
     "pg2-log": ("pg2", "pg2-gw"),
     "pg3-log": ("etcd3", "pg3", "pg3-gw", "haproxy2", "pgbouncer2"),
 }
-# What each kind may do beyond an ordinary process, and nothing more.
+# These are the only capabilities that each kind of container may add.
 CAPABILITIES = {
     **{name: ["NET_ADMIN", "SETUID", "SETGID", "SETPCAP"] for name in (*HOLDERS, *LOGS)},
     **{f"pg{number}-gw": ["NET_RAW", "SETUID", "SETGID"] for number in (1, 2, 3)},
 }
-# Values that compose.yaml has no use for today, and why they are there.
+# The default compose.yaml does not use these values, for the reasons given beside them.
 UNUSED = {
     "ETCD_PEER_PORT",  # these are in delivered files only
     "GATEWAY_PORT",
     "PG_PORT",
     "BACKUP_PORT",
     "BACKUP_AGENT_PORT",
-    "GENERATION",  # for `roll`, which compares
+    "GENERATION",  # `roll` compares it
     "UID_ETCD",  # no tmpfs: the image gives the account
     "UID_VIP",  # only with a virtual address
     "UID_GATEWAY",  # the same account as HAProxy
-    "UID_AGENT",  # these two the same as the repository
+    "UID_AGENT",  # these two use the repository's account
     "UID_JOBS",
     "UID_MIRROR",  # only where .env names a second repository
     "UID_S3",
@@ -50,7 +50,7 @@ UNUSED = {
     "BACKUP_METRICS_PORT",
 }
 
-# An agent reads its PostgreSQL's data; who receives archives cannot change a backup.
+# An agent only reads its node's data, and the container that receives WAL cannot change a backup.
 REPOSITORY = (
     "archive-backup1:/var/lib/pgbackrest/archive",
     "backup-backup1:/var/lib/pgbackrest/backup",
@@ -64,7 +64,7 @@ SAVED = {
         "copies-backup1:/var/lib/copies:ro",
     ],
     "backup1-drill": [*(f"{v}:ro" for v in REPOSITORY), "drill-backup1:/var/lib/pgbackrest/drill"],
-    # Their disks are measured, by an account that reads nothing there.
+    # Exporters measure these disks with an account that cannot read their files.
     **{f"{node}-metrics": [f"data-{node}:/var/lib/citadelle:ro"] for node in PG},
     "backup1-metrics": [f"{REPOSITORY[1]}:ro"],
 }
@@ -73,7 +73,6 @@ every_service = pytest.mark.parametrize("name", SERVICES)
 
 
 def test_services_are_those_of_the_topology() -> None:
-    """No container that the rest of the code does not know."""
     assert set(SERVICES) == {*(c.name for c in CONTAINERS), TOOLS}
 
 
@@ -88,23 +87,23 @@ def test_services_are_those_of_the_topology() -> None:
     ],
 )
 def test_service_is_hardened(name: str, key: str, value: object) -> None:
-    """An intruder gains no right, writes nothing that lasts, is replaced by no pulled image."""
+    """An intruder gains no privilege and cannot change the image, which is never pulled."""
     assert SERVICES[name].get(key) == value
 
 
 @every_service
 @pytest.mark.parametrize("key", ["mem_limit", "pids_limit"])
 def test_service_is_bounded(name: str, key: str) -> None:
-    """A container that runs wild cannot take the machine's memory or processes."""
+    """A runaway container must not exhaust the machine's memory or processes."""
     assert SERVICES[name].get(key)
 
 
 @pytest.mark.parametrize("name", ETCD)
 def test_members_have_the_memory_for_a_full_base(name: str) -> None:
-    """LeaseGrant asks no password: who fills the base with leases must not kill the members.
+    """LeaseGrant needs no password, so filling etcd with leases must not kill its members.
 
-    Measured with etcd 3.5.30, 34,000 leases: 78 bytes of base each, up to 1,500 of memory; and 100
-    Mio for what Patroni and etcd themselves need.
+    With etcd 3.5.30 and 34,000 leases, each took 78 bytes in the database and up to 1,500 in
+    memory. Another 100 MiB is allowed for the needs of Patroni and of etcd itself.
     """
     member = next(container for container in CONTAINERS if container.name == name)
     found = yaml.safe_load(render.files(CLUSTER.topology, member, "")["etcd.yml"])
@@ -122,19 +121,19 @@ def test_service_shares_nothing_of_the_host(name: str, key: str) -> None:
 
 @every_service
 def test_service_restarts_after_a_crash(name: str) -> None:
-    """Except the operator's tools, which live as long as a command."""
+    """The operator's tools are the exception, since they last for one command."""
     assert SERVICES[name]["restart"] == ("no" if name == TOOLS else "unless-stopped")
 
 
 @every_service
 def test_service_adds_only_its_capabilities(name: str) -> None:
-    """Only holders (routes) and gateways (usesrc) need any."""
+    """Only pause containers, log containers and gateways (for usesrc) need any."""
     assert SERVICES[name].get("cap_add", []) == CAPABILITIES.get(name, [])
 
 
 @every_service
 def test_service_mounts_its_own_volumes_only(name: str) -> None:
-    """Files delivered read-only, data where there are some: no other container's, no host path."""
+    """Delivered files are read-only, and no host path is mounted."""
     expected = [f"conf-{name}:/etc/citadelle:ro"]
     expected += [f"data-{name}:/var/lib/citadelle"] if name in WITH_DATA else []
     expected += [f"log-{name[:3]}:/var/log/citadelle"] if name in WITH_LOG else []
@@ -159,35 +158,35 @@ def test_service_publishes_on_the_bind_address_only(name: str) -> None:
 
 @pytest.mark.parametrize("network", NETWORKS)
 def test_inner_networks_have_no_way_out(network: str) -> None:
-    """Nor in: only those that serve clients, or send the log, are anything else."""
+    """Only the networks for clients and for outgoing traffic are not internal."""
     internal = composed()["networks"][network].get("internal", False)
 
     assert internal is (network not in ("front", "out"))
 
 
 def test_front_does_not_masquerade() -> None:
-    """It is published, but what is inside cannot reach out."""
+    """Its ports are published, but its containers cannot connect to the outside."""
     options = composed()["networks"]["front"]["driver_opts"]
 
     assert options == {"com.docker.network.bridge.enable_ip_masquerade": "false"}
 
 
 def test_wal_is_received_with_everybody_s_share() -> None:
-    """Seen with crun 1.21 in cgroup v2: shares of 0, 1024 and 128 weigh 100, 39 and 5."""
+    """With crun 1.21 and cgroup v2, shares of 0, 1024 and 128 gave weights of 100, 39 and 5."""
     shares = {name: one.get("cpu_shares", 0) for name, one in composed()["services"].items()}
 
     assert (shares["backup1"], {*shares.values()}) == (0, {0, 128})
 
 
 def test_variables_are_the_values() -> None:
-    """An unknown variable would be empty; a value that nothing reads would be a lie."""
+    """An unknown variable would be empty, and an unused value would be misleading."""
     assert set(VALUES) == VARIABLES | UNUSED
     assert VARIABLES.isdisjoint(UNUSED)
 
 
 @pytest.mark.parametrize("name", CLUSTER.settings.secrets())
 def test_no_secret_reaches_compose(name: str) -> None:
-    """What compose knows, ``docker inspect`` shows."""
+    """``docker inspect`` shows every value that Compose receives."""
     secret = CLUSTER.settings.secrets()[name].reveal()
 
     assert name not in SOURCE

@@ -14,7 +14,7 @@ from tests.unit.composed import SERVICES, TOPOLOGY, VALUES, composed
 
 
 def networks(node: str) -> dict[str, Any]:
-    """Return the networks of a node; those of a pod are its holder's."""
+    """Return the networks of a node, which for a pod are those of its pause container."""
     service = node if node in HAPROXY else f"{node}-net"
     found: dict[str, Any] = SERVICES[service]["networks"]
     return found
@@ -22,7 +22,7 @@ def networks(node: str) -> dict[str, Any]:
 
 @pytest.mark.parametrize("node", NODES)
 def test_node_is_on_its_networks_only(node: str) -> None:
-    """With its fixed addresses: the segmentation is the topology's."""
+    """Each address is the fixed one that the topology gives."""
     kind = node.rstrip("0123456789")
     expected = {net: {"ipv4_address": str(TOPOLOGY.address(node, net))} for net in ATTACHED[kind]}
 
@@ -30,13 +30,12 @@ def test_node_is_on_its_networks_only(node: str) -> None:
 
 
 def test_tools_are_on_their_networks_only() -> None:
-    """Without a fixed address: several may run at once."""
+    """They have no fixed address, because several may run at once."""
     assert tuple(SERVICES["tools"]["networks"]) == ATTACHED["tools"]
 
 
 @pytest.mark.parametrize("name", [*ETCD, *PG, *(f"{node}-gw" for node in PG), *PGBOUNCER])
 def test_pod_lives_in_its_holder_s_network(name: str) -> None:
-    """No network of its own beside it."""
     service = SERVICES[name]
 
     assert service["network_mode"] == f"service:{name.removesuffix('-gw')}-net"
@@ -45,7 +44,6 @@ def test_pod_lives_in_its_holder_s_network(name: str) -> None:
 
 @pytest.mark.parametrize("network", NETWORKS)
 def test_network_has_its_subnet(network: str) -> None:
-    """And the cluster's name."""
     found = composed()["networks"][network]
 
     assert found["name"] == f"citadelle_{network}"
@@ -54,7 +52,7 @@ def test_network_has_its_subnet(network: str) -> None:
 
 
 def test_engine_chooses_no_fixed_address() -> None:
-    """Where it chooses at all: a node that restarts would find its own taken."""
+    """Otherwise a node that restarts could find its address taken."""
     (ipam,) = composed()["networks"]["out"]["ipam"]["config"]
 
     assert TOPOLOGY.address("watch1", "out") not in ip_network(ipam["ip_range"])
@@ -62,7 +60,7 @@ def test_engine_chooses_no_fixed_address() -> None:
 
 @pytest.mark.parametrize("name", [c.name for c in CONTAINERS])
 def test_container_has_the_cluster_s_name(name: str) -> None:
-    """Else two clusters of one machine could not live together."""
+    """Otherwise two clusters could not share a machine."""
     assert SERVICES[name]["container_name"] == f"citadelle-{name}"
 
 
@@ -82,7 +80,7 @@ def test_container_carries_its_own_digest(name: str) -> None:
 
 
 def test_volumes_are_those_delivered() -> None:
-    """All external: no compose command removes data."""
+    """They are all external, so that no Compose command removes data."""
     expected = {name: {"external": True, "name": f"citadelle_{name}"} for name in volumes(TOPOLOGY)}
 
     assert composed()["volumes"] == expected

@@ -27,11 +27,11 @@ def test_nothing_restarts(container: object) -> None:
 
 @pytest.mark.parametrize("name", ["app", "app_ro", "replicator", "monitoring", "citadelle_backup"])
 def test_taken_name_is_refused(name: str) -> None:
-    """Of a database, of one that PgBouncer shows, of a role."""
+    """The names belong to a database, a PgBouncer entry or a role."""
     assert f"« {name} » est déjà le nom" in refusal(EXTRA_DATABASES=name)
 
 
 def test_second_account_is_nobody_else_s() -> None:
-    """Who gives `dossiers` one would take the other application's role."""
+    """A second account for `dossiers` would otherwise take over another application's role."""
     assert "autre compte" in refusal(EXTRA_DATABASES="dossiers,dossiers_bis")
     assert "autre compte" in refusal(APP_USER="app", MONITORING_USER="app_lecture")

@@ -22,7 +22,7 @@ every_reader = pytest.mark.parametrize("reader", READERS, ids=lambda c: c.name)
 
 @pytest.fixture(scope="module")
 def members(ready: Cluster) -> list[tarfile.TarInfo]:
-    """What the archive holds."""
+    """Return the members of the delivered archive."""
     with tarfile.open(fileobj=io.BytesIO(delivery.tar(ready, READERS))) as archive:
         return archive.getmembers()
 
@@ -49,12 +49,12 @@ def test_digest_is_stable() -> None:
     ],
 )
 def test_digest_changes_with_anything(other: dict[str, bytes]) -> None:
-    """A byte, a name, a file: the container that reads it is replaced."""
+    """Any changed byte, name or file must replace the container that reads it."""
     assert delivery.digest(other) != delivery.digest(CONTENT)
 
 
 def test_pg_hba_alone_replaces_no_container(ready: Cluster) -> None:
-    """It is read again by a running PostgreSQL; anything else of a pod is not."""
+    """A running PostgreSQL can reload this file."""
     line = "hostssl app rapports 192.0.2.0/24 scram-sha-256"
     other = factory.cluster(ready.home, PG_HBA_EXTRA=line)
 
@@ -66,7 +66,7 @@ def test_pg_hba_alone_replaces_no_container(ready: Cluster) -> None:
 def test_files_are_read_only_by_their_account(
     members: list[tarfile.TarInfo], reader: Container
 ) -> None:
-    """Keys and passwords: not even the account itself may change them."""
+    """They hold keys and passwords, which even their owner must not change."""
     modes = {(m.isdir(), m.mode) for m in own(members, reader)}
 
     assert modes == {(True, 0o500), (False, 0o400)}
@@ -76,20 +76,20 @@ def test_files_are_read_only_by_their_account(
 def test_files_belong_to_the_role_s_account(
     members: list[tarfile.TarInfo], reader: Container
 ) -> None:
-    """Except a gateway's: root reads them, then becomes haproxy."""
+    """Root owns the files of containers that start as root, such as a gateway."""
     owner = 0 if reader.role in (Role.GATEWAY, Role.HOLDER, Role.GUARD) else UID[reader.role]
 
     assert {(m.uid, m.gid) for m in own(members, reader)} == {(owner, owner)}
 
 
 def test_archive_is_for_readers_only(members: list[tarfile.TarInfo]) -> None:
-    """No path that would leave a container's directory."""
+    """No path may lead out of a container's directory."""
     assert {m.name.split("/")[0] for m in members} == {c.name for c in READERS}
     assert [m.name for m in members if ".." in m.name or m.name.startswith("/")] == []
 
 
 def test_no_authority_s_key_is_delivered(ready: Cluster) -> None:
-    """Whoever had one would issue any certificate of its plane."""
+    """Whoever held such a key could issue any certificate of its plane."""
     archive = delivery.tar(ready, READERS)
 
     assert [p for p in ready.home.pki.glob("*/ca.key") if p.read_bytes() in archive] == []
@@ -97,7 +97,7 @@ def test_no_authority_s_key_is_delivered(ready: Cluster) -> None:
 
 @every_reader
 def test_container_gets_its_own_certificates_only(ready: Cluster, reader: Container) -> None:
-    """And the authorities of those it talks to; HAProxy takes certificate and key in one file."""
+    """It also gets its peers' authorities. HAProxy takes certificate and key in one file."""
     pem = reader.role in (Role.GATEWAY, Role.HAPROXY)
     expected = {f"tls/ca-{plane}.crt" for plane in TRUSTED[reader.role]}
     for certificate in ALL:
@@ -110,7 +110,7 @@ def test_container_gets_its_own_certificates_only(ready: Cluster, reader: Contai
 
 
 def test_pem_is_certificate_then_key(ready: Cluster) -> None:
-    """In the order that HAProxy wants."""
+    """HAProxy expects this order."""
     tunnel = ready.home.pki / "tunnel"
     reader = next(c for c in READERS if c.name == "haproxy1")
     expected = b"".join((tunnel / f"haproxy1.{end}").read_bytes() for end in ("crt", "key"))
@@ -119,7 +119,7 @@ def test_pem_is_certificate_then_key(ready: Cluster) -> None:
 
 
 def test_selinux_label_is_not_delivered() -> None:
-    """Seen after ``cp -a``: a volume at the writer's s0:c686,c814, for a pod at s0:c218,c1000."""
+    """``cp -a`` left a volume at the writer's s0:c686,c814, for a pod at s0:c218,c1000."""
     copies = re.findall(r"\bcp((?: -\S+)*)", delivery.SCRIPT)
 
     assert copies == [" -dR --preserve=mode,ownership,timestamps"]

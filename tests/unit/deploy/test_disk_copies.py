@@ -11,7 +11,7 @@ from postgres import disks
 
 @pytest.fixture
 def data(tmp_path):
-    """A data volume whose WAL is among the data."""
+    """Return a data volume that holds its own WAL."""
     (tmp_path / "data/pgdata/pg_wal/archive_status").mkdir(parents=True)
     (tmp_path / "data/pgdata/pg_wal/segment").write_text("commits")
     return tmp_path / "data"
@@ -19,19 +19,19 @@ def data(tmp_path):
 
 @pytest.fixture
 def wal(tmp_path):
-    """An empty disk."""
+    """Return an empty WAL disk."""
     (tmp_path / "wal").mkdir()
     return tmp_path / "wal"
 
 
 def copy(source, target):
-    """Copy, and read back."""
+    """Copy a folder, and verify the copy."""
     disks.mirror(source, target)
     disks.verify(source, target)
 
 
 def test_an_older_copy_is_brought_up_to_date(data, wal):
-    """What is gone goes, what was cut is copied again, and what is whole is left."""
+    """Extra files are deleted, truncated ones are copied again, and intact ones are kept."""
     for name in ("supprimée", "coupée"):
         (data / name).write_text("entière")
     copy(data, wal)
@@ -49,7 +49,7 @@ def test_an_older_copy_is_brought_up_to_date(data, wal):
 
 
 def test_one_wrong_byte_is_seen_then_copied_again(data, wal):
-    """Though size and time are right."""
+    """The damaged file has the right size and modification time."""
     disks.mirror(data, wal)
     damaged = wal / "pgdata/pg_wal/segment"
     before = damaged.stat()
@@ -63,7 +63,7 @@ def test_one_wrong_byte_is_seen_then_copied_again(data, wal):
 
 
 def test_data_put_aside_keep_their_wal_until_they_go(data, wal):
-    """As around a restore in place, or an upgrade."""
+    """A restore in place and an upgrade both put data aside."""
     disks.place_wal(data, wal)
     (data / "pgdata").rename(data / "avant")
     (data / "pgdata/pg_wal").mkdir(parents=True)
@@ -79,7 +79,7 @@ def test_data_put_aside_keep_their_wal_until_they_go(data, wal):
 @pytest.mark.parametrize("back", [False, True])
 @pytest.mark.parametrize("renamings", range(3))
 def test_wal_is_whole_wherever_its_move_was_cut(data, wal, monkeypatch, back, renamings):
-    """PostgreSQL's next start finds it, on its disk."""
+    """At its next start, PostgreSQL finds the WAL on the dedicated disk."""
     if back:
         disks.place_wal(data, wal)
     left, rename = itertools.count(renamings, -1), Path.rename

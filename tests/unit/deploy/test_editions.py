@@ -23,7 +23,7 @@ EARLIER, LATER = "20261101-0800", "20261201-0800"
 
 @pytest.fixture(autouse=True)
 def edition(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return where the edition in force is written; this checkout's own is left alone."""
+    """Return a temporary edition file, so that this checkout's own is left alone."""
     path = tmp_path / "build" / "edition"
     monkeypatch.setattr(images, "EDITION", path)
     monkeypatch.setattr(image_build, "CONTEXT", tmp_path / "images")
@@ -34,26 +34,26 @@ def edition(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return path
 
 
-def own(edition: str, stages: tuple[str, ...] = images.STAGES) -> set[str]:
+def cluster_images(edition: str, stages: tuple[str, ...] = images.STAGES) -> set[str]:
     """Return the names of this cluster's images of an edition."""
     return {images.name(TOPOLOGY, stage, edition) for stage in stages}
 
 
-def brought(edition: str) -> set[str]:
+def bundle_images(edition: str) -> set[str]:
     """Return the names of a bundle's images of an edition."""
     return {images.bundle_name(stage, edition) for stage in images.STAGES}
 
 
-def in_force(edition: Path, text: str) -> None:
+def set_edition(edition: Path, text: str) -> None:
     """Write the edition in force."""
     edition.parent.mkdir(exist_ok=True)
     edition.write_text(text)
 
 
 def test_edition_is_part_of_the_tag(edition: Path) -> None:
-    """Other packages, another name: one does not pass for the other."""
+    """Images with different packages must not share a name."""
     before = images.tag(TOPOLOGY)
-    in_force(edition, LATER)
+    set_edition(edition, LATER)
 
     assert images.tag(TOPOLOGY) == f"{before}-{LATER}"
 
@@ -64,17 +64,17 @@ def test_edition_is_part_of_the_tag(edition: Path) -> None:
         ("", set(), ""),
         (EARLIER, set(), EARLIER),
         # Another checkout has updated, or a bundle has brought it.
-        ("", own(LATER), LATER),
-        (EARLIER, brought(LATER), LATER),
-        (LATER, own(LATER) | brought(EARLIER), LATER),
-        # An update that is under way, or was interrupted.
-        (EARLIER, own(LATER, images.STAGES[:-1]), EARLIER),
-        # Never back to older packages that happen to be there, unless nothing else can be had.
-        (LATER, own(EARLIER), LATER),
-        (LATER, brought(EARLIER), EARLIER),
-        (LATER, brought(""), ""),
-        # Of other files of docker/.
-        ("", {name.replace(":", ":0") for name in own(LATER)}, ""),
+        ("", cluster_images(LATER), LATER),
+        (EARLIER, bundle_images(LATER), LATER),
+        (LATER, cluster_images(LATER) | bundle_images(EARLIER), LATER),
+        # An update is in progress, or was interrupted.
+        (EARLIER, cluster_images(LATER, images.STAGES[:-1]), EARLIER),
+        # An older edition is chosen only if a bundle brought it and nothing else is there.
+        (LATER, cluster_images(EARLIER), LATER),
+        (LATER, bundle_images(EARLIER), EARLIER),
+        (LATER, bundle_images(""), ""),
+        # These images were built from other sources.
+        ("", {name.replace(":", ":0") for name in cluster_images(LATER)}, ""),
     ],
 )
 @pytest.mark.lengthy
@@ -85,21 +85,21 @@ def test_edition_to_go_by(
     present: set[str],
     expected: str,
 ) -> None:
-    """The latest of which every image is there."""
-    in_force(edition, current)
+    """The latest edition that has all of its images is chosen."""
+    set_edition(edition, current)
     noted = {name: "sha256:1" for name in present if name.startswith("citadelle-airgap/")}
     images.VERIFIED_FILE.write_text(json.dumps(noted))
     monkeypatch.setattr(images, "known", lambda *_: present)
 
     assert images.latest_edition(TOPOLOGY) == expected
-    whole = [one for one in (own(expected), brought(expected)) if one <= present]
+    whole = [one for one in (cluster_images(expected), bundle_images(expected)) if one <= present]
     assert set(images.ready(TOPOLOGY).values()) == (whole[0] if whole else set())
 
 
 def test_new_images_are_in_force_at_the_end(
     edition: Path, monkeypatch: pytest.MonkeyPatch, ready: Cluster
 ) -> None:
-    """Each was built for an edition that no cache knows."""
+    """Each image is built with a new edition, which bypasses the builder's cache."""
     built: list[str] = []
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
@@ -117,8 +117,8 @@ def test_new_images_are_in_force_at_the_end(
 def test_failed_build_changes_nothing(
     edition: Path, monkeypatch: pytest.MonkeyPatch, ready: Cluster
 ) -> None:
-    """The images in force stay so until the last of the new ones is there."""
-    in_force(edition, EARLIER)
+    """The current edition stays in force until every new image is built."""
+    set_edition(edition, EARLIER)
     built: list[str] = []
 
     def docker(*argv: str, **_: object) -> str:
@@ -139,7 +139,7 @@ def test_failed_build_changes_nothing(
 
 
 def test_images_of_earlier_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those that ours were made from; not what the last bundle has brought again."""
+    """Our images were made from these, and those that the last bundle also has are excluded."""
     kept, gone = images.bundle_name("pod", LATER), images.bundle_name("pod", EARLIER)
     monkeypatch.setattr(engine.images, "get", lambda _: Image("sha256:3", {"bundle": "sha256:1"}))
     listing = {kept: "sha256:1", gone: "sha256:1", "autre:1": "sha256:2"}
@@ -153,17 +153,17 @@ def test_images_of_earlier_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
     ("age", "stages", "resumed"),
     [
         (timedelta(minutes=20), images.STAGES[:3], True),
-        # Debian has moved on since.
+        # Debian may have published newer packages since.
         (timedelta(hours=12), images.STAGES[:3], False),
-        # Complete, and yet there is something newer.
+        # This edition is complete, so there is nothing to resume.
         (timedelta(minutes=20), images.STAGES, False),
     ],
 )
 def test_interrupted_build_goes_on(
     monkeypatch: pytest.MonkeyPatch, age: timedelta, stages: tuple[str, ...], resumed: bool
 ) -> None:
-    """Minutes were spent on what is there."""
+    """The images that are already built took minutes to make."""
     begun = f"{datetime.now(UTC) - age:%Y%m%d-%H%M}"
-    monkeypatch.setattr(images, "known", lambda *_: own(begun, stages))
+    monkeypatch.setattr(images, "known", lambda *_: cluster_images(begun, stages))
 
     assert (image_build._new_edition(TOPOLOGY) == begun) is resumed

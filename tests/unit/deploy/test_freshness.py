@@ -14,7 +14,7 @@ from citadelle.clients import engine
 from citadelle.clients.engine.images import Step
 from citadelle.deploy.images import freshness, indexes
 
-# As `docker image history` tells it: labels put today on layers that the builder had kept.
+# In this `docker image history`, a recent label sits on older layers from the builder's cache.
 LAYERS = """\
 2026-12-17T08:00:00Z /bin/sh -c #(nop)  LABEL fr.citadelle.cluster=citadelle
 2026-11-20T08:00:00Z |1 UID_ETCD=901 /bin/sh -c apt-get update && apt-get install -y curl
@@ -25,7 +25,7 @@ RECENT = "2026-12-01T08:00:00+00:00 RUN /bin/sh -c apt-get update # buildkit\n"
 
 
 def steps(text: str) -> list[Step]:
-    """Return such a history as the interface gives it."""
+    """Return such a history as the engine's API gives it."""
     rows = (line.split(" ", 1) for line in text.splitlines())
     return [Step(datetime.fromisoformat(moment), command, 0) for moment, command in rows]
 
@@ -48,13 +48,13 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Home:
 
 
 def test_oldest_packages_count(home: Home) -> None:
-    """Neither the date of an image nor that of its last layer: a hole is in the oldest one."""
+    """The oldest layer that installed packages decides, since it may hold a vulnerability."""
     assert freshness.as_of(home, {"ancienne", "récente"}) == date(2026, 11, 3)
 
 
 @pytest.mark.parametrize("images", [set(), {"récente", "effacée"}])
 def test_unknown_is_no_date(home: Home, images: set[str]) -> None:
-    """No container, or an image that is gone."""
+    """Either no container runs, or one of the images was deleted."""
     assert freshness.as_of(home, images) is None
 
 
@@ -67,14 +67,13 @@ def test_check_that_found_nothing_counts(home: Home) -> None:
 
 
 def test_earlier_check_makes_nothing_older(home: Home) -> None:
-    """Images can have been made since."""
+    """The images may have been built after the check."""
     home.debian.write_text(json.dumps({"date": "2026-11-10", "images": ["récente"]}))
 
     assert freshness.as_of(home, {"récente"}) == date(2026, 12, 1)
 
 
 def test_confirmation_is_read_again(home: Home) -> None:
-    """What `confirm` writes is what `as_of` reads."""
     freshness.confirm_up_to_date(home, ["ancienne"])
 
     assert freshness.as_of(home, {"ancienne"}) == freshness.today()
@@ -94,7 +93,7 @@ def labelled(monkeypatch, *seen):
 
 @pytest.mark.parametrize("suite", ["trixie-security", "trixie-pgdg"])
 def test_stale_mirror_does_not_make_images_younger(home, monkeypatch, suite):
-    """Neither by a build, nor by a check that finds nothing newer in it."""
+    """Neither a build nor a check can give a date later than the mirror's index."""
     labelled(monkeypatch, index(suite, 9))
     assert freshness.as_of(home, {"récente"}) == date(2026, 9, 1)
 
@@ -104,7 +103,7 @@ def test_stale_mirror_does_not_make_images_younger(home, monkeypatch, suite):
 
 
 def test_index_later_than_cached_layers_is_not_theirs(home, monkeypatch):
-    """The mirror has moved on since the builder kept these packages."""
+    """The mirror was updated after the builder cached these packages."""
     labelled(monkeypatch, index("forky", 10), index("trixie-security", 12, expired=False))
 
     assert freshness.indexes_of(home, {"ancienne"}) == [index("forky", 10)]

@@ -34,7 +34,7 @@ def sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.parametrize("name", ["wan/__pycache__/delay_line.cpython-311.pyc", "compose.yaml.j2"])
 def test_what_is_no_source_changes_nothing(sources: Path, name: str) -> None:
-    """Python's own files come with the tests: without a network, nothing could be built again."""
+    """Running the tests writes .pyc files, and an offline site could not rebuild its images."""
     before = images.tag(TOPOLOGY)
     (sources / name).parent.mkdir(exist_ok=True)
     (sources / name).write_text("other")
@@ -51,7 +51,7 @@ def test_a_source_changes_the_tag(sources: Path) -> None:
 
 
 def test_testing_s_packages_are_never_older_than_they_were() -> None:
-    """Its index is not dated: a mirror could replay an old one, rightly signed in its time."""
+    """The expiry of testing's index is not checked, so a mirror could replay an old one."""
     recipe = (images.SOURCES / "Dockerfile").read_text()
     pins = (images.SOURCES / "forky.pref").read_text()
     packages = re.findall(r"^Package: ([^*\n]+)$", pins, re.MULTILINE)[0].split()
@@ -63,7 +63,10 @@ def test_testing_s_packages_are_never_older_than_they_were() -> None:
 
 
 def test_pooler_tracks_what_postgresql_announces() -> None:
-    """Announced only, a setting is lost at each transaction; tracked only, it stays for others."""
+    """A setting that is only announced is lost after each transaction.
+
+    One that is only tracked leaks to other clients.
+    """
     library = (images.SOURCES / "extension" / "settings.c").read_text()
     pooler = (ROOT / "config" / "pgbouncer" / "pgbouncer.ini.j2").read_text()
     [(tracked, parts)] = re.findall(r"track_extra_parameters = (.+){% for .+\((\d+)\)", pooler)
@@ -90,7 +93,7 @@ def test_base_that_is_not_pinned_is_told(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """With the line that pins it; an image of this machine alone has none."""
+    """The warning gives the line that pins the image. A local image has no digest to pin."""
     monkeypatch.setattr(
         engine.images, "get", lambda _: Image("sha256:1", registry_digests=(*digests,))
     )
@@ -125,7 +128,7 @@ def test_base_is_made_where_programs_run(
 
 @pytest.fixture
 def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Return the names given to images, by an engine that has one under the bundle's name."""
+    """Simulate an engine that has one image of a bundle, and return the tags that it is given."""
     told: list[str] = []
     image = images.bundle_name("pod")
     found = {"Id": "sha256:1", "Config": {}, "RootFS": {}}
@@ -145,28 +148,28 @@ def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 def adopt(**identifiers: str) -> None:
-    """Take what airgap-install has noted, by role."""
+    """Record these image identifiers as airgap-install does, then adopt the images."""
     noted = {images.bundle_name(stage): one for stage, one in identifiers.items()}
     images.VERIFIED_FILE.write_text(json.dumps(noted))
     image_build._adopt(factory.cluster(), Steps())
 
 
 def test_verified_image_of_a_bundle_is_taken(built: list[str]) -> None:
-    """Under this cluster's name."""
+    """The image is tagged with this cluster's name."""
     adopt(pod="sha256:1")
 
     assert built == [f"--tag={images.name(TOPOLOGY, 'pod')}"]
 
 
 def test_image_that_only_has_the_name_is_left(built: list[str]) -> None:
-    """Of a bundle that nobody verified, or whose installation was cut."""
+    """It may come from an unverified bundle, or from an interrupted installation."""
     adopt(etcd="sha256:1")
 
     assert built == []
 
 
 def test_another_image_than_the_verified_one_is_refused(built: list[str]) -> None:
-    """The name was given to something else since."""
+    """The name was given to another image after the verification."""
     with pytest.raises(CitadelleError, match="n'est plus celle que airgap-install a vérifiée"):
         adopt(pod="sha256:2")
     assert built == []

@@ -33,7 +33,7 @@ def test_reads_on_from_file_to_file(tmp_path: Path) -> None:
 
 
 def test_waits_for_the_rest_of_a_line(tmp_path: Path) -> None:
-    """PostgreSQL writes a long one in pieces."""
+    """PostgreSQL writes a long line in pieces."""
     write(tmp_path, ONE, line("a")[:20])
     reader = files.Reader(tmp_path)
     before = reader.read()
@@ -43,7 +43,7 @@ def test_waits_for_the_rest_of_a_line(tmp_path: Path) -> None:
 
 
 def test_takes_long_lines_a_few_at_a_time(tmp_path: Path) -> None:
-    """A thousand at once would be more than the container's memory, again after each restart."""
+    """A thousand at once would exhaust the container's memory, again after each restart."""
     write(tmp_path, ONE, *[line(LONG)] * 100)
     reader = files.Reader(tmp_path)
     batches = list(iter(reader.read, []))
@@ -53,7 +53,7 @@ def test_takes_long_lines_a_few_at_a_time(tmp_path: Path) -> None:
 
 
 def test_survives_the_removal_of_its_file(tmp_path: Path) -> None:
-    """It was bounded away: the next one is read."""
+    """When the size limit removes the file, the reader goes on with the next one."""
     path = write(tmp_path, ONE, line("a"))
     reader = files.Reader(tmp_path)
     reader.read()
@@ -64,7 +64,7 @@ def test_survives_the_removal_of_its_file(tmp_path: Path) -> None:
 
 
 def test_who_lags_behind_still_reads_the_trail(tmp_path: Path) -> None:
-    """A file that was reduced meanwhile comes again under its new name."""
+    """A file that was reduced to its audit lines is read again under its new name."""
     write(tmp_path, ONE, line("act", TRAIL), *[line("flood")] * 1000)
     write(tmp_path, TWO, line("now"))
     reader = files.Reader(tmp_path, ONE, 50)
@@ -76,7 +76,7 @@ def test_who_lags_behind_still_reads_the_trail(tmp_path: Path) -> None:
 @pytest.mark.parametrize("end", ["", "é" * 9, "\\" * 9, '"' * 9, "\x1b" * 9])
 @pytest.mark.parametrize("shift", range(7))
 def test_cuts_a_long_line(tmp_path: Path, end: str, shift: int) -> None:
-    """Wherever it is cut, it is still JSON that says who and what; the next line is whole."""
+    """The truncated line is valid JSON with its user and source, and the next line is intact."""
     words = LONG[: -80 - shift] + end + LONG
     write(tmp_path, ONE, line(words, TRAIL), line("b"))
     cut, whole = files.Reader(tmp_path).read()
@@ -95,14 +95,14 @@ def test_a_long_line_that_is_no_text_is_still_json(tmp_path: Path) -> None:
 
 
 def test_a_long_line_of_another_is_no_trail(tmp_path: Path) -> None:
-    """Even if its text says so."""
+    """A message must not be able to pass itself off as a line of pgAudit."""
     write(tmp_path, ONE, line(LONG + '"file_name":"pgaudit.c"'))
 
     assert "file_name" not in json.loads(files.Reader(tmp_path).read()[0])
 
 
 def test_keeps_some_days(tmp_path: Path) -> None:
-    """What is older goes, PostgreSQL's first words on its standard error too."""
+    """Older files are deleted, including those of PostgreSQL's standard error."""
     now = datetime.now(UTC)
     old, young = (f"{now - timedelta(days):%Y-%m-%d}T000000" for days in (31, 29))
     for name in (old, f"{old}.json", young, f"{young}.json"):
@@ -114,7 +114,7 @@ def test_keeps_some_days(tmp_path: Path) -> None:
 
 
 def test_a_flood_costs_only_its_own_day(tmp_path: Path) -> None:
-    """And of that day only what nobody audits: who floods the log does not hide what he did."""
+    """The audit lines of that day are kept, so a flood cannot hide what its author did."""
     write(tmp_path, ONE, line("before"))
     write(tmp_path, TWO, line("act", TRAIL), *[line("flood")] * 1000)
     write(tmp_path, TWO.replace("00.json", "01.json"), *[line("flood")] * 1000)
@@ -130,7 +130,7 @@ def test_a_flood_costs_only_its_own_day(tmp_path: Path) -> None:
 
 
 def test_a_flood_of_acts_costs_their_oldest(tmp_path: Path) -> None:
-    """There is a bound, and its passing is told."""
+    """The size limit also applies to audit lines, and their removal is reported."""
     write(tmp_path, ONE, *[line("old", TRAIL)] * 100)
     write(tmp_path, ONE.replace("00.json", "01.json"), *[line("new", TRAIL)] * 100)
     write(tmp_path, TWO, line("now"))
@@ -141,7 +141,7 @@ def test_a_flood_of_acts_costs_their_oldest(tmp_path: Path) -> None:
 
 
 def test_standard_error_counts_and_goes_first(tmp_path: Path) -> None:
-    """PostgreSQL describes its memory there each time that a session lacks some."""
+    """PostgreSQL dumps its memory contexts there whenever a session runs out of memory."""
     write(tmp_path, ONE, line("act", TRAIL))
     for name in (ONE, TWO):
         write(tmp_path, name.removesuffix(".json"), *[line("memory")] * 100)
@@ -152,14 +152,14 @@ def test_standard_error_counts_and_goes_first(tmp_path: Path) -> None:
 
 
 def test_never_removes_what_is_being_written(tmp_path: Path) -> None:
-    """PostgreSQL would go on writing to a file that has no name any more."""
+    """PostgreSQL would keep writing to the deleted file."""
     write(tmp_path, ONE, *[line("a")] * 100)
 
     assert list(files.bound(tmp_path, FOREVER, 1)) == []
 
 
 def test_searches_from_the_file_of_a_moment_on(tmp_path: Path) -> None:
-    """The one that was open then, not only those opened later."""
+    """The search includes the file that was already open at that time."""
     for name in (ONE, TWO, THREE):
         write(tmp_path, name, line(name), line("other"))
 

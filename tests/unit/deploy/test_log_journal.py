@@ -40,7 +40,7 @@ def refusal(user: str = "al", address: str = HERE) -> str:
             (None, "al", HERE),
         ),
         ("pgbouncer", f"{POOLER}app/al@{HERE}:1 login attempt: db=app", ("attempted", "al", HERE)),
-        # A second address, in the name or in a parameter, accuses nobody.
+        # A line with a second address, in the name or in a parameter, is attributed to nobody.
         ("pgbouncer", refusal(f"bob@198.51.100.1:1 {WRONG}"), ("denied", None, None)),
         (
             "pgbouncer",
@@ -73,7 +73,7 @@ def refusal(user: str = "al", address: str = HERE) -> str:
     ],
 )
 def test_line_says_who_and_from_where(program: str, line: str, wanted: tuple[str, ...]) -> None:
-    """With the program's own time."""
+    """The entry keeps the program's own timestamp."""
     found = entries.parse(program, line.encode(), 0)
 
     assert tuple(map(found.get, ("access", "user", "remote_host"))) == wanted
@@ -113,12 +113,12 @@ class Keeper:
 
 @pytest.fixture
 def keeper(tmp_path: Path) -> Keeper:
-    """A keeper with an empty journal."""
+    """Return a keeper with an empty journal."""
     return Keeper(tmp_path)
 
 
 def test_a_new_keeper_goes_on_where_the_last_stopped(keeper: Keeper) -> None:
-    """Nothing twice, and nothing lost of what was written meanwhile."""
+    """No line is stored twice, and none written during the restart is lost."""
     keeper.write(f"{refusal('a')}\n")
     keeper.write(f"{refusal('b')}\n", turns=0)
     keeper.start()
@@ -129,7 +129,7 @@ def test_a_new_keeper_goes_on_where_the_last_stopped(keeper: Keeper) -> None:
 
 
 def test_a_line_break_forges_no_line(keeper: Keeper) -> None:
-    """Even if the keeper reads just between the two halves."""
+    """This holds even if the keeper reads between the two halves."""
     first, _, second = refusal(f"x\n{refusal('forged', '198.51.100.1')}\n").partition("\n")
     keeper.write(f"{first}\n", turns=1)
     keeper.write(f"{second}\n")
@@ -138,7 +138,7 @@ def test_a_line_break_forges_no_line(keeper: Keeper) -> None:
 
 
 def test_what_was_read_is_freed(keeper: Keeper, monkeypatch: pytest.MonkeyPatch) -> None:
-    """And the writer goes on in the same file."""
+    """The writer keeps appending to the same file."""
     monkeypatch.setattr(spool, "FREE_SECONDS", 0)
     keeper.write(f"{refusal()}\n" * 2000, turns=5)
     keeper.write(f"{refusal('last')}\n")

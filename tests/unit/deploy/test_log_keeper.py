@@ -27,7 +27,7 @@ SECONDS = 10.0
 MESSAGE = re.compile(rb"(\d+) (<\d+>1 2026-01-02T03:04:05\.678Z pg1 postgresql - - - (\{[^}]*\}))")
 
 
-class House:
+class FakeCollector:
     """A collector that takes connections one by one, and a keeper that sends to it."""
 
     def __init__(self, home: Home, directory: Path) -> None:
@@ -38,7 +38,7 @@ class House:
         self.streams = [keeper.Stream(directory, "pg1", "postgresql")]
 
     def start(self, name: str = "collecteur") -> None:
-        """Start the keeper's sender, which expects a name."""
+        """Start the keeper's sender, which expects this name in the collector's certificate."""
         tls = self.directory / "tls"
         tls.mkdir()
         shutil.copy(self.pki / "syslog" / "ca.crt", tls / "ca-syslog.crt")
@@ -56,7 +56,7 @@ class House:
             self.sender.run()
 
     def take(self, enough: bytes, settled: Callable[[], str | None] = lambda: None) -> bytes:
-        """Accept one connection; return what it brought, once that holds enough, and close it."""
+        """Accept one connection, read until ``enough`` arrives, and return all that was read."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.pki / f"{self.own}.crt", self.pki / f"{self.own}.key")
         context.load_verify_locations(self.pki / "syslog" / "ca.crt")
@@ -71,88 +71,92 @@ class House:
             return found
 
     def sent(self) -> str:
-        """Return up to where the keeper takes everything for received."""
+        """Return the position up to which the keeper considers the log delivered."""
         place = self.streams[0].place
         return place.read_text() if place.exists() else "nulle part"
 
     def close(self) -> None:
         """End the keeper at its next connection."""
-        self.sender._connected = sys.exit  # it has no end of its own
+        self.sender._connected = sys.exit  # the sender's loop never ends otherwise
         self.listener.close()
         self.thread.join(SECONDS)
 
 
 @pytest.fixture
-def house(ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[House]:
-    """A site without a keeper yet."""
+def collector(
+    ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[FakeCollector]:
+    """Yield a collector whose sender has not started yet."""
     monkeypatch.setattr(keeper, "RETRY_SECONDS", 0.01)
     monkeypatch.setattr(keeper, "IDLE_SECONDS", 0.01)
-    found = House(ready.home, tmp_path)
+    found = FakeCollector(ready.home, tmp_path)
     yield found
     found.close()
 
 
 def texts(received: bytes) -> list[bytes]:
-    """Return the lines in some messages, each as long as it says."""
+    """Return the log lines in syslog messages, and check each message's declared length."""
     found = MESSAGE.findall(received)
     assert all(int(length) == len(message) for length, message, _ in found)
     return [text for _, _, text in found]
 
 
-def test_lines_arrive_as_syslog(house: House) -> None:
-    """With PostgreSQL's time and the node's name; the trail has its own facility."""
-    write(house.directory, FILE, line("one"), line("two", TRAIL))
-    house.start()
-    received = house.take(b"two")
+def test_lines_arrive_as_syslog(collector: FakeCollector) -> None:
+    """They carry PostgreSQL's time and the node's name. Audit lines have their own facility."""
+    write(collector.directory, FILE, line("one"), line("two", TRAIL))
+    collector.start()
+    received = collector.take(b"two")
 
     assert texts(received) == [line("one").strip(), line("two", TRAIL).strip()]
     assert [int(p) // 8 for p in re.findall(rb"<(\d+)>1 ", received)] == [3, 13]
 
 
-def test_a_flood_holds_back_no_other_container(house: House) -> None:
+def test_a_flood_holds_back_no_other_container(collector: FakeCollector) -> None:
     """Each is sent under its own name, on the same connection."""
-    write(house.directory, FILE, *[line("x" * 1000)] * 3000, line("end"))
-    (pooler := house.directory / "pgbouncer1").mkdir()
+    write(collector.directory, FILE, *[line("x" * 1000)] * 3000, line("end"))
+    (pooler := collector.directory / "pgbouncer1").mkdir()
     write(pooler, FILE, line("refused"))
-    house.streams.append(keeper.Stream(pooler, "c-pgbouncer1", "pgbouncer"))
-    house.start()
-    received = house.take(b'"end"')
+    collector.streams.append(keeper.Stream(pooler, "c-pgbouncer1", "pgbouncer"))
+    collector.start()
+    received = collector.take(b'"end"')
 
     assert 0 < received.find(b" c-pgbouncer1 pgbouncer - - - {") < len(received) / 2
 
 
-def test_a_broken_connection_loses_nothing(house: House) -> None:
-    """What was sent just before comes again: rsyslog's own sender loses it (seen)."""
-    house.start()
+def test_a_broken_connection_loses_nothing(collector: FakeCollector) -> None:
+    """The last lines are sent again, whereas rsyslog's own sender was seen to lose them."""
+    collector.start()
     received = b""
     for number in range(5):
-        write(house.directory, FILE, line(f"line {number}"))
-        received += house.take(b"line %d" % number)
+        write(collector.directory, FILE, line(f"line {number}"))
+        received += collector.take(b"line %d" % number)
 
     assert sorted(set(texts(received))) == [line(f"line {n}").strip() for n in range(5)]
 
 
-def test_what_has_settled_is_not_sent_again(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_has_settled_is_not_sent_again(
+    collector: FakeCollector, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The position is on disk, some way behind what is being sent."""
     monkeypatch.setattr(keeper, "SETTLED_SECONDS", 0.05)
-    path = write(house.directory, FILE, line("old"))
+    path = write(collector.directory, FILE, line("old"))
     place = f"{FILE} {path.stat().st_size}"
-    house.start()
-    house.take(b"old", lambda: None if house.sent() == place else house.sent())
-    write(house.directory, FILE, line("new"))
+    collector.start()
+    collector.take(b"old", lambda: None if collector.sent() == place else collector.sent())
+    write(collector.directory, FILE, line("new"))
 
-    assert texts(house.take(b"new")) == [line("new").strip()]
+    assert texts(collector.take(b"new")) == [line("new").strip()]
 
 
 @pytest.mark.parametrize(
     ("own", "name"),
     [("syslog/collector", "autre"), ("server/pgbouncer1", "pgbouncer1"), ("syslog/pg2", "pg2")],
 )
-def test_nobody_else_is_told(house: House, own: str, name: str) -> None:
-    """Another name, another authority, a sender that plays the collector: not a line for them."""
-    write(house.directory, FILE, line("secret"))
-    house.own = own
-    house.start(name)
+def test_nobody_else_is_told(collector: FakeCollector, own: str, name: str) -> None:
+    """A wrong name, another authority or another sender's certificate gets no line."""
+    write(collector.directory, FILE, line("secret"))
+    collector.own = own
+    collector.start(name)
 
     with pytest.raises(ssl.SSLError, match="ALERT"):
-        house.take(b"secret")
+        collector.take(b"secret")

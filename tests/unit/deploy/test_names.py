@@ -39,7 +39,7 @@ def rendered(name, path):
 
 
 def test_only_who_calls_out_resolves():
-    """Never a PostgreSQL's pod."""
+    """A PostgreSQL pod never gets a DNS server."""
     asking = {
         name for name, one in services(EVERYTHING).items() if {*one.get("dns", ())} - {"127.0.0.1"}
     }
@@ -52,7 +52,7 @@ def test_only_who_calls_out_resolves():
 
 
 def test_addresses_need_no_resolver():
-    """No process more, and the same line of /etc/hosts."""
+    """No extra process runs, and the name goes into /etc/hosts."""
     topology = factory.topology(
         SYSLOG_ADDRESS="192.0.2.5", BACKUP_S3_ADDRESS="192.0.2.6", BACKUP_S3_NAME=NAME, **S3
     )
@@ -76,7 +76,7 @@ def test_tls_verifies_the_name(container, path, line):
 
 
 def test_certificate_may_bear_another_name():
-    """The DNS is asked for one, TLS for the other."""
+    """One name is resolved, and TLS verifies the other."""
     topology = factory.topology(ALERT_MAIL_ADDRESS=NAME, ALERT_MAIL_NAME="relais.test", **MAIL)
     ((server,),) = dns_names.resolving(topology).values()
 
@@ -93,7 +93,7 @@ def test_relay_and_webhook_are_told_apart():
 
 @pytest.mark.parametrize("value", ["localhost", "192.0.2.256", "a b", "a;drop", "https://a.test"])
 def test_neither_name_nor_address(value):
-    """Nothing else reaches a filter or a shell."""
+    """Only a valid name or address may reach a packet filter or a shell."""
     with pytest.raises(CitadelleError, match="SYSLOG_ADDRESS"):
         factory.topology(SYSLOG_ADDRESS=value)
 
@@ -107,7 +107,7 @@ def test_dns_is_a_flow_without_a_rule():
 
 @pytest.mark.parametrize("answer", [[], ["127.0.0.1"], ["169.254.7.7"], ["10.209.65.21"]])
 def test_answer_is_not_followed(monkeypatch, answer):
-    """None, loopback, link-local, the cluster's own: the filter stays as it was."""
+    """An empty, loopback, link-local or internal answer leaves the filter unchanged."""
     loaded, answers = [], iter([["192.0.2.5"], answer])
     monkeypatch.setattr(resolver, "nft", loaded.append)
     monkeypatch.setattr(resolver, "lookup", lambda _: [*map(IPv4Address, next(answers))])
@@ -120,7 +120,7 @@ def test_answer_is_not_followed(monkeypatch, answer):
 
 
 def test_old_address_ends():
-    """New connections leave it at once, open ones after a while."""
+    """New connections use the new address at once, and open ones get a grace period."""
     old, new = IPv4Address("192.0.2.5"), IPv4Address("192.0.2.6")
     server = resolver.Server(0, NAME, 6514, "10.209.66.238", 0)
     server.rules([old], 0)
@@ -132,7 +132,7 @@ def test_old_address_ends():
 
 
 def test_only_new_names_are_checked(monkeypatch, tmp_path):
-    """A silent DNS refuses a new name, and does not keep a known cluster from starting."""
+    """A DNS failure blocks a new name, but does not keep an existing cluster from starting."""
     cluster = factory.cluster(Home(tmp_path), SYSLOG_ADDRESS=NAME)
     monkeypatch.setattr(dns.engine.images, "identifiers", lambda *_: {"citadelle/pod:a": "a"})
     monkeypatch.setattr(dns.engine.cli, "docker", lambda *_, **__: "")

@@ -22,7 +22,7 @@ STALE = "index|forky|Fri, 30 Oct 2020 08:08:01 UTC|Fri, 06 Nov 2020 08:08:01 UTC
 
 
 def test_only_etcd_stays_on_testing():
-    """Any other stage that kept it could take its libc."""
+    """Any other stage that kept testing as a source could install its libc."""
     recipe = image_build.Dockerfile(PackageSource("http://miroir.test").recipe(DOCKERFILE))
     code = (line for stage in ("pg", "pgbouncer") for line in recipe.only(stage).splitlines())
 
@@ -32,7 +32,7 @@ def test_only_etcd_stays_on_testing():
 
 
 def test_source_names_the_images_and_the_mirror_does_not_name_a_bundle():
-    """The offline site knows the source, but not where the exporter took it."""
+    """The offline site knows the source, but not the mirror that the exporter used."""
     sources = ({}, {"PG_PACKAGES": "pgdg"}, {"PG_PACKAGES": "pgdg", "PGDG_MIRROR": "http://a.test"})
     found = [factory.topology(**variables) for variables in sources]
     debian, pgdg, mirror = (images.bundle_name("pgbouncer", s=one.settings) for one in found)
@@ -43,7 +43,7 @@ def test_source_names_the_images_and_the_mirror_does_not_name_a_bundle():
 
 @pytest.mark.parametrize(("source", "told"), [("debian", True), ("pgdg", False)])
 def test_bundle_of_another_source_is_told(monkeypatch, capsys, source, told):
-    """The offline site would only learn that no mirror answers."""
+    """Otherwise the offline site would only learn that no mirror answers."""
     name = images.bundle_name("pod", "20261230-0800", factory.topology(PG_PACKAGES="pgdg").settings)
     monkeypatch.setattr(images, "verified_ids", lambda: {name: "sha256:0"})
     monkeypatch.setattr(images, "known", lambda *_: set())
@@ -64,7 +64,7 @@ def test_bundle_of_another_source_is_told(monkeypatch, capsys, source, told):
     ],
 )
 def test_mirror_is_refused(variables):
-    """The images would keep a password; a mirror that is not chosen would do nothing."""
+    """The images would keep the password, and a mirror without PG_PACKAGES has no effect."""
     with pytest.raises(CitadelleError, match="PGDG_MIRROR") as caught:
         factory.topology(**variables)
 
@@ -73,7 +73,7 @@ def test_mirror_is_refused(variables):
 
 @pytest.mark.parametrize("content", [None, "-----BEGIN PGP PRIVATE KEY BLOCK-----"])
 def test_key_is_refused(tmp_path, content):
-    """It is absent, or would put a private key in the images."""
+    """The file is missing, or would put a private key in the images."""
     if content:
         (tmp_path / "cle.asc").write_text(content)
     cluster = factory.cluster(Home(tmp_path), PG_PACKAGES="pgdg", PGDG_KEY="cle.asc")
@@ -111,7 +111,7 @@ def test_index_without_an_end(suite, days, expired):
 
 @pytest.mark.parametrize(("version", "told"), [("18.6", True), ("18.7", False)])
 def test_new_cluster_is_told_what_upgrade_refuses(monkeypatch, capsys, version, told):
-    """The version, the date of its index and the way on."""
+    """The warning gives the version, the date of its index and what to do."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: f"postgres (PostgreSQL) {version}")
     monkeypatch.setattr(engine.images, "get", engine.images.Image)
     monkeypatch.setattr(freshness, "built_from", lambda _: indexes.parse(STALE))

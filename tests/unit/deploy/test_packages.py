@@ -21,7 +21,7 @@ pypi\tpython_dateutil-4.0.0.dist-info
 """
 HAPROXY = Package("deb", "haproxy", "3.0.11-1+deb13u4", "amd64", "haproxy", "3.0.11-1+deb13u4")
 OPENSSL = Package("deb", "libssl3t64", "3.5.9-1~deb13u1", "amd64", "openssl", "3.5.9-1~deb13u1")
-# As apt-cache of Debian 13 says it: a fix, a mere update, and nothing.
+# This output of Debian 13's apt-cache has a security fix, an update and an unchanged package.
 POLICY = """\
 haproxy:
   Installed: 3.0.11-1+deb13u4
@@ -51,7 +51,7 @@ base-files:
 
 
 def test_image_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Debian's packages and Python's projects, each with its version."""
+    """The list has both Debian and Python packages, with their versions."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: LISTING)
 
     assert packages.installed("essai") == [
@@ -62,7 +62,7 @@ def test_image_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_answer_of_apt_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What the security archive has is named so; what has not changed is not named."""
+    """Security updates are marked as such, and unchanged packages are omitted."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: POLICY)
 
     assert packages.find_updates("essai", [HAPROXY]).updates == {
@@ -72,7 +72,7 @@ def test_answer_of_apt_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_two_versions_are_both_asked_about(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Images of two days: dpkg's database has one version of a package, so there are two."""
+    """A dpkg database holds one version of a package, so two versions need two databases."""
     given = io.BytesIO()
     monkeypatch.setattr(engine.cli, "docker", lambda *_, stdin, **__: str(given.write(stdin)))
     other = Package("deb", "haproxy", "3.0.11-1+deb13u5", "amd64", "haproxy")
@@ -87,7 +87,7 @@ def test_two_versions_are_both_asked_about(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_silent_mirror_is_no_good_news(monkeypatch: pytest.MonkeyPatch) -> None:
-    """« Nothing newer » may only be said by Debian."""
+    """Images may be called up to date only when Debian has answered."""
 
     def silent(*_: object, **__: object) -> str:
         raise CitadelleError("Temporary failure resolving")
@@ -98,7 +98,7 @@ def test_silent_mirror_is_no_good_news(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_record_names_image_and_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Enough to say later what a container ran, when its image is gone."""
+    """The record must show what a container ran after its image is deleted."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: LISTING)
     monkeypatch.setattr(engine.images, "get", lambda _: engine.images.Image("sha256:abc"))
     packages.record(

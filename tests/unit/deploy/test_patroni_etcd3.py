@@ -22,8 +22,8 @@ HONEST: dict[str, Any] = FILE["shared"]
 EVIL = "touch /tmp/evil"
 
 
-def believed(key: str, value: Any) -> Any:  # noqa: ANN401  # JSON
-    """Return what reaches Patroni of a key."""
+def filtered(key: str, value: Any) -> Any:  # noqa: ANN401  # JSON
+    """Return the value of an etcd key as Patroni receives it from the filter."""
     text = value if isinstance(value, str) else json.dumps(value)
     if key == "config":
         return filters.shared(filters.parsed(text), HONEST | {"pause": False})
@@ -37,13 +37,13 @@ def parameters(**more: object) -> dict[str, Any]:
 
 
 def test_own_configuration_is_believed() -> None:
-    """All of it, and the pause that an operator asked for."""
-    assert believed("config", HONEST | {"pause": True}) == HONEST | {"pause": True}
+    """A pause that an operator requested is accepted too."""
+    assert filtered("config", HONEST | {"pause": True}) == HONEST | {"pause": True}
 
 
 def test_other_number_is_believed() -> None:
     """`invoke up` changes a value in etcd before the pods restart."""
-    assert believed("config", parameters(max_connections=77)) == parameters(max_connections=77)
+    assert filtered("config", parameters(max_connections=77)) == parameters(max_connections=77)
 
 
 @pytest.mark.parametrize(
@@ -62,8 +62,8 @@ def test_other_number_is_believed() -> None:
     ],
 )
 def test_other_name_is_not(hostile: dict[str, Any]) -> None:
-    """Whatever it would do: what patroni.yml does not share does not exist."""
-    assert believed("config", hostile) == HONEST
+    """Any key that patroni.yml does not list as shared is dropped."""
+    assert filtered("config", hostile) == HONEST
 
 
 @pytest.mark.parametrize(
@@ -71,21 +71,21 @@ def test_other_name_is_not(hostile: dict[str, Any]) -> None:
     ["replica'\narchive_command = 'evil", "replica\0", "a b", 5, None, ["replica"], {"a": 1}],
 )
 def test_value_that_is_no_word_is_not(value: object) -> None:
-    """A string that could end its line, or another type than ours."""
-    assert believed("config", parameters(wal_level=value)) == HONEST
+    """A value is ignored if it could end its line, or if it has the wrong type."""
+    assert filtered("config", parameters(wal_level=value)) == HONEST
 
 
 @pytest.mark.parametrize("text", ["", "evil", "[]", "7", "null"])
 def test_configuration_without_sense_is_empty(text: str) -> None:
-    """Patroni, that fails on it, would give up its lock."""
-    assert believed("config", text) == {}
+    """Patroni would fail on it, and give up its leader lock."""
+    assert filtered("config", text) == {}
 
 
 def test_member_says_how_it_is() -> None:
-    """Its state reaches the others; where it lives, they know."""
+    """A member's state comes from etcd, but its addresses come from patroni.yml."""
     said = {"state": "running", "role": "replica", "xlog_location": 7, "tags": {"clonefrom": True}}
 
-    assert believed("members/pg2", said) == said | FILE["members"]["pg2"]
+    assert filtered("members/pg2", said) == said | FILE["members"]["pg2"]
 
 
 @pytest.mark.parametrize(
@@ -99,10 +99,10 @@ def test_member_says_how_it_is() -> None:
     ],
 )
 def test_member_sends_nobody_elsewhere(hostile: dict[str, Any]) -> None:
-    """Nor has a replica run a command."""
-    assert believed("members/pg2", hostile) == FILE["members"]["pg2"]
+    """A member's key cannot make a replica run a command either."""
+    assert filtered("members/pg2", hostile) == FILE["members"]["pg2"]
 
 
 def test_list_is_never_etcd_s() -> None:
-    """Which slots Patroni leaves alone: anything could stand in it."""
-    assert believed("config", HONEST | {"ignore_slots": [{"name": "a\nb"}]}) == HONEST
+    """A list such as ignore_slots could contain anything."""
+    assert filtered("config", HONEST | {"ignore_slots": [{"name": "a\nb"}]}) == HONEST

@@ -13,7 +13,7 @@ RESUMED = {"sv_login": 1, "cl_waiting": 9}
 
 
 class Pooler:
-    """Its entries take the next state at each period; the hundredth of a second ends a login."""
+    """A fake pooler that takes the next state each period, and ends a login after any delay."""
 
     def __init__(self, states, audited):
         self.states, self.audited, self.now = states, audited, 0.0
@@ -76,7 +76,7 @@ def test_trail_of_every_read_is_spared(watched):
 
 
 def test_many_entries_cost_only_those_with_a_pool():
-    """And one that begins a login while the others are reconnected is spared."""
+    """An entry that begins a login while the others are reconnected is skipped."""
     names, sent = [f"base{number:03}" for number in range(500)], []
 
     def ask(order):

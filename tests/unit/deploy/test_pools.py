@@ -9,14 +9,14 @@ IDLE = [pools.Pool(f"b{n}", 1, 0) for n in range(49)]
 
 
 def test_busy_database_gets_what_idle_ones_leave():
-    """Their first connections are their own."""
+    """The first connection of each pool does not count against the shared ones."""
     said = pools.orders([[*IDLE, pools.Pool("occupée", 2, 100)], []], *SIZES)
 
     assert said == ["SET default_pool_size = 30", "SET server_idle_timeout = 600"]
 
 
 def test_first_busy_database_makes_room_for_the_next():
-    """Its clients never let a connection rest."""
+    """Its connections are never idle, so only a RECONNECT frees them."""
     busy = [pools.Pool('a"b', 30, 50), pools.Pool("c", 20, 50)]
 
     assert pools.orders([[*IDLE, *busy], []], *SIZES) == [
@@ -27,7 +27,6 @@ def test_first_busy_database_makes_room_for_the_next():
 
 
 def test_level_is_the_largest_that_fits():
-    """Over seeded demands."""
     draw = random.Random(31)  # noqa: S311  # seeded
     for _ in range(300):
         asked = [draw.choice((0, 1, draw.randrange(100))) for _ in range(draw.randrange(60))]
@@ -39,7 +38,7 @@ def test_level_is_the_largest_that_fits():
 
 
 def test_sessions_take_what_is_free_and_no_more():
-    """Over seeded demands; what a client holds is never counted as free."""
+    """A connection that a client holds is never counted as free."""
     draw = random.Random(46)  # noqa: S311  # seeded
     for _ in range(500):
         found = [pools.Pool(f"b{n}", draw.randrange(40), draw.randrange(30)) for n in range(3)]

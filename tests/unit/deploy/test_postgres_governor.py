@@ -32,7 +32,7 @@ def process(place: Path, number: int, title: str, mebibytes: int = 2, mapped: in
     ],
 )
 def test_session_may_be_ended(tmp_path: Path, title: str, role: str) -> None:
-    """A client's, and what runs his functions for him."""
+    """Client backends may be ended, and so may the workers that run a client's functions."""
     folder = process(tmp_path, 71, title, 2, mapped=3)
 
     assert governor.session(folder) == (folder, role, 2 * 2**20, 3 * 2**20)
@@ -50,12 +50,12 @@ def test_session_may_be_ended(tmp_path: Path, title: str, role: str) -> None:
     ],
 )
 def test_no_other_process_is(tmp_path: Path, title: str) -> None:
-    """Without it, PostgreSQL would stop for all."""
+    """Ending one of these would disrupt PostgreSQL for every client."""
     assert governor.session(process(tmp_path, 71, title)) is None
 
 
 def test_a_name_that_is_no_text_stops_nobody(tmp_path: Path) -> None:
-    """PostgreSQL shows the name that a client gives before it asks for a proof of it."""
+    """PostgreSQL shows a client's user name in the process title before authenticating it."""
     folder = process(tmp_path, 71, APPLICATION)
     (folder / "cmdline").write_bytes(b"postgres: citadelle: \xff app 10.209.67.1(50412) startup")
 
@@ -63,12 +63,12 @@ def test_a_name_that_is_no_text_stops_nobody(tmp_path: Path) -> None:
 
 
 def test_process_that_is_gone_holds_nothing(tmp_path: Path) -> None:
-    """It ended between two looks."""
+    """A process may exit between two polls."""
     assert governor.session(tmp_path / "71") is None
 
 
 def test_greedy_role_pays_for_its_many_sessions(tmp_path: Path) -> None:
-    """Another role's larger one is not ended for them."""
+    """Another role's session is spared, although it is the largest one."""
     other = APPLICATION.replace("app_owner", "rapports")
     found = [process(tmp_path, n, APPLICATION, 20 + n) for n in range(1, 10)]
     found.append(process(tmp_path, 10, other, 100))
@@ -86,7 +86,7 @@ def test_greedy_role_pays_for_its_many_sessions(tmp_path: Path) -> None:
 def test_cache_is_nobody_s(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str, usage: str, limit: str
 ) -> None:
-    """Files that were read are memory that the kernel takes back by itself."""
+    """The kernel reclaims the page cache by itself."""
     place = tmp_path / folder
     place.mkdir(exist_ok=True)
     (place / limit).write_text("3000000\n")
@@ -101,7 +101,7 @@ def test_cache_is_nobody_s(
 def test_container_without_a_bound_has_the_machine_s(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What the kernel then writes is no number."""
+    """The kernel then writes "max" instead of a number."""
     (tmp_path / "memory.max").write_text("max\n")
     monkeypatch.setattr(governor, "CGROUP", tmp_path)
 
@@ -109,7 +109,7 @@ def test_container_without_a_bound_has_the_machine_s(
 
 
 class Machine:
-    """A container of 1,000 MiB: what its sessions hold, who is bounded and who is ended."""
+    """A fake container of 1,000 MiB, which records the sessions that are limited or ended."""
 
     def __init__(self, place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.held = 0
@@ -128,7 +128,7 @@ class Machine:
 
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    """Three sessions: two large ones, one of them promised more than it has filled."""
+    """Return a container with three sessions, two of which have mapped more than they use."""
     process(tmp_path, 1, APPLICATION, 200, mapped=240)
     process(tmp_path, 2, APPLICATION, 150, mapped=220)
     process(tmp_path, 3, APPLICATION, 10)
@@ -136,7 +136,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 def test_large_sessions_stop_growing_while_memory_is_short(machine: Machine) -> None:
-    """500 held and 110 promised leave room; 600 and 110 do not. Then all may grow again."""
+    """With 110 MiB mapped but unused, memory is short at 600 MiB held and not at 500."""
     machine.held = 500
     machine.shares.look()
     before = dict(machine.bounds)
@@ -154,7 +154,7 @@ def test_large_sessions_stop_growing_while_memory_is_short(machine: Machine) -> 
 
 @pytest.mark.parametrize(("held", "ended"), [(900, ["1"]), (1000, ["1", "2"])])
 def test_as_many_are_ended_as_needed(machine: Machine, held: int, ended: list[str]) -> None:
-    """One that copies a large array notices seconds later: what it has counts as given back."""
+    """A session may take seconds to notice the signal, so its memory already counts as freed."""
     machine.held = held
     for _ in range(4):
         machine.shares.look()
@@ -166,7 +166,7 @@ def test_as_many_are_ended_as_needed(machine: Machine, held: int, ended: list[st
 def test_memory_that_moves_during_a_look(
     machine: Machine, monkeypatch: pytest.MonkeyPatch, before: int, after: int, ended: list[str]
 ) -> None:
-    """Nobody pays for sessions that have just failed; those that grew get no further turn."""
+    """Memory freed during a poll spares the sessions, and memory taken then counts at once."""
     read = governor.session
 
     def slowly(folder: Path) -> governor.Session | None:
@@ -182,7 +182,7 @@ def test_memory_that_moves_during_a_look(
 
 @pytest.fixture
 def spills(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Two sessions with temporary files, one of them shared with its workers: 2 and 3 MiB."""
+    """Give two sessions temporary files of 2 and 3 MiB, the latter shared with workers."""
     sessions = tmp_path / "proc"
     sessions.mkdir()
     for number in (71, 72):
@@ -200,7 +200,7 @@ def spills(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_temporary_files_leave_room_for_the_wal(
     spills: Path, monkeypatch: pytest.MonkeyPatch, free: int, ended: list[str]
 ) -> None:
-    """Together they never take more than is left; the largest goes first."""
+    """When they exceed the free space, the session that has the most is ended first."""
     found: list[str] = []
     monkeypatch.setattr(governor, "end", lambda process, _: found.append(process.name))
     disk = SimpleNamespace(f_bavail=free, f_frsize=2**20)
@@ -221,7 +221,7 @@ def test_temporary_files_leave_room_for_the_wal(
     ],
 )
 def test_session_gets_what_the_settings_grant(settings: str, mebibytes: int) -> None:
-    """A quarter at least, and never more than all sessions together."""
+    """It gets at least a quarter of the memory, and at most the share of all sessions."""
     limit = 4000 * 2**20
     soft, hard = governor.Shares(SimpleNamespace(limit=limit)).follow(settings)
 

@@ -19,14 +19,14 @@ PINS = ["-c", "archive_command=", "-c", 'search_path="$user", public']
     ],
 )
 def test_what_is_fixed_comes_after_the_mode_only(asked: list[str], mode: list[str]) -> None:
-    """The caller's own words follow: Patroni repairs a server with another archive_command."""
+    """The caller's options come last, since Patroni overrides archive_command for a repair."""
     fixed = {"archive_command": "", "search_path": '"$user", public'}
 
     assert launch.pinned(asked, fixed) == [*mode, *PINS, *asked[len(mode) :]]
 
 
 def test_only_optional_libraries_may_be_absent(tmp_path):
-    """A former primary restarts in its old image, with the next one's patroni.yml."""
+    """A former primary restarts in its old image, with the new image's patroni.yml."""
     (tmp_path / "pg_cron.so").touch()
     fixed = {"shared_preload_libraries": "pgaudit,pg_cron,credcheck", "ssl": "on"}
 
@@ -43,12 +43,12 @@ def test_only_optional_libraries_may_be_absent(tmp_path):
         (b"\0" * 96, False),
         (b"\n", False),
         (b"41\n/var/lib/citadelle/pgdata\n", True),
-        # A server in single-user mode writes its number so.
+        # A server in single-user mode writes a negative pid.
         (b"-41\n/var/lib/citadelle/pgdata\n", True),
     ],
 )
 def test_lock_is_removed_only_if_it_names_no_process(tmp_path, content, kept):
-    """PostgreSQL itself judges whether that process still runs; no file at all is no error."""
+    """PostgreSQL itself checks whether that process runs, and a missing file is not an error."""
     lock = tmp_path / "postmaster.pid"
     launch.remove_garbled_lock(lock)
     lock.write_bytes(content)

@@ -24,7 +24,7 @@ GOLDEN = ROOT / "tests" / "unit" / "golden"
 FINGERPRINT = "0123456789abcdef"
 COMMENT = ("#", ";;", "--")
 READERS = {container.name: container for container in (*CONTAINERS, OPERATOR)}
-# One of each role, and the two sides of what differs inside one: near and remote PostgreSQL.
+# These cover the main roles, with both a local and a remote PostgreSQL.
 SHOWN = (
     *("etcd1", "pg1", "pg3", "pg1-gw", "pg1-net", "pg1-log", "etcd1-net"),
     *("haproxy1", "pgbouncer1-net", "pgbouncer1", "tools"),
@@ -60,7 +60,7 @@ def test_no_golden_file_is_left_over() -> None:
 
 @pytest.mark.parametrize(("name", "file"), EVERY)
 def test_file_starts_with_what_it_is(name: str, file: str) -> None:
-    """Whoever opens it inside a container reads its name first, then comments in French."""
+    """An operator who opens the file in a container sees its name on the first line."""
     first = rendered(name, file).splitlines()[0]
 
     assert first.lstrip("#;- ").startswith(f"{file} : ")
@@ -68,13 +68,13 @@ def test_file_starts_with_what_it_is(name: str, file: str) -> None:
 
 @pytest.mark.parametrize(("name", "file"), EVERY)
 def test_comments_are_kept(name: str, file: str) -> None:
-    """As many comment lines as the template, or more where it repeats a block."""
+    """A file has at least as many comment lines as its template."""
     template = (ROOT / "config" / render.TEMPLATES[READERS[name].role][file]).read_text()
-    # Not those that only an extension, a logical slot, a load balancer or archives bring.
+    # Ignore the blocks that need an extension, a logical slot, a load balancer or archives.
     template = re.sub(
         r"(?s){% if [^%]*(preloaded|logical|balancers|archived)[^%]*%}.*?{% endif %}", "", template
     )
-    # Nor those of a directory or of a DBA.
+    # Also ignore those that need an LDAP directory or a DBA.
     template = re.sub(r"(?s){% if [^%]*(ldap|dba)_[^%]*%}.*?{% endif %}", "", template)
     comments = [line.lstrip().startswith(COMMENT) for line in template.splitlines()]
     kept = [line.lstrip().startswith(COMMENT) for line in rendered(name, file).splitlines()]
@@ -84,26 +84,26 @@ def test_comments_are_kept(name: str, file: str) -> None:
 
 @pytest.mark.parametrize(("name", "file"), [row for row in EVERY if row[1].endswith(".yml")])
 def test_yaml_is_readable(name: str, file: str) -> None:
-    """A template that breaks its indentation stops here, not in a container."""
+    """An indentation error must be caught before it reaches a container."""
     assert isinstance(yaml.safe_load(rendered(name, file)), dict)
 
 
 def test_dynamic_configuration_is_readable() -> None:
-    """It is YAML too, alone and inside patroni.yml."""
+    """It is the same YAML on its own and inside patroni.yml."""
     alone = yaml.safe_load(render.dynamic_configuration(CLUSTER.topology))
 
     assert yaml.safe_load(rendered("pg1", "patroni.yml"))["bootstrap"]["dcs"] == alone
 
 
 def test_undefined_name_is_an_error() -> None:
-    """A hole in a configuration is never rendered as an empty text."""
+    """A missing value must never be rendered as an empty string."""
     with pytest.raises(UndefinedError, match="'digest' is undefined"):
         render.template("postgresql/schema.sql.j2", s=CLUSTER.settings)
 
 
 def test_rendering_is_repeatable() -> None:
-    """Else each ``invoke up`` would replace every container."""
-    again = render.files.__wrapped__  # what was rendered once is kept
+    """Otherwise each ``invoke up`` would replace every container."""
+    again = render.files.__wrapped__  # bypass the cache
 
     assert again(CLUSTER.topology, READERS["haproxy1"], FINGERPRINT) == render.files(
         CLUSTER.topology, READERS["haproxy1"], FINGERPRINT
@@ -111,7 +111,7 @@ def test_rendering_is_repeatable() -> None:
 
 
 def test_haproxy_never_reads_its_password() -> None:
-    """Its file holds a hash: reading it opens nothing."""
+    """Its file holds only a hash, which cannot be used to log in."""
     password = CLUSTER.settings.haproxy_admin_password.reveal()
 
     assert password not in rendered("haproxy1", "haproxy.cfg")

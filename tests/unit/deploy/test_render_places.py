@@ -20,7 +20,7 @@ from tests.several import SEVERAL
 from tests.unit import factory
 
 READERS = {container.name: container for container in CONTAINERS}
-# Everything in the preferred datacentre but one PostgreSQL and one etcd.
+# These are the addresses of pg2 and pg3.
 PODS = {"10.209.65.22", "10.209.65.23"}
 NEAR = {"haproxy2": {"datacenter": "dc1"}, "pgbouncer2": {"datacenter": "dc1"}}
 
@@ -31,7 +31,7 @@ def text(name: str, file: str, topology: Topology) -> str:
 
 
 def reads(balancer: str, **variables: str) -> dict[str, bool]:
-    """Return, by server of the backend of reads, whether it is a backup only."""
+    """Return whether each server of the read backend is only a backup."""
     found = text(balancer, "haproxy.cfg", factory.topology(**variables))
     backend = found.partition("\nbackend ro\n")[2].partition("\nlisten ")[0]
     lines = re.findall(r"^    server (\w+) .*track check_ro/\1( backup)?$", backend, re.M)
@@ -45,14 +45,14 @@ def reads(balancer: str, **variables: str) -> dict[str, bool]:
         ("haproxy2", {}, {"pg1", "pg2"}),
         ("haproxy1", {"HAPROXY_RO_PREFERENCE": "toutes"}, set()),
         ("haproxy1", {"pg3": {"datacenter": "dc1"}}, set()),
-        # Its own datacentre has no PostgreSQL: all are as far.
+        # Its own datacentre has no PostgreSQL, so all servers are equally far.
         ("haproxy2", {"pg3": {"datacenter": "dc1"}}, set()),
     ],
 )
 def test_reads_prefer_the_own_datacentre(
     balancer: str, variables: dict[str, str], backups: set[str]
 ) -> None:
-    """The others are asked when nobody is left there."""
+    """Remote servers are used only when no local one is left."""
     found = reads(balancer, **variables)
 
     assert {name for name, backup in found.items() if backup} == backups
@@ -61,7 +61,7 @@ def test_reads_prefer_the_own_datacentre(
 
 @pytest.mark.parametrize("choice", ["souple", "strict"])
 def test_who_shares_a_machine_with_a_pooler_enters(choice: str) -> None:
-    """Its applications come from the same address: they have no certificate to show."""
+    """Applications on that machine have the pooler's address, but no client certificate."""
     topology = validated_topology(
         env_file.parse(factory.env(POOLING=choice)), inventory.parse(SEVERAL)
     )
@@ -74,7 +74,7 @@ def test_who_shares_a_machine_with_a_pooler_enters(choice: str) -> None:
 
 @pytest.mark.parametrize(("word", "times"), [("jamais", 0), ("secours", 2)])
 def test_primary_reads_only_on_demand(word: str, times: int) -> None:
-    """On both frontends of 5001, and on no other."""
+    """The fallback applies to both frontends of port 5001, and to no other."""
     found = text("haproxy1", "haproxy.cfg", factory.topology(HAPROXY_RO_PRIMARY=word))
 
     assert len(re.findall(r"use_backend rw(?:_pool)? if { nbsrv\(ro\) eq 0 }", found)) == times
@@ -88,7 +88,7 @@ def test_primary_reads_only_on_demand(word: str, times: int) -> None:
     ],
 )
 def test_pooler_is_led_to_its_own_load_balancer(pooler: str, own: str, other: str) -> None:
-    """And to the other one while a port of its own is lost."""
+    """It falls back to the other load balancer while a port of its own is down."""
     found = text(f"{pooler}-net", "nftables.conf", factory.topology())
 
     assert f"tcp dport @perdu dnat ip to {other}\n" in found
@@ -97,12 +97,12 @@ def test_pooler_is_led_to_its_own_load_balancer(pooler: str, own: str, other: st
 
 @pytest.mark.parametrize("pooler", ["pgbouncer1", "pgbouncer2"])
 def test_pooler_without_a_preference_is_not_led(pooler: str) -> None:
-    """Both load balancers in one datacentre: none is nearer."""
+    """Both load balancers are in one datacentre, so neither is nearer."""
     assert "dnat" not in text(f"{pooler}-net", "nftables.conf", factory.topology(**NEAR))
 
 
 def test_pod_s_shares_leave_room_at_the_rest_guard() -> None:
-    """Everybody at the bound, strangers too, and the guard still takes the next health check."""
+    """The guard must accept a health check even when every source is at its limit."""
     each, others = context.CONNECTION_LIMITS["rest"]
     peers = len(HAPROXY) + len(PG) - 1
 
@@ -121,7 +121,7 @@ def test_pod_s_shares_leave_room_at_the_rest_guard() -> None:
     ],
 )
 def test_pod_expects_whom_the_flow_table_sends(node: str, port: str, expected: set[str]) -> None:
-    """And keeps their places; everybody else shares what is left."""
+    """Expected peers have reserved connections, and all others share the rest."""
     found = text(f"{node}-net", "nftables.conf", factory.topology())
     places = ", ".join(re.findall(rf"tcp dport {port} ip saddr {{ ([^}}]*) }} accept", found))
 
@@ -129,7 +129,7 @@ def test_pod_expects_whom_the_flow_table_sends(node: str, port: str, expected: s
 
 
 def test_lone_member_keeps_no_place_for_others() -> None:
-    """An empty set is an error of syntax: without its filter, the pod would not start."""
+    """An empty set is a syntax error, and a pod does not start without its filter."""
     found = text("etcd1-net", "nftables.conf", factory.topology(etcd2=None, etcd3=None))
 
     assert not re.search(r"ip saddr {\s*}", found)
@@ -137,7 +137,7 @@ def test_lone_member_keeps_no_place_for_others() -> None:
 
 @pytest.mark.parametrize(("bound", "times"), [("127.0.0.1", 3), ("192.0.2.7", 0)])
 def test_loopback_means_this_machine_only(bound: str, times: int) -> None:
-    """5000, 5001 and the page turn away who came by another way than a port of this machine."""
+    """Ports 5000 and 5001 and the page reject clients that bypass the published port."""
     topology = factory.topology(BIND_ADDRESS=bound)
     front = topology.subnets["front"]
 

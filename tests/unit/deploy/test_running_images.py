@@ -19,14 +19,14 @@ RUNNING = engine.Container("citadelle-pg1-net", image="citadelle/pod:ancien")
 
 @pytest.fixture
 def cluster(ready: Cluster, tmp_path: Path) -> Cluster:
-    """One that another workstation brought up."""
+    """Return a cluster that another workstation started."""
     return factory.cluster(Home(shutil.copytree(ready.home.path, tmp_path / "home")))
 
 
 def test_new_workstation_takes_those_that_run(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its own files are newer: their images are nowhere yet."""
+    """The workstation's sources are newer, and their images have not been built yet."""
     monkeypatch.setattr(engine, "names", lambda *_, **__: ["citadelle-pg1-net"])
     monkeypatch.setattr(engine.containers, "find", lambda *_: [RUNNING])
 
@@ -34,7 +34,7 @@ def test_new_workstation_takes_those_that_run(
 
 
 def test_silent_machine_does_not_hold_it(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It goes by its own files then."""
+    """The command then derives the image's name from its own sources."""
 
     def silent(*_: object, **__: object) -> list[str]:
         raise CitadelleError("ne répond pas")

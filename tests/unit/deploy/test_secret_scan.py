@@ -21,7 +21,7 @@ NAME = "APP_PASSWORD"
 VALUE = CLUSTER.settings.secrets()[NAME].reveal().encode()
 CANARIES = secret_scan.of_settings(CLUSTER.settings)
 SECRETS = pytest.mark.parametrize("name", CLUSTER.settings.secrets())
-# Every way in which the search promises to know a secret again.
+# These are the encodings in which the scan must recognise a secret.
 WRITTEN: dict[str, Callable[[bytes], bytes]] = {
     "raw": lambda secret: secret,
     "in a line": lambda secret: b"password=" + secret + b"\n",
@@ -44,7 +44,6 @@ def found(content: bytes) -> tuple[Hit, ...]:
 @every_form
 @SECRETS
 def test_planted_secret_is_found(write: Callable[[bytes], bytes], name: str) -> None:
-    """Each secret of .env, in each form."""
     secret = CLUSTER.settings.secrets()[name].reveal().encode()
     assert found(b"avant " + write(secret) + b" apres") == (Hit(name, "ici"),)
 
@@ -52,25 +51,25 @@ def test_planted_secret_is_found(write: Callable[[bytes], bytes], name: str) -> 
 @pytest.mark.parametrize("odd", [b"a/b+c&d e%f=g?h", b"\xc3\xa9t\xc3\xa9 1234567890"])
 @every_form
 def test_secret_of_odd_letters_is_found(write: Callable[[bytes], bytes], odd: bytes) -> None:
-    """A drawn secret needs no URL encoding; one that was typed may."""
+    """A generated secret needs no URL encoding, but a typed one may."""
     needles = dict.fromkeys(secret_scan.forms(odd), "X")
     assert secret_scan.search([("ici", [write(odd)])], needles).hits == (Hit("X", "ici"),)
 
 
 def test_nothing_is_found_where_nothing_is() -> None:
-    """Neither in text nor in noise, nor the beginning of a secret."""
+    """Neither noise nor the beginning of a secret is a match."""
     noise = bytes(range(256)) * 4096 + VALUE[:-1] + b"\n" + base64.b64encode(VALUE)[:12]
     assert found(noise) == ()
 
 
 def test_secret_across_two_blocks_is_found() -> None:
-    """A place is read in blocks that know nothing of secrets."""
+    """A block boundary can fall in the middle of a secret."""
     hits = secret_scan.search([("ici", [VALUE[:9], VALUE[9:]])], CANARIES).hits
     assert hits == (Hit(NAME, "ici"),)
 
 
 def test_secret_across_two_places_is_none() -> None:
-    """The end of a file and the beginning of the next one are not together anywhere."""
+    """The end of one file must not be joined to the beginning of the next."""
     assert secret_scan.search([("a", [VALUE[:9]]), ("b", [VALUE[9:]])], CANARIES).hits == ()
 
 
@@ -124,21 +123,21 @@ def image_hits(members: dict[str, bytes]) -> tuple[Hit, ...]:
 
 @pytest.mark.parametrize("members", IMAGES.values(), ids=IMAGES)
 def test_secret_in_an_image_is_found(members: dict[str, bytes]) -> None:
-    """In the engine's old layout, in the OCI one, compressed or not."""
+    """The cases cover the engine's old layout and the OCI one, with and without compression."""
     place = next(iter(members))
     assert image_hits(members) == (Hit(NAME, f"image, {place}"),)
 
 
 @pytest.mark.parametrize("content", [b"\x28\xb5\x2f\xfd....", gzip.compress(LAYER)[:-9]])
 def test_unreadable_layer_is_not_clean(content: bytes) -> None:
-    """What could not be searched is said, never passed over."""
+    """A layer that cannot be searched is reported instead of being skipped."""
     with pytest.raises(CitadelleError, match="pas pu être examiné"):
         image_hits({"blobs/sha256/0123": content})
 
 
 @pytest.mark.parametrize("spread", [b"\n", b"", b"\\n"], ids=["lines", "one line", "JSON"])
 def test_authority_s_key_is_found(ready: Cluster, spread: bytes) -> None:
-    """As the file itself, and as it may stand in a description or a variable."""
+    """The key may be a file, a single line in a variable, or a JSON string."""
     lines = (ready.home.pki / "server" / "ca.key").read_bytes().splitlines()
     needles = secret_scan.of_keys(ready.home)
     hits = secret_scan.search([("ici", [spread.join(lines)])], needles).hits
@@ -146,6 +145,6 @@ def test_authority_s_key_is_found(ready: Cluster, spread: bytes) -> None:
 
 
 def test_certificates_are_no_keys(ready: Cluster) -> None:
-    """They are delivered everywhere, and hold the public half."""
+    """Certificates are delivered everywhere, and contain the public half of a key."""
     content = [(p.name, [p.read_bytes()]) for p in ready.home.pki.glob("*/*.crt")]
     assert secret_scan.search(content, secret_scan.of_keys(ready.home)).hits == ()

@@ -9,7 +9,7 @@ from citadelle.model.cluster import Cluster
 
 
 def test_every_entrance_has_its_service(ready: Cluster) -> None:
-    """Both hosts of each, verified; no password."""
+    """Each service lists both hosts, verifies their certificates and holds no password."""
     path = operator_files.write_pg_service(ready)
     found = configparser.ConfigParser()
     found.read(path, encoding="utf-8")

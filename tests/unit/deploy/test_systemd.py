@@ -8,7 +8,7 @@ from tests.unit import factory
 
 
 def test_units_name_the_cluster_and_its_owner(tmp_path):
-    """A folder's name stays text, whatever systemd would make of it."""
+    """Characters that systemd would interpret in the folder's name are escaped."""
     home = Home(tmp_path / 'site 100% "a"')
     home.path.mkdir()
     home.env_file.touch()

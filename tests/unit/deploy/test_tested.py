@@ -28,7 +28,7 @@ from tests.unit import factory
     ],
 )
 def test_build_tells(tmp_path, monkeypatch, capsys, package, told):
-    """Once, however many images hold the package."""
+    """The warning appears once, however many images hold the package."""
     name, version = package.split()
     monkeypatch.setattr(image_build, "follow_edition", lambda _: None)
     monkeypatch.setattr(images, "verified_ids", dict)
@@ -42,7 +42,6 @@ def test_build_tells(tmp_path, monkeypatch, capsys, package, told):
 
 
 def test_manual_states_the_ranges():
-    """As the code has them."""
     page = (ROOT / "docs" / "mises-a-jour.md").read_text(encoding="utf-8")
 
     for name, oldest, last in freshness.TESTED_RANGES.values():

@@ -9,8 +9,11 @@ from backup.timelines import Record, Timeline, Tree
 from backup.wal_index import SEGMENT_BYTES, Range
 
 
-class Life:
-    """``path`` is the timeline of each segment that the data are made of, the open one last."""
+class Simulation:
+    """A simulated cluster with a random history.
+
+    ``path`` lists the timeline of each segment of its data, ending with the open segment.
+    """
 
     def __init__(self, seed):
         self.dice, self.now = random.Random(seed), 0  # noqa: S311
@@ -40,32 +43,32 @@ class Life:
         return [*self.path[:segment], self.highest]
 
     def record(self):
-        """As the primary's monitor."""
+        """Record the current timeline, as the primary's monitor does."""
         self.tree.records.append(Record(len(self.tree.records), self.path[-1], self.highest))
 
     def failover(self):
-        """The former primary may archive beyond the fork."""
+        """Fail over, and sometimes let the former primary archive beyond the fork."""
         former, self.path = self.path, self.fork(len(self.path) - 1)
         self.record()
         if self.dice.random() < 0.5:
             self.write(former)
 
     def trial(self):
-        """A replica that may be late is promoted by hand, or a copy restored."""
+        """Add a stray timeline, from a replica promoted by hand or from a restored copy."""
         stray = self.fork(self.dice.randrange(len(self.path)), restored=self.dice.random() < 0.3)
         self.strays.add(self.highest)
         self.write(stray)
         self.record()
 
     def adopted(self):
-        """Promoted by hand, and given the lock afterwards."""
+        """Promote a replica by hand, and give it the leader lock afterwards."""
         promoted = self.fork(len(self.path) - 1)
         self.record()
         self.path = promoted
         self.record()
 
     def pitr(self):
-        """Of the cluster."""
+        """Restore the whole cluster to an earlier point."""
         self.path = self.fork(self.dice.randrange(len(self.path)), restored=True)
         self.record()
 
@@ -77,58 +80,66 @@ def replayed(tree, branch):
 
 
 @pytest.fixture(scope="module")
-def lives():
-    """The same each time."""
-    return [*map(Life, range(300))]
+def simulations():
+    """Return 300 seeded simulations."""
+    return [*map(Simulation, range(300))]
 
 
-def test_replay_is_what_the_cluster_wrote(lives):
-    """Today, and at each past moment."""
-    for life in lives:
-        found = timelines.choose(life.tree)
+def test_replay_is_what_the_cluster_wrote(simulations):
+    """This holds for the present and for each past moment."""
+    for simulation in simulations:
+        found = timelines.choose(simulation.tree)
 
-        assert replayed(life.tree, found.branch) == life.path[:-1]
-        assert [*map(found.branch.timeline_of, range(len(life.path)))] == life.path
-        assert ({*found.strays}, found.rivals, found.free) == (life.strays, (), life.highest + 1)
-        for moment, path in life.past.items():
-            then = timelines.choose_at(life.tree, moment).branch
-            assert replayed(life.tree, then)[: len(path)] == path
+        assert replayed(simulation.tree, found.branch) == simulation.path[:-1]
+        assert [*map(found.branch.timeline_of, range(len(simulation.path)))] == simulation.path
+        assert ({*found.strays}, found.rivals, found.free) == (
+            simulation.strays,
+            (),
+            simulation.highest + 1,
+        )
+        for moment, path in simulation.past.items():
+            then = timelines.choose_at(simulation.tree, moment).branch
+            assert replayed(simulation.tree, then)[: len(path)] == path
 
 
-def test_no_other_branch_hides_a_gap(lives):
-    """Nor makes one."""
-    for life in lives:
-        _, segments, returned = archives.followed({1: life.tree}, {})
+def test_no_other_branch_hides_a_gap(simulations):
+    """Other branches do not create a false gap either."""
+    for simulation in simulations:
+        _, segments, returned = archives.followed({1: simulation.tree}, {})
         assert [*archives.gaps(segments, returned)] == []
 
-        last = life.tree.segments[-1]
-        stray = Range(1, life.highest + 1, last.last + 1, last.last + 1, life.now, life.now)
+        last = simulation.tree.segments[-1]
+        stray = Range(
+            1, simulation.highest + 1, last.last + 1, last.last + 1, simulation.now, simulation.now
+        )
         beyond = last._replace(first=last.last + 2, last=last.last + 2)
         tree = replace(
-            life.tree,
-            segments=[*life.tree.segments, stray, beyond],
-            records=[*life.tree.records, Record(99, last.timeline, stray.timeline)],
+            simulation.tree,
+            segments=[*simulation.tree.segments, stray, beyond],
+            records=[*simulation.tree.records, Record(99, last.timeline, stray.timeline)],
         )
         assert len([*archives.gaps(*archives.followed({1: tree}, {})[1:])]) == 1
 
 
-def test_without_records_right_or_undecided(lives):
-    """As in a repository of an earlier release; a living primary settles it."""
+def test_without_records_right_or_undecided(simulations):
+    """An earlier release's repository has no records, but a running primary settles the choice."""
     decided = 0
-    for life in lives:
-        tree, ours = replace(life.tree, records=[]), life.path[-1]
+    for simulation in simulations:
+        tree, ours = replace(simulation.tree, records=[]), simulation.path[-1]
         found = timelines.choose(tree)
         decided += not found.rivals
 
         assert ours in (found.rivals or [found.branch.tip])
-        assert replayed(tree, timelines.choose(tree, ours).branch) == life.path[:-1]
-    assert decided > len(lives) / 2
+        assert replayed(tree, timelines.choose(tree, ours).branch) == simulation.path[:-1]
+    assert decided > len(simulations) / 2
 
 
 def test_failover_that_was_not_recorded_yet():
-    """All was lost within seconds of it."""
-    life = Life(0)
-    life.path = life.fork(len(life.path) - 1)
-    life.write(life.path)
+    """The cluster was lost within seconds of the failover."""
+    simulation = Simulation(0)
+    simulation.path = simulation.fork(len(simulation.path) - 1)
+    simulation.write(simulation.path)
 
-    assert replayed(life.tree, timelines.choose(life.tree).branch) == life.path[:-1]
+    assert (
+        replayed(simulation.tree, timelines.choose(simulation.tree).branch) == simulation.path[:-1]
+    )

@@ -67,7 +67,7 @@ def typed(request: pytest.FixtureRequest) -> Typed:
     ("role", "name"), [(Role.TOOLS, "APP_PASSWORD"), (Role.METRICS, "MONITORING_PASSWORD")]
 )
 def test_libpq_reads_pgpass(typed: Typed, tmp_path: Path, role: Role, name: str) -> None:
-    """It reads the file before it refuses the mode, and so connects nowhere."""
+    """No connection is made, because libpq reads the file and then refuses the sslmode."""
     text = typed.files(role)["pgpass"]
     (file := tmp_path / "pgpass").touch(0o600)
     file.write_text(text)
@@ -78,7 +78,7 @@ def test_libpq_reads_pgpass(typed: Typed, tmp_path: Path, role: Role, name: str)
 
 
 def test_pgbouncer_reads_its_list(typed: Typed) -> None:
-    """By the rule of its loader.c: between double quotes, two of them are one."""
+    """In PgBouncer's loader.c, two double quotes inside a quoted value stand for one."""
     text = typed.files(Role.PGBOUNCER)["userlist.txt"]
     found = re.findall(r'^"(\w+)" "((?:[^"\n]|"")*)"$', text, re.MULTILINE)
 
@@ -89,7 +89,7 @@ def test_pgbouncer_reads_its_list(typed: Typed) -> None:
 
 
 def test_patroni_reads_its_files(typed: Typed) -> None:
-    """By the same YAML parser."""
+    """The test uses the same YAML parser as Patroni."""
     own = yaml.safe_load(typed.files(Role.PG)["patroni.yml"])
     tools = yaml.safe_load(typed.files(Role.TOOLS)["patronictl.yml"])
     roles = own["postgresql"]["authentication"]
@@ -107,7 +107,7 @@ def test_patroni_reads_its_files(typed: Typed) -> None:
 
 @pytest.mark.parametrize("role", [Role.BACKUP, Role.JOBS])
 def test_repository_s_key_is_the_rest_of_its_line(typed: Typed, role: Role) -> None:
-    """As docker/backup/take.py reads it, and pgBackRest's ini.c: no quote, escape or comment."""
+    """docker/backup/take.py and pgBackRest's ini.c interpret no quote, escape or comment."""
     found = configparser.ConfigParser(interpolation=None, strict=False)
     found.read_string(typed.files(role)["pgbackrest.conf"])
 
@@ -116,7 +116,7 @@ def test_repository_s_key_is_the_rest_of_its_line(typed: Typed, role: Role) -> N
 
 @pytest.mark.parametrize("user", ["root", "patroni"])
 def test_etcdctl_is_given_the_password(typed: Typed, tmp_path: Path, user: str) -> None:
-    """By the script of the image, which here shows it instead."""
+    """The image's script runs with printenv in place of etcdctl."""
     (tmp_path / "etcd_users").write_text(typed.files(Role.TOOLS)["etcd_users"])
     script = (ROOT / "docker/tools/citadelle-etcdctl").read_text().replace("/etc/citadelle/", "")
     argv = ["sh", "-c", script.replace("exec etcdctl", "printenv"), "sh", user, "ETCDCTL_PASSWORD"]
@@ -126,7 +126,7 @@ def test_etcdctl_is_given_the_password(typed: Typed, tmp_path: Path, user: str) 
 
 
 def test_hashes_are_those_of_the_passwords(typed: Typed) -> None:
-    """Of HAProxy's page, of the supervision's, of a role."""
+    """The hashes are for HAProxy's page, the monitoring page and a PostgreSQL role."""
     topology, secrets = typed.cluster.topology, typed.secrets
     admin, page = render.admin_hash(topology, FINGERPRINT), render.page_hash(topology, FINGERPRINT)
     verifier = accounts.verifier("app", secrets["APP_PASSWORD"])
@@ -137,7 +137,7 @@ def test_hashes_are_those_of_the_passwords(typed: Typed) -> None:
 
 
 def test_audit_finds_each_secret_with_its_holders(typed: Typed) -> None:
-    """However a file escapes it; and in no other file."""
+    """A secret is found however it is escaped, and only where it belongs."""
     needles = secret_scan.of_settings(typed.cluster.settings)
     for role in {one.role for one in typed.cluster.topology.consumers}:
         places = [(name, [text.encode()]) for name, text in typed.files(role).items()]
@@ -147,7 +147,7 @@ def test_audit_finds_each_secret_with_its_holders(typed: Typed) -> None:
 
 
 def test_audit_masks_an_escaped_secret(typed: Typed) -> None:
-    """Should a control quote a line of a file."""
+    """A control may quote a line of a file."""
     line = typed.files(Role.TOOLS)["pgpass"].splitlines()[-1]
 
     assert runner.masked(typed.cluster, line).endswith(":app:[APP_PASSWORD]")
@@ -161,7 +161,7 @@ def test_rotation_keeps_the_old_passwords(typed: Typed, tmp_path: Path) -> None:
 
 
 def test_commands_write_what_is_read_back(typed: Typed, tmp_path: Path) -> None:
-    """And a later change leaves those lines alone."""
+    """A later change to the file leaves those lines alone."""
     file = write_env(tmp_path)
     env.change(Home(tmp_path), typed.secrets)
     env.change(Home(tmp_path), {"POOLING": "strict"})
@@ -190,7 +190,6 @@ def test_commands_write_what_is_read_back(typed: Typed, tmp_path: Path) -> None:
     ],
 )
 def test_line_is_read_as_typed(tmp_path: Path, line: str, meant: str) -> None:
-    """With or without quotes."""
     assert env_file.load(write_env(tmp_path, APP_PASSWORD=line)).app_password.reveal() == meant
 
 
@@ -209,7 +208,7 @@ def test_line_is_read_as_typed(tmp_path: Path, line: str, meant: str) -> None:
     ],
 )
 def test_doubtful_line_is_refused(tmp_path: Path, line: str, reason: str) -> None:
-    """With its number and its variable, without the secret."""
+    """The message gives the line number and the variable, but not the secret."""
     with pytest.raises(CitadelleError, match=f"APP_PASSWORD.*{reason}") as error:
         env_file.load(write_env(tmp_path, APP_PASSWORD=line))
 
@@ -228,6 +227,6 @@ def test_doubtful_line_is_refused(tmp_path: Path, line: str, reason: str) -> Non
     ],
 )
 def test_what_a_component_cannot_carry(name: str, value: str, reason: str) -> None:
-    """Refused for its own secret only."""
+    """The value is refused only for that component's secret."""
     assert reason in refusal(**{f"{name}_PASSWORD": value})
     assert factory.topology(APP_PASSWORD=value).settings.app_password.reveal() == value

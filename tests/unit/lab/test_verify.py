@@ -30,20 +30,20 @@ from tests.unit import factory
 
 
 def junit(tests: int = 0, failures: int = 0, errors: int = 0, skipped: int = 0) -> str:
-    """Return what pytest writes."""
+    """Return a JUnit report with these counts."""
     counts = f'tests="{tests}" failures="{failures}" errors="{errors}" skipped="{skipped}"'
     return f'<testsuites><testsuite name="pytest" {counts}/></testsuites>'
 
 
 @pytest.fixture(scope="module")
 def tree():
-    """The project's files, read once."""
+    """Return the project's files, which are read once."""
     return Sources()
 
 
 @pytest.fixture
 def sources(monkeypatch, tree):
-    """The same, where a test edits a file by changing its digest."""
+    """Return a copy of the tree, in which a test edits a file by changing its digest."""
     edited = copy.copy(tree)
     edited.digests = dict(tree.digests)
     monkeypatch.setattr(runner, "Sources", lambda: edited)
@@ -53,7 +53,7 @@ def sources(monkeypatch, tree):
 
 @pytest.fixture
 def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, sources) -> Path:
-    """Have the reports in a directory of the test's own."""
+    """Redirect the reports to a temporary directory."""
     monkeypatch.setattr(runner, "ROOT", tmp_path)
     monkeypatch.setattr(runner, "REPORTS", tmp_path / "reports")
     monkeypatch.setattr(runner, "PACKAGE", tmp_path)
@@ -62,7 +62,7 @@ def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, sources) -> Path:
 
 
 class Nox:
-    """Stands in for nox: writes what each session's pytest would, returns its code."""
+    """A fake nox, which writes each session's JUnit report and returns its exit code."""
 
     def __init__(self, codes: dict[str, int] | None = None, **suites: str) -> None:
         self.codes, self.suites = codes or {}, suites
@@ -90,7 +90,7 @@ class Nox:
 
 
 def test_short_set_runs_the_essential_tests_only(monkeypatch, reports):
-    """Of the long stages; a stage that is named runs as its session does."""
+    """This applies to the long stages, unless one is asked for by name."""
     nox = Nox()
     monkeypatch.setattr(runner, "_cluster", lambda _: nullcontext({}))
     play(monkeypatch, nox)
@@ -119,7 +119,7 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
     monkeypatch.setattr(watchdog, "run", nox)
     runner.main(["--complet"])
     folders = {"/".join(p.relative_to(ROOT).parts[:2]) for p in ROOT.glob("tests/**/test_*.py")}
-    folders.remove("tests/options")  # a proof of its own before a release, as the soak is
+    folders.remove("tests/options")  # it is run separately before a release, like the soak
 
     assert markers == {folder: {"not variant"} for folder in folders} | {
         "tests/security": {"disruptive and not variant", "not disruptive"}
@@ -128,7 +128,7 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
 
 @pytest.mark.lengthy
 def test_stage_with_a_cluster_of_its_own_needs_no_other():
-    """In the complete run no other is up, or it is the operator's."""
+    """During the complete run, any other running cluster would be the operator's."""
     shared = {"unit", *stages.HARMLESS}
     folders = {path.parent for path in ROOT.glob("tests/*/test_*.py")}
     apart = sorted(str(folder) for folder in folders if folder.name not in shared)
@@ -140,7 +140,7 @@ def test_stage_with_a_cluster_of_its_own_needs_no_other():
 
 
 def test_output_ends_with_failures_then_counts_tests_only(monkeypatch, reports, capsys):
-    """A stage without tests counts for none, passed or failed."""
+    """A stage without tests adds nothing to the counts, whether it passes or fails."""
     play(monkeypatch, Nox({"unit": 1, "types": 1}, unit=failing("a[/b]")), "lint", "types", "unit")
 
     assert capsys.readouterr().out.splitlines()[-5:] == [
@@ -192,7 +192,7 @@ def test_counted(monkeypatch, reports, counts, code, expected):
     ids=["tout passe", "test échoué", "style", "rien compté", "aucun résultat"],
 )
 def test_exit_code(monkeypatch: pytest.MonkeyPatch, reports: Path, nox: Nox, code: int) -> None:
-    """What CI sees; a failing stage stops none of the others."""
+    """CI relies on the exit code, and a failing stage does not stop the others."""
     assert play(monkeypatch, nox, "lint", "unit") == code
     assert nox.ran == ["lint", "unit"]
     assert [row["name"] for row in json.loads((reports / "verify.json").read_text())] == nox.ran
@@ -201,14 +201,14 @@ def test_exit_code(monkeypatch: pytest.MonkeyPatch, reports: Path, nox: Nox, cod
 def test_results_of_another_run_are_not_counted(
     monkeypatch: pytest.MonkeyPatch, reports: Path
 ) -> None:
-    """A session that writes none must not pass by what an earlier one left."""
+    """A session that writes no report must not pass on the strength of an earlier one."""
     (reports / "junit" / "unit.xml").write_text(junit(tests=3), encoding="utf-8")
 
     assert play(monkeypatch, Nox(), "unit") == 1
 
 
 def test_unknown_stage(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
-    """A misspelt name verifies nothing, and says so."""
+    """A misspelt name is refused before any stage runs."""
     nox = Nox(unit=junit(tests=3))
 
     assert play(monkeypatch, nox, "unit", "unti") == 2
@@ -223,7 +223,7 @@ def failing(name: str) -> str:
 
 
 def test_failures_of_this_run_only(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
-    """Those of stages that did not run now, or that write no results, are another run's."""
+    """Reports left by an earlier run must not appear on the page."""
     for name in ("chaos", "lint", "cluster", "autre"):
         (reports / "junit" / f"{name}.xml").write_text(failing(f"ancien_{name}"), encoding="utf-8")
     play(monkeypatch, Nox({"unit": 1}, unit=failing("nouveau")), "lint", "unit")
@@ -235,7 +235,7 @@ def test_failures_of_this_run_only(monkeypatch: pytest.MonkeyPatch, reports: Pat
 
 @pytest.fixture
 def apart(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Have a cluster apart that comes up at once."""
+    """Simulate a sandbox cluster that starts at once."""
     place = Home(tmp_path / "apart")
     monkeypatch.setattr(runner, "_running", lambda _place: False)
     monkeypatch.setattr(sandbox, "prepare", lambda _purpose, **_: factory.cluster(place))
@@ -257,7 +257,7 @@ def refuse(*_: object) -> None:
 
 @pytest.mark.usefixtures("apart")
 def test_cluster_that_cannot_be_removed(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
-    """It fails the verification; what the stages showed is still in the report."""
+    """The verification fails, but the report still has the results of the stages."""
     monkeypatch.setattr(sandbox, "remove", refuse)
     code = play(monkeypatch, Nox(etcd=junit(tests=3), e2e=junit(tests=2)), "etcd", "e2e")
 
@@ -272,7 +272,7 @@ def test_cluster_that_cannot_be_removed(monkeypatch: pytest.MonkeyPatch, reports
 
 @pytest.mark.usefixtures("apart")
 def test_cluster_that_does_not_come_up(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
-    """No stage of it ran."""
+    """None of the stages that need the cluster runs."""
     monkeypatch.setattr(bootstrap, "up", refuse)
     nox = Nox(etcd=junit(tests=3))
 
@@ -283,13 +283,12 @@ def test_cluster_that_does_not_come_up(monkeypatch: pytest.MonkeyPatch, reports:
 
 @pytest.mark.usefixtures("apart")
 def test_cluster_that_comes_and_goes(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
-    """All is well."""
     assert play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd") == 0
     assert rows(reports) == [("cluster", ""), ("etcd", "")]
 
 
 def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports, sources):
-    """A failure, other tests or other sources are no pass."""
+    """A stage runs again after a failure, or when its tests or its sources differ."""
 
     def ran(*more, **codes):
         nox = Nox(codes, unit=junit(tests=3))
@@ -312,7 +311,7 @@ def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports, sour
 
 @pytest.mark.usefixtures("apart")
 def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
-    """All that would share it have passed."""
+    """Every stage that would use the cluster has already passed."""
     play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
     monkeypatch.setattr(bootstrap, "up", refuse)
 
@@ -332,7 +331,7 @@ def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
 @pytest.mark.usefixtures("apart")
 @pytest.mark.parametrize("stage", ["lint", "etcd"])
 def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports, sources, stage):
-    """It holds for neither version."""
+    """The result is valid for neither version of the sources."""
     nox, before = Nox(etcd=junit(tests=3)), sources.digests["tasks.py"]
 
     def edit_and_run(*arguments):
@@ -394,7 +393,7 @@ def test_deleted_helper_selects_the_modules_that_still_import_it():
 
 @pytest.mark.usefixtures("apart")
 def test_resume_starts_with_the_failed_module_and_skips_the_passed(monkeypatch, reports, sources):
-    """Even after the failed module and the changelog were edited; the counts cover all modules."""
+    """Editing two modules and the changelog keeps the other passes, which are still counted."""
     failed, edited = "tests/etcd/test_rights.py", "tests/etcd/test_login.py"
     nox = Nox({"etcd": 1}, etcd=junit(tests=6, failures=1))
     nox.failing = {failed}
@@ -428,7 +427,7 @@ MODULES = {
 @pytest.mark.lengthy
 @pytest.mark.essential
 def test_plugin_orders_and_records_modules(tmp_path):
-    """A real pytest, interrupted in its fourth module."""
+    """A real pytest runs, and is interrupted in its fourth module."""
     for name, text in MODULES.items():
         (tmp_path / name).write_text(text)
     keys = dict.fromkeys([*MODULES][:-1], "key")
@@ -504,7 +503,7 @@ def test_pages_lists_every_page_that_a_stage_opens(tree):
 
 @pytest.mark.parametrize(("pattern", "row"), changes.TABLE.items())
 def test_table_names_files_stages_and_modules_that_exist(tree, pattern, row):
-    """And no row is hidden by an earlier one."""
+    """No row may be hidden by an earlier one either."""
     earlier = [*changes.TABLE][: [*changes.TABLE].index(pattern)]
     matched = fnmatch.filter(tree.digests, pattern)
 
@@ -592,7 +591,6 @@ def test_changes_include_renamed_uncommitted_and_untracked_files(tmp_path):
     ["--changed", "--changed --dry-run", "--changed=", "--changed a --complet", "--changed=a etcd"],
 )
 def test_changed_refuses_an_ambiguous_command_line(monkeypatch, reports, words):
-    """Nothing runs."""
     assert play(monkeypatch, nox := Nox(), *words.split()) == 2
     assert nox.ran == []
 
@@ -635,11 +633,10 @@ def test_hung_stage_is_ended_with_its_children(monkeypatch, tmp_path):
 
     assert watchdog.run(argv, {}, 0.1, lambda: readers.append(pipe.open())) is None
     with readers[0] as reader:
-        assert reader.read() == ""  # once its writer is gone
+        assert reader.read() == ""  # the read ends once the writer has exited
 
 
 def test_output_and_code_pass_through(capfd):
-    """Both streams."""
     assert watchdog.run(["sh", "-c", "echo a; echo b >&2; exit 3"], {}, 600, pytest.fail) == 3
     assert capfd.readouterr().out == "a\nb\n"
 

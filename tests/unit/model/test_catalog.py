@@ -41,7 +41,7 @@ def test_example_means_what_it_says():
     ],
 )
 def test_spellings_are_one_database(text):
-    """Lists, mappings, case, usual names."""
+    """Lists or mappings, letter case and common aliases make no difference."""
     plain = "databases: {a: {locale: fr-FR, encoding: UTF8, extensions: [vector, cube]}}"
 
     assert catalog_file.parse(text) == catalog_file.parse(plain)
@@ -61,7 +61,7 @@ def test_spellings_are_one_database(text):
     ],
 )
 def test_database_is_closed_or_read_only_on_purpose(keys, limit, writes):
-    """Its other settings stay."""
+    """The database keeps its other settings."""
     found = catalog(f"databases: {{a: {{{keys}}}}}")
 
     assert (found.database("a").connection_limit, found.writers["a"]) == (limit, {"a": writes})
@@ -73,13 +73,13 @@ def test_database_is_closed_or_read_only_on_purpose(keys, limit, writes):
     [("non", False), ("no", False), ("False", False), ("off", False), ("Oui", True), ("", True)],
 )
 def test_role_is_locked_on_purpose(word, login):
-    """YAML's Booleans and the French words."""
+    """Both YAML's Booleans and the French words are accepted."""
     assert [r.login for r in catalog_file.parse(f"roles:\n r:\n  login: {word}").roles] == [login]
 
 
 @pytest.mark.parametrize("text", ["", "# rien\n", "databases:\n", "---\nroles: {}\n"])
 def test_nothing_declared_is_the_cluster_of_env(text):
-    """An empty file is as none."""
+    """An empty file is equivalent to no file."""
     assert [one.name for one in catalog(text, EXTRA_DATABASES="b").databases] == ["app", "b"]
 
 
@@ -130,7 +130,7 @@ def test_nothing_declared_is_the_cluster_of_env(text):
     ],
 )
 def test_refusal_names_its_line(lines, said):
-    """And never repeats a secret."""
+    """The message never repeats a secret."""
     with pytest.raises(CitadelleError) as refused:
         catalog(lines.replace("|", "\n"))
 
@@ -140,7 +140,7 @@ def test_refusal_names_its_line(lines, said):
 
 
 def test_fifty_databases_fit_the_defaults_and_a_hundred_say_what_they_need():
-    """Each is promised two connections at each pooler."""
+    """Each database is guaranteed two connections at each pooler."""
     usual = {"PG_MAX_CONNECTIONS": "300", "PGBOUNCER_POOL_SIZE": "40", "PGBOUNCER_SESSIONS": "10"}
 
     def declared(count):
@@ -152,7 +152,7 @@ def test_fifty_databases_fit_the_defaults_and_a_hundred_say_what_they_need():
 
 
 def test_long_names_have_distinct_entries_at_the_poolers():
-    """Suffixes included, within 63 bytes."""
+    """Each name fits in 63 bytes, including its suffix."""
     text = f"databases: [{'a' * 62}1, {'a' * 62}2]"
     names = [one.name for one in pools.entries(factory.topology(databases=text))]
 
@@ -172,7 +172,7 @@ def test_long_names_have_distinct_entries_at_the_poolers():
     ids=range(5),
 )
 def test_added_then_removed_leaves_every_line(tmp_path, text):
-    """Names that YAML would read otherwise stay names."""
+    """Names that YAML would read as other values are preserved as text."""
     home, draw = Home(tmp_path), random.Random(31)  # noqa: S311  # seeded
     home.databases.write_text(text, encoding="utf-8")
     cluster = factory.cluster(home, databases=text)
@@ -199,7 +199,7 @@ def test_database_that_a_role_names_stays_in_the_file(tmp_path):
 
 
 def test_anchors_and_dates():
-    """Fifty databases repeat one model; a day is written from either end."""
+    """Anchors let databases share a model, and a date may start with the year or the day."""
     text = "databases: {a: &m {locale: C, pool_size: 3}, b: {<<: *m, pool_size: 4}}"
     days = ("2027-06-30", "2027/6/30", "30.06.2027", "30/6/2027")
     roles = (catalog_file.parse(f"roles: {{r: {{expires: {day}}}}}").roles[0] for day in days)

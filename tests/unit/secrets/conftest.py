@@ -17,7 +17,7 @@ TOKEN = "jeton 'avec' des # signes"
 
 @pytest.fixture(scope="session")
 def people(tmp_path_factory):
-    """Alice and Carole have an age key, and Bob an SSH key."""
+    """Return Alice and Carole, who have age keys, and Bob, who has an SSH key."""
     folder = tmp_path_factory.mktemp("cles")
     return (
         team.with_age_key(folder, "alice"),
@@ -28,26 +28,26 @@ def people(tmp_path_factory):
 
 @pytest.fixture
 def alice(people, monkeypatch):
-    """She runs the commands, unless a test says otherwise."""
+    """Return Alice, who runs the commands unless a test says otherwise."""
     people[0].acts(monkeypatch)
     return people[0]
 
 
 @pytest.fixture
 def bob(people):
-    """He is the second recipient."""
+    """Return Bob, the second recipient."""
     return people[1]
 
 
 @pytest.fixture
 def carole(people):
-    """She is no recipient."""
+    """Return Carole, who is not a recipient."""
     return people[2]
 
 
 @pytest.fixture(scope="session")
 def model(ready, tmp_path_factory):
-    """A home in clear with one secret file of each kind, and few keys: read only."""
+    """Return an unencrypted home with one secret file of each kind. Tests must not change it."""
     home = Home(tmp_path_factory.mktemp("modele"))
     env.create(home, {"ALERT_WEBHOOK_TOKEN": TOKEN, "DEBIAN_MIRROR": "http://moi:passe@miroir/d"})
     env.create_inventory(home)
@@ -63,20 +63,20 @@ def model(ready, tmp_path_factory):
 
 @pytest.fixture
 def clear(model, tmp_path, alice):
-    """Return a copy that the test may change."""
+    """Return a copy of the unencrypted home, which the test may change."""
     return Home(shutil.copytree(model.path, tmp_path / "site"))
 
 
 @pytest.fixture
 def home(clear, alice, bob):
-    """Return it encrypted for Alice and Bob."""
+    """Return that copy, encrypted for Alice and Bob."""
     encryption.encrypt(clear, [alice.recipient, bob.recipient])
     return clear
 
 
 @pytest.fixture(scope="session")
 def whole_model(ready, people, tmp_path_factory):
-    """A home with every certificate, encrypted for Alice and Bob: read only."""
+    """Return an encrypted home with every certificate. Tests must not change it."""
     home = Home(shutil.copytree(ready.home.path, tmp_path_factory.mktemp("entier") / "site"))
     with pytest.MonkeyPatch.context() as monkeypatch:
         people[0].acts(monkeypatch)
@@ -86,5 +86,5 @@ def whole_model(ready, people, tmp_path_factory):
 
 @pytest.fixture
 def whole(whole_model, tmp_path, alice):
-    """Return the cluster of a copy of it."""
+    """Return the cluster of a copy of ``whole_model``."""
     return Cluster.load(Home(shutil.copytree(whole_model.path, tmp_path / "entier")))

@@ -26,7 +26,7 @@ NEW = "un-nouveau-secret-0123456789"
 
 @pytest.fixture
 def second(home, tmp_path):
-    """A clone of the home, whose repository also has the usual ignored names."""
+    """Return a clone of the home, whose repository has the usual ignore patterns."""
     team.git(home.path, "init", "-q")
     (home.path / ".git" / "info").mkdir(exist_ok=True)
     (home.path / ".git" / "info" / "exclude").write_text(".env\nbuild/\n*.key\n*.env\n")
@@ -37,7 +37,7 @@ def second(home, tmp_path):
 
 
 def test_clone_has_the_secrets_and_nothing_local(second, home, model, bob, monkeypatch):
-    """Byte for byte, though git was told to write Windows line ends."""
+    """The files are identical, although git is set to write Windows line endings."""
     bob.acts(monkeypatch)
     cloned = {name: data for name, data in stored(second).items() if not name.startswith(".git/")}
 
@@ -112,7 +112,7 @@ def test_file_written_during_a_removal_is_not_lost(second, home):
 
 
 def test_git_takes_no_stray_copy_of_a_key(second, home, model, alice):
-    """Each is named, since it lies in clear on the disk."""
+    """Each copy is reported, since it is unencrypted on the disk."""
     key, before = (model.pki / "server" / "ca.key").read_bytes(), team.git(home.path, "ls-files")
     copies = {
         "build/copie/ancien/id": key,
@@ -134,7 +134,7 @@ def test_git_takes_no_stray_copy_of_a_key(second, home, model, alice):
 
 
 def test_keyring_of_a_stranger_gets_no_secret(second, home, alice, bob):
-    """Public keys are enough to write one that every operator opens."""
+    """Public keys are enough to forge a keyring that every operator can open."""
     opened(home)
     ring = keyring.Keyring((alice.recipient, bob.recipient), ()).with_new_key()
     keyring.write(second, ring)
@@ -152,7 +152,7 @@ def test_keyring_of_a_stranger_gets_no_secret(second, home, alice, bob):
 
 
 def test_removal_is_not_undone_by_a_revert(second, home, model):
-    """Neither where it was made, nor in a clone that has followed it."""
+    """This holds in the clone that made the removal, and in one that pulled it."""
     opened(second)
     encryption.remove(home, "bob")
     team.push(home)
@@ -221,7 +221,7 @@ def test_pushed_link_or_local_file_is_refused(second, home, name, tmp_path, monk
 
 
 def test_decrypted_secrets_stay_out_of_git(second, model):
-    """`git commit -a` would publish those that it tracks."""
+    """`git commit -a` would publish the decrypted files that git tracks."""
     with pytest.raises(CitadelleError, match="git rm -r --cached"):
         encryption.decrypt(second)
     team.git(second.path, "rm", "-qr", "--cached", ".env", "build")
@@ -233,7 +233,7 @@ def test_decrypted_secrets_stay_out_of_git(second, model):
 
 
 def test_audit_reads_the_history_of_the_site(second, home, model, tmp_path, monkeypatch):
-    """A secret that was committed in clear stays there."""
+    """A secret that was committed unencrypted stays in the history."""
     monkeypatch.setattr(controls, "SITE", tmp_path)
     assert controls._history(Cluster.load(second)).ok
     shutil.copy(model.env_file, second.env_file)

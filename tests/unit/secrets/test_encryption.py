@@ -24,7 +24,7 @@ NEW = "un-nouveau-secret-0123456789"
 
 @pytest.fixture(scope="module")
 def patterns(model):
-    """Every secret of the model."""
+    """Return the search patterns for every secret of the model home."""
     others = dict.fromkeys((b"moi:passe", b"celui-du-second", b"celui-d-avant"), "autre")
     settings = env_file.load(model.env_file)
     return secret_scan.of_settings(settings) | secret_scan.of_keys(model) | others
@@ -55,7 +55,7 @@ def test_there_and_back(clear, model, alice, bob, patterns, monkeypatch):
 
 
 def test_unchanged_secrets_keep_their_ciphertext(home, carole):
-    """Whatever rewrites the files."""
+    """This holds for every command that rewrites the files."""
     before, value = stored(home), env_file.load(home.env_file).app_password.reveal()
     encryption.encrypt(home, [])
     env.migrate(home)
@@ -75,7 +75,7 @@ def test_unchanged_secrets_keep_their_ciphertext(home, carole):
 
 @pytest.mark.parametrize("task", ["encrypt", "decrypt", "add", "remove", "set"])
 def test_kill_at_each_step(task, clear, model, people, tmp_path):
-    """The folder is copied at each flush, as a kill would leave it: it opens, and the task ends."""
+    """A copy at each fsync simulates a kill. Each copy must open, and let the task finish."""
     alice, bob, carole = (one.recipient for one in people)
     run = {
         "encrypt": lambda home: encryption.encrypt(home, [alice, bob]),
@@ -111,7 +111,7 @@ def test_kill_at_each_step(task, clear, model, people, tmp_path):
 
 
 def test_nothing_replaces_a_file_unless_it_reads_back(home, carole, monkeypatch):
-    """The disk cuts each temporary file short."""
+    """The simulated disk truncates each temporary file."""
     before = stored(home)
     monkeypatch.setattr(os, "fsync", lambda handle: os.ftruncate(handle, 20))
     for change in (
@@ -141,7 +141,7 @@ def test_nothing_replaces_a_file_unless_it_reads_back(home, carole, monkeypatch)
     ],
 )
 def test_damaged_value_names_its_line(home, damage):
-    """No command makes another, or encrypts the wreck as if it were the secret."""
+    """No command generates a new secret, or encrypts the damaged text as if it were one."""
     value = env_file.load(home.env_file).backup_key.reveal()
     line, before = edit(home, "BACKUP_KEY", damage), stored(home)
     for command in (
@@ -162,7 +162,7 @@ def test_damaged_value_names_its_line(home, damage):
 
 @pytest.mark.parametrize("name", ["BACKUP_KEY", "ALERT_WEBHOOK_TOKEN", "DEBIAN_MIRROR"])
 def test_tail_of_a_value_never_becomes_the_secret(home, name, tmp_path):
-    """It looks just like a typed password."""
+    """The end of a ciphertext looks just like a typed password."""
     value = one_secret.show(home, name)
     line, before = edit(home, name, lambda value: value[-40:]), stored(home)
     for command in (
@@ -211,7 +211,7 @@ def test_digests_of_files_in_clear_do_not_reach_git(clear, alice):
 
 @pytest.mark.parametrize("damage", [lambda value: value[:-8], lambda value: value[-8:]])
 def test_two_damaged_values_are_repaired_one_by_one(home, damage):
-    """And the sound ones can be read meanwhile."""
+    """The intact values can be read meanwhile."""
     for name in ("APP_PASSWORD", "WATCH_PASSWORD"):
         edit(home, name, damage)
 
@@ -230,7 +230,7 @@ def test_value_on_another_line_is_refused(home):
 
 
 def test_secrets_added_in_clear_are_refused_then_encrypted(home):
-    """The message does not repeat them."""
+    """The message does not repeat the secret."""
     (home.mirror / "id_ed25519").write_text(NEW)
     with pytest.raises(CitadelleError, match=r"build/copie/id_ed25519 est en clair.*s\.encrypt"):
         opened(home)
@@ -265,7 +265,7 @@ def test_damaged_key_is_an_error_and_not_a_missing_key(home, damage):
 
 
 def test_lost_files_and_lines_are_never_made_again(home, alice):
-    """Not even in a clone that has no certificates."""
+    """This holds even in a clone that has no certificates."""
     text, ring = home.env_file.read_text(), home.keyring.read_bytes()
     home.keyring.unlink()
     for command in (
@@ -287,7 +287,7 @@ def test_lost_files_and_lines_are_never_made_again(home, alice):
 
 
 def test_keyring_damaged_or_edited(home, bob, carole):
-    """A line that is added or deleted by hand would neither give nor take access."""
+    """A line that is added or deleted by hand would neither grant nor revoke access."""
     text = home.keyring.read_text()
     for wrong, message in {
         flipped(text, len(text) - 50): "ligne 5 et suivantes : la clé des secrets est abîmée",
@@ -312,7 +312,7 @@ def test_windows_line_ends_and_open_modes(home, model):
 
 
 def test_removed_operator_reads_nothing_new(home, model, bob, monkeypatch):
-    """Not even with the keyring of before."""
+    """This holds even if the operator kept the former keyring."""
     old_ring, old_file = keyring.load(home), home.keyring.read_bytes()
 
     assert encryption.remove(home, bob.recipient.short) == bob.recipient
@@ -358,7 +358,7 @@ def test_nobody_is_locked_out(clear, alice, bob, carole):
 
 
 def test_password_may_look_like_the_mark(clear, alice):
-    """Earlier releases accepted it."""
+    """Earlier releases accepted a password that starts with "age:"."""
     env.change(clear, {"APP_PASSWORD": f"age:{NEW}"})
     encryption.encrypt(clear, [alice.recipient])
 

@@ -48,7 +48,7 @@ def test_wrong_passphrase_is_not_asked_again(home, tmp_path, monkeypatch):
 
 @pytest.mark.lengthy
 def test_age_key_with_a_passphrase_on_a_terminal(home, alice, tmp_path):
-    """Two tasks ask once, and standard input stays theirs; without a terminal, they say so."""
+    """Two tasks ask once, without using standard input. With no terminal, they say so."""
     locked = tmp_path / "alice.age"
     locked.write_bytes(pyrage.passphrase.encrypt(alice.file.read_bytes(), PHRASE, armored=True))
     argv = operator.argv("secrets.set", "APP_PASSWORD", "secrets.show", "APP_PASSWORD")
@@ -58,7 +58,7 @@ def test_age_key_with_a_passphrase_on_a_terminal(home, alice, tmp_path):
     with subprocess.Popen(argv, **common) as process:
         assert b"aucun terminal" in process.communicate(b"")[1]
     ours, theirs = pty.openpty()
-    # The first terminal that a session's leader opens becomes its own.
+    # The first terminal that a session leader opens becomes its controlling terminal.
     attach = "import os, sys; os.open(sys.argv[1], os.O_RDWR); os.execv(sys.argv[2], sys.argv[2:])"
     with subprocess.Popen(
         [sys.executable, "-c", attach, os.ttyname(theirs), *argv], **common
@@ -73,7 +73,7 @@ def test_age_key_with_a_passphrase_on_a_terminal(home, alice, tmp_path):
 
 
 def test_command_runs_once(home, model, alice, tmp_path, monkeypatch):
-    """As `pass show` would."""
+    """The command prints the key, as `pass show` would."""
     monkeypatch.delenv(identity.FILE_VARIABLE)
     command = f"sh -c 'echo >> {tmp_path}/appels; cat {alice.file}'"
     monkeypatch.setenv(identity.COMMAND_VARIABLE, command)

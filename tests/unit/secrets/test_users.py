@@ -33,7 +33,7 @@ PHRASE = "quatre mots pris au hasard"
 
 
 def test_containers_get_the_same_files(whole, ready):
-    """So encrypting restarts nothing, and the audit searches for the same keys."""
+    """Encrypting therefore restarts nothing, and the audit searches for the same keys."""
     for container in ready.topology.consumers:
         assert delivery.files(whole, container) == delivery.files(ready, container)
 
@@ -61,7 +61,7 @@ def test_rotations_write_nothing_in_clear(whole, monkeypatch):
 
 @pytest.mark.lengthy
 def test_site_signs_encrypted_keys(whole, tmp_path):
-    """The import tries a handshake with each."""
+    """The import tries a TLS handshake with each key."""
     Lab(whole, Site(tmp_path / "autorite")).adopt(leaves=True)
 
     assert [*whole.home.pki.glob("site-server/*.key")]
@@ -70,7 +70,7 @@ def test_site_signs_encrypted_keys(whole, tmp_path):
 
 
 def test_bundles_are_signed_with_an_encrypted_key(home, tmp_path, monkeypatch):
-    """Git gives it any mode."""
+    """Git does not preserve the private mode of the key's file."""
     monkeypatch.setenv("CITADELLE_HOME", str(home.path))
     monkeypatch.setattr(minisign, "KEY", tmp_path / "absente.key")
     first = export._signer(SimpleNamespace(key=None))
@@ -111,7 +111,7 @@ def test_vault_outlives_every_identity(home, model, tmp_path, monkeypatch):
 
 
 def test_audit_reads_the_encryption(home, model):
-    """LI-11 has a deviation, for a home in clear; CE-04 has none."""
+    """LI-11 reports an unencrypted home, and both controls report a key left unencrypted."""
     checks = {one.identifier: one.check for one in CONTROLS}
     assert "19 secrets et clés en clair" in checks["LI-11"](Cluster.load(model)).seen
     cluster = Cluster.load(home)
@@ -143,7 +143,7 @@ def test_timer_has_its_own_identity(home, alice, carole, tmp_path):
 
 
 def test_commands(clear, alice, bob, monkeypatch, capfd):
-    """From a home in clear, and back; only `show` prints a secret."""
+    """The home is encrypted then decrypted, and only `show` prints a secret."""
     monkeypatch.setenv("CITADELLE_HOME", str(clear.path))
     monkeypatch.setattr("citadelle.base.program.set_name", lambda *_: None)
 

@@ -12,7 +12,6 @@ from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
-from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer
 from citadelle.clients.etcd import Etcd
@@ -127,9 +126,7 @@ def _start(cluster: Cluster, action: Action) -> None:
 def _try_start(cluster: Cluster, names: Iterable[str]) -> str | None:
     try:
         engine.containers.start(*map(cluster.topology.container, names))
-    except CitadelleError as error:
-        if engine.NO_DISK not in str(error):
-            raise
+    except engine.UnmountedDiskError as error:
         return str(error)
     return None
 

@@ -6,7 +6,7 @@ plain string refers to the local engine. `api`, `cli` and `podman` are private t
 """
 
 from citadelle.clients.engine import compose, containers, images, networks, system, volumes
-from citadelle.clients.engine.cli import ERROR_LINES, NO_DISK, unmounted
+from citadelle.clients.engine.cli import ERROR_LINES, UnmountedDiskError, unmounted
 from citadelle.clients.engine.containers import Container, logs
 from citadelle.clients.engine.hosts import each, where
 from citadelle.clients.engine.objects import described, labels_of, names, remove
@@ -16,8 +16,8 @@ from citadelle.clients.engine.system import require
 
 __all__ = [
     "ERROR_LINES",
-    "NO_DISK",
     "Container",
+    "UnmountedDiskError",
     "compose",
     "containers",
     "described",

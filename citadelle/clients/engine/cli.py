@@ -23,8 +23,11 @@ UNMOUNTED = re.compile(
     r"failed to mount local volume: mount (.+?):/.*no such file or directory"
     r"|mounting volume .* special device (.+) does not exist"
 )
-NO_DISK = "le disque n'est pas monté"
 LABEL = "fr.citadelle."
+
+
+class UnmountedDiskError(CitadelleError):
+    """A container cannot start because the disk of one of its volumes is not mounted."""
 
 
 def command(*argv: str, on: Machine | None = None) -> list[str]:
@@ -115,7 +118,9 @@ def failure(what: str, output: bytes) -> CitadelleError:
     """Return the error of a command that has failed, with the end of its output."""
     tail = "\n".join(output.decode(errors="replace").strip().splitlines()[-ERROR_LINES:])
     if disk := unmounted(tail):
-        tail = f"{disk} : {NO_DISK} (docs/disques.md)."
+        return UnmountedDiskError(
+            f"docker {what} a échoué : {disk} : le disque n'est pas monté (docs/disques.md)."
+        )
     return CitadelleError(f"docker {what} a échoué : {tail}")
 
 

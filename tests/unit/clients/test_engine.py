@@ -104,3 +104,21 @@ def test_interruption_lets_docker_end_what_it_began(tmp_path: Path) -> None:
         engine.cli.docker("compose", "up")
 
     assert (tmp_path / "fini").exists()
+
+
+@pytest.mark.parametrize(
+    ("output", "unmounted"),
+    [
+        ("failed to mount local volume: mount /srv/pg:/data: no such file or directory", True),
+        ("mounting volume data: mount: special device /srv/pg does not exist", True),
+        ("No such container: c-pg1", False),
+    ],
+)
+def test_unmounted_disk_has_its_own_error(tmp_path: Path, output: str, unmounted: bool) -> None:
+    """The end of a maintenance waits for a disk, but stops on any other error."""
+    (tmp_path / "docker").write_text(f"#!/bin/sh\necho '{output}' >&2; exit 1\n")
+
+    with pytest.raises(CitadelleError) as raised:
+        engine.containers.start(PG1, PG2)
+
+    assert isinstance(raised.value, engine.UnmountedDiskError) is unmounted

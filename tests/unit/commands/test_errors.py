@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,11 +30,18 @@ Invoke = Callable[..., Ended]
 
 
 @pytest.fixture
-def invoke(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Invoke:
-    """Run a task on a home, without any program on PATH: docker cannot be reached."""
+def invoke(
+    tmp_path_factory: pytest.TempPathFactory,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> Invoke:
+    """Run a task on a home, with only the operator lock's programs on PATH, so without docker."""
+    programs = tmp_path_factory.mktemp("bin")
+    for name in ("sh", "flock", "mkdir", "rmdir", "rm", "cat", "id"):
+        (programs / name).symlink_to(shutil.which(name))
 
     def run(home: Path, *argv: str) -> Ended:
-        monkeypatch.setenv("PATH", str(home / "vide"))
+        monkeypatch.setenv("PATH", str(programs))
         monkeypatch.setenv("CITADELLE_HOME", str(home))
         program = InvokeProgram(namespace=tasks.namespace)
         code = 0

@@ -62,7 +62,9 @@ def test_a_locale_that_the_image_lacks_is_replaced_and_reported(text):
     assert survey(text.format('"de_DE.utf8"')).collations == {"de_DE.utf8"}
 
 
-@pytest.mark.parametrize("depth", [10, 60, 200_000])
+@pytest.mark.parametrize(
+    "depth", [10, 60, pytest.param(200_000, marks=[pytest.mark.essential, pytest.mark.lengthy])]
+)
 def test_a_deep_expression_does_not_crash_the_parser(depth):
     """Its policy still gets its role."""
     text = "CREATE POLICY p ON t TO {} USING (" + "a||" * depth + "b);"

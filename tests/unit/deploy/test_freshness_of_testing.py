@@ -21,7 +21,7 @@ def test_expired_index_dates_a_server_that_comes_from_it(
 ):
     monkeypatch.setattr(freshness, "as_of", lambda *_: date(2026, 12, 1))
     monkeypatch.setattr(freshness, "built_from", lambda _: [MAY])
-    settings = SimpleNamespace(pg_major=major, pg_packages=source)
+    settings = SimpleNamespace(pg_major=str(major), pg_packages=source)
 
     found = freshness.dates(Home(tmp_path), {"pg"}, settings)
 

@@ -13,6 +13,7 @@ import stat
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 from dotenv.parser import Binding, parse_stream
@@ -118,7 +119,12 @@ def decrypt(home: Home, ring: Keyring | None, found: Lines) -> dict[str, tuple[s
 
 def defaults() -> dict[str, str]:
     """Return the values of ``.env.example``; a secret's is empty."""
-    return parse_lines(EXAMPLE.read_text(encoding="utf-8")).values
+    return dict(_example().values)
+
+
+@cache  # each load of a cluster reads it
+def _example() -> Lines:
+    return parse_lines(EXAMPLE.read_text(encoding="utf-8"))
 
 
 def with_defaults(values: Mapping[str, str]) -> dict[str, str]:

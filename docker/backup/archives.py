@@ -144,7 +144,7 @@ def _histories(offsets: Mapping[str, int]) -> dict[int, dict[int, Timeline]]:
     for version, path, at in arrived(offsets, "*/*.history"):
         if not HISTORY.fullmatch(path.name):
             continue
-        if (key := f"{path.parent.name}/{path.name} {at}") in cached:
+        if (key := f"{path} {at}") in cached:
             told[key] = cached[key]
         elif (text := history(path)) is not None:
             chosen = RESTORED.search(text.rstrip().rpartition("\n")[2])

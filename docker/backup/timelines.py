@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import accumulate
 from typing import NamedTuple
 
 from backup.wal_index import SEGMENT_BYTES, Range
@@ -30,8 +31,14 @@ def lsn(text: str) -> int:
 
 
 def forks(history: str) -> dict[int, int]:
-    """Return the LSN at which each ancestor in a history file ends."""
-    return {int(parent): lsn(at) for parent, at in FORK.findall(history)}
+    """Return the LSN at which each ancestor in a history file ends.
+
+    After a PITR to before a failover, PostgreSQL still lists the later timelines, with the ends
+    that they had. None of them goes beyond the lowest end that follows it.
+    """
+    rows = [(int(parent), lsn(at)) for parent, at in FORK.findall(history)]
+    ends = [*accumulate((end for _, end in reversed(rows)), min)]
+    return {parent: ends.pop() for parent, _ in rows}
 
 
 class Record(NamedTuple):

@@ -288,11 +288,14 @@ def _half_dropped(copy: Copy) -> list[tuple[int, bool]]:
 
 def _lsn_before_drop(copy: Copy, oid: int) -> str | None:
     """Return the position of the last record before the one that removes a database's files."""
-    timeline, high, low = FORK.findall(copy.sql(HISTORY))[-1]
-    last, plan = (int(high, 16) << 32 | int(low, 16)) >> SEGMENT_BITS, copy.plan()
+    forks = FORK.findall(copy.sql(HISTORY))
+    ends = {int(n): (int(high, 16) << 32 | int(low, 16)) >> SEGMENT_BITS for n, high, low in forks}
+    last, plan = ends[max(ends)], copy.plan()
     programs = f"/usr/lib/postgresql/{plan['version']}/bin"
     for number in range(last, plan["consistent"] - 1, -1)[:SOUGHT_SEGMENTS]:
-        segment = f"{int(timeline):08X}{number // 256:08X}{number % 256:08X}"
+        # The history also lists the timelines of the failovers that followed the target.
+        timeline = min((one for one, end in ends.items() if number < end), default=max(ends))
+        segment = f"{timeline:08X}{number // 256:08X}{number % 256:08X}"
         output = engine.execute(copy.name, "sh", "-euc", DUMP_SEGMENT, "sh", segment, programs)
         if found := re.search(rf"prev (\w+/\w+), desc: DROP .*/{oid}\b", output):
             return found[1]

@@ -235,3 +235,17 @@ def test_stanza_that_lost_its_lists_refuses_the_latest_restore(monkeypatch):
 
     with pytest.raises(RestoreError, match=SECOND):
         restore_plan.plan(known, None)
+
+
+def test_pitr_to_before_a_failover_gives_up_what_followed(monkeypatch):
+    """Timeline 3 left timeline 1 in segment 3, though its history names 2 as its parent."""
+    failover = "1\t0/6000100\tno recovery target\n"
+    texts = {"00000002": failover, "00000003": f"{failover}\n2\t0/3000100\tbefore 2026\n"}
+    monkeypatch.setattr(archives, "history", lambda path: texts[path.stem])
+    files = [*((1, n) for n in range(1, 6)), (2, None), (2, 6), (3, None), (3, 3), (3, 4)]
+    for at, file in enumerate(files, 100):
+        archive_file(*file, at)
+
+    plan = restore_plan.plan(STATE | {"backups": [EARLY, GIVEN_UP], "gaps": gaps()}, None)
+
+    assert (plan["label"], plan["timeline"], plan["last"], gaps()) == ("early", "3", 4, [])

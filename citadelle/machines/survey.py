@@ -67,6 +67,8 @@ MODULES = (
     "xt_nat xt_tcpudp nft_connlimit nft_ct nft_limit nft_log nfnetlink_log nft_masq nft_nat "
     "nft_reject_inet"
 )
+# These are needed too where they exist, as on RHEL. Newer kernels have them inside nf_tables.
+MERGED_MODULES = "nft_counter nf_tables_set"
 # This runs after FACTS_SCRIPT, which sets $service. It follows sysctl.d(5): files are sorted by
 # name, /etc wins for a given name, and sysctl(8) then reads /etc/sysctl.conf.
 HARDENING_SCRIPT = rf"""
@@ -78,13 +80,18 @@ folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
 done
 find /etc/sysctl.conf /etc/sysctl.d /etc/modprobe.d ! -readable -printf 'unread=%p\n' 2>/dev/null
 sed 's/^/modules_disabled=/' /proc/sys/kernel/modules_disabled 2>/dev/null
-# Under this policy, which is RHEL 9's, the kernel loads no module at a container's request.
-grep -qs 1 /sys/fs/selinux/enforce &&
-  grep -qs ^0 /sys/fs/selinux/booleans/domain_kernel_load_modules &&
-  [ ! -e /etc/modules-load.d/citadelle.conf ] && echo boot_modules=missing
 ! systemctl -q is-active fapolicyd 2>/dev/null || echo fapolicyd=1
 kernel=/lib/modules/$(uname -r)
-[ ! -r "$kernel/modules.dep" ] || for module in {MODULES}; do
+modules='{MODULES}'
+for module in {MERGED_MODULES}; do
+  ! grep -qs "/$module.ko" "$kernel/modules.dep" || modules="$modules $module"
+done
+# Under this policy, which is RHEL 9's, the kernel loads no module at a container's request.
+grep -qs 1 /sys/fs/selinux/enforce &&
+  grep -qs ^0 /sys/fs/selinux/booleans/domain_kernel_load_modules && for module in $modules; do
+  grep -qsx $module /etc/modules-load.d/citadelle.conf || echo "boot_modules=$module"
+done
+[ ! -r "$kernel/modules.dep" ] || for module in $modules; do
   case $module$kernel in xt_MASQUERADE*/4.*) module=ipt_MASQUERADE ;; esac
   grep -sHnE "^\s*install\s+$module\s+\S*(false|true)" /etc/modprobe.d/* | sed 's/^/banned=/'
   [ -d /sys/module/$module ] || grep -qs "/$module.ko" "$kernel/modules.builtin" && continue
@@ -266,8 +273,8 @@ def latent_problems(facts: Facts) -> Iterator[str]:
             )
     if "boot_modules" in facts:
         yield (
-            "SELinux interdit aux pods de faire charger leurs modules, et rien ne les charge au "
-            "démarrage : « invoke machines.prepare »"
+            "SELinux interdit aux pods de faire charger leurs modules, et ils ne sont pas tous "
+            "chargés au démarrage : « invoke machines.prepare »"
         )
     if units := facts.get("unit"):
         yield f"arrêté, ou absent du démarrage : {', '.join(units)} (« invoke machines.prepare »)"

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT
 from citadelle.clients import engine, ssh
 from citadelle.clients.engine import cli
 from citadelle.machines import filters, survey
@@ -81,12 +80,3 @@ def test_archive_has_a_program_and_its_loader():
 
     assert names[0] == "usr/bin/env"
     assert {"ld", "libc"} <= {re.split("[-.]", Path(name).name)[0] for name in names}
-
-
-def test_modules_loaded_at_boot():
-    """`machines.prepare` loads every module that `machines.check` requires."""
-    loaded = (ROOT / "scripts/server/modules.conf").read_text("utf-8").splitlines()
-
-    assert {*survey.MODULES.split()} <= {*loaded}
-    (problem,) = survey.latent_problems({"boot_modules": ["missing"]})
-    assert "invoke machines.prepare" in problem

@@ -69,6 +69,16 @@ MODULES = (
 )
 # These are needed too where they exist, as on RHEL. Newer kernels have them inside nf_tables.
 MERGED_MODULES = "nft_counter nf_tables_set"
+# This prints 1 if SELinux is enforcing, 0 if it is permissive, and nothing if it is disabled.
+SELINUX_SCRIPT = """
+[ ! -e /sys/fs/selinux/enforce ] || echo "selinux=$(cat /sys/fs/selinux/enforce)"
+"""
+ENFORCING, PERMISSIVE, DISABLED = "enforcing", "permissive", "désactivé"
+# These settings make each engine label its containers. Docker CE is installed without its own.
+SELINUX_SETTINGS = {
+    engine.system.DOCKER: '« "selinux-enabled": true » dans /etc/docker/daemon.json',
+    engine.system.PODMAN: "« label = true » dans /etc/containers/containers.conf",
+}
 # This runs after FACTS_SCRIPT, which sets $service. It follows sysctl.d(5): files are sorted by
 # name, /etc wins for a given name, and sysctl(8) then reads /etc/sysctl.conf.
 HARDENING_SCRIPT = rf"""
@@ -123,15 +133,31 @@ class Survey:
         """The TCP ports that something listens on."""
         return {int(port, 16) for port in self.facts.get("port", [])}
 
+    @property
+    def selinux_confines(self) -> bool:
+        """Whether SELinux confines the containers that the engine creates."""
+        return _selinux_mode(self.facts) == ENFORCING and bool(self.engine and self.engine.selinux)
+
 
 def facts_of(machine: Machine) -> dict[str, list[str]]:
     """Run the fact-gathering scripts on a machine and return their values by name."""
-    return _facts(machine, FACTS_SCRIPT + NETWORK_SCRIPT + HARDENING_SCRIPT)
+    return _facts(machine, FACTS_SCRIPT + NETWORK_SCRIPT + SELINUX_SCRIPT + HARDENING_SCRIPT)
 
 
 def network_facts(machine: Machine) -> Facts:
     """Return only a machine's routes and the hosts that it must reach, which is faster."""
     return _facts(machine, NETWORK_SCRIPT)
+
+
+def selinux_mode(machine: Machine) -> str:
+    """Return only a machine's SELinux mode: ENFORCING, PERMISSIVE or DISABLED."""
+    return _selinux_mode(_facts(machine, SELINUX_SCRIPT))
+
+
+def _selinux_mode(facts: Facts) -> str:
+    if "selinux" not in facts:
+        return DISABLED
+    return PERMISSIVE if "0" in facts["selinux"] else ENFORCING
 
 
 def _facts(machine: Machine, script: str) -> dict[str, list[str]]:
@@ -183,6 +209,18 @@ def problems(survey: Survey) -> Iterator[str]:
     address = survey.machine.address
     if address and address not in survey.facts.get("address", []):
         yield f"{address} n'est pas une de ses adresses : corrigez « address » dans machines.yml"
+
+
+def selinux_warnings(survey: Survey) -> Iterator[str]:
+    """Yield, in French, why SELinux does not confine the containers of a machine that has it."""
+    mode = _selinux_mode(survey.facts)
+    if mode == PERMISSIVE:
+        yield "SELinux est en mode permissive : il ne confine pas les conteneurs"
+    elif mode == ENFORCING and survey.engine and not survey.engine.selinux:
+        yield (
+            "SELinux est en mode enforcing, mais ne confine pas les conteneurs : il manque "
+            f"{SELINUX_SETTINGS[survey.engine.product]} (docs/serveurs.md)"
+        )
 
 
 def _clock(ahead: float) -> Iterator[str]:

@@ -12,6 +12,15 @@
 #                    et le rapport demande de le retirer.
 #   sur_une_machine  facultatif : « true » quand l'écart ne vaut pas sur plusieurs serveurs.
 
+- controle: CT-24
+  justification: >-
+    Le mode de SELinux et le réglage du moteur valent pour tout le serveur : Citadelle ne les change pas
+    (docs/serveurs.md). Les autres protections des conteneurs (CT-02 à CT-11) n'en dépendent pas.
+  relu_par: responsable du projet
+  le: 2026-12-31
+  revoir_avant: 2027-06-30
+  selon_la_machine: true
+
 - controle: LI-04
   justification: >-
     Un cluster sur une seule machine sert aux essais. Sur des serveurs, chiffrez les disques

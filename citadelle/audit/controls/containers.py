@@ -18,6 +18,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import containers, disk_checks
 from citadelle.deploy.images import freshness
+from citadelle.machines import survey
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.machines.vip import holders, problem
 from citadelle.model.cluster import Cluster
@@ -29,6 +30,9 @@ from citadelle.model.topology.disk_layout import WAL, devices, paths
 CIS = "CIS Docker v1.3.1, "
 # PCI DSS 4.0 (6.3.3) allows one month to install critical patches.
 LATE_DAYS = 31
+# container-selinux confines this type. An engine that sets no label runs containers as spc_t.
+CONFINED_TYPE = "container_t"
+READ_LABEL = ("cat", "/proc/self/attr/current")
 
 # nft(8) adds these counters to the rules that it lists.
 COUNTER = re.compile(r"counter packets \d+ bytes \d+ ")
@@ -133,6 +137,35 @@ def _disks(cluster: Cluster) -> Finding:
         faults += [] if place.startswith(f"{WAL}/") else [f"wal-{node} : avec les données"]
     good = f"{len(wanted)} volumes sur leur disque" if wanted else "aucun disque dédié n'est décrit"
     return conclude(faults, good, "invoke disks")
+
+
+def _selinux(cluster: Cluster) -> Finding:
+    """Check that SELinux confines every container, on the machines where it is enabled.
+
+    The label is read in each container, because one that predates the engine's setting has none.
+    """
+    topology = cluster.topology
+    names = [row.name for row in expected_containers(topology)]
+    faults, good = [], []
+    for machine in topology.machines:
+        own = [name for name in names if topology.container(name).machine == machine]
+        mode = survey.selinux_mode(machine)
+        if mode == survey.DISABLED:
+            good.append(f"{machine.name} : sans objet, SELinux n'y est pas activé")
+        elif mode == survey.PERMISSIVE:
+            faults.append(f"{machine.name} : SELinux est en mode permissive, et ne confine rien")
+        elif unconfined := [
+            name for name in own if f":{CONFINED_TYPE}:" not in inside(cluster, name, *READ_LABEL)
+        ]:
+            faults.append(
+                f"{machine.name} : SELinux est en mode enforcing, mais ne confine pas "
+                f"{', '.join(unconfined) if len(unconfined) < len(own) else 'les conteneurs'} "
+                "(docs/serveurs.md)"
+            )
+        else:
+            good.append(f"{machine.name} : SELinux confine chaque conteneur ({CONFINED_TYPE})")
+    command = f"getenforce\n{inside_command(cluster, names[0], *READ_LABEL)}"
+    return conclude(faults, "\n".join(good), command)
 
 
 def _images(cluster: Cluster) -> Finding:
@@ -310,6 +343,7 @@ CONTROLS = (
     Control("CT-21", "Images faites d'une même base, connue par son empreinte", (), _bases),
     Control("CT-22", "Corrections de Debian reçues", (f"{CIS}4.4",), _security_updates),
     Control("CT-23", "Les disques dédiés sont montés, et portent leurs données", (), _disks),
+    Control("CT-24", "SELinux, là où il est activé, confine les conteneurs", (), _selinux),
 )
 
 

@@ -71,7 +71,8 @@ class Confined:
     An empty ``user`` means the image's user, and ``rights`` are the capabilities to keep.
     ``inherited`` variables take our values without appearing on a command line, and ``downloads``
     passes the HTTP proxies. The engine keeps the output only if ``logged``. ``beside`` names a
-    container whose PID namespace is shared. ``ports`` are ADDRESS:PORT:INNER.
+    container whose PID namespace is shared. ``ports`` are ADDRESS:PORT:INNER. With
+    ``loads_modules``, the kernel loads the modules that it needs even under SELinux.
     """
 
     image: str
@@ -99,6 +100,7 @@ class Confined:
     dns: Sequence[str] = ()
     hosts: Sequence[tuple[str, str]] = ()
     ports: Sequence[str] = ()
+    loads_modules: bool = False
 
     def command(self, program: str, *arguments: str, stdin: bool = False) -> list[str]:
         """Return a ``docker run --rm`` command line, for use with a pipe or a terminal."""
@@ -187,9 +189,12 @@ class Confined:
         return self._mounts(Tmpfs)
 
     def _selinux(self) -> Iterator[str]:
-        """Yield the SELinux option: no label with a bind mount, else the joined pod's level."""
+        """Yield the SELinux option: the joined pod's level, or no label where it would be denied.
+
+        RHEL's policy lets a labelled container neither read the host's files nor request a module.
+        """
         machine, (mode, _, owner) = engine.where(self.image), self.network.partition(":")
-        if self._mounts(Bind):
+        if self._mounts(Bind) or self.loads_modules:
             yield "label=disable"
         elif mode == "container" and engine.system.has_selinux(machine):
             level = engine.containers.get(LocatedName(owner, machine)).selinux_level

@@ -64,8 +64,12 @@ def image(topology: Topology, node: str = "") -> str:
 
 
 def helper(image: str, network: str) -> Confined:
-    """Return a container that joins a network with NET_ADMIN as its only capability."""
-    return Confined(image, network, user=0, rights=["NET_ADMIN"])
+    """Return a container that joins a network with NET_ADMIN as its only capability.
+
+    Injected faults need modules that a server does not load at boot, such as sch_netem. The host's
+    network is only ever read, which needs none.
+    """
+    return Confined(image, network, user=0, rights=["NET_ADMIN"], loads_modules=network != "host")
 
 
 def run(container: str, image: str, program: str, *argv: str, stdin: str = "") -> str:

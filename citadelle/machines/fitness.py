@@ -133,6 +133,7 @@ def _check_machine(cluster: Cluster, machine: Machine, listeners: list[OpenPort]
     fitness = Fitness(list(survey.problems(seen)), seen)
     if unread := ", ".join(seen.facts.get("unread", ())):
         fitness.warnings.append(f"illisible, donc pas vérifié : {unread}")
+    fitness.warnings += survey.selinux_warnings(seen)
     if seen.engine and not [*survey.blocking(seen)]:
         refused = [*api_version.refusals(machine)]
         problems, warnings = (refused, []) if refused else filters.check(cluster.topology, seen)
@@ -169,7 +170,8 @@ def as_table(found: dict[Machine, Fitness]) -> Table:
 
 def _ready(seen: Survey) -> str:
     memory, disk = (decimal(seen.number(fact) / 2**20) for fact in ("memory", "disk"))
-    return f"{seen.engine}, libres : mémoire {memory} Gio, disque {disk} Gio"
+    confined = ", conteneurs confinés par SELinux" if seen.selinux_confines else ""
+    return f"{seen.engine}{confined}, libres : mémoire {memory} Gio, disque {disk} Gio"
 
 
 def blocked_flows(

@@ -169,7 +169,7 @@ def test_random_statements_are_reported_and_undone(site):
 def test_inheritance_is_that_of_each_grant(site):
     """A role that was made NOINHERIT before it was declared must ask for its group's rights."""
     inherits = "SELECT pg_has_role('interne', 'medecins', 'USAGE');"
-    site.sql("CREATE ROLE interne LOGIN NOINHERIT;")
+    site.sql("CREATE ROLE interne LOGIN NOINHERIT PASSWORD 'made-up';")
     try:
         site.apply(f"{FILE}  interne: {{groups: [medecins], databases: {{dpi: connect}}}}\n")
         assert (site.sql(inherits), found(site)) == ("f", [])

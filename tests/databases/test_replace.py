@@ -13,7 +13,7 @@ from tests.operator import started
 
 pytestmark = pytest.mark.disruptive
 
-BASE, SECRET = "Recette-DPI", "made-up-value-0123456789"
+BASE, SECRET = "Recette-DPI", "production-only-9876543210"
 FILE = """
 databases:
   Recette-DPI:

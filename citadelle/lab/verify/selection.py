@@ -52,13 +52,13 @@ LEVELS: Mapping[str, Markers] = {
 # The minutes that a stage takes on two cores with cached images: its quick tests, then all of them.
 MINUTES: Mapping[str, tuple[float, float]] = {
     **dict.fromkeys(("lint", "types"), (0.3, 0.3)),
-    **dict.fromkeys(HARMLESS, (0.3, 2)),
+    **dict.fromkeys(HARMLESS, (0.6, 2)),
     **dict.fromkeys(("current", "attacks", "multidc"), (10, 10)),
     **dict.fromkeys(("compat", "engine"), (17, 17)),
-    "unit": (3, 5),
+    "unit": (2, 5),
     "chaos": (2, 62),
     "databases": (38, 38),
-    "busy": (3, 26),
+    "busy": (6, 26),
     "backup": (2, 30),
     "site": (26, 26),
     "lifecycle": (30, 30),

@@ -16,6 +16,7 @@ def colleague(scene, tmp_path):
     """Return a second folder of the same cluster."""
     other = Home(tmp_path)
     shutil.copy(scene.cluster.home.env_file, other.env_file)
+    shutil.copy(scene.cluster.home.machines, other.machines)
     shutil.copytree(scene.cluster.home.pki, other.pki)
     return other
 

@@ -160,7 +160,7 @@ def test_what_cannot_be_replayed_does_not_keep_the_rows_from_coming_back(dpi: Cl
     assert run(dpi, "SELECT code, prix::numeric::text, nb_collation FROM vue") == [
         ("x1", "12.50", 0)
     ]
-    for words in ("CREATE INDEX par_code", "SET search_path", "recalculées", "public.clôture"):
+    for words in ("CREATE INDEX par_code", "SET search_path", "recalculées", 'public."clôture"'):
         assert words in said
     assert "Contenu différent" not in said
     run(dpi, "DROP TABLE sites CASCADE")

@@ -133,6 +133,12 @@ def test_old_backup_restores(new, before):
     assert restore_table(new, before.moment) == before.rows
 
 
+@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
+def test_release_refuses_the_upgraded_cluster(old, before):
+    """It refuses even with --force."""
+    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+
+
 def test_backup_key_rotates(new, before):
     """A backup of the release is still restored, and so is one under the new key."""
     new.invoke("rotate", "--backup-key")
@@ -140,9 +146,3 @@ def test_backup_key_rotates(new, before):
     assert secrets(new.home)["BACKUP_KEY"] != before.secrets["BACKUP_KEY"]
     assert restore_table(new, now(new.home)) == before.rows
     assert restore_table(new, before.moment) == before.rows
-
-
-@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
-def test_release_refuses_the_upgraded_cluster(old, before):
-    """It refuses even with --force."""
-    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

@@ -13,11 +13,11 @@ FROM ${BASE} AS base
 # No line uses EDITION, but a new value invalidates the build cache, so apt installs current
 # packages.
 ARG EDITION
-# dpkg: no documentation in images but each package's licence. apt: only what is named, no cache left
-# in a layer, and no success without every list: a mirror without its security updates is none.
-# Its index of packages takes seconds to make: kept among the lists, and removed with them.
-# No private key in any layer: not the one that ssl-cert draws when it is installed, the same for all
-# who get the image, nor those of aiosmtpd's tests. No fsync: an unfinished layer is thrown away.
+# dpkg installs no documentation but the licences, and skips fsync since an unfinished layer is
+# discarded. apt installs only the named packages, and fails if any package list is missing, such as
+# that of the security updates. Its index takes seconds to build, so it is stored and removed with the
+# lists. No layer keeps a private key: neither the one that ssl-cert generates, which all users of the
+# image would share, nor those of aiosmtpd's tests.
 RUN printf '%s\n' 'path-exclude=/usr/share/doc/*' 'path-exclude=/usr/share/man/*' \
       'path-exclude=/usr/share/locale/*' 'path-include=/usr/share/doc/*/copyright' \
       'path-exclude=/usr/lib/python3/dist-packages/aiosmtpd/tests/certs/*.key' force-unsafe-io \
@@ -62,7 +62,7 @@ COPY log /usr/local/lib/citadelle/log
 RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
-# Carries the backups to a second repository, where .env names one.
+# This copies the backups to a second repository, if .env names one.
 FROM pod AS mirror
 ARG UID_BACKUP
 ARG UID_PG
@@ -75,7 +75,7 @@ COPY backup /usr/local/lib/citadelle/backup
 RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
-# keepalived, where .env names a virtual address.
+# This runs keepalived, if .env names a virtual address.
 FROM pod AS vip
 ARG UID_VIP
 # After a restart, the tmpfs mounted on this folder takes its mode.
@@ -87,9 +87,9 @@ COPY vip /usr/local/lib/citadelle/vip
 RUN register
 ENTRYPOINT ["/usr/local/sbin/start"]
 
-# Where trixie's own is too old: forky.pref names the packages, all else stays trixie's. The check of
-# the Release file's date is off for that one suite (a mirror may lag); its signature is not, and a
-# mirror that lags, or replays an old state, by more than a package's minimum is refused.
+# The packages in forky.pref come from forky, because trixie's are too old. A mirror may lag, so the
+# date of forky's Release file is not checked, but its signature is. The minimum versions refuse a
+# mirror that is too far behind or that replays an old state.
 FROM base AS forky
 COPY forky.pref /etc/apt/preferences.d/forky.pref
 RUN apt-get update \
@@ -165,7 +165,7 @@ RUN apt-get update \
  && apt-get install -y python3 python3-pip python3-setuptools python3-wheel ca-certificates \
  && rm -rf /var/lib/apt/lists/*
 
-# Installs them: no index, every wheel's hash checked.
+# This installs the wheels offline, and checks the hash of each.
 FROM base AS patroni
 LABEL fr.citadelle.stage=patroni
 RUN apt-get update && apt-get install -y python3 python3-venv && rm -rf /var/lib/apt/lists/*
@@ -175,8 +175,8 @@ RUN python3 -m venv /opt/patroni \
       --require-hashes -r /tmp/wheels/requirements.txt \
  && /opt/patroni/bin/pip uninstall -y pip
 
-# A library for PostgreSQL. Of its development package only the headers: the rest brings a compiler of
-# its own, ten times the size.
+# This builds our PostgreSQL library. The development package is only unpacked for its headers, because
+# installing it would add another compiler, ten times the size.
 FROM forky AS extension
 ARG PG_MAJOR
 RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev && cd /tmp \
@@ -199,7 +199,7 @@ FROM forky AS postgresql
 ARG UID_PG
 # trixie's pgBackRest 2.55 may fill the disk when it archives asynchronously.
 ARG PGBACKREST_MINIMUM
-# create_main_cluster: the data directory is Patroni's business.
+# create_main_cluster is off because Patroni creates the data directory.
 RUN groupadd -g ${UID_PG} postgres \
  && useradd -r -u ${UID_PG} -g postgres -d /var/lib/citadelle postgres \
  && mkdir -p /etc/postgresql-common \
@@ -218,7 +218,7 @@ RUN if [ ${PG_MAJOR} = 18 ]; then apt-get update \
       && apt-get install -y -t forky postgresql-18-pgaudit postgresql-18-hypopg postgresql-18-pgvector \
       && rm -rf /var/lib/apt/lists/*; \
     fi
-# What else .env asks for, for each version that the image has.
+# These are the additional extensions of .env, for each major version in the image.
 ARG PG_EXTENSIONS
 RUN [ -z "${PG_EXTENSIONS}" ] || { apt-get update \
       && for name in ${PG_EXTENSIONS}; do \
@@ -226,8 +226,8 @@ RUN [ -z "${PG_EXTENSIONS}" ] || { apt-get update \
            [ ${PG_MAJOR} = 17 ] || apt-get install -y -t forky postgresql-${PG_MAJOR}-$name || exit; \
          done \
       && rm -rf /var/lib/apt/lists/*; }
-# The libc locales that databases from other servers have (citadelle/model/parsing/locales.py). After all
-# that may bring another libc.
+# Imported databases may use these libc locales (citadelle/model/parsing/locales.py). They are compiled
+# after every step that may upgrade libc.
 RUN for locale in $(printf '%s.UTF-8 ' fr_FR fr_BE fr_CA fr_CH fr_LU en_US en_GB) \
       fr_FR.ISO-8859-1 fr_FR.ISO-8859-15 fr_FR.CP1252 en_US.ISO-8859-1 en_US.ISO-8859-15 en_US.CP1252; do \
       localedef --inputfile=${locale%.*} --charmap=${locale#*.} $locale || exit; \

@@ -25,22 +25,22 @@ BACKUPS = stanzas.backups(stanzas.FIRST)
 MADE = BACKUPS / "made"
 # The last drill's result is kept here so that monitoring and every operator can read it.
 DRILL = BACKUPS / "drill.json"
-# What integrity.py last found: by the names of the files, and by reading them.
+# integrity.py records the results of its file check and of its checksum verification here.
 CHECKED, VERIFIED = BACKUPS / "checked.json", BACKUPS / "verified.json"
-# By node, a file in which a backup has read a damaged page.
+# This maps each node to a file in which a backup found a damaged page.
 PAGES = BACKUPS / "pages.json"
-# What mirror.py says of its copies.
+# mirror.py writes the status of the off-site copies here.
 COPIES = Path("/var/lib/copies")
 STORED_LETTERS = 2**24
 LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
-# Each is a connection, and the packet filters count them (citadelle/deploy/context.py).
+# Each process opens a connection, which the packet filters count (citadelle/deploy/context.py).
 MOST_PROCESSES = 8
-# Segments are archived in parallel: a gap this young may only be one that is on its way.
+# Segments are archived in parallel, so a gap this recent may be a segment still in transit.
 IN_FLIGHT_SECONDS = 3
 HISTORY_BYTES = 2**20
-# Why a timeline begins, where somebody chose a moment; the others begin with a new primary.
+# This matches the reason in a history file when a PITR, and not a failover, began the timeline.
 RESTORED = re.compile(r"\t(?:before|after) (?:\d|LSN)")
-# What each history file says, by its name and date: they are encrypted.
+# History files are encrypted, so their parsed content is cached here by name and date.
 HISTORIES = BACKUPS / "timelines.json"
 # These offsets exceed any real segment count. WAL numbers repeat after a PITR, so later segments
 # are numbered from the next multiple of RETURN. VERSION does the same for a new major version,
@@ -182,7 +182,7 @@ def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
 def arrived(offsets: Mapping[str, int], pattern: str) -> Iterator[tuple[int, Path, float]]:
     """Yield files of these stanzas' archives, each with its version and when it came.
 
-    pgBackRest removes old ones meanwhile; a stolen PostgreSQL may leave links to nowhere.
+    pgBackRest may expire files meanwhile, and a compromised PostgreSQL may leave dangling links.
     """
     for name, offset in offsets.items():
         for path in (archive := stanzas.archive(name)).glob(pattern):
@@ -198,10 +198,10 @@ def read_command(path: Path) -> list[str]:
 
 
 def history(path: Path) -> str | None:
-    """Return a history file; None when it cannot be read: a stolen PostgreSQL may have sent it."""
+    """Return a history file, or None if unreadable: a compromised PostgreSQL may have sent it."""
     if not path.is_file() or path.stat().st_size > HISTORY_BYTES:
         return None
-    # No error of ours: one bad file must not end what takes the backups.
+    # A failure is not raised, because one bad file must not stop the backup scheduler.
     said = subprocess.run(read_command(path), stdout=subprocess.PIPE, check=False)
     return None if said.returncode else said.stdout.decode(errors="replace")
 
@@ -212,7 +212,7 @@ def place(number: int, at: float, returned: list[float], version: int) -> int:
 
 
 def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
-    """Yield what nothing can be replayed across: missing segments, or a change of version."""
+    """Yield the breaks that stop a replay: missing segments, or a change of major version."""
     before, since, timeline = None, 0.0, 0
     for after, one in sorted((place(r.first, r.since, returned, r.version), r) for r in found):
         if before is not None:
@@ -254,7 +254,7 @@ def state(leader: int = 0) -> dict[str, Any]:
         holes.append(gap | {"segment": path.name[:24]})
     return {
         "backups": [row | {"damage": _damage(row, damaged)} for row in rows],
-        # Of the PostgreSQL whose WAL it takes.
+        # This is the major version of PostgreSQL that archives here now.
         "version": known["db"][-1]["version"] if known["db"] else None,
         "database": current,
         "timelines": _described(forest.get(current, Tree({}, [])), leader),

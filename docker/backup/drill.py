@@ -30,7 +30,7 @@ from backup.sealed_dump import OPTIONS
 
 DATA = TOLD.parent / "pgdata"
 FOLDER = TOLD.parent / "restore"
-# Since when drills are made here: the first one waits for its appointment like the others.
+# This file dates the first start, so that the first drill also waits for its scheduled time.
 SINCE = TOLD.parent / "since"
 SOCKET = "/run/postgresql"
 PORT = 5432
@@ -75,18 +75,18 @@ def main() -> None:
             dump_maker.work(user)
         except OSError as error:
             print(f"archives: {error}", flush=True)
-        time.sleep(TICK_SECONDS)  # until the next look
+        time.sleep(TICK_SECONDS)  # until the next check
 
 
 def due(appointment: str, now: datetime) -> bool:
-    """Tell whether the appointment has passed since the last drill."""
+    """Tell whether a scheduled time has passed since the last drill."""
     last = TOLD if TOLD.exists() else SINCE
     _, day, at = appointment.split()
     return next_due(day, at, datetime.fromtimestamp(last.stat().st_mtime, now.tzinfo)) <= now
 
 
 def drill(user: str) -> dict[str, object]:
-    """Return what is wrong with the last backup, and after how many seconds its data served."""
+    """Restore the last backup; return its problems and the seconds until it took connections."""
     start, serving, problems = time.monotonic(), 0.0, []
     try:
         refuse_untried()
@@ -120,7 +120,7 @@ def refuse_untried() -> None:
     except (OSError, ValueError, subprocess.SubprocessError) as error:
         raise UntriedError(str(error)) from None
     backups = known["backup"]
-    # After a change of PostgreSQL's version, until its first backup is there.
+    # After a major upgrade, there is nothing to restore until the next backup.
     if not backups or backups[-1]["database"]["id"] != known["db"][-1]["id"]:
         raise UntriedError("aucune sauvegarde de cette version de PostgreSQL")
     needed = backups[-1]["info"]["size"] + ROOM + RESERVE
@@ -153,7 +153,7 @@ def run(*argv: str) -> str:
     """Run a program while there is room; return what it prints.
 
     Raises:
-        UnusableError: with its last words, when it fails.
+        UnusableError: with the program's last error message, when it fails.
     """
     environment = os.environ | {"PGOPTIONS": OPTIONS}
     with (
@@ -163,7 +163,7 @@ def run(*argv: str) -> str:
         try:
             while work.poll() is None:
                 refuse_low()
-                time.sleep(LOOK_SECONDS)  # it works on; only the disk is watched meanwhile
+                time.sleep(LOOK_SECONDS)  # until the next check of the free space
         except BaseException:
             work.terminate()
             raise

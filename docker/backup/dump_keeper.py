@@ -139,7 +139,7 @@ class Pass:
         resting = failed // RETRY_SECONDS == self.now // RETRY_SECONDS and last <= failed
         if row["lost"] or resting or not ready:
             return None
-        # Each attempt has a new name, so that the result of an earlier one is not taken for its.
+        # Each attempt has a new name, so that an earlier attempt's result is never collected.
         attempt = hashlib.sha256(json.dumps([failed, self.recipients]).encode()).hexdigest()[:8]
         return Order(f"{name}.{attempt}", row["database"], period.start, period.end, pitr)
 

@@ -24,7 +24,7 @@ from backup.restore import Restore, RestoreError
 from backup.retention import sound
 from backup.sealed_dump import MANIFEST_SUFFIX, ROLES_SUFFIX, DumpError, SealedDump
 
-# The copy stays as it was at its instant, and only its socket leads to it.
+# The copy runs no background job that changes data, and listens only on its Unix socket.
 SERVER = (
     *("--listen-addresses=", "--ssl=off", f"--port={SealedDump.port}"),
     *("--autovacuum=off", "--max-logical-replication-workers=0"),
@@ -64,7 +64,7 @@ def targets(known: dict[str, Any], order: Order) -> Iterator[tuple[float, dict[s
 
 @dataclass(frozen=True)
 class Maker:
-    """A working folder, and what the keeper says for all its orders."""
+    """A working folder, and the settings that are common to all orders."""
 
     folder: Path
     user: str

@@ -23,7 +23,7 @@ from backup.archives import (
 )
 
 LOOK_SECONDS = 2
-# In the output of `pgbackrest verify`, which exits 0 whatever it finds.
+# These parse the output of `pgbackrest verify`, which exits 0 whatever it finds.
 INVALID_BACKUP = re.compile(r"backup: (\S+), status: (?:invalid|manifest missing)")
 INVALID_WAL = re.compile(r"invalid \w+ '?(\d+-\d+/[0-9A-F]{16}/[0-9A-F]{24}-[\w.]+)")
 STATUS = re.compile(r"^\s*status: (\w+)", re.MULTILINE)
@@ -98,7 +98,7 @@ def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
 def _verify(name: str, tell: Callable[..., None]) -> dict[str, Any]:
     folders = stanzas.archive(name), stanzas.backups(name)
     options = ("--output=text", "--verbose", "--log-level-console=info", processes())
-    # It fails for a file that expires meanwhile, and still gives the total.
+    # du fails if a file expires meanwhile, but still prints the total.
     sizes = subprocess.run(["du", "-sbc", *folders], capture_output=True, check=False)
     total, argv = int(sizes.stdout.split()[-2]), [*stanzas.command(name), *options, "verify"]
     with subprocess.Popen(argv, stdout=PIPE, stderr=STDOUT, process_group=0) as work:

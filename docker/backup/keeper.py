@@ -33,11 +33,11 @@ MEASURES = BACKUPS / "measures.prom"
 # file is untrusted.
 TOLD = Path("/var/lib/pgbackrest/drill/found.json")
 TOLD_LETTERS = 4096
-# What a backup also stands for: a full one is as good as a differential one.
+# These types of backup satisfy each scheduled type: a full one also counts as a differential one.
 STANDS_FOR = {"full": ("full",), "diff": ("full", "diff"), "incr": ("full", "diff", "incr")}
 TICK_SECONDS = 20
 BUSY_SECONDS = 86400
-# Between two looks for missing files, and two tries of a verification that fails.
+# This is the interval between checks for missing files, and between retries of a verification.
 CHECK_SECONDS = 3600
 # Each reported gap is a Prometheus series, so their number is limited.
 MEASURED_GAPS = 10
@@ -86,7 +86,7 @@ def due(known: dict[str, Any], appointments: list[str], now: datetime) -> str | 
 
 
 def measure(known: dict[str, Any], appointments: list[str], now: datetime, *, busy: bool) -> None:
-    """Write what the node's metrics container shows Prometheus (its text format).
+    """Write the metrics, in Prometheus's text format, for the node's exporter.
 
     A backup that is being taken (``busy``) has a day before it is late.
     """
@@ -208,7 +208,7 @@ def reap() -> None:
 
 
 def verification_due(known: dict[str, Any], appointment: str, now: datetime) -> bool:
-    """Tell whether its appointment has passed since the last one."""
+    """Tell whether a scheduled time has passed since the last verification."""
     last = jobs.status(jobs.VERIFY)
     if not appointment or (last.get("error") and last["at"] > now.timestamp() - CHECK_SECONDS):
         return False

@@ -30,17 +30,17 @@ from backup.repository_files import DUMPS, REPOSITORY
 TARGET = "copie:"
 RCLONE = ["rclone", f"--config={CONFIGURATION}", "--cache-dir=/tmp", "--log-level=ERROR"]
 LISTS, DATED = "--include=/*/main*/*.info*", "--format=tp"
-# On SFTP, beside a repository's folder: uploads under way; what each pass deleted or replaced.
+# On SFTP, folders with these suffixes hold unfinished uploads, and deleted or replaced files.
 INCOMING, DELETED = ".en-cours", ".supprimes"
 STAMP = re.compile(r"^(\d{8}-\d{6})/$", re.MULTILINE)
 # These are the delays after a pass, after a failed one, and while the repository is not yet ready.
 COPY_SECONDS, RETRY_SECONDS, NEW_SECONDS = 600, 60, 5
-# What the repository still needs is sent again, under a new lock, after this share of its lock.
+# Files that are still needed are uploaded again once this fraction of their lock time has passed.
 RENEWED = 0.75
 # rclone's exit code.
 NO_SUCH_FOLDER = 3
 ERROR_LETTERS = 300
-# How pgBackRest begins a file that it encrypts.
+# Every file that pgBackRest encrypts starts with these bytes.
 ENCRYPTED = b"Salted__"
 
 
@@ -50,13 +50,13 @@ def stamp(moment: float) -> str:
 
 
 def contents(stanza_names: Iterable[str]) -> list[str]:
-    """Return rclone's filters for the files of these stanzas, but for their lists."""
+    """Return rclone's filters for the files of these stanzas, except their info files."""
     wanted = (f"+ /{one}/*/**" for one in (*repository_files.folders(stanza_names), DUMPS))
     return [f"--filter={rule}" for rule in ("- *.tmp", *wanted, "- **")]
 
 
 def essential(root: Path, name: str) -> list[Path]:
-    """Return the lists without which a stanza is unusable."""
+    """Return the info files without which a stanza is unusable."""
     return [root / part / name / f"{part}.info" for part in ("archive", "backup")]
 
 
@@ -76,7 +76,7 @@ def folders(place: str) -> list[str]:
 
 
 def listing(place: str, *filters: str) -> set[str]:
-    """Return each file as « size;name »: but for the lists, a file never changes."""
+    """Return each file as "size;name", which is enough since only info files ever change."""
     options = ("--recursive", "--files-only", "--skip-links", "--format=sp")
     return {*carry("lsf", *options, *filters, place).splitlines()}
 
@@ -97,7 +97,7 @@ def carry_only(files: set[str], *words: str) -> None:
 
 @dataclass(frozen=True)
 class Pass:
-    """One update of a copy: new files, then the lists that name them, then deletions."""
+    """One update of a copy: new files, then the info files that name them, then deletions."""
 
     target: str
     lists: str
@@ -105,7 +105,7 @@ class Pass:
     expired: list[str]
 
     def _expired_lists(self) -> set[str]:
-        """Return the lists that the copy still has of the stanzas that have expired."""
+        """Return the info files of expired stanzas that are still in the copy."""
         found = names(listing(self.target, LISTS)) if self.expired else ()
         return {name for name in found if name.split("/")[1] in self.expired}
 
@@ -153,7 +153,7 @@ class Pass:
 
 def copy(kind: str, keep_days: int) -> dict[str, object]:
     """Bring the copy up to date; a repository that is made anew has a folder of its own."""
-    # A stanza that has lost its lists is left as it is in the copy: only an expired one is deleted.
+    # A stanza that has lost its info files stays in the copy: only an expired one is deleted.
     present = stanzas.present()
     whole = [name for name in present if all(path.exists() for path in essential(REPOSITORY, name))]
     if present[-1:] != whole[-1:]:
@@ -180,7 +180,7 @@ def fetch(kind: str, name: str, at: float | None) -> None:
     if name not in known and (name or known[1:]):
         raise OSError(f"dépôts à cette adresse : {', '.join(known)}. Nommez-en un (--name)")
     source = TARGET + (name or known[0])
-    # What was deleted or replaced since; the oldest version of a file comes last.
+    # These folders hold the files deleted or replaced since then; the oldest version comes last.
     later = folders(source + DELETED) if kind == "sftp" and at else []
     aside = [f"{source}{DELETED}/{one}" for one in reversed(later) if at and one >= stamp(at)]
     with tempfile.TemporaryDirectory() as lists:
@@ -196,7 +196,7 @@ def fetch(kind: str, name: str, at: float | None) -> None:
 
 
 def _fetched_stanzas(lists: Path, at: float | None) -> set[str]:
-    """Return the stanzas of the downloaded lists, once those of a later time are removed."""
+    """Return the stanzas of the downloaded info files, after removing those newer than ``at``."""
     for folder in [*lists.glob("*/*")]:
         if not stanzas.NAME.fullmatch(folder.name) or (at and folder.name > f"main-{stamp(at)}"):
             shutil.rmtree(folder)

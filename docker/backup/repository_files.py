@@ -55,7 +55,7 @@ def main() -> None:
     (present, segment, seen), last = json.load(sys.stdin), lists()
 
     def later(path: Path) -> bool:
-        """Tell a segment that may have overtaken one that is still on its way."""
+        """Tell whether a segment may have arrived ahead of one that is still in transit."""
         archived = SEGMENT.fullmatch(path.name)
         return bool(archived and number(path.name) > segment and path.stat().st_mtime > seen)
 

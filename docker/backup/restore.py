@@ -37,7 +37,7 @@ ROOM = {
     "max_locks_per_xact": "max_locks_per_transaction",
 }
 LOOK_SECONDS = 1
-# What PostgreSQL's log says of a recovery; no client is connected until the last of them.
+# These parse the log of a recovery. No client can connect before the "ready" line.
 FACTS = {
     "segment": re.compile(r'LOG:  restored log file "([0-9A-F]{24})"'),
     "lsn": re.compile(r"LOG:  redo done at (\w+/\w+)"),
@@ -59,8 +59,8 @@ class RestoreError(Exception):
 def room(programs: str, data: Path) -> list[str]:
     """Return the options by which the data's prepared transactions and locks fit in the copy.
 
-    As many as the cluster had at the backup, or since (its control file), or has now. No more:
-    after a restore in place, Patroni would start the primary with what the control file says.
+    Each limit is the higher of the control file's value and the current setting. It is not raised
+    further: after a restore in place, Patroni starts the primary with the control file's values.
     """
 
     def said(*argv: str) -> str:

@@ -100,7 +100,7 @@ def main(folder: Path, name: str, place: Path) -> int:
     if name.endswith(".history"):
         return fetch(folder, name, place)
     plan, failed = json.loads((folder / PLAN).read_bytes()), folder / FAILED
-    # Not the segment of an older timeline instead, which PostgreSQL asks for next.
+    # After a failure, PostgreSQL asks for the same segment of an older timeline: refuse it too.
     if failed.exists() and number(name) >= number(failed.read_text()):
         return ABSENT
     if number(name) > plan["last"]:

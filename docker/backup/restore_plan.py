@@ -22,7 +22,7 @@ from backup.restore import RestoreError
 from backup.timelines import Branch, Choice, Tree
 
 COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
-# How far before a gap the last commit is sought.
+# The search for the last commit before a gap reads at most this many segments.
 SOUGHT_SEGMENTS = 64
 # A segment may arrive this long after the next one: the replay waits for it.
 IN_FLIGHT_SECONDS = 20
@@ -54,12 +54,12 @@ def plan(
     tree = archives.trees(known["stanzas"], saved)[version]
     choice = _choice(tree, target, leader if version == known.get("database") else 0, timeline)
     branch = choice.branch
-    # Without its history, a timeline is out of reach; the moments before it are not.
+    # A timeline without a history file cannot be restored, but the earlier ones can.
     while not (usable := _on(branch, before)) and target is not None and not branch.ends:
         if not (earlier := tree.before(branch.tip)).timelines:
             break
         branch = timelines.choose(earlier).branch
-    # Its end is known to the second only: within that second it may not be consistent yet.
+    # A backup's end is only known to the second, so it may not be consistent within that second.
     if target is not None and usable[1:] and 0 < target - usable[-1]["stop"] < 1:
         usable.pop()
     found = _best(usable if fallback else usable[-1:], partial(_from, known, tree, branch, target))
@@ -132,7 +132,7 @@ def _from(
     archived = ((one.last, one.timeline) for one in map(branch.clip, tree.segments) if one)
     last, timeline = max([(consistent, own), *archived])
     restored = timelines.restores(tree, branch.tip).items()
-    # Otherwise a gap may be in what a restore gave up: the replay decides.
+    # After a PITR, a gap may lie in the abandoned WAL, so only the replay can tell if it matters.
     if not any(branch.holds(began, 0) and at > backup["stop"] for began, at in restored):
         _refuse_gap(known, backup, branch, target)
     for name, until in known["locked"].items():

@@ -44,7 +44,7 @@ def expire() -> None:
     count = expired(known["backups"], time.time() - days * DAY_SECONDS)
     old, kept = known["backups"][:count], known["backups"][count:]
     if full():
-        # pgBackRest writes its list before it deletes anything.
+        # pgBackRest needs free space to rewrite backup.info before it deletes anything.
         listed = [f"backup/{one['stanza']}/{one['label']}" for one in known["backups"]]
         partial = {*repository_files.unfinished()} - {*listed}
         for folder in (*partial, *reversed(listed[:count])):

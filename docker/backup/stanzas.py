@@ -50,7 +50,7 @@ def has_wal(name: str) -> bool:
 
 
 def present() -> list[str]:
-    """Return the stanzas, oldest first, with those that have WAL but have lost their lists."""
+    """Return the stanzas, oldest first, including those that have WAL but no info files."""
     names = filter(NAME.fullmatch, (path.name for path in ROOT.glob("backup/*")))
     return sorted({*having(), *filter(has_wal, names)} - {*expired()})
 
@@ -89,12 +89,12 @@ def command(name: str) -> list[str]:
 
 
 def command_with_nodes(name: str) -> list[str]:
-    """Return it for work with the nodes, which only know the name `main`: see `link`."""
+    """Return the command line for work with the nodes, which only know `main` (see `link`)."""
     return ["pgbackrest", f"--config={configuration(name)}", f"--stanza={FIRST}"]
 
 
 def restore_access(name: str) -> tuple[list[str], str]:
-    """Return it for a restore, with the name that the stanza then has.
+    """Return the command line for a restore, and the stanza name that it uses.
 
     A restore in place runs in a node's pod, and reads through the repository's server.
     """
@@ -127,7 +127,7 @@ def info(name: str) -> dict[str, Any]:
     said = subprocess.run(
         [*command(name), "info", "--output=json"], stdout=subprocess.PIPE, check=True
     )
-    # With another key, its reason quotes what it read: bytes that are no text.
+    # With a wrong key, the error message quotes bytes that are not valid text.
     told = json.loads(said.stdout.decode(errors="replace"), strict=False)
     found: dict[str, Any] = next(iter(told), {"backup": [], "db": []})
     if found.get("status", {}).get("code") == UNREADABLE:

@@ -28,14 +28,14 @@ from backup.archives import (
 )
 
 LOOK_SECONDS = 1
-# Between two attempts: time for a failover.
+# This delay between two attempts leaves time for a failover.
 RETRY_SECONDS = 10
 # A replica that has not reached the backup's checkpoint by then gives way to another node.
 REPLICA_SECONDS = 60
 STALLED_SECONDS = 120
 # Fewer bytes than this are keep-alives.
 ACTIVITY_BYTES = 16 * 1024
-# The wait for WAL is bounded here, by its progress.
+# pgBackRest's timeout for WAL is set very high, because `_supervise` detects a stalled wait.
 OPTIONS = ("--log-level-console=info", "--archive-timeout=86400", "--no-expire-auto")
 STEP = re.compile(r" INFO: (.*)")
 SEGMENT = re.compile(r"[0-9A-F]{24}$")
@@ -186,7 +186,7 @@ def _timelines() -> set[Path]:
 
 
 def _position(step: str, pid: int) -> object:
-    """Return what changes for as long as a step advances."""
+    """Return a value that keeps changing while a step makes progress."""
     if step.startswith("wait for replay"):
         return None
     activity = transferred(pid) // ACTIVITY_BYTES, copied("backup")

@@ -18,7 +18,7 @@ from backup.wal_index import SEGMENT_BYTES, Range
 HISTORY = re.compile(r"[0-9A-F]{8}\.history")
 RECORD = re.compile(r"([0-9A-F]{8})-([0-9A-F]{8})-([0-9A-F]{8})\.leader")
 FORK = re.compile(r"^(\d{1,10})\t([0-9A-F]{1,8}/[0-9A-F]{1,8})", re.MULTILINE)
-# Without a record: a timeline that went on for so much longer than another was the cluster's.
+# Without a record, a timeline that outlasted another by this long is taken to be the cluster's.
 OUTLIVED_SECONDS = 600
 # Each skipped timeline number costs a file, so larger jumps are not trusted.
 MOST_SKIPPED = 1000
@@ -201,5 +201,5 @@ def followed(tree: Tree, leader: int = 0) -> list[Branch]:
     found = [choose(tree, leader).branch, *(choose(one).branch for one in past if one.timelines)]
     for branch in found:
         if not branch.ends and (earlier := tree.before(branch.tip)).timelines:
-            found.append(choose(earlier).branch)  # looked at in its turn
+            found.append(choose(earlier).branch)  # the loop visits this one too
     return found

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 SEGMENT_BYTES = 16 * 2**20
-# Timeline, then the segment's number in two parts. Not « ….pgbackrest.tmp », still being written.
+# This matches a timeline and a segment number, but not an unfinished ".pgbackrest.tmp" file.
 SEGMENT = re.compile(r"[0-9A-F]{16}000000[0-9A-F]{2}-[^.]+(\.\w+)?")
 # « 18-2 » is the second version of PostgreSQL that this repository has known.
 VERSION = re.compile(r"\d+-(\d{1,6})")
@@ -54,7 +54,7 @@ def version(folder: str) -> int:
 
 
 def ranges(archives: Mapping[Path, int]) -> list[Range]:
-    """Return all that the archives hold; each comes with what is added to its versions.
+    """Return the ranges of all the archives, each given with the offset of its version numbers.
 
     A segment that a replica has sent again after a key rotation counts in the first archive only.
     """

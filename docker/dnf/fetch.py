@@ -24,13 +24,13 @@ import gpg
 from dnf.cli.progress import MultiFileProgressMeter
 from dnf.package import Package
 
-# This container's own: the host that packages are chosen for, pinned keys, rpm's database of each.
+# These hold the empty install root, the pinned keys, and an rpm database for each key.
 HOST, KEYS, TRUST = (Path("/tmp", name) for name in ("hote", "cles", "rpm"))  # noqa: S108
 PACKAGES = "paquets"
 # Room for the repository's index and file system overhead, in bytes.
 MARGIN = 16 * 1024 * 1024
 KEY_BLOCK = rb"-----BEGIN PGP PUBLIC KEY BLOCK-----.*?-----END PGP PUBLIC KEY BLOCK-----"
-# As « dnf module disable » writes it; without all its lines, it counts for nothing.
+# This is what `dnf module disable` writes; dnf ignores the file if a line is missing.
 DISABLED_MODULE = "[{name}]\nname={name}\nstate=disabled\nstream=\nprofiles=\n"
 # Opens a module's stream to the hosts that read the produced repository.
 DEFAULT_STREAM = """---
@@ -43,7 +43,7 @@ data:
 ...
 """
 REACH = "Vérifiez l'adresse dans depots.yml ; derrière un proxy : HTTPS_PROXY, SSL_CERT_FILE."
-# What dnf's own words mean to the operator, by the kind of its error; the most precise first.
+# This gives the operator a cause and advice for each class of dnf error, the most specific first.
 ADVICE = {
     dnf.exceptions.RepoError: (
         "Dépôt illisible, ou index non prouvé",
@@ -127,7 +127,7 @@ def add_repository(base: dnf.Base, one: SimpleNamespace) -> dnf.repo.Repo:
         same_host = urlsplit(one.url).netloc == urlsplit(one.key.source).netloc
         found.gpgkey = [pin(base, one.key, found if same_host else None).as_uri()]
         found.repo_gpgcheck = one.repo_gpgcheck
-        # dnf goes on believing the keys of another day; only those pinned today count.
+        # dnf would still trust the keys that it cached earlier, even if they are no longer pinned.
         shutil.rmtree(Path(found._repo.getCachedir(), "pubring"), ignore_errors=True)
     return found
 
@@ -147,7 +147,7 @@ def pin(base: dnf.Base, key: SimpleNamespace, mirror: dnf.repo.Repo | None) -> P
         raise RefusedError(f"Clé {key.name} illisible : {error}. {REACH}") from None
     ring = gpg.Context(armor=True, home_dir=tempfile.mkdtemp())
     for block in blocks:
-        # Apart: of a text with one key that is too new for it (Rocky 10), GnuPG takes nothing.
+        # Keys are imported one by one: GnuPG rejects a whole file if one is too new (Rocky 10).
         with contextlib.suppress(gpg.errors.GpgError):
             ring.key_import(block)
     found = [ring.key_export(fingerprint) for fingerprint in key.fingerprints]
@@ -257,7 +257,7 @@ def unsigned(path: Path, key: str) -> str:
     argv = ("rpmkeys", *options, "--checksig", path)
     result = subprocess.run(argv, stdout=subprocess.PIPE, text=True, check=False)
     said = (line.strip() for line in result.stdout.splitlines()[1:] if not line.endswith(": OK"))
-    # A tool that died before it said anything has vouched for nothing.
+    # If rpmkeys fails without any output, the package is still unverified.
     return next(said, f"rpmkeys a rendu le code {result.returncode}" if result.returncode else "")
 
 
@@ -286,7 +286,7 @@ def streams(base: dnf.Base, chosen: Sequence[Package]) -> str:
 
 
 def run(*argv: str | Path) -> None:
-    """Run a tool, whose complaints go to the terminal."""
+    """Run a tool, with its error messages going to the terminal."""
     if subprocess.run(argv, check=False).returncode:
         raise RefusedError(f"{argv[0]} a échoué (message ci-dessus).")
 

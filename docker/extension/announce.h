@@ -57,7 +57,7 @@ typedef struct Description
 	bool		changed;		/* it was given another shape before this one */
 } Description;
 
-/* The key of no statement: its shape has a bit for each setting that the client gave at connection. */
+/* This key matches no statement. Its shape has a bit for each setting given at connection. */
 #define GIVEN_SETTINGS 0
 
 typedef enum Loss

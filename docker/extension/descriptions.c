@@ -13,7 +13,7 @@
 #define PARTS 80
 /* PgBouncer skips a value of more than 125 bytes; before 1.26, one of more than 64 could stall it. */
 #define PART_BYTES 120
-/* So many are kept sorted: clients with the same statements then cost no SET. */
+/* Up to this many entries are kept sorted, so clients with the same statements need no SET. */
 #define SORTED 256
 
 typedef struct Entry
@@ -25,7 +25,7 @@ typedef struct Entry
 
 #define CAPACITY (PARTS * PART_BYTES / sizeof(Entry))
 
-/* No capital, since PgBouncer ignores case; nothing that it would escape. */
+/* The digits exclude capitals, since PgBouncer ignores case, and the characters that it escapes. */
 static const char digits[] = "0123456789abcdefghijklmnopqrstuvwxyz!#$%&()*+,-./:;<=>?@[]^_{|}~";
 
 StaticAssertDecl(sizeof(digits) == 64 + 1, "a digit has six bits");

@@ -32,7 +32,7 @@ add_state(List *found, const char *kind, const char *what, Loss loss)
 static bool
 is_harmless(const char *name, const char *category)
 {
-	/* Unless the client asks for more than it would get. */
+	/* Losing synchronous_commit is harmless unless the client asks for more than the default. */
 	if (strcmp(name, "synchronous_commit") == 0)
 		return synchronous_commit == SYNCHRONOUS_COMMIT_OFF ||
 			(synchronous_commit < SYNCHRONOUS_COMMIT_ON &&
@@ -73,7 +73,7 @@ session_settings(void)
 	return found;
 }
 
-/* At the end of a transaction only. */
+/* This may only be called at the end of a transaction. */
 List *
 temporary_objects(void)
 {

@@ -10,7 +10,7 @@
 #include "utils/json.h"
 
 #define CAPACITY lengthof(shared->needs)
-/* Clients choose their names: beyond so many rows, those of a role are counted under "*". */
+/* Clients choose their application names, so a role's rows beyond this limit count under "*". */
 #define ROWS_PER_ROLE 64
 #define KEPT_SECONDS (24 * 3600)
 #define LOG_SECONDS 3600

@@ -14,7 +14,7 @@
 #define NEXT_CLIENT "/* next client */"
 
 static bool asks_sessions, asks_transactions;	/* the settings, which RESET ALL turns off */
-static bool sessions, transactions;	/* the facts */
+static bool sessions, transactions;	/* the kind of pool that was joined */
 static bool reused;
 static enum {IDLE, POOLER, CLIENT} speaker = CLIENT;	/* in a transaction pool */
 static ExecutorStart_hook_type next_start;
@@ -28,7 +28,7 @@ before_input(const Message *message)
 	Description given;
 	bool		sets = speaker != CLIENT && message->type == PqMsg_Query && parse_pooler_query(message->body);
 
-	/* Also after such a query: that one may have been a client's own, of the same form. */
+	/* This also applies to a second such query, since the first may have come from a client. */
 	if (sets)
 		use_pooler_encoding(pg_verify_mbstr(PG_UTF8, message->body, strlen(message->body), true));
 	if (sets && speaker == IDLE)
@@ -101,7 +101,7 @@ after_access(ObjectAccessType access, Oid class, Oid object, int part, void *arg
 		next_access(access, class, object, part, argument);
 }
 
-/* By SET alone: as a role's or a database's default, it would reach direct clients. */
+/* Only SET may turn it on: as a role's or a database's default, it would affect direct clients. */
 static bool
 check_request(bool *value, void **extra, GucSource source)
 {

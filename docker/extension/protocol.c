@@ -39,7 +39,7 @@ take(StringInfo from, void *to, size_t most)
 	return count;
 }
 
-/* How much of the current message the filter needs, going by what has come. */
+/* Returns how much of the current message the filter needs, given the bytes received so far. */
 static size_t
 wanted_bytes(void)
 {
@@ -104,7 +104,7 @@ read_filtered(void *ssl, void *to, int most)
 	return take(accepted ? &current : &injected, to, most);
 }
 
-/* A Close or a Parse, to go first; the filter then sees the current message again. */
+/* Inserts a Close or a Parse before the current message, which the filter then sees again. */
 void
 inject_message(char type, const char *body, size_t length)
 {
@@ -114,7 +114,7 @@ inject_message(char type, const char *body, size_t length)
 	injecting = true;
 }
 
-/* From the output filter, for a message that was whole. */
+/* Replays the current message, which must have been kept whole. The output filter calls this. */
 void
 repeat_message(void)
 {
@@ -131,7 +131,7 @@ put_filtered(char type, const char *body, size_t length)
 	return next_methods->putmessage(type, body, length);
 }
 
-/* A ParameterStatus, past the filter; the value is in the client's encoding. */
+/* Sends a ParameterStatus that bypasses the filter; the value is in the client's encoding. */
 void
 report_parameter(const char *name, const char *value)
 {

@@ -39,13 +39,13 @@ has_default_value(const char *name)
 	return strcmp(GetConfigOption(name, false, false), GetConfigOptionResetString(name)) == 0;
 }
 
-/* Returns a bit for each that a reset would change, among all or of this name only. */
+/* Returns a bit for each tracked setting that a reset would change, or for the named one only. */
 uint32
 changed_settings(const char *only)
 {
 	uint32		found = 0;
 
-	/* Not application_name, the first; nor extra_float_digits, whose positive values are alike. */
+	/* Skip application_name (the first), and extra_float_digits, whose positive values are alike. */
 	for (size_t i = 1; i < lengthof(tracked); i++)
 		if ((!only || pg_strcasecmp(only, tracked[i]) == 0) && !has_default_value(tracked[i]) &&
 			(extra_float_digits <= 0 || strcmp(tracked[i], "extra_float_digits") != 0))
@@ -69,7 +69,7 @@ restore_defaults(void)
 			set_default(tracked[i], defaults[i]);
 }
 
-/* RESET ALL, but for the tracked ones: PgBouncer would take their defaults for the client's wish. */
+/* Runs RESET ALL except on tracked settings, whose defaults PgBouncer would save for the client. */
 void
 reset_untracked_settings(void)
 {
@@ -145,7 +145,7 @@ report_search_path(void)
 	return true;
 }
 
-/* As the connection joins a pool: direct clients are told no more than PostgreSQL tells. */
+/* This runs when the connection joins a pool, so direct clients get no additional reports. */
 void
 announce_settings(bool transactions)
 {

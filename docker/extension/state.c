@@ -20,7 +20,7 @@
 char	   *session_hint;
 static bool refusing;
 
-/* Where to look, from what ran since the last reset. */
+/* What ran since the last reset, which tells which kinds of state need to be checked. */
 static struct
 {
 	bool		anything;
@@ -74,7 +74,7 @@ report_loss(bool refused, const char *kind, const char *what)
 			errhint("%s", session_hint));
 }
 
-/* An explicit transaction may have made it for its own use; a lone statement has not. */
+/* An explicit transaction may have created state for its own use, unlike a single statement. */
 static bool
 is_tolerated(Loss loss)
 {
@@ -89,7 +89,7 @@ before_commit(XactEvent event, void *unused)
 {
 	bool		kept = false;
 
-	/* With a portal, a procedure commits and goes on; in a read, the transaction is PostgreSQL's. */
+	/* Skip commits inside a procedure (ActivePortal), and PostgreSQL's own during a read. */
 	if ((event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE) || !refusing ||
 		!may_have_state() || ActivePortal || pq_is_reading_msg() || proc_exit_inprogress)
 		return;
@@ -105,7 +105,7 @@ before_commit(XactEvent event, void *unused)
 	seen.committed |= kept;
 }
 
-/* After each statement: the newest callback runs first, and that of postgres_fdw commits for good. */
+/* The newest callback runs first, so register ours again to precede postgres_fdw's remote commit. */
 static void
 come_first(ResourceReleasePhase phase, bool committed, bool top_level, void *unused)
 {
@@ -128,7 +128,7 @@ drop_state(void)
 	foreach_ptr(char, name, seen.statements)
 		if (is_sql_statement(name))
 			DropPreparedStatement(name, false);
-	/* Not each time: a seed has 53 bits, so sequences of random() would come back. */
+	/* Reseed only if needed: a seed has 53 bits, so frequent reseeding would repeat sequences. */
 	if (seen.seed)
 		DirectFunctionCall1(setseed, Float8GetDatum(2 * pg_prng_double(&pg_global_prng_state) - 1));
 	list_free_deep(seen.statements);
@@ -205,7 +205,7 @@ note_utility(const Node *statement)
 	}
 }
 
-/* An extension's function, such as pg_trgm's set_limit(). */
+/* Whether this is an extension's function that may change a setting, like pg_trgm's set_limit(). */
 static bool
 is_setter(Oid function)
 {
@@ -258,7 +258,7 @@ note_seed(double value, void *extra)
 	next_seed(value, extra);
 }
 
-/* PostgreSQL's own errors, when a client asks for what an earlier transaction left. */
+/* Adds a hint to PostgreSQL's error when a client uses state from an earlier transaction. */
 void
 explain_error(ErrorData *error)
 {

@@ -343,7 +343,7 @@ note_analysis(ParseState *state, Query *query, JumbleState *jumble)
 		next_analysis(state, query, jumble);
 }
 
-/* PostgreSQL's own check came first: a client that must leave does so now, and fails once. */
+/* If PostgreSQL's own check fails first, disconnect the client now, so that it fails only once. */
 void
 note_statement_error(const ErrorData *error)
 {

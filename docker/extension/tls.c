@@ -32,7 +32,7 @@ on_client_hello(SSL *ssl, int *alert, void *unused)
 	return SSL_CLIENT_HELLO_ERROR;
 }
 
-/* At the start, and at each reload. */
+/* This runs at startup and at each reload. */
 static void
 on_tls_init(SSL_CTX *context, bool starting)
 {

@@ -22,7 +22,7 @@ from log import entries, log_files
 DIRECTORY = Path("/var/lib/journal")
 # A container's share of the disk is cut into this many files, so that pruning one loses little.
 FILES = 8
-# The lines that a pruned file keeps: for each address and outcome, and of those about no client.
+# A pruned file keeps this many lines for each address and outcome, and this many without a client.
 PER_CLIENT, OTHERS = 50, 1000
 
 

@@ -1,7 +1,7 @@
 """Read, search and prune PostgreSQL's log files.
 
-One JSON object a line: nothing that a client says can begin one. PostgreSQL names each file after
-the moment when it opened it, and never comes back to an earlier one.
+Each line is a JSON object, so a client's text cannot forge a line. PostgreSQL names each file after
+the time when it opened it, and never writes to an earlier one again.
 
     log_files.py SINCE WORD...   print the lines that hold one of the words, since about then
 """
@@ -22,9 +22,9 @@ DIRECTORY = Path("/var/log/citadelle")
 TRAIL = b'"file_name":"pgaudit.c"'
 # A statement may be a gigabyte long: a longer line is cut, and still JSON.
 LONGEST = 1 << 16
-# Holds all that follows the longest text of a line, `file_name` too; and the name of a field.
+# These bound the fields after a line's longest text, such as `file_name`, and a field's name.
 END_BYTES, NAME_LENGTH = 1024, 64
-# Bytes in memory at once, a line more at most: an application decides how long its lines are.
+# A batch is limited in bytes, plus at most one line, because applications control line lengths.
 BATCH_BYTES = 1 << 20
 
 # Chooses the lines that remain of a pruned file.
@@ -76,10 +76,10 @@ def next_line(file: IO[bytes]) -> bytes | None:
 
 
 def _cut(line: bytes, file: IO[bytes]) -> bytes:
-    """Close the JSON of a line's beginning: it ends inside a text, maybe inside an escape of it."""
+    """Make valid JSON of a line that was truncated inside a string, or inside an escape."""
     file.seek(-END_BYTES, 1)
     source = b"," + TRAIL if TRAIL in file.read(END_BYTES) else b""
-    text = line.decode(errors="ignore")  # a letter that was cut, bytes that never were one
+    text = line.decode(errors="ignore")  # drops truncated characters and invalid bytes
     for end in range(len(text), len(text) - NAME_LENGTH, -1):
         closed = text[:end].encode() + b'","truncated":true' + source + b"}"
         try:
@@ -151,9 +151,9 @@ def _keep_trail(path: Path, keep: Keep) -> None:
 
 
 def search(directory: Path, since: str, *words: str) -> Iterator[bytes]:
-    """Yield the lines that hold one of the words, from the file on that was open at a moment.
+    """Yield the lines that contain one of the words, from the file that was open at ``since``.
 
-    It is written as in ISO 8601, in UTC.
+    ``since`` is an ISO 8601 time in UTC.
     """
     wanted = [word.encode() for word in words]
     found = names(directory)

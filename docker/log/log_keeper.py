@@ -105,7 +105,7 @@ class Collector:
 
     def _connected(self) -> ssl.SSLSocket:
         place = (self.settings["address"], self.settings.getint("port"))
-        # For each connection: it may have been renewed.
+        # The certificate is loaded for each connection, since it may have been renewed.
         self.context.load_cert_chain(*self.identity)
         raw = socket.create_connection(place, SEND_SECONDS)
         return self.context.wrap_socket(raw, server_hostname=self.settings["name"])

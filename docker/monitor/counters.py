@@ -1,6 +1,6 @@
 """Rebuild the tables' counters after a promotion or a crash, so that autovacuum sees dead rows.
 
-PostgreSQL does not replicate them: those of a new primary are empty, or date from its last turn.
+PostgreSQL does not replicate them: a new primary's are empty, or date from when it last led.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import psycopg
 from monitor.node import Node
 
 PERIOD_SECONDS = 10.0
-# The clients and the standbys come back first.
+# This delay lets the clients and the standbys reconnect first.
 SETTLE_SECONDS = 15.0
 PAUSE_SECONDS = 0.05
 # A timeline's history file is written at its promotion; a crash resets every counter.

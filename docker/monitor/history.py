@@ -22,7 +22,7 @@ from failover.keys import Keys, encoded, read
 from monitor import repository
 from monitor.node import PGDATA, Node
 
-# The repository is read at each change of the members' timelines or of the pause; else so often.
+# The repository is read when the members' timelines or the pause change, and every REST_SECONDS.
 PERIOD_SECONDS, RETRY_SECONDS, REST_SECONDS = 1.0, 5.0, 60.0
 # This query fails on a standby.
 TIMELINE = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8) AS timeline"
@@ -73,7 +73,7 @@ class History:
     def _record(self, highest: int) -> None:
         archived = repository.archived()
         names = archived.names()
-        # In this order: a successor's timeline is only listed once the lock is no longer ours.
+        # The lock is checked after the listing: if it is still ours, no successor was listed.
         if (keys := read(self.call, self.node.prefix, certain=True)).primary != self.node.name:
             return
         with self.node.connect() as connection:
@@ -97,7 +97,7 @@ def _complete(own: int, missing: set[int]) -> None:
     for number in sorted(missing, reverse=True):
         file = PGDATA / f"pg_wal/{number:08X}.history"
         if (file.parent / f"archive_status/{file.name}.ready").exists():
-            return  # the archiver's turn first
+            return  # PostgreSQL's archiver is about to push it
         if not branch.holds(number, 0):
             _push_empty(file.name)
         elif file.exists():

@@ -86,7 +86,7 @@ class Node:
         )
 
     def identify(self, primary: str) -> DictRow:
-        """Return the primary's IDENTIFY_SYSTEM and its ``history``, by a copy's connection."""
+        """Return the primary's IDENTIFY_SYSTEM and ``history``, over a replication connection."""
         with self.remote(primary, "replication", replication="true") as connection:
             found = connection.execute("IDENTIFY_SYSTEM").fetchall()[0] | {"history": ""}
             if (timeline := int(found["timeline"])) > 1:

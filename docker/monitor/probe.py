@@ -27,8 +27,8 @@ DAMAGE = re.compile(
     r"|not a valid data directory|catalog is missing|does not exist).*)"
 )
 REFUSALS = 3
-# With the patience that follows, well beyond wal_sender_timeout (patroni.yml): by then a working
-# walsender has dropped a silent standby.
+# Together with the failover timeout, this is well beyond wal_sender_timeout (patroni.yml), after
+# which a working walsender has dropped a silent standby.
 WALSENDER_SECONDS = 3
 STATE = """
 SELECT pg_is_in_recovery() AS standby,

@@ -31,8 +31,8 @@ SELECT s.pid, s.wait_event_type = 'Lock' AS locked, pg_is_wal_replay_paused() AS
 FROM pg_stat_get_activity(NULL) AS s, pg_stat_get_wal_receiver() AS r
 WHERE s.backend_type = 'startup'
 """
-# Only for a lock does PostgreSQL say whom replay waits for; a short query frees it by itself.
-# pg_blocking_pids() knows nothing of the startup process.
+# PostgreSQL only identifies the session that blocks replay when the conflict is a lock; otherwise
+# short queries are left to finish. pg_blocking_pids() does not cover the startup process.
 END = """
 SELECT pid, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL)
 WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pg_is_in_recovery()
@@ -81,7 +81,7 @@ class Readers:
         if row.get("held") and (why := self._urgency(row)):
             for ended in connection.execute(END, row):
                 logging.info("session %s arrêtée, qui retenait le rejeu : %s", ended["pid"], why)
-            # Only wakes it: it sleeps up to a second between two looks at a conflict (standby.c).
+            # This wakes the startup process, which sleeps up to 1 s during a conflict (standby.c).
             os.kill(row["pid"], signal.SIGUSR1)
 
     def _urgency(self, row: DictRow) -> str:

@@ -34,7 +34,7 @@ class Repair:
         self._tried: list[str] = []
         self._marks: set[str] = set()
         self._workers: set[int] = set()
-        # Counted in turns: time that this process was frozen for is not time without progress.
+        # Time is counted in iterations, so a freeze of this process does not count as a stall.
         self._stuck = 0.0
 
     def turn(self, keys: Keys) -> float:
@@ -50,7 +50,7 @@ class Repair:
         else:
             self._stuck += PERIOD_SECONDS
             if self.replica.refuses():
-                self.replica.resign()  # that it replays is no progress
+                self.replica.resign()  # replay is no progress while logins fail
             elif self._advances():
                 self._stuck, self.blocked = 0.0, ""
             if self._stuck >= FETCH_SECONDS:
@@ -122,7 +122,7 @@ class Repair:
         return "" if copied else "Patroni refuse de le recopier"
 
     def _worth_keeping(self, keys: Keys) -> str:
-        """Return why its data must stay: no evidence against them, or no sound source."""
+        """Return why the data must be kept, such as no evidence of damage or no sound source."""
         if not self.replica.broken():
             return "rien ne montre que ses données sont en cause (voir son journal)"
         if self.name in keys.heirs:

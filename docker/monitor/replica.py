@@ -31,11 +31,11 @@ NOSYNC = Path("/run/patroni/nosync")
 WAL_DISK = Path("/var/lib/wal")
 # After this many copies, `delta-restore` waits before each new one.
 MOST_COPIES = 3
-# A repository that is away is waited for as long as a copy would take.
+# The repair waits for an unreachable repository as long as a copy would take at this speed.
 COPY_BYTES_PER_SECOND = 100e6
 # A record that has partly arrived is not replayed yet.
 PARTIAL_BYTES = 16 * 2**20
-# A program that fails as it starts is no work in progress.
+# A process only counts as progress after this long, which excludes those that fail at startup.
 WORK_SECONDS = 5
 FREE_BYTES = 2**30
 # A failing walreceiver exits sooner than this.
@@ -45,8 +45,8 @@ STREAM_SECONDS = 15
 def unique_data(local: dict[str, str], primary: DictRow) -> str:
     """Return why these data may hold what the primary never had; empty when they do not.
 
-    An earlier timeline does not: who is promoted has every acknowledged write, and a forced
-    promotion keeps the others from starting (docker/overrides/etcd3.py).
+    Data on an earlier timeline are safe to replace: the promoted node has every acknowledged write,
+    and a forced promotion keeps the other nodes from starting (docker/overrides/etcd3.py).
     """
     if not local:
         return ""
@@ -105,7 +105,7 @@ class Replica:
         if self.refuses():
             return False
         if not now:
-            # Without a session: it waits for a transaction of the primary to end, or for a lock.
+            # Logins may be waiting for a transaction on the primary to end, or for a lock.
             return bool(self.probe.waits or self.readers.locks.holder()) and _streams()
         if now.get("paused"):  # by the superuser
             return True
@@ -207,7 +207,7 @@ class Replica:
     def copy(self, primary: str, *, delta: bool) -> bool:
         """Have Patroni replace the data; it refuses on the leader, and without one."""
         if delta:
-            with suppress(OSError, psycopg.Error):  # pg_basebackup then
+            with suppress(OSError, psycopg.Error):  # Patroni then uses pg_basebackup
                 source = Node().identify(primary)
                 branch = Branch(int(source["timeline"]), forks(source["history"]))
                 DELTA.write_text(repository.last_backup(branch))

@@ -12,7 +12,7 @@ from backup.timelines import Branch, forks, lsn
 
 from monitor.node import PGDATA
 
-# pgBackRest's exit codes: no WAL, another cluster's, unlike the segment that is there.
+# pgBackRest exits with these for invalid WAL, another cluster's WAL, or a conflicting duplicate.
 REFUSALS = (29, 44, 45, 46)
 # The repository accepts one sender at a time, and gives the others this exit code.
 LOCKED, LOCKED_SECONDS, RETRY_SECONDS = 50, 30, 0.2

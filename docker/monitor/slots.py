@@ -13,7 +13,7 @@ import psycopg
 from monitor.node import Node
 
 PERIOD_SECONDS, UNUSED_SECONDS = 3.0, 30.0
-# Only behind another primary: one that restarts in place is a standby for a moment.
+# The node must be streaming, because a primary that restarts in place is briefly a standby too.
 DROP = """
 SELECT slot_name, pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 WHERE failover AND NOT synced AND NOT active

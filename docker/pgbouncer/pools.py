@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from pgbouncer.console import CONFIGURATION, GAP_SECONDS, SESSION_SECONDS, connect, quoted
 
 PERIOD_SECONDS = 0.2
-# server_idle_timeout: as in pgbouncer.ini, and while clients wait for what idle pools hold.
+# server_idle_timeout is that of pgbouncer.ini, or short while idle pools keep clients waiting.
 IDLE_SECONDS, SHORT_SECONDS = 600, 1
 RECONNECT_SECONDS = 5
-# What a session entry may open even when the others hold everything.
+# A session entry may open this many connections even when the others hold all the shared ones.
 SESSION_FLOOR = 2
 SIDES = ("primary", "replicas")
 HELD = ("sv_active", "sv_idle", "sv_used", "sv_tested", "sv_login")
@@ -37,7 +37,7 @@ class Pool:
 
 
 def level(pools: Sequence[Pool], floor: int, ceiling: int, shared: int) -> int:
-    """Return the largest size at which all fit; each pool's first connection is its own."""
+    """Return the largest pool size that fits; a pool's first connection is not counted."""
     for size in range(ceiling, floor, -1):
         if sum(max(min(one.held + one.waiting, size) - 1, 0) for one in pools) < shared:
             return size
@@ -55,7 +55,7 @@ def session_level(sides: Sequence[Sequence[Pool]], ceiling: int, shared: int) ->
     def taken(size: int) -> int:
         return max(sum(max(held[n], min(wanted[n], size)) for n in side) for side in entries)
 
-    # An entry that wakes before the next look takes no more than what is free.
+    # An entry that becomes active before the next check must only take free connections.
     asked = max([shared - taken(0), *(wanted[n] for n in wanted if wanted[n] > held[n])])
     sizes = range(min(ceiling, asked), SESSION_FLOOR, -1)
     return next((n for n in sizes if taken(n) <= shared), min(SESSION_FLOOR, ceiling))
@@ -70,7 +70,7 @@ def orders(
     # The size is capped at current demand, because all pools may wake before the next check.
     size = max(floor, min(fair, max((one.held + one.waiting for one in pools), default=0)))
     short |= fair < ceiling and any(one.waiting and one.held >= fair for one in pools)
-    # A pool whose clients never let a connection rest only shrinks by closing them all.
+    # A pool whose connections are never idle can only shrink by closing them all.
     over = {one.database for one in pools if one.waiting and one.held > fair + max(2, fair // 4)}
     return [
         f"SET default_pool_size = {size}",

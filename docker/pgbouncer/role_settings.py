@@ -35,7 +35,7 @@ LOOKUP = "postgres"
 PERIOD_SECONDS, CALM_SECONDS = 2, 0.01
 # The replicas get this long to replay a change.
 REPLAY_SECONDS = 0.5
-# After so many RECONNECT, a login may have begun: the pools are read again.
+# The pools are read again after this many RECONNECT commands, since a login may have begun.
 AT_ONCE = 20
 CONNECTED = ("sv_active", "sv_idle", "sv_used", "sv_tested")
 # The OIDs of pg_db_role_setting, and of pg_stat_get_tuples_inserted, _updated and _deleted.
@@ -92,7 +92,7 @@ class Watch:
                 time.sleep(PERIOD_SECONDS)
 
     def _forget_unused(self, console: Console, entries: Sequence[Row]) -> None:
-        """Reconnect no entry that has or awaits a connection, as after a switchover."""
+        """Reconnect only the entries that neither have nor await a server connection."""
         self.counters = []
         due = self.unwatched & {row["name"] for row in entries if row["paused"] != "1"}
         while due:
@@ -106,7 +106,7 @@ class Watch:
                 self.unwatched.remove(name)
 
     def _may_have_changed(self, lookup: Console) -> bool:
-        """Where the audit trail keeps every read, ask the statistics, which may lag by 10 s."""
+        """If pgAudit logs reads, check the statistics before querying; they may lag by 10 s."""
         if not any("read" in row["pgaudit.log"] for row in lookup.ask("SHOW pgaudit.log")):
             return True
         before, self.counters = self.counters, [lookup.call(one, CATALOG) for one in COUNTERS]

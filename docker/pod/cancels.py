@@ -28,12 +28,12 @@ PAYLOAD, PREFIX = 9, 10
 REQUEST, ACKNOWLEDGE = 1, 4
 # linux/capability.h: version 3, this process; then no capability at all.
 NO_CAPABILITY = struct.pack("=Ii", 0x20080522, 0), bytes(24)
-# More than the headers of a packet and what the kernel says of it.
+# This is enough for a packet's headers and its netlink attributes.
 MESSAGE_BYTES = 4096
 REQUEST_BYTES = 16
-# A server that is lost is not waited for: PgBouncer's client is waiting too.
+# The timeout for an unreachable server is short, because PgBouncer's client is waiting too.
 SECONDS = 3.0
-# Between two tries when as many requests as the pod may hold processes are on their way.
+# A fork is retried after this delay when the pod has reached its process limit.
 FORK_SECONDS = 0.05
 
 
@@ -78,7 +78,7 @@ def next_message(log: socket.socket) -> bytes:
 
 
 def _fork() -> int:
-    """Fork, once a process is left (`pids_limit`); the kernel keeps what it logs meanwhile."""
+    """Fork, waiting if `pids_limit` is reached; the kernel queues new messages meanwhile."""
     while True:
         with contextlib.suppress(OSError):
             return os.fork()
@@ -108,7 +108,7 @@ def _attributes(message: bytes) -> Iterator[tuple[int, bytes]]:
 def forward(request: Request, tls: ssl.SSLContext) -> None:
     """Send the request to each server, then let the filter end PgBouncer's own connection.
 
-    Not before: PgBouncer would lend the session to another client, whose statement would end.
+    If it ended earlier, PgBouncer could reuse the session and another client would be cancelled.
     """
     senders = []
     for server in request.servers:

@@ -21,7 +21,7 @@ from typing import Any
 TABLE = "inet citadelle_noms"
 ALLOW = "meta mark set 53 accept"
 RESOLVER_UID = 65533
-# Docker's own, in every container: it passes the question on as root, from this network.
+# Docker's embedded resolver forwards queries as root, from the container's network namespace.
 ENGINE_RESOLVER = "127.0.0.11"
 ASK_SECONDS = 10
 # How long open connections may still use an address that the DNS no longer gives: some servers
@@ -76,7 +76,7 @@ class Server:
 
 
 def table(servers: list[Server], dns: list[str], nameservers: list[str]) -> str:
-    """Return the table without any address yet: nothing leaves but the resolver's questions."""
+    """Return the initial table, which has no address and allows only the resolver's queries."""
     asked = f"ip daddr {{ {', '.join(dns)} }} " if dns else ""
     engine = f"ct original ip daddr {ENGINE_RESOLVER}"
     chains = {
@@ -112,7 +112,7 @@ def table(servers: list[Server], dns: list[str], nameservers: list[str]) -> str:
             f"{nat} {one.match} jump serveur{one.number}",
             f"{chain} {one.match} ct direction original ip daddr @adresses{one.number} {ALLOW}",
             f"{chain} {one.match} ct direction original reject with tcp reset",
-            # That reset: the caller need not wait to know.
+            # This lets the reset through, so that the caller fails at once.
             f"sortie {one.match} ct direction reply {ALLOW}",
         ]
     return "\n".join([*lines, *(f"add rule {TABLE} {rule}" for rule in rules), ""])
@@ -128,7 +128,7 @@ def lookup(name: str) -> list[IPv4Address]:
 
 
 def update(server: Server, forbidden: list[IPv4Network]) -> None:
-    """Follow the DNS's answer, if there is one that may be followed."""
+    """Resolve a server's name, and load its allowed addresses, if any, into the filter."""
     answer = lookup(server.name)
     good = [one for one in answer if not any(one in network for network in forbidden)]
     if not good:
@@ -147,7 +147,7 @@ def nft(commands: str) -> None:
 
 
 def route(source: str) -> None:
-    """Send questions, and what leaves from this address, by the route of docker/pod/guard."""
+    """Route DNS queries, and packets from this address, by the gateway of docker/pod/guard."""
     selectors = (f"from {source}", "ipproto udp dport 53", "ipproto tcp dport 53")
     for selector in selectors:
         subprocess.run(("ip", "rule", "add", *selector.split(), "table", "124"), check=True)

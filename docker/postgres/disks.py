@@ -25,7 +25,7 @@ from pathlib import Path
 DATA, WAL = Path("/var/lib/citadelle"), Path("/var/lib/wal")
 BLOCK = 1 << 20
 TELL_SECONDS = 1
-# Beside pg_wal: what is being copied, what is about to replace it, and what it was.
+# These siblings of pg_wal are the unfinished copy, the finished replacement and the former folder.
 COPY, NEXT, FORMER = "pg_wal.copie", "pg_wal.suivant", "pg_wal.ancien"
 Advance = Callable[[int], None]
 
@@ -40,7 +40,7 @@ def entries(top: Path, below: Path = Path()) -> Iterator[tuple[Path, os.stat_res
     yield below, found
     if stat.S_ISDIR(found.st_mode):
         for name in sorted(os.listdir(top / below)):  # noqa: PTH208  # names, not paths
-            with suppress(FileNotFoundError):  # only while measuring what runs
+            with suppress(FileNotFoundError):  # a running server may delete files
                 yield from entries(top, below / name)
 
 
@@ -203,9 +203,9 @@ def _forget_orphans(data: Path, wal: Path) -> None:
     """Remove the WAL folders whose data directory no longer exists."""
     directories = sorted(data.iterdir())
     links = (directory / name for directory in directories for name in ("pg_wal", NEXT))
-    # os.path: a folder of another account holds no link of ours.
+    # os.path.islink returns False in another account's folder, which holds no link of ours.
     used = {link.readlink() for link in links if os.path.islink(link)}  # noqa: PTH114  # see above
-    # One that was renamed meanwhile was not seen.
+    # The links of a directory that was renamed meanwhile would have been missed.
     if directories == sorted(data.iterdir()):
         for folder in {*wal.iterdir()} - used:
             remove(folder)

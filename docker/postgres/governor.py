@@ -1,10 +1,10 @@
 """Stop a session before it exhausts the memory, disk space or locks that all sessions share.
 
-PostgreSQL bounds what one operation takes, never what a session does, nor all of them together.
-Out of memory, the kernel kills one process and PostgreSQL restarts them all; without room for its
-WAL it stops; out of locks, nobody enters any more. While memory is short, a large session that asks
-for more gets PostgreSQL's own « out of memory »; what is held all the same is taken back by ending
-sessions. Started with PostgreSQL (launch.py), and gone with it.
+PostgreSQL limits each operation, but neither a session nor all sessions together. Without memory,
+the kernel kills one process and PostgreSQL restarts them all. Without space for WAL it stops, and
+without locks nobody can log in. While memory is short, a large session that asks for more gets
+PostgreSQL's "out of memory" error; if that is not enough, sessions are terminated. launch.py starts
+this program with PostgreSQL, and it exits when PostgreSQL does.
 
     governor.py POSTMASTER SUPERUSER PORT
 """
@@ -32,7 +32,7 @@ SETTINGS = Path("/etc/citadelle/postgresql.base.conf")
 # more; the total allocation beyond which large sessions get no more; and the total use beyond which
 # one is terminated. The rest is a margin for growth between checks.
 ONE, PROMISED, ALL = 1 / 4, 0.7, 0.85
-# What a process takes for each byte that a setting grants it: a sort grows by doubling.
+# A process allocates this many bytes for each byte that a setting grants: a sort grows by doubling.
 OVERHEAD = 1.5
 GRANT = re.compile(
     r"^(\w*work_mem|temp_buffers|hash_mem_multiplier) = '(\d+(?:\.\d+)?)([kMGT]?B)?'$", re.M
@@ -56,8 +56,8 @@ SESSION = re.compile(
 )
 # A session's temporary files, or a folder of them that its workers share, are named after it.
 TEMPORARY = re.compile(r"pgsql_tmp(\d+)\.")
-# Once there are none left, whatever reads a catalogue that all databases share fails for want of a
-# lock: hence functions instead of views, and a signal of ours instead of pg_terminate_backend().
+# When the lock table is full, reading a shared catalog fails. The query therefore uses functions
+# instead of views, and the governor sends a signal instead of calling pg_terminate_backend().
 LOCKS = """
 WITH held AS (
     SELECT pid, backend_type, count(*) AS locks,
@@ -144,7 +144,7 @@ class Shares:
 
     def __init__(self, memory: Memory) -> None:
         self._memory = memory
-        self._short = True  # as another governor, who ended, may have left them
+        self._short = True  # an earlier governor may have left the limits lowered
         self._ended: set[Path] = set()
         self._most = int(memory.limit * ONE)
 
@@ -167,18 +167,18 @@ class Shares:
         free = limit * PROMISED - promised
         # One that failed for want of memory is no longer large, and may grow again.
         self._bound(large if free < 0 else sessions, short=free < 0)
-        held = self._memory.held()  # again: on a busy machine, much came or went meanwhile
+        held = self._memory.held()  # it may have changed a lot during the scan
         if held > limit * ALL and promised - self._returning(sessions) > limit * ALL:
             self._take_back(sessions)
         return free
 
     def _returning(self, sessions: Iterable[Session]) -> int:
-        """Return what sessions that were told to end still have: seconds may pass until they do."""
+        """Return the memory still held by terminated sessions, which may take seconds to exit."""
         return sum(max(one.held, one.mapped) for one in sessions if one.process in self._ended)
 
     def _bound(self, sessions: Iterable[Session], *, short: bool) -> None:
         """Set the sessions' RLIMIT_DATA: their size if memory is short, else the maximum."""
-        # Only the soft bound moves: nobody here may raise a hard one again.
+        # Only the soft limit changes, because this account could not raise a hard limit again.
         most, hard = self._most, self._memory.limit
         for one in sessions if short or self._short else ():
             soft = min(one.mapped, most) if short else most
@@ -228,9 +228,9 @@ def end(process: Path, what: str) -> None:
 
 def watch_locks(user: str, port: str) -> subprocess.Popen[str]:
     """Start a psql that polls the locks and prints the session to terminate, if any."""
-    # A server that starts or stops writes down each connection that it refuses: one a second. By
-    # lines, as they come: psql would keep them until it ends.
-    # It ends with us: `invoke audit` takes its connection for a sign that somebody watches.
+    # The sleep limits attempts to one a second, since a starting or stopping server logs each
+    # refusal. stdbuf makes psql print each line at once. psql exits with the governor, because
+    # `invoke audit` takes its connection as evidence that the governor runs.
     argv = ["setpriv", "--pdeathsig", "TERM", "sh", "-c", 'sleep 1; exec "$@"', "sh"]
     argv += ["stdbuf", "--output=L", "psql", "--host=/run/postgresql", f"--port={port}"]
     argv += [f"--username={user}", "--dbname=postgres", "--no-psqlrc", "--quiet"]
@@ -264,7 +264,7 @@ def main(postmaster: int, user: str, port: str) -> None:
             continue
         if found := watcher.stdout.readline().split():
             end(Path("/proc") / found[0], f"{found[1]} verrous quand ils manquaient")
-        else:  # its end: psql is gone
+        else:  # end of file: psql has exited
             watcher.wait()
             watcher = watch_locks(user, port)
 

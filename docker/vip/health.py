@@ -37,7 +37,7 @@ def answers(place: str) -> bool:
             link.shutdown(socket.SHUT_WR)
             link.recv(1)
     except OSError as error:
-        # Closed by a reset, before or after our own half.
+        # The service reset the connection, before or after our shutdown.
         return error.errno in (errno.ECONNRESET, errno.ENOTCONN, errno.EPIPE)
     return True
 
@@ -55,7 +55,7 @@ def main(holder: int) -> int:
     settings = configparser.ConfigParser()
     settings.read(SETTINGS, encoding="utf-8")
     checks = dict(settings["checks"])
-    # Since when each has failed: the time that this process itself was kept waiting does not count.
+    # A failure is dated from when it is first seen, so a delay of this process does not count.
     since = dict.fromkeys(checks, float("-inf"))
     told: list[str] | None = None
     while not (ended := os.waitpid(holder, os.WNOHANG))[0]:

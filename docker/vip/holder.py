@@ -22,9 +22,9 @@ from pathlib import Path
 CONF, RUN = Path("/etc/citadelle"), Path("/run/keepalived")
 KEEPALIVED = (
     *("/usr/sbin/keepalived", "--dont-fork", "--log-console", "--no-syslog", "--vrrp"),
-    # Else it wants a pid file for that process too, in the read-only /run.
+    # Otherwise keepalived needs a PID file for its BFD process, in the read-only /run.
     "--no_bfd",
-    # Without its VRRP process it ends, and the engine starts everything anew.
+    # keepalived exits if its VRRP process dies, and the engine then restarts the container.
     "--dont-respawn",
     f"--use-file={CONF}/keepalived.conf",
     f"--pid={RUN}/keepalived.pid",
@@ -33,7 +33,7 @@ KEEPALIVED = (
 IP, NFT = "/usr/sbin/ip", "/usr/sbin/nft"
 # Four renewals may come late on a busy machine.
 RENEW_SECONDS, LIFE_SECONDS = 1, 5
-# Rounds between two looks at the table: reloading a firewall may flush every table.
+# The table is checked once in this many rounds, since a firewall reload may flush every table.
 TABLE_ROUNDS = 5
 # RFC 826: its EtherType, and the start of a request for IPv4 on Ethernet.
 ARP, ARP_REQUEST = 0x0806, bytes.fromhex("0001080006040001")
@@ -73,7 +73,7 @@ def follow(
     for number in count(1):
         if select.select([states], [], [], RENEW_SECONDS)[0]:
             # Whole lines, such as: INSTANCE "citadelle" MASTER 100
-            # MASTER_RX_LOWER_PRI too: it has heard a rival, and stays (keepalived.conf(5)).
+            # MASTER_RX_LOWER_PRI also means that it is still the master (keepalived.conf(5)).
             was, master = master, os.read(states, 65536).split()[-2].startswith(b"MASTER")
             if was and not master:  # a renewal may have come just after keepalived removed it
                 run(IP, "address", "delete", *place, check=False)
@@ -95,7 +95,7 @@ def main() -> int:
     place = [f"{vip['address']}/32", "dev", device]
     (RUN / "interface.conf").write_text(f"$INTERFACE={device}\n")
     os.mkfifo(RUN / "states", 0o600)
-    states = os.open(RUN / "states", os.O_RDWR)  # a writer too: no end of file
+    states = os.open(RUN / "states", os.O_RDWR)  # O_RDWR prevents an end of file
     run(NFT, "--file", f"{CONF}/nftables.conf")
     keepalived = subprocess.Popen(KEEPALIVED)
     # On SIGTERM keepalived notifies its peers, and one of them takes the address at once.

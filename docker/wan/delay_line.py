@@ -26,9 +26,9 @@ QUEUE = 0
 # Packets that the kernel keeps, beyond which it drops: 30 MB of full packets, a second of delay
 # at 240 Mbit/s.
 HELD = 20_000
-# The kernel's messages about them, not yet read: about 1 kB each.
+# This buffer holds the kernel's unread messages, about 1 kB for each packet.
 SOCKET_BYTES = 32 * 1024 * 1024
-# What waits for its turn at most, as in a router's buffer; the rest is dropped (tail drop).
+# Packets that would queue for longer than this are dropped, as in a router (tail drop).
 BUFFER_SECONDS = 0.1
 # An IPv4 header holds the size of its packet; nothing else of it is read.
 HEADER_BYTES = 20
@@ -107,7 +107,7 @@ class Packets:
 
 def main(argv: list[str]) -> None:
     """Serve the kernel's queue until the container is removed."""
-    # Only the image has it; tests load this file without.
+    # Only the image has this module, and the tests import this file without it.
     from netfilterqueue import COPY_PACKET, NetfilterQueue  # noqa: PLC0415
 
     latency, jitter, loss, rate = (float(word) for word in argv)
@@ -117,7 +117,7 @@ def main(argv: list[str]) -> None:
     wait = None
     while True:
         if select.select([queue.get_fd()], [], [], wait)[0]:
-            # Nothing to read after all is no error.
+            # The socket may have nothing to read even though select() reported it.
             with contextlib.suppress(BlockingIOError):
                 queue.run(block=False)
         wait = packets.deliver(time.monotonic())

@@ -20,7 +20,7 @@ citadelle_database_access:
     - rolname: {usage: LABEL, description: Name of the account that was judged}
     - reason: {usage: LABEL, description: What refuses it}
     - refused: {usage: GAUGE, description: A declared database refuses logins or writes}
-# A consumer that polls by SQL is nearly never seen active: only this age tells that it still comes.
+# A consumer that polls by SQL is rarely seen active, so only this age shows that it still reads.
 citadelle_logical_slot:
   query: |
     SELECT slot_name, database,

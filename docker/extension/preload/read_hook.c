@@ -22,7 +22,7 @@ SSL_read(void *ssl, void *buffer, int size)
 	return (citadelle_ssl_read_hook ? citadelle_ssl_read_hook : citadelle_ssl_read) (ssl, buffer, size);
 }
 
-/* Not for the programs that PostgreSQL runs. */
+/* The programs that PostgreSQL runs must not preload this library. */
 __attribute__((constructor)) static void
 leave_environment(void)
 {

@@ -12,7 +12,7 @@ const colour = (name) => getComputedStyle(document.body).getPropertyValue(name);
 let graph;
 let events = [];
 
-// Of several at once, one letter is enough.
+// Only the first of several overlapping marks gets a letter.
 const isFree = ({ y, x }, i, marks) => !marks.slice(0, i).some((other) => other.y === y && Math.abs(other.x - x) < LANE);
 
 function drawEvents(canvas, area, dygraph) {

@@ -1,6 +1,6 @@
-// From Prometheus's samples to what a DBA calls the cluster. Nothing here touches the page.
+// Builds the cluster's state from Prometheus's samples, without touching the DOM.
 
-// The job that speaks for a node, in the order in which nodes are shown.
+// These jobs report each node's state, in the order in which nodes are shown.
 const KINDS = { patroni: "pg", haproxy: "haproxy", pgbouncer: "pgbouncer", etcd: "etcd", depot: "backup" };
 const ORDER = Object.values(KINDS);
 const natural = new Intl.Collator("fr", { numeric: true });
@@ -60,7 +60,7 @@ export function readCluster(samples) {
     .filter(({ labels }) => speaksForNode(labels.job))
     .map((sample) => readNode(sample, read))
     .sort((a, b) => ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind) || natural.compare(a.name, b.name));
-  // Of two that say so, the primary is the one promoted last: the other has not been measured since.
+  // If two nodes claim to be primary, the last promoted wins: the other's sample is stale.
   const [primary] = nodes.filter(({ role }) => role === "primaire").sort((a, b) => b.timeline - a.timeline);
   for (const node of nodes) if (["synchrone", "asynchrone"].includes(node.role)) node.source = primary?.name;
 

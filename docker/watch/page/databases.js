@@ -1,4 +1,4 @@
-// One row for each database: its load, its size, who waits. Those where somebody waits come first.
+// Shows each database's load, size and waiting clients. Databases with waiting clients come first.
 
 import { $, el, fill } from "./dom.js";
 import { bytes, count, UNKNOWN } from "./words.js";

@@ -1,4 +1,4 @@
-// The little the page needs to write itself. Text is always text: a name may contain anything.
+// DOM helpers. Text is never parsed as HTML, since a name may contain anything.
 
 export const $ = (id) => document.getElementById(id);
 

@@ -1,9 +1,9 @@
-// What happened, read in the series of the last minutes: {time, kind, text}, the newest first.
+// Derives events from the series of the last minutes: {time, kind, text}, the newest first.
 
 import { speaksForNode } from "./cluster.js";
 import { STEP } from "./prometheus.js";
 
-// What a change of value says: a letter, the same on the chart and in the list, and a sentence.
+// Each change of value gets a sentence, and a letter that is shared by the chart and the list.
 const TELL = {
   patroni_primary: ({ instance }, value) => value && ["P", `${instance} est devenu primaire`],
   etcd_server_is_leader: ({ instance }, value) => value && ["E", `${instance} est devenu le leader etcd`],

@@ -1,4 +1,4 @@
-// Measure, show, wait, again; nothing is asked while nobody looks.
+// Refreshes the page in a loop, and sends no query while the page is hidden.
 
 import { showPast } from "./chart.js";
 import { readCluster } from "./cluster.js";
@@ -17,10 +17,10 @@ const PAST_PERIOD = 10;
 let last = { samples: new Map() };
 let lastPast = 0;
 
-// The nodes that were there, none of which answers: their places are still true, their values are not.
+// Keeps the last known nodes, but marks them as down and drops their stale values.
 const silenced = (samples) => new Map([["up", (samples.get("up") ?? []).map((one) => ({ ...one, value: 0 }))]]);
 
-// Said aloud when the sentence changes, not when only a figure in it does.
+// Screen readers announce a new sentence, but not a change of its figures alone.
 function showVerdict({ state, gravity, sentence }) {
   const gist = (text) => text.replace(/(?<!\w)[\d.,]+/g, "");
   const verdict = $("verdict");
@@ -60,14 +60,14 @@ new ResizeObserver(drawLinks).observe($("carte"));
 
 for (;;) {
   if (document.hidden) {
-    // What is on the page would be old when somebody comes back.
+    // The values would be stale when the page becomes visible again.
     show(null);
     await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
   }
   try {
     await refresh();
   } catch (error) {
-    // A fault of this page must not leave it showing what it showed.
+    // An error in this page must not leave stale values on display.
     console.error(error);
     show(null);
   }

@@ -1,9 +1,9 @@
-// Every node where it is, who replicates from whom, and the same facts as a table.
+// Draws the nodes and their replication links, and shows the same facts as a table.
 
 import { $, el, fill } from "./dom.js";
 import { bytes, count, moment } from "./words.js";
 
-// Under this, a lag is only how precisely it is measured.
+// A lag below this is within the measurement error.
 const UP_TO_DATE = 1e5;
 
 const ROLES = { synchrone: "réplica synchrone", asynchrone: "réplica asynchrone" };
@@ -80,7 +80,7 @@ export function drawLinks() {
     return { role: card.dataset.role, x: x - origin.x, y: y - origin.y, width };
   });
   const source = cards.find(({ role }) => role === "primaire");
-  // On a narrow screen the cards are one under the other: their words are enough.
+  // On a narrow screen the cards are stacked, and their text replaces the lines.
   const replicas = cards.filter(({ role, y }) => role.endsWith("synchrone") && y === source?.y);
   replicas.sort((a, b) => Math.abs(a.x - source.x) - Math.abs(b.x - source.x));
   const paths = replicas.map((to, rank) => {

@@ -1,4 +1,4 @@
-// What passes through each entrance, the alerts, and how old or near its end each thing is.
+// Shows the traffic of each entry point, the alerts, and the ages and expiry dates.
 
 import { $, el, fill } from "./dom.js";
 import { bytes, clock, count, day, names, plural, span, unbroken, UNKNOWN } from "./words.js";

@@ -1,9 +1,9 @@
-// What the page asks of Prometheus, and its answers in a plain shape; null when it does not answer.
+// Queries Prometheus and simplifies its answers; the result is null when it does not answer.
 
 export const STEP = 5;
 const WINDOW = 15 * 60;
 
-// What is computed gets a name, in a label too: « or » drops what has the labels of a series before it.
+// A computed series also has its name in a label, because "or" drops series with the same labels.
 const labelled = (expression, label, value) => `label_replace(${expression}, "${label}", "${value}", "", "")`;
 const named = (name, expression) => labelled(labelled(expression, "measure", name), "__name__", name);
 const copied = (expression, from, to) => `label_replace(${expression}, "${to}", "$1", "${from}", "(?s)(.*)")`;
@@ -16,7 +16,7 @@ const LAG = `clamp_min(${primary("patroni_xlog_location")} - patroni_xlog_replay
   + ${primary("irate(patroni_xlog_location[10s])")}
   * (timestamp(patroni_xlog_replayed_location) - ${primary("timestamp(patroni_xlog_location)")}), 0)`;
 
-// PostgreSQL is measured each minute: a node that Patroni no longer speaks for counts for nothing at once.
+// PostgreSQL is only scraped each minute, so a node is ignored as soon as Patroni stops reporting it.
 const running = (expression) => `${expression} and on (instance) patroni_postgres_running == 1`;
 const ended = (how) => `irate(pg_stat_database_xact_${how}[150s])`;
 // PgBouncer says which database each of its names leads to: NAME_ro may also be a database of its own.
@@ -36,7 +36,7 @@ const NOW = [
   named("last_scrape", "max(timestamp(up))"),
   named("lag_bytes", `max by (instance) (${LAG})`),
   named("transactions_rate", `sum by (instance) (${TRANSACTIONS})`),
-  // Added up there: a pooler has three names for each database, and a pool for each of their roles.
+  // Prometheus sums these: a pooler has three names for each database, and a pool for each role.
   named("pooler_clients", `sum by (instance) (${pools("active_connections")})`),
   named("pooler_waiting", "sum by (instance) (pgbouncer_pools_client_waiting_connections)"),
   named("pooler_wait", "max by (instance) (pgbouncer_pools_client_maxwait_seconds)"),
@@ -46,7 +46,7 @@ const NOW = [
   named("database_waiting", `sum by (datname) (${WAITING})`),
   named("database_locks", `sum by (datname) (${running("citadelle_database_lock_waits")})`),
   named("session_needs", "sum by (datname, usename, application, kind) (citadelle_session_need_events)"),
-  // Those of another datacentre serve when there is none here.
+  // Servers in another datacentre count too, since they take over when no local one is left.
   named("servers", 'min by (datacentre, proxy) (haproxy_backend_active_servers{proxy=~"rw|ro"} + haproxy_backend_backup_servers)'),
   named("bytes_rate", 'sum by (proxy) (rate(haproxy_frontend_bytes_out_total{proxy=~"rw|ro"}[20s]))'),
 ].join(" or ");
@@ -74,7 +74,7 @@ export async function readNow() {
   if (!measures?.result.length) return null;
   const all = measures.result.map(({ metric, value }) => ({ labels: metric, value: Number(value[1]) }));
   const samples = Map.groupBy(all, ({ labels }) => labels.__name__);
-  // Their sentences are not in the series.
+  // The alerts' messages are not in the series.
   const rules = samples.has("ALERTS") ? await ask("/api/v1/alerts") : { alerts: [] };
   const now = measures.result[0].value[0];
   const time = samples.get("last_scrape")?.[0].value;

@@ -1,4 +1,4 @@
-// One sentence on the whole: what is worst comes first.
+// Sums up the cluster's state in one sentence, with the worst problem first.
 
 import { names, plural } from "./words.js";
 
@@ -16,7 +16,7 @@ export function judge({ nodes, primary }, alerts) {
   const silent = who(({ role }) => role === "inconnu" || role === "arrêté");
   const cut = who(({ source, streams }) => source && !streams);
   const synchronous = who(({ role }) => role === "synchrone");
-  // Alerts are judged less often than the primary is measured: this one may be over.
+  // Alerts are evaluated less often than the primary is scraped, so this one may be stale.
   const worst = alerts?.find(({ labels }) => !primary || labels.alertname !== "AucunPrimaire");
   const say = (state, gravity, sentence) => ({ state, gravity, sentence });
   const but = (trouble) => say("alerte", "attention", `${primary.name} est le primaire, mais ${trouble}.`);

@@ -32,7 +32,7 @@ export const span = known((seconds) => {
   return relative.format(Math.round(seconds / size), unit);
 });
 
-// No line begins with the second half of a French sign, nor ends with « alone.
+// Uses non-breaking spaces next to French punctuation marks.
 export const unbroken = (text = "") => text.replace(/ (?=[:;!?»])|(?<=«) /g, "\u00a0");
 
 export const names = (all) => list.format(all);

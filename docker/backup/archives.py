@@ -31,7 +31,7 @@ CHECKED, VERIFIED = BACKUPS / "checked.json", BACKUPS / "verified.json"
 PAGES = BACKUPS / "pages.json"
 # mirror.py writes the status of the off-site copies here.
 COPIES = Path("/var/lib/copies")
-STORED_LETTERS = 2**24
+STORED_LENGTH = 2**24
 LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
 # Each process opens a connection, which the packet filters count (citadelle/deploy/context.py).
 MOST_PROCESSES = 8
@@ -111,7 +111,7 @@ def stored(path: Path) -> dict[str, Any]:
     """Return a JSON object that another container may have written; empty for anything else."""
     try:
         with open(path, opener=lambda p, f: os.open(p, f | os.O_NOFOLLOW | os.O_NONBLOCK)) as file:
-            found = json.loads(file.read(STORED_LETTERS))
+            found = json.loads(file.read(STORED_LENGTH))
     except (OSError, ValueError, TypeError, RecursionError):
         return {}
     return found if isinstance(found, dict) else {}

@@ -24,19 +24,19 @@ from zoneinfo import ZoneInfo
 
 from backup import dump_maker, restore_plan
 from backup.archives import info, replace, state
-from backup.keeper import TOLD, next_due
+from backup.keeper import DRILL_RESULT, next_due
 from backup.restore import Restore, RestoreError
 from backup.sealed_dump import OPTIONS
 
-DATA = TOLD.parent / "pgdata"
-FOLDER = TOLD.parent / "restore"
+DATA = DRILL_RESULT.parent / "pgdata"
+FOLDER = DRILL_RESULT.parent / "restore"
 # This file dates the first start, so that the first drill also waits for its scheduled time.
-SINCE = TOLD.parent / "since"
+SINCE = DRILL_RESULT.parent / "since"
 SOCKET = "/run/postgresql"
 PORT = 5432
 TICK_SECONDS = 20
 # A long-running program, and the free disk space, are polled at this interval.
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 # A drill that could not run is retried after this delay.
 RETRY_SECONDS = 3600
 # ROOM is the space for replayed WAL; RESERVE always stays free for other users of the disk.
@@ -54,14 +54,14 @@ class UntriedError(Exception):
 
 def main() -> None:
     """Run a drill whenever one is due, and make the ordered archives, for ever."""
-    appointment, zone, user = sys.argv[1:]
+    scheduled, zone, user = sys.argv[1:]
     if not SINCE.exists():
         SINCE.touch()
     erase()  # what an interrupted drill left
     ready = 0.0
     while True:
         now = datetime.now(ZoneInfo(zone))
-        if appointment and time.monotonic() >= ready and due(appointment, now):
+        if scheduled and time.monotonic() >= ready and due(scheduled, now):
             print("drill: due", flush=True)
             try:
                 found = drill(user)
@@ -69,7 +69,7 @@ def main() -> None:
                 print(f"drill: {reason}", flush=True)
                 ready = time.monotonic() + RETRY_SECONDS
             else:
-                replace(TOLD, json.dumps(found))
+                replace(DRILL_RESULT, json.dumps(found))
                 print(f"drill: {found['problems'] or 'done'}", flush=True)
         try:
             dump_maker.work(user)
@@ -78,10 +78,10 @@ def main() -> None:
         time.sleep(TICK_SECONDS)  # until the next check
 
 
-def due(appointment: str, now: datetime) -> bool:
+def due(scheduled: str, now: datetime) -> bool:
     """Tell whether a scheduled time has passed since the last drill."""
-    last = TOLD if TOLD.exists() else SINCE
-    _, day, at = appointment.split()
+    last = DRILL_RESULT if DRILL_RESULT.exists() else SINCE
+    _, day, at = scheduled.split()
     return next_due(day, at, datetime.fromtimestamp(last.stat().st_mtime, now.tzinfo)) <= now
 
 
@@ -89,10 +89,10 @@ def drill(user: str) -> dict[str, object]:
     """Restore the last backup; return its problems and the seconds until it took connections."""
     start, serving, problems = time.monotonic(), 0.0, []
     try:
-        refuse_untried()
+        require_backup_and_space()
         FOLDER.mkdir()
         plan = restore_plan.plan(state(), None, fallback=False)
-        restore = Restore(plan, DATA, FOLDER, lambda **_: refuse_low())
+        restore = Restore(plan, DATA, FOLDER, lambda **_: require_reserve())
         restore.files()
         with restore.served("--listen-addresses=", "--ssl=off", f"--port={PORT}"):
             serving = time.monotonic() - start
@@ -113,7 +113,7 @@ def erase() -> None:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def refuse_untried() -> None:
+def require_backup_and_space() -> None:
     """Raise UntriedError when there is no backup to restore, or no room for it."""
     try:
         known = info()
@@ -130,10 +130,10 @@ def refuse_untried() -> None:
 
 def room() -> int:
     """Return how many bytes are free on the disk of the copy, which others may share."""
-    return shutil.disk_usage(TOLD.parent).free
+    return shutil.disk_usage(DRILL_RESULT.parent).free
 
 
-def refuse_low() -> None:
+def require_reserve() -> None:
     """Raise UntriedError when free disk space falls below the reserve."""
     if room() < RESERVE:
         raise UntriedError("interrompu : la place manque pour la copie")
@@ -162,8 +162,8 @@ def run(*argv: str) -> str:
     ):
         try:
             while work.poll() is None:
-                refuse_low()
-                time.sleep(LOOK_SECONDS)  # until the next check of the free space
+                require_reserve()
+                time.sleep(POLL_SECONDS)  # until the next check of the free space
         except BaseException:
             work.terminate()
             raise

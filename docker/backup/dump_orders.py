@@ -19,7 +19,7 @@ from typing import IO, Any, NamedTuple
 from backup import dump_store
 from backup.archives import BACKUPS
 from backup.dump_calendar import month_of
-from backup.sealed_dump import MANIFEST_SUFFIX, REASON_LETTERS, Checksum, DumpError, checksum
+from backup.sealed_dump import MANIFEST_SUFFIX, REASON_LENGTH, Checksum, DumpError, checksum
 
 ORDERS = BACKUPS / "dumps-orders.json"
 # A finished order has a folder here, with either the files of an archive or ERROR.
@@ -59,7 +59,7 @@ def collect(order: Order, reserve: int, zone: tzinfo) -> bool:
     if not os.path.lexists(RESULTS / order.name):
         return False
     with contextlib.suppress(FileNotFoundError), _open(order, ERROR) as file:
-        said = file.read(2 * REASON_LETTERS).decode(errors="replace")
+        said = file.read(2 * REASON_LENGTH).decode(errors="replace")
         raise DumpError("".join(letter if letter.isprintable() else " " for letter in said))
     manifest = _manifest(order)
     instant = datetime.fromisoformat(manifest["instant"]).timestamp()

@@ -22,7 +22,7 @@ from backup.archives import (
     transferred,
 )
 
-LOOK_SECONDS = 2
+POLL_SECONDS = 2
 # These parse the output of `pgbackrest verify`, which exits 0 whatever it finds.
 INVALID_BACKUP = re.compile(r"backup: (\S+), status: (?:invalid|manifest missing)")
 INVALID_WAL = re.compile(r"invalid \w+ '?(\d+-\d+/[0-9A-F]{16}/[0-9A-F]{24}-[\w.]+)")
@@ -104,7 +104,7 @@ def _verify(name: str, tell: Callable[..., None]) -> dict[str, Any]:
     with subprocess.Popen(argv, stdout=PIPE, stderr=STDOUT, process_group=0) as work:
         while True:
             try:
-                said = work.communicate(timeout=LOOK_SECONDS)[0].decode(errors="replace")
+                said = work.communicate(timeout=POLL_SECONDS)[0].decode(errors="replace")
                 break
             except subprocess.TimeoutExpired:
                 tell(phase="verify", done=min(transferred(work.pid), total), total=total)

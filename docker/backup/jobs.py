@@ -21,8 +21,8 @@ from backup.archives import replace
 
 # The second only reads the stanza of the current key.
 VERIFY, VERIFY_CURRENT = "verify", "verify-current"
-LOOK_SECONDS = 0.1
-ERROR_LETTERS = 4000
+POLL_SECONDS = 0.1
+ERROR_LENGTH = 4000
 
 
 def _file(kind: str) -> Path:
@@ -86,7 +86,7 @@ def run(kind: str) -> None:
         else:
             take.backup(kind, tell)
     except (OSError, subprocess.SubprocessError) as error:
-        tell(error=str(error)[-ERROR_LETTERS:] or "aucune explication")
+        tell(error=str(error)[-ERROR_LENGTH:] or "aucune explication")
     else:
         tell(error="", peak_kib=resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
 
@@ -100,7 +100,7 @@ def follow(kind: str, *, attach: bool) -> None:
     while running(kind) and "error" not in (found := status(kind)):
         if found != shown:
             print(json.dumps(shown := found), flush=True)
-        time.sleep(LOOK_SECONDS)  # until the job writes its next status
+        time.sleep(POLL_SECONDS)  # until the job writes its next status
     print(json.dumps({"error": "son processus a été tué"} | status(kind)), flush=True)
 
 

@@ -31,10 +31,10 @@ SCHEDULE = Path("/etc/citadelle/schedule.ini")
 MEASURES = BACKUPS / "measures.prom"
 # drill.py writes its result here. The drill has run code from the applications' databases, so the
 # file is untrusted.
-TOLD = Path("/var/lib/pgbackrest/drill/found.json")
-TOLD_LETTERS = 4096
+DRILL_RESULT = Path("/var/lib/pgbackrest/drill/found.json")
+DRILL_RESULT_LENGTH = 4096
 # These types of backup satisfy each scheduled type: a full one also counts as a differential one.
-STANDS_FOR = {"full": ("full",), "diff": ("full", "diff"), "incr": ("full", "diff", "incr")}
+SATISFIED_BY = {"full": ("full",), "diff": ("full", "diff"), "incr": ("full", "diff", "incr")}
 TICK_SECONDS = 20
 BUSY_SECONDS = 86400
 # This is the interval between checks for missing files, and between retries of a verification.
@@ -56,24 +56,24 @@ def next_due(day: str, at: str, since: datetime) -> datetime:
 
 
 def missed(
-    known: dict[str, Any], appointments: list[str], now: datetime
+    known: dict[str, Any], schedule: list[str], now: datetime
 ) -> Iterator[tuple[str, datetime]]:
     """Yield each kind of backup that is late, and since when, the most complete first."""
     rows = known["backups"]
-    for kind, as_good in STANDS_FOR.items():
-        for wanted, day, at in map(str.split, appointments):
+    for kind, as_good in SATISFIED_BY.items():
+        for wanted, day, at in map(str.split, schedule):
             taken = max((b["start"] for b in rows if b["type"] in as_good), default=known["since"])
             since = datetime.fromtimestamp(taken, now.tzinfo)
-            if wanted == kind and (appointment := next_due(day, at, since)) <= now:
-                yield kind, appointment
+            if wanted == kind and (scheduled := next_due(day, at, since)) <= now:
+                yield kind, scheduled
 
 
-def due(known: dict[str, Any], appointments: list[str], now: datetime) -> str | None:
+def due(known: dict[str, Any], schedule: list[str], now: datetime) -> str | None:
     """Return the backup to take now, if any; the first one of all is the operator's (`up`)."""
     rows = known["backups"]
     if not rows:
         return None
-    for kind, _ in missed(known, appointments, now):
+    for kind, _ in missed(known, schedule, now):
         return kind
     last = rows[-1]
     if last["version"] != known["version"]:
@@ -85,14 +85,12 @@ def due(known: dict[str, Any], appointments: list[str], now: datetime) -> str | 
     return "incr" if any(late) or last["abandoned"] else None
 
 
-def measure(known: dict[str, Any], appointments: list[str], now: datetime, *, busy: bool) -> None:
+def measure(known: dict[str, Any], schedule: list[str], now: datetime, *, busy: bool) -> None:
     """Write the metrics, in Prometheus's text format, for the node's exporter.
 
     A backup that is being taken (``busy``) has a day before it is late.
     """
-    late = max(
-        ((now - at).total_seconds() for _, at in missed(known, appointments, now)), default=0
-    )
+    late = max(((now - at).total_seconds() for _, at in missed(known, schedule, now)), default=0)
     late = max(late - BUSY_SECONDS, 0) if busy else late
     stops = {backup["type"]: backup["stop"] for backup in known["backups"]}
     drill = known["drill"]
@@ -108,10 +106,10 @@ def measure(known: dict[str, Any], appointments: list[str], now: datetime, *, bu
             f"citadelle_drill_last_timestamp_seconds {drill['date']:.0f}",
             f"citadelle_drill_problems {len(drill['problems'])}",
         ]
-    replace(MEASURES, "".join(f"{line}\n" for line in (*lines, *soundness(known))))
+    replace(MEASURES, "".join(f"{line}\n" for line in (*lines, *integrity_metrics(known))))
 
 
-def soundness(known: dict[str, Any]) -> Iterator[str]:
+def integrity_metrics(known: dict[str, Any]) -> Iterator[str]:
     """Yield the metrics for WAL gaps, damage and off-site copies."""
     if known["lsn"]:
         yield f"citadelle_archive_lsn_bytes {known['lsn']}"
@@ -134,19 +132,19 @@ def soundness(known: dict[str, Any]) -> Iterator[str]:
             yield f"citadelle_copy_lock_days {days:.1f}"
 
 
-def rest(failed: bool, before: int) -> int:
+def retry_delay(failed: bool, before: int) -> int:
     """Return the delay before the next backup may start; ``before`` is the previous delay."""
     return min(2 * before or RETRY_SECONDS, RETRY_SECONDS_AT_MOST) if failed else 0
 
 
-def hear() -> None:
+def collect_drill_result() -> None:
     """Record the last drill's result, if it is valid and new."""
     known = json.loads(DRILL.read_text())["date"] if DRILL.exists() else 0
     try:
-        with open(TOLD, opener=_untrusted) as file:
-            told = json.loads(file.read(TOLD_LETTERS))
-        date, problems = float(told["date"]), [_text(problem) for problem in told["problems"]]
-        seconds = float(told["seconds"])
+        with open(DRILL_RESULT, opener=_untrusted) as file:
+            result = json.loads(file.read(DRILL_RESULT_LENGTH))
+        date, problems = float(result["date"]), [_text(problem) for problem in result["problems"]]
+        seconds = float(result["seconds"])
     except (OSError, ValueError, TypeError, KeyError, OverflowError):
         return
     if known < date <= time.time() and 0 <= seconds < date:
@@ -173,23 +171,23 @@ def main() -> None:
     settings = configparser.ConfigParser()
     settings.read(SCHEDULE)
     rows = dict(settings["schedule"])
-    zone, appointments = ZoneInfo(rows.pop("zone")), list(rows.values())
+    zone, schedule = ZoneInfo(rows.pop("zone")), list(rows.values())
     verify, copies = settings["checks"]["verify"], settings["checks"]["copies"].split()
-    started, resting, ready = False, 0, 0.0
+    started, delay, ready = False, 0, 0.0
     while True:
         reap()
         now, busy = datetime.now(zone), jobs.running("full")
         if started and not busy:
             failure = jobs.status("full").get("error", "killed")
             print(f"backup: {failure or 'done'}", flush=True)
-            resting = rest(bool(failure), resting)
-            started, ready = False, time.monotonic() + resting
+            delay = retry_delay(bool(failure), delay)
+            started, ready = False, time.monotonic() + delay
         try:
             # Also while a backup is taken, which may last for hours.
-            if known := look(copies):
-                measure(known, appointments, now, busy=busy)
+            if known := refresh_state(copies):
+                measure(known, schedule, now, busy=busy)
                 dump_keeper.start(settings, known, now)
-                kind = due(known, appointments, now)
+                kind = due(known, schedule, now)
                 if kind and not busy and time.monotonic() >= ready:
                     print(f"backup {kind}: due", flush=True)
                     started = jobs.start(kind)
@@ -207,17 +205,17 @@ def reap() -> None:
             pass
 
 
-def verification_due(known: dict[str, Any], appointment: str, now: datetime) -> bool:
+def verification_due(known: dict[str, Any], scheduled: str, now: datetime) -> bool:
     """Tell whether a scheduled time has passed since the last verification."""
     last = jobs.status(jobs.VERIFY)
-    if not appointment or (last.get("error") and last["at"] > now.timestamp() - CHECK_SECONDS):
+    if not scheduled or (last.get("error") and last["at"] > now.timestamp() - CHECK_SECONDS):
         return False
-    _, day, at = appointment.split()
+    _, day, at = scheduled.split()
     since = datetime.fromtimestamp(known["verified"] or known["since"], now.tzinfo)
     return next_due(day, at, since) <= now
 
 
-def look(copies: list[str]) -> dict[str, Any] | None:
+def refresh_state(copies: list[str]) -> dict[str, Any] | None:
     """Return the repository's state with the configured copies; None before it is initialised."""
     if not stanzas.having():
         return None
@@ -228,7 +226,7 @@ def look(copies: list[str]) -> dict[str, Any] | None:
     jobs.make_room()
     if not MADE.exists():
         replace(MADE, f"{time.time():.0f}")
-    hear()
+    collect_drill_result()
     if stored(CHECKED).get("date", 0) < time.time() - CHECK_SECONDS:
         integrity.check()
     known = state()

@@ -39,7 +39,7 @@ COPY_SECONDS, RETRY_SECONDS, NEW_SECONDS = 600, 60, 5
 RENEWED = 0.75
 # rclone's exit code.
 NO_SUCH_FOLDER = 3
-ERROR_LETTERS = 300
+ERROR_LENGTH = 300
 # Every file that pgBackRest encrypts starts with these bytes.
 ENCRYPTED = b"Salted__"
 
@@ -60,25 +60,25 @@ def essential(root: Path, name: str) -> list[Path]:
     return [root / part / name / f"{part}.info" for part in ("archive", "backup")]
 
 
-def carry(*words: str) -> str:
+def rclone(*words: str) -> str:
     """Run rclone and return its output; raise OSError with its message when it fails."""
     done = subprocess.run(
         [*RCLONE, *words], capture_output=True, check=False, text=True, errors="replace"
     )
     if done.returncode and (words[0], done.returncode) != ("lsf", NO_SUCH_FOLDER):
-        raise OSError(" ".join(done.stderr.split())[-ERROR_LETTERS:])
+        raise OSError(" ".join(done.stderr.split())[-ERROR_LENGTH:])
     return done.stdout
 
 
 def folders(place: str) -> list[str]:
     """Return the folders that are named after a moment, oldest first."""
-    return sorted(STAMP.findall(carry("lsf", "--dirs-only", place)))
+    return sorted(STAMP.findall(rclone("lsf", "--dirs-only", place)))
 
 
 def listing(place: str, *filters: str) -> set[str]:
     """Return each file as "size;name", which is enough since only info files ever change."""
     options = ("--recursive", "--files-only", "--skip-links", "--format=sp")
-    return {*carry("lsf", *options, *filters, place).splitlines()}
+    return {*rclone("lsf", *options, *filters, place).splitlines()}
 
 
 def names(rows: set[str]) -> set[str]:
@@ -86,13 +86,13 @@ def names(rows: set[str]) -> set[str]:
     return {row.split(";", 1)[-1] for row in rows}
 
 
-def carry_only(files: set[str], *words: str) -> None:
+def rclone_files(files: set[str], *words: str) -> None:
     """Run an rclone command on these files only."""
     if files:
         with tempfile.NamedTemporaryFile("w") as listed:
             listed.writelines(f"{name}\n" for name in files)
             listed.flush()
-            carry(*words, f"--files-from-raw={listed.name}")
+            rclone(*words, f"--files-from-raw={listed.name}")
 
 
 @dataclass(frozen=True)
@@ -117,28 +117,28 @@ class Pass:
         lists = listing(self.lists, LISTS) - listing(self.target, LISTS)
         lists |= listing(self.lists, LISTS, DATED) - listing(self.target, LISTS, DATED)
         for source, rows in ((str(REPOSITORY), ours - theirs), (self.lists, lists)):
-            carry_only(names(rows), "copy", "--skip-links", source, incoming)
-            carry_only(names(rows), "move", f"--backup-dir={aside}", incoming, self.target)
-        carry_only(self._expired_lists(), "move", self.target, aside)
-        carry_only(names(theirs) - names(ours), "move", self.target, aside)
-        carry("mkdir", incoming)
-        carry("purge", incoming)
+            rclone_files(names(rows), "copy", "--skip-links", source, incoming)
+            rclone_files(names(rows), "move", f"--backup-dir={aside}", incoming, self.target)
+        rclone_files(self._expired_lists(), "move", self.target, aside)
+        rclone_files(names(theirs) - names(ours), "move", self.target, aside)
+        rclone("mkdir", incoming)
+        rclone("purge", incoming)
         for old in folders(deleted):
             if old < stamp(time.time() - keep_days * DAY):
-                carry("purge", f"{deleted}/{old}")
+                rclone("purge", f"{deleted}/{old}")
         return {}
 
     def s3(self, before: dict[str, Any]) -> dict[str, object]:
         """Let the bucket's versions keep what is deleted or replaced; return its lock."""
         # A listing gives the size and the date of the upload, without a request for each object.
         quick = ("--skip-links", "--size-only", *self.contents, str(REPOSITORY), self.target)
-        carry("copy", *quick)
-        carry("copy", self.lists, self.target)
-        carry_only(self._expired_lists(), "delete", self.target)
-        carry("sync", *quick)
+        rclone("copy", *quick)
+        rclone("copy", self.lists, self.target)
+        rclone_files(self._expired_lists(), "delete", self.target)
+        rclone("sync", *quick)
         # The probe gets a new name each day, because servers limit the versions of one object.
         probe = f"{self.target}/verrou/{stamp(time.time())[:8]}"
-        carry("copyto", "--ignore-times", str(MADE), probe)
+        rclone("copyto", "--ignore-times", str(MADE), probe)
         mode, days = object_lock.lock(object_lock.headers(probe.removeprefix(TARGET)))
         if days:
             # A retention only holds for what is sent after it was set.
@@ -147,7 +147,7 @@ class Pass:
             aged = (f"--min-age={age:.0f}s", "--use-server-modtime")
             for source, filters in ((str(REPOSITORY), self.contents), (self.lists, (LISTS,))):
                 old = names(listing(self.target, *aged, *filters))
-                carry_only(old, "copy", "--ignore-times", source, self.target)
+                rclone_files(old, "copy", "--ignore-times", source, self.target)
         return {"lock": mode, "days": days}
 
 
@@ -185,14 +185,14 @@ def fetch(kind: str, name: str, at: float | None) -> None:
     aside = [f"{source}{DELETED}/{one}" for one in reversed(later) if at and one >= stamp(at)]
     with tempfile.TemporaryDirectory() as lists:
         for place in (source, *aside):
-            carry("copy", "--ignore-times", LISTS, place, lists)
+            rclone("copy", "--ignore-times", LISTS, place, lists)
         wanted = contents(_fetched_stanzas(Path(lists), at))
         for place in (source, *aside):
             age = time.time() - at if at else 0
             chosen = "--checksum" if kind == "s3" else f"--min-age={max(age - 1, 0):.0f}s"
             _download("copy", chosen, *wanted, place)
         # The info files come last, so an interrupted download is not mistaken for a repository.
-        carry("copy", "--ignore-times", lists, str(REPOSITORY))
+        rclone("copy", "--ignore-times", lists, str(REPOSITORY))
 
 
 def _fetched_stanzas(lists: Path, at: float | None) -> set[str]:
@@ -218,7 +218,7 @@ def _download(*words: str) -> None:
             else:
                 said = row["msg"]
     if work.returncode:
-        raise OSError(said[-ERROR_LETTERS:] or "rclone a été tué")
+        raise OSError(said[-ERROR_LENGTH:] or "rclone a été tué")
 
 
 def _print(**progress: object) -> None:
@@ -227,7 +227,7 @@ def _print(**progress: object) -> None:
 
 def keep(kind: str, keep_days: int) -> None:
     """Copy every few minutes, for ever; keeper.py reads how the last pass ended."""
-    told = COPIES / f"{kind}.json"
+    status_file = COPIES / f"{kind}.json"
     while True:
         if not (MADE.exists() and stanzas.having()):
             time.sleep(NEW_SECONDS)
@@ -236,8 +236,8 @@ def keep(kind: str, keep_days: int) -> None:
             found = {"date": time.time()} | copy(kind, keep_days)
         except OSError as error:
             print(f"copie interrompue : {error}", flush=True)
-            found = stored(told) | {"error": str(error)}
-        replace(told, json.dumps(found))
+            found = stored(status_file) | {"error": str(error)}
+        replace(status_file, json.dumps(found))
         time.sleep(RETRY_SECONDS if "error" in found else COPY_SECONDS)
 
 

@@ -32,11 +32,11 @@ from backup.wal_index import SEGMENT_BYTES, number
 DATA, FOLDER = Path("/var/lib/citadelle/pgdata"), Path("/var/lib/citadelle/restauration")
 SETTINGS = "/etc/citadelle/restore.conf"
 # Replay needs these limits to be high enough. The keys are their names in the control file.
-ROOM = {
+LIMITS = {
     "max_prepared_xacts": "max_prepared_transactions",
     "max_locks_per_xact": "max_locks_per_transaction",
 }
-LOOK_SECONDS = 1
+POLL_SECONDS = 1
 # These parse the log of a recovery. No client can connect before the "ready" line.
 FACTS = {
     "segment": re.compile(r'LOG:  restored log file "([0-9A-F]{24})"'),
@@ -56,24 +56,25 @@ class RestoreError(Exception):
         self.reached = reached
 
 
-def room(programs: str, data: Path) -> list[str]:
+def limit_options(programs: str, data: Path) -> list[str]:
     """Return the options by which the data's prepared transactions and locks fit in the copy.
 
     Each limit is the higher of the control file's value and the current setting. It is not raised
     further: after a restore in place, Patroni starts the primary with the control file's values.
     """
 
-    def said(*argv: str) -> str:
+    def output_of(*argv: str) -> str:
         found = subprocess.run(argv, capture_output=True, check=False, env={"LC_ALL": "C"})
         return found.stdout.decode(errors="replace")
 
-    control = said(f"{programs}/pg_controldata", str(data))
+    control = output_of(f"{programs}/pg_controldata", str(data))
     then = {name: int(n) for name, n in re.findall(r"^(\w+) setting: +(\d+)$", control, re.M)}
     files = ("-D", str(data), f"--config-file={SETTINGS}")
     now = {
-        n: int(said(f"{programs}/postgres.distrib", "-C", n, *files) or 0) for n in ROOM.values()
+        n: int(output_of(f"{programs}/postgres.distrib", "-C", n, *files) or 0)
+        for n in LIMITS.values()
     }
-    return [f"--{name}={max(then.get(short, 0), now[name])}" for short, name in ROOM.items()]
+    return [f"--{name}={max(then.get(short, 0), now[name])}" for short, name in LIMITS.items()]
 
 
 class Server:
@@ -84,7 +85,12 @@ class Server:
         # Debian's binary is used, since docker/postgres/launch.py would pin the cluster's
         # parameters.
         argv = [f"{programs}/postgres.distrib", f"--data-directory={data}"]
-        argv += [f"--config-file={SETTINGS}", "--lc-messages=C", *room(programs, data), *options]
+        argv += [
+            f"--config-file={SETTINGS}",
+            "--lc-messages=C",
+            *limit_options(programs, data),
+            *options,
+        ]
         (data / "postmaster.pid").unlink(missing_ok=True)
         self.process = subprocess.Popen(argv, stderr=subprocess.PIPE, text=True, errors="replace")
         self.facts: dict[str, str] = {}
@@ -125,7 +131,7 @@ class Restore:
             return
         for path in (done, self.folder / END, self.data / "postmaster.pid"):
             path.unlink(missing_ok=True)
-        restore_command.patiently(self._copy, stanzas.of_plan(self.plan)[0])
+        restore_command.with_retries(self._copy, stanzas.of_plan(self.plan)[0])
         # PostgreSQL takes the first number without a history file for its new timeline.
         taken = range(self.plan.get("last_timeline", 0) + 1, self.plan.get("free", 0))
         for timeline in taken[:MOST_SKIPPED]:
@@ -152,7 +158,7 @@ class Restore:
                 while work.poll() is None:
                     self.tell(phase="files", **copied("restore"))
                     with contextlib.suppress(subprocess.TimeoutExpired):
-                        work.wait(LOOK_SECONDS)
+                        work.wait(POLL_SECONDS)
             finally:
                 work.terminate()
             if work.returncode:
@@ -195,7 +201,7 @@ class Restore:
                 done = max(number(segment) - first, 0) if segment else 0
                 total = self.plan["last"] - first
                 self.tell(phase="wal", done=done * SEGMENT_BYTES, total=total * SEGMENT_BYTES)
-                if server.settled.wait(LOOK_SECONDS):
+                if server.settled.wait(POLL_SECONDS):
                     break
             yield server
         finally:

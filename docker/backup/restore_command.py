@@ -54,7 +54,7 @@ def get(folder: Path, name: str, place: Path) -> int:
     return worst
 
 
-def patiently(read: Callable[[], T], stanza: str) -> T:
+def with_retries(read: Callable[[], T], stanza: str) -> T:
     """Read from the repository, and raise an OSError only after retrying for a while."""
     first = last_outage = 0.0
     while True:
@@ -86,7 +86,7 @@ def fetch(folder: Path, name: str, place: Path) -> int:
         return FOUND
 
     try:
-        return patiently(read, _stanzas(folder)[0])
+        return with_retries(read, _stanzas(folder)[0])
     except OutageError as error:
         (folder / OUTAGE).write_text(str(error))
         return ABORT

@@ -26,7 +26,7 @@ FORMAT = 1
 ROLES_SUFFIX, MANIFEST_SUFFIX = ".roles.age", ".json"
 PROGRAMS = "/usr/lib/postgresql/{}/bin"
 BLOCK_BYTES = 2**20
-REASON_LETTERS = 400
+REASON_LENGTH = 400
 # These override the settings of databases and roles: no unqualified name resolves to an
 # application's object, no timeout ends long work, and pgAudit logs nothing.
 SESSION = {
@@ -189,7 +189,7 @@ def checksum(source: IO[bytes], write: Write) -> Checksum:
 
 
 def _reason(program: str, status: int, errors: bytes) -> str:
-    said = " ".join(errors.decode(errors="replace").split())[:REASON_LETTERS]
+    said = " ".join(errors.decode(errors="replace").split())[:REASON_LENGTH]
     return f"{program} a échoué : {said or f'code {status}'}"
 
 

@@ -27,7 +27,7 @@ from backup.archives import (
     transferred,
 )
 
-LOOK_SECONDS = 1
+POLL_SECONDS = 1
 # This delay between two attempts leaves time for a failover.
 RETRY_SECONDS = 10
 # A replica that has not reached the backup's checkpoint by then gives way to another node.
@@ -78,7 +78,7 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
         except AttemptError as error:
             failure = error
             continue
-        failure, taken = None, _judged(log)
+        failure, taken = None, _check_new_backup(log)
         for label in {*flawed} - {*taken["needs"]}:
             retention.forget(label)
         flawed = [taken["label"]]
@@ -97,7 +97,7 @@ def _annotation() -> list[str]:
     return [f"--annotation=oldest-wal={min(starts)}"] if starts else []
 
 
-def _judged(log: str) -> dict[str, Any]:
+def _check_new_backup(log: str) -> dict[str, Any]:
     """Return the backup just taken, and record the nodes on which it found damaged pages."""
     taken: dict[str, Any] = state()["backups"][-1]
     if reason := taken["damage"] or integrity.missing(taken["label"]):
@@ -156,7 +156,7 @@ def _supervise(work: subprocess.Popen[bytes], log: Path, tell: Callable[..., Non
     seen: object = None
     while True:
         with contextlib.suppress(subprocess.TimeoutExpired):
-            work.wait(LOOK_SECONDS)
+            work.wait(POLL_SECONDS)
             return
         tell(phase="files", **copied("backup"))
         step = ["", *STEP.findall(log.read_text(errors="replace"))][-1]

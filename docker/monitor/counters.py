@@ -37,7 +37,7 @@ SELECT oid FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AN
 ORDER BY relpages DESC
 """
 # This is autovacuum's own pace. An index's function may never return.
-GENTLY = "SET vacuum_cost_delay = '2ms'; SET lock_timeout = '1s'; SET statement_timeout = '10min'"
+THROTTLE = "SET vacuum_cost_delay = '2ms'; SET lock_timeout = '1s'; SET statement_timeout = '10min'"
 ANALYZE = "DO $$ BEGIN EXECUTE format('ANALYZE (SKIP_LOCKED) %s', {}::oid::regclass); END $$"
 # A table that was locked or that failed is tried again at the next turns, up to this many.
 TRIES = 6
@@ -68,7 +68,7 @@ class Counters:
     def _analyze(self, database: str) -> bool:
         """Analyze a database's tables, and tell whether some remain."""
         with suppress(psycopg.Error), self.node.connect(database=database) as connection:
-            connection.execute(GENTLY)
+            connection.execute(THROTTLE)
             tables = connection.execute(TABLES, [self._since]).fetchall()
             for table in tables:
                 with suppress(psycopg.DatabaseError):

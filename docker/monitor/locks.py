@@ -38,7 +38,7 @@ CATALOGS = "SELECT oid, relname FROM pg_class WHERE oid < 16384 AND relkind IN (
 
 
 class Locks:
-    """Detect blocked logins: `turn` needs no session, and `relieve` uses one opened earlier."""
+    """Detect blocked logins: `turn` needs no session, and `cancel_blockers` uses an open one."""
 
     def __init__(self, probe: Probe) -> None:
         self.probe = probe
@@ -63,7 +63,7 @@ class Locks:
             self._written = time.monotonic()
         return PERIOD_SECONDS
 
-    def relieve(self, connection: Connection) -> None:
+    def cancel_blockers(self, connection: Connection) -> None:
         """Cancel the statements that logins wait behind."""
         if connection is not self._connection:  # what it needs of the catalogs is then cached
             self._names = {row["oid"]: row["relname"] for row in connection.execute(CATALOGS)}

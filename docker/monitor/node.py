@@ -104,7 +104,7 @@ class Node:
                 return str(error.diag.message_primary)
         return ""
 
-    def uncopied(self, primary: str) -> str:
+    def base_backup_error(self, primary: str) -> str:
         """Run a base backup that is discarded, checksums verified; return its error."""
         account = dict(self._accounts["replication"])
         account |= {"user": account.pop("username"), "host": primary, "port": self._port}

@@ -72,7 +72,7 @@ class Readers:
     def _look(self, connection: Connection) -> None:
         row = connection.execute(REPLAY).fetchone() or {}
         if not row:
-            self.locks.relieve(connection)
+            self.locks.cancel_blockers(connection)
         if row.get("received") not in (None, self._replay.get("received")):
             WAL_RECEIVED.touch()
         if row.get("replayed") != self._replay.get("replayed"):

@@ -110,7 +110,7 @@ class Repair:
         made = [moment for moment in made if moment > time.time() - DAY_SECONDS]
         if len(made) >= COPIES_A_DAY:
             return f"déjà recopié {COPIES_A_DAY} fois en 24 heures"
-        if reason := self._worth_keeping(keys):
+        if reason := self._reason_to_keep_data(keys):
             return reason
         # Reading the source may have taken hours.
         now = read(self.call, self.prefix, certain=True)
@@ -121,7 +121,7 @@ class Repair:
         copied = self.replica.copy(keys.primary, delta=step == DELTA)
         return "" if copied else "Patroni refuse de le recopier"
 
-    def _worth_keeping(self, keys: Keys) -> str:
+    def _reason_to_keep_data(self, keys: Keys) -> str:
         """Return why the data must be kept, such as no evidence of damage or no sound source."""
         if not self.replica.broken():
             return "rien ne montre que ses données sont en cause (voir son journal)"

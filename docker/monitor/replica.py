@@ -200,7 +200,7 @@ class Replica:
     def unreadable(self, primary: str) -> str:
         """Return why a copy of the primary would fail, once the data here are gone."""
         try:
-            return Node().unreadable(primary, relations=True) or Node().uncopied(primary)
+            return Node().unreadable(primary, relations=True) or Node().base_backup_error(primary)
         except psycopg.Error as error:
             return " ".join(str(error).split())[-120:]
 

@@ -24,7 +24,7 @@ from pathlib import Path
 
 DATA, WAL = Path("/var/lib/citadelle"), Path("/var/lib/wal")
 BLOCK = 1 << 20
-TELL_SECONDS = 1
+PROGRESS_SECONDS = 1
 # These siblings of pg_wal are the unfinished copy, the finished replacement and the former folder.
 COPY, NEXT, FORMER = "pg_wal.copie", "pg_wal.suivant", "pg_wal.ancien"
 Advance = Callable[[int], None]
@@ -154,20 +154,20 @@ def _quiet_copy(source: Path, target: Path) -> None:
     verify(source, target)
 
 
-def _told_copy(source: Path, target: Path) -> None:
+def _copy_with_progress(source: Path, target: Path) -> None:
     total = size(source)
     for phase, work in (("copie", mirror), ("vérification", verify)):
-        work(source, target, _teller(phase, total))
+        work(source, target, _progress_reporter(phase, total))
 
 
-def _teller(phase: str, total: int) -> Advance:
+def _progress_reporter(phase: str, total: int) -> Advance:
     done, due = 0, 0.0
 
     def advance(more: int) -> None:
         nonlocal done, due
         done += more
         if time.monotonic() >= due:
-            due = time.monotonic() + TELL_SECONDS
+            due = time.monotonic() + PROGRESS_SECONDS
             _print(phase=phase, done=min(done, total), total=total)
 
     return advance
@@ -183,7 +183,7 @@ def _locked(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _mend(directory: Path) -> None:
+def _finish_replacement(directory: Path) -> None:
     """Finish a replacement of pg_wal interrupted between its two renames, or clean up after it."""
     if os.path.lexists(directory / NEXT) and not os.path.lexists(directory / "pg_wal"):
         (directory / NEXT).rename(directory / "pg_wal")
@@ -222,7 +222,7 @@ def _runs(directory: Path) -> bool:
 def link_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> None:
     """Move a stopped PostgreSQL's WAL to the WAL disk; the old folder stays as FORMER."""
     directory = data / "pgdata"
-    _mend(directory)
+    _finish_replacement(directory)
     _forget_orphans(data, wal)
     if (directory / "pg_wal").is_dir() and not (directory / "pg_wal").is_symlink():
         # Another node may write to this disk: it must not be filled, even for a moment.
@@ -250,7 +250,7 @@ def unlink_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> Non
     for directory in sorted(data.iterdir()):
         if directory.is_symlink() or not directory.is_dir():
             continue
-        _mend(directory)
+        _finish_replacement(directory)
         link = directory / "pg_wal"
         if link.is_symlink() and link.readlink().parent == wal and link.is_dir():
             copy(link.readlink(), directory / COPY)
@@ -272,9 +272,9 @@ def main(order: str, one: Path, other: Path) -> None:
             return
         with _locked(other):
             if order == "copy":
-                _told_copy(one, other)
+                _copy_with_progress(one, other)
             else:
-                {"link": link_wal, "unlink": unlink_wal}[order](one, other, _told_copy)
+                {"link": link_wal, "unlink": unlink_wal}[order](one, other, _copy_with_progress)
         _print(error="")
     except OSError as error:
         _print(error=str(error))

@@ -45,7 +45,7 @@ SMALL, CALM = 1 / 64, 1 / 4
 # Two cores fill at most this much memory a second (measured: 0.35 GB/s for a sort). It sets the
 # polling interval.
 BYTES_PER_SECOND = 4e9
-LOOK_SECONDS, LEAST_SECONDS = 0.5, 0.05
+POLL_SECONDS, LEAST_SECONDS = 0.5, 0.05
 # Time for a session to end and give its memory back, before the next one is chosen.
 END_SECONDS = 0.3
 # This matches the process titles of client backends (capturing the role), parallel workers and
@@ -168,11 +168,11 @@ class Shares:
         # One that failed for want of memory is no longer large, and may grow again.
         self._bound(large if free < 0 else sessions, short=free < 0)
         held = self._memory.held()  # it may have changed a lot during the scan
-        if held > limit * ALL and promised - self._returning(sessions) > limit * ALL:
-            self._take_back(sessions)
+        if held > limit * ALL and promised - self._being_freed(sessions) > limit * ALL:
+            self._terminate_greediest(sessions)
         return free
 
-    def _returning(self, sessions: Iterable[Session]) -> int:
+    def _being_freed(self, sessions: Iterable[Session]) -> int:
         """Return the memory still held by terminated sessions, which may take seconds to exit."""
         return sum(max(one.held, one.mapped) for one in sessions if one.process in self._ended)
 
@@ -186,7 +186,7 @@ class Shares:
                 resource.prlimit(int(one.process.name), resource.RLIMIT_DATA, (soft, hard))
         self._short = short
 
-    def _take_back(self, sessions: Iterable[Session]) -> None:
+    def _terminate_greediest(self, sessions: Iterable[Session]) -> None:
         """Terminate the greediest session that has not been signalled yet."""
         self._ended = {process for process in self._ended if process.exists()}
         if left := [one for one in sessions if one.process not in self._ended]:
@@ -259,7 +259,7 @@ def main(postmaster: int, user: str, port: str) -> None:
             resource.prlimit(postmaster, resource.RLIMIT_DATA, bounds)
         free = shares.look()
         leave_room(temporary)
-        seconds = min(LOOK_SECONDS, max(free / BYTES_PER_SECOND, LEAST_SECONDS))
+        seconds = min(POLL_SECONDS, max(free / BYTES_PER_SECOND, LEAST_SECONDS))
         if not select.select([watcher.stdout], [], [], seconds)[0]:
             continue
         if found := watcher.stdout.readline().split():

@@ -32,7 +32,7 @@ def test_week_without_a_restoration_is_made_up_for(
     expected: bool,
 ) -> None:
     """The week starts at the last drill, or on the day when drills began."""
-    for name, day in (("SINCE", since), ("TOLD", told)):
+    for name, day in (("SINCE", since), ("DRILL_RESULT", told)):
         path = tmp_path / name
         monkeypatch.setattr(drill, name, path)
         if day:

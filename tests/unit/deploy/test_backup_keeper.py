@@ -80,7 +80,7 @@ def test_failed_backup_is_taken_again_soon() -> None:
     """The delay doubles up to ten minutes, and a success resets it."""
     waits = [0]
     for failed in (True, True, True, True, True, True, False, True):
-        waits.append(keeper.rest(failed, waits[-1]))
+        waits.append(keeper.retry_delay(failed, waits[-1]))
 
     assert waits == [0, 60, 120, 240, 480, 600, 600, 0, 60]
 
@@ -88,7 +88,7 @@ def test_failed_backup_is_taken_again_soon() -> None:
 def test_measures_say_what_is_late(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """The backup was due thirteen and a half hours ago."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
-    monkeypatch.setattr(keeper, "soundness", lambda _: ())
+    monkeypatch.setattr(keeper, "integrity_metrics", lambda _: ())
     rows = [taken("full", 13) | {"stop": 100}, taken("diff", 16) | {"stop": 200}]
     drill = {"date": 250.0, "problems": ["page abîmée"]}
     known = {"backups": rows, "archived": 300.5, "since": 50.5, "drill": drill}
@@ -108,7 +108,7 @@ def test_measures_say_what_is_late(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
 def test_backup_is_ever_later(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """The delay counts from the first missed backup. Without WAL, there is no archive metric."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
-    monkeypatch.setattr(keeper, "soundness", lambda _: ())
+    monkeypatch.setattr(keeper, "integrity_metrics", lambda _: ())
     rows = [taken("full", 13) | {"stop": 100}]
     known = {"backups": rows, "archived": None, "since": 50.5, "drill": None}
     keeper.measure(known, SCHEDULE, NOW, busy=False)
@@ -136,7 +136,7 @@ def test_measures_say_what_is_lacking():
         "copies": {"sftp": {"date": 0}, "s3": {"date": 70, "days": 60, "lock": "GOVERNANCE"}},
     } | {"lsn": 32, "since": 50, "verified": 60, "damaged_wal": ["C"], "unexplained": False}
 
-    assert [*keeper.soundness(known)] == [
+    assert [*keeper.integrity_metrics(known)] == [
         "citadelle_archive_lsn_bytes 32",
         'citadelle_archive_gap_segments{segment="B"} 2',
         "citadelle_repository_damaged 2",
@@ -150,7 +150,7 @@ def test_measures_say_what_is_lacking():
 @pytest.fixture
 def result_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the file where the drill container writes its result."""
-    monkeypatch.setattr(keeper, "TOLD", tmp_path / "drill.json")
+    monkeypatch.setattr(keeper, "DRILL_RESULT", tmp_path / "drill.json")
     monkeypatch.setattr(keeper, "DRILL", tmp_path / "kept.json")
     return tmp_path / "drill.json"
 
@@ -159,11 +159,11 @@ def test_last_restoration_is_kept(result_file: Path) -> None:
     """The result does not replace that of a more recent drill."""
     found = {"date": 20.0, "seconds": 3.0, "problems": ["page abîmée"]}
     result_file.write_text(json.dumps(found))
-    keeper.hear()
+    keeper.collect_drill_result()
     assert json.loads(keeper.DRILL.read_text()) == found
 
     keeper.drilled(30, 4, [])
-    keeper.hear()
+    keeper.collect_drill_result()
     assert json.loads(keeper.DRILL.read_text())["date"] == 30
 
 
@@ -181,14 +181,14 @@ def test_lie_about_a_restoration_is_not_kept(result_file: Path) -> None:
     lies.append(json.dumps({"date": time.time() + 60, "seconds": 0, "problems": []}))
     for lie in lies:
         result_file.write_text(lie)
-        keeper.hear()
+        keeper.collect_drill_result()
     result_file.unlink()
     os.mkfifo(result_file)
-    keeper.hear()
+    keeper.collect_drill_result()
     result_file.unlink()
     other = result_file.with_name("other")
     other.write_text('{"date": 1, "seconds": 0, "problems": []}')
     result_file.symlink_to(other)
-    keeper.hear()
+    keeper.collect_drill_result()
 
     assert not keeper.DRILL.exists()

@@ -65,6 +65,7 @@ def rotated(arena: Cluster) -> Rotated:
     identity, start = pki.fingerprint(arena.home), datetime.now(UTC)
     with pytest.MonkeyPatch.context() as whole, served(arena, LIFETIME_SECONDS) as seen:
         whole.setattr(rotation, "EXTERNAL_PLANES", {})
+        whole.setattr(rotation, "INTERNAL_PLANES", tuple(PLANES))
         for module, step in CUTS:
             with pytest.MonkeyPatch.context() as cut:
                 cut.setattr(module, step, Mock(side_effect=KeyboardInterrupt))

@@ -149,9 +149,7 @@ class DumpallLoad:
                 except ObstaclesError as error:
                     yield one.name, str(error)
                 else:
-                    # The roles of the file are only created without LOGIN for the trial.
-                    own = (note for note in notes if not note.startswith("Rôles créés"))
-                    warn(own if self.request.check else ())
+                    warn(notes if self.request.check else ())
 
     def _job(self, plan: Plan, target: Database, one: Survey) -> LoadJob:
         rank = next(rank for rank, other in enumerate(plan.server.databases) if other is one)

@@ -64,7 +64,8 @@ class CarryOver:
         if not found.script and (lost := sorted(ignored & ours - {"citadelle_audit", DBA})):
             notes.append(f"Les rôles du cluster ne reçoivent rien : {', '.join(lost)}.")
         new = {*(named - ours - ignored), owner} - there.keys()
-        if brought := sorted(new - {owner}):
+        # The roles of a pg_dumpall are only created without LOGIN for the trial.
+        if brought := sorted(new - {owner, *self.family}):
             notes.append(f"Rôles créés, sans connexion : {', '.join(brought)}.")
         kept = (found.owners | found.actors) - barred - ignored - {owner}
         # A clone's strangers are its source's accounts; a file does not say which were those.

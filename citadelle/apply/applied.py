@@ -30,6 +30,7 @@ from citadelle.clients import etcd, etcd_users
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
+from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file, keyring
 from citadelle.model.parsing import backup_keys
@@ -88,14 +89,15 @@ def inputs(cluster: Cluster) -> dict[str, str]:
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
         found |= {f"{node.name}, disque {key}": path for key, path in node.disks}
     found |= {f"base {one.name}": _declared(one) for one in settings.declared.databases}
-    chosen = (one for one in settings.declared.databases if one.session_state)
-    found |= {f"base {one.name}, session_state": one.session_state for one in chosen}
+    for database in settings.declared.databases:
+        found |= _outside_digest(database)
     found |= {f"base {n}, archives": str(rule) for n, rule in settings.declared.archived.items()}
     if recipients := settings.declared.archive_recipients:
         found["archive_recipients"] = _declared(recipients)
     found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
     tuned = (one for one in settings.declared.roles if one.settings)
     found |= {f"rôle {one.name}, settings": _declared(one.settings) for one in tuned}
+    found |= {f"rôle {one.name}, login": "non" for one in settings.declared.roles if not one.login}
     names = ("ca", folder.WANTED, folder.SERVED, folder.ANCHORS)
     paths = (path for name in names for path in sorted(cluster.home.pki.glob(f"*/{name}.crt")))
     authorities = (path.read_bytes() for path in paths)
@@ -109,6 +111,19 @@ def inputs(cluster: Cluster) -> dict[str, str]:
             b"".join(templates) + images.tag(cluster.topology, "").encode()
         ),
     }
+
+
+def _outside_digest(one: Database) -> dict[str, str]:
+    """Return the keys that a database sets and that its ``repr`` omits, except its archives."""
+    keys = {
+        "session_state": one.session_state,
+        # `access: closed` is a limit of 0.
+        "connection_limit": str(one.connection_limit) if one.connection_limit >= 0 else "",
+        "reuse_sessions": "oui" if one.reuse_sessions else "",
+        "lc_collate": one.lc_collate,
+        "lc_ctype": one.lc_ctype,
+    }
+    return {f"base {one.name}, {key}": value for key, value in keys.items() if value}
 
 
 def _hidden(value: Secret, key: Secret) -> str:

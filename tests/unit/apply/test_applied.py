@@ -125,3 +125,53 @@ def test_bucket_is_given_up_with_its_secret(homes, etcd):
     found = planner.with_causes(cluster, planner.Plan(planner.plan(wanted, seen), wanted, seen))
 
     assert "remove backup1-s3" in [f"{one.kind} {one.target}" for one in found.actions]
+
+
+DECLARED = "databases: {dpi: {%s}}\nroles: {lea: {databases: {dpi: connect}, %s}}\n"
+
+
+@pytest.mark.parametrize(
+    ("database", "role", "undone"),
+    [
+        ("access: closed", "", "base dpi, connection_limit : 0"),
+        ("connection_limit: 9", "", "base dpi, connection_limit : 9"),
+        ("reuse_sessions: oui", "", "base dpi, reuse_sessions : oui"),
+        ("lc_collate: C", "", "base dpi, lc_collate : C"),
+        ("lc_ctype: C", "", "base dpi, lc_ctype : C"),
+        ("", "login: non", "rôle lea, login : non"),
+    ],
+)
+def test_outdated_workstation_cannot_undo_a_key_outside_the_digest(homes, database, role, undone):
+    first, second = homes
+    for home in homes:
+        home.databases.write_text(DECLARED % ("", ""))
+        apply(home)
+    first.databases.write_text(DECLARED % (database, role))
+    apply(first)
+
+    with pytest.raises(CitadelleError, match=undone):
+        apply(second)
+    shutil.copy(first.databases, second.databases)
+    apply(second)
+
+
+@pytest.mark.parametrize("version", ["", "1.1.0", "1.2.0"])
+def test_record_without_these_keys_accepts_the_unchanged_folder(homes, etcd, monkeypatch, version):
+    """Earlier releases did not record them; the first change adds them."""
+    home = homes[0]
+    home.databases.write_text(DECLARED % ("", ""))
+    former = applied.inputs(Cluster.load(home))
+    home.databases.write_text(DECLARED % ("access: closed, reuse_sessions: oui", "login: non"))
+    with monkeypatch.context() as earlier:
+        earlier.setattr(applied, "inputs", lambda _: former)
+        apply(home)
+    etcd[-1] = replace(etcd[-1], version=version)
+
+    apply(home, applied.CERTIFICATES)
+    apply(home)
+
+    assert etcd[-1].inputs == former | {
+        "base dpi, connection_limit": "0",
+        "base dpi, reuse_sessions": "oui",
+        "rôle lea, login": "non",
+    }

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from hashlib import sha256
 
 from citadelle.backup import vault
 from citadelle.backup.repository import Repository, observe
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import pgbackrest
+from citadelle.clients import engine, pgbackrest
 from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
@@ -18,11 +19,11 @@ from citadelle.model.settings import Settings
 
 ROTATE = "« invoke rotate --backup-key »"
 # This prints the stanzas that exist and whose key was delivered, as far as the current one, each
-# with the SHA-256 of that key's line.
-IN_USE = """
+# with the SHA-256 of that key's line. Without /backup, every stanza is taken to exist.
+IN_USE = r"""
 cd /conf; current=$(grep -s '^repo1-path=' pgbackrest.conf | grep -o 'main-.*' || echo main)
-for name in $(LC_ALL=C ls /backup); do
-  if [ -e "pgbackrest-$name.conf" ] && [ -e "/backup/$name/backup.info" ]; then
+for name in $(ls | sed -n 's/^pgbackrest-\(main.*\)\.conf$/\1/p' | LC_ALL=C sort); do
+  if [ ! -d /backup ] || [ -e "/backup/$name/backup.info" ]; then
     echo "$name $(sed -n 's/^repo1-cipher-pass=//p' "pgbackrest-$name.conf" | sha256sum)"
   fi
   [ "$name" != "$current" ] || break
@@ -40,10 +41,7 @@ def refuse_dropped(cluster: Cluster, image: str) -> None:
         conf, data = (delivery.volume(topology, v) for v in (f"conf-{node}-jobs", f"backup-{node}"))
         if not {conf, data} <= {*owned(cluster, "volume", [conf.machine])}:
             continue
-        mounts = [Volume(conf, "/conf", read_only=True), Volume(data, "/backup", read_only=True)]
-        there = topology.there(image, node)
-        reader = Confined(there, user=0, rights=["DAC_OVERRIDE"], mounts=mounts)
-        for name, digest, _ in map(str.split, reader.run("sh", "-c", IN_USE).splitlines()):
+        for name, digest, _ in map(str.split, _in_use(topology.there(image, node), conf, data)):
             if (
                 name not in s.backup_keys
                 or name > s.backup_stanza
@@ -54,6 +52,16 @@ def refuse_dropped(cluster: Cluster, image: str) -> None:
                     f"retireraient : ils datent sans doute d'avant {ROTATE}. Faites « git pull », "
                     "ou prenez un coffre plus récent (docs/sauvegardes.md). Rien n'a été touché."
                 )
+
+
+def _in_use(image: str, conf: str, data: str) -> list[str]:
+    """Return the lines of IN_USE; a repository without its disk must not keep PostgreSQL down."""
+    mounts = [Volume(conf, "/conf", read_only=True), Volume(data, "/backup", read_only=True)]
+    reader = partial(Confined, image, user=0, rights=["DAC_OVERRIDE"])
+    try:
+        return reader(mounts=mounts).run("sh", "-c", IN_USE).splitlines()
+    except engine.UnmountedDiskError:
+        return reader(mounts=mounts[:1]).run("sh", "-c", IN_USE).splitlines()
 
 
 def _altered(cluster: Cluster, name: str, digest: str) -> bool:

@@ -152,12 +152,13 @@ def test_restored_in_place_with_its_wal_elsewhere(moved, loops):
     succeed(cluster, "status")
 
 
-def test_down_then_up_without_a_disk(moved, loops):
+@pytest.mark.parametrize("disk", [0, 2], ids=["data", "repository-etcd-and-logs"])
+def test_down_then_up_without_a_disk(moved, loops, disk):
     """The other nodes serve, and the node without its disk writes nothing to the root disk.
 
     After `down`, `docker volume prune` would find no data to delete.
     """
-    (cluster, node), data = moved, loops[0]
+    (cluster, node), data = moved, loops[disk]
     if Patroni(cluster).leader() == node:
         succeed(cluster, "switchover")
     succeed(cluster, "down")

@@ -35,8 +35,11 @@ def check_package(cluster: Cluster, version: str) -> None:
 
 def check_bundle(cluster: Cluster) -> None:
     """Refuse a bundle's etcd before its images are adopted, while another can still replace it."""
-    image = images.ready(cluster.topology).get("etcd") if images.verified_ids() else None
+    verified = images.verified_ids()
+    image = images.ready(cluster.topology).get("etcd") if verified else None
     if image and (current := _running(cluster)):
+        if image in verified:
+            image = images.require_verified(image, verified)
         _require_step(current, _of_image(image))
 
 

@@ -1,4 +1,4 @@
-"""Test which files archive_command sends, keeps on its node or skips."""
+"""Test which files archive_command sends, keeps or skips, and which restore_command fetches."""
 
 import os
 import subprocess
@@ -31,7 +31,8 @@ CURRENT, FORMER, FORK = (f"0000000{n}0000001B000000F{m}" for n, m in ("B1", "A0"
 )
 def test_only_a_primary_sends_and_only_its_own(tmp_path, role, name, free, expected):
     """The current timeline's history decides, rather than an abandoned or skipped timeline."""
-    wal, kept, first = tmp_path / "pg_wal", tmp_path / "kept", "1\t0/9000000\tno target\n"
+    wal, kept = tmp_path / "pg_wal", tmp_path / "kept"
+    first = "1\t0/F000000\ta failover\n\n3\t0/9000000\ta PITR to before that failover\n"
     wal.mkdir()
     kept.mkdir()
     files = {
@@ -53,3 +54,20 @@ def test_only_a_primary_sends_and_only_its_own(tmp_path, role, name, free, expec
     done = subprocess.run(argv, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=False)
 
     assert (done.returncode, [p.name for p in kept.iterdir() if p.read_text() == "WAL"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("timeline", "segment", "wanted"), [(1, 4, True), (1, 5, False), (1, 8, False), (3, 4, False)]
+)
+def test_wal_that_a_pitr_abandoned_is_not_fetched(tmp_path, timeline, segment, wanted):
+    """The PITR stopped in segment 5, before the failover that had ended timeline 1 in segment 9."""
+    (tmp_path / "pg_wal").mkdir()
+    (tmp_path / "pg_wal/00000004.history").write_text("1\t0/9000000\tnone\n\n2\t0/5000A00\tPITR\n")
+    (tmp_path / "fetch-wal").write_text("4")
+    (tmp_path / "pgbackrest").symlink_to("/bin/true")
+    script = (ROOT / "docker/monitor/fetch-wal").read_text().replace("/run/patroni", ".")
+    argv = ["sh", "-c", script, "sh", f"{timeline:08X}{segment:016X}", "pg_wal/RECOVERYXLOG"]
+
+    done = subprocess.run(argv, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=False)
+
+    assert done.returncode == (0 if wanted else 1)

@@ -1,10 +1,9 @@
-"""Remove Patroni's needless delays when a primary steps down, since clients wait for them.
+"""Remove Patroni's needless delays when a primary steps down and comes back as a standby.
 
-Patroni 4.1 first runs two ``postgres -C`` that only a standby cluster needs (``demote`` in ha.py).
-It then looks at a stopping PostgreSQL once a second; and when it sees the shutdown checkpoint while
+Patroni 4.1 first runs two ``postgres -C`` to learn an archive_command that patroni.yml pins. It
+then looks at a stopping PostgreSQL once a second; and when it sees the shutdown checkpoint while
 the last segment is still being archived, it sleeps another one before it releases the lock
-(``on_shutdown``). Here it looks more often, and waits for the postmaster's end first: it then goes
-on as after any quick stop.
+(``on_shutdown``). Here it looks more often, and waits for the postmaster's end first.
 
 PostgreSQL ends only once its archiver has. If the repository is frozen, the archiver is
 interrupted, so that the node can come back as a standby: the segments stay marked as ready, and are
@@ -15,14 +14,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import ContextVar
 from pathlib import Path
 
 import psutil
 from patroni import postgresql
-from patroni.ha import Ha
 from patroni.postgresql import Postgresql
 from patroni.postgresql.rewind import Rewind
+from postgres.launch import start_detached
 
 from overrides import override, require
 
@@ -30,19 +28,10 @@ from overrides import override, require
 LAST_SEGMENT_SECONDS, BACKLOG_SEGMENTS = 2.0, 2
 # The archiver is interrupted once no segment has left for this long.
 STALLED_SECONDS = 5.0
-_stepping_down = ContextVar("stepping_down", default=False)
 
 
-def _demote_at_once(loop: Ha, mode: str) -> object:
-    token = _stepping_down.set(mode != "demote-cluster")
-    try:
-        return _demote(loop, mode)
-    finally:
-        _stepping_down.reset(token)
-
-
-def _archive_command_if_needed(rewind: Rewind) -> object:
-    return None if _stepping_down.get() else _archive_command(rewind)
+def _pinned_archive_command(rewind: Rewind) -> object:
+    return rewind._postgresql.config.get("parameters")["archive_command"] or None
 
 
 def _stop_without_sleep(
@@ -88,8 +77,8 @@ def _await_archiver(server: Postgresql, postmaster: psutil.Process) -> None:
                 process.kill()
 
 
-_demote = override(Ha, "demote", "mode", _demote_at_once)
-_archive_command = override(Rewind, "get_archive_command", "", _archive_command_if_needed)
+override(Rewind, "get_archive_command", "", _pinned_archive_command)
+override(postgresql.postmaster, "pg_ctl_start", "cmdline env", start_detached)
 _stop = override(
     Postgresql,
     "stop",

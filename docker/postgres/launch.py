@@ -12,8 +12,10 @@ import os
 import re
 import subprocess
 import sys
+import time
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 PROGRAM = f"{sys.argv[0]}.distrib"
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
@@ -64,6 +66,21 @@ def remove_garbled_lock(file: Path) -> None:
             file.unlink()
 
 
+def start_detached(pipe: Any, command: list[str], env: dict[str, str]) -> None:  # noqa: ANN401  # a Pipe
+    """Replace Patroni's ``pg_ctl_start``, whose new process spends seconds importing Patroni."""
+    server = None
+    try:
+        server = subprocess.Popen(command, env=env, start_new_session=True)
+    finally:
+        pipe.send(server and server.pid)
+    status = Path(command[command.index("-D") + 1], "postmaster.pid")
+    for _ in range(40):  # after these two seconds, Patroni looks only once a second
+        with suppress(OSError):
+            if server.poll() or re.match(rb"(?s)%d\n.*\nready" % server.pid, status.read_bytes()):
+                return
+        time.sleep(0.05)
+
+
 def main(arguments: list[str]) -> None:
     """Replace this process with PostgreSQL."""
     # Without a node's files, as in the tools container, it is a plain PostgreSQL: Patroni would not
@@ -72,7 +89,6 @@ def main(arguments: list[str]) -> None:
     if ours and arguments and not (QUESTIONS | INITDB) & {*arguments}:
         import yaml  # noqa: PLC0415  # a question is answered without it
 
-        # libyaml's, where there is one: clients wait for two « postgres -C » in a switchover.
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         postgresql = yaml.load(CONFIGURATION.read_bytes(), loader)["postgresql"]  # noqa: S506  # safe
         libraries = Path(PROGRAM).resolve().parents[1] / "lib"

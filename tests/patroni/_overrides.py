@@ -4,6 +4,7 @@ They call Patroni's real methods on objects that have no server behind them.
 """
 
 import json
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -49,15 +50,14 @@ def case_health_check_asks_no_timeline_without_a_leader():
     assert handler.get_postgresql_status() == {None: 7, 7: 7}
 
 
-def case_demotion_reads_no_archive_command():
-    """Reading it costs two runs of ``postgres -C``. A later rewind must still get it."""
-    loop, server = MagicMock(), MagicMock()
-    server.get_guc_value.side_effect = {"archive_mode": "on", "archive_command": "push"}.get
-    loop._rewind.get_archive_command = Rewind(server).get_archive_command
-    Ha.demote(loop, "offline")
+def case_archive_command_is_that_of_postgresql():
+    """It comes from patroni.yml, without the two runs of ``postgres -C`` that clients wait for."""
+    server = MagicMock(config=NODE["postgresql"])
+    argv = ("postgres", "-D", NODE["postgresql"]["data_dir"], "-C", "archive_command")
+    real = subprocess.check_output(argv, text=True).strip()
 
-    assert (loop.state_handler.stop.call_count, server.get_guc_value.call_count) == (1, 0)
-    assert loop._rewind.get_archive_command() == "push"
+    assert Rewind(server).get_archive_command() == (real if real != "(disabled)" else None)
+    assert not server.get_guc_value.called
 
 
 def _stopped_after(timeouts):

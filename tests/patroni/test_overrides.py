@@ -31,7 +31,7 @@ def test_case(topology, case):
     [
         ("dcs/etcd3.py", "s/_cluster_from_nodes/_parse/", "_cluster_from_nodes is gone"),
         ("dcs/etcd3.py", r"s/\._token/._ticket/g", "has no _token"),
-        ("ha.py", "s/def demote(self, /&why, /", "Ha.demote takes .why mode."),
+        ("ha.py", "s/def is_healthiest_node(self/&, why/", "Ha.is_healthiest_node takes .why."),
         ("postgresql/__init__.py", "s/STOP_POLLING_/STOP_/", "has no STOP_POLLING_INTERVAL"),
     ],
 )

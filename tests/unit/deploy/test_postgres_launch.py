@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import multiprocessing
+import os
+import signal
+
 import pytest
 from postgres import launch
 
@@ -55,3 +59,28 @@ def test_lock_is_removed_only_if_it_names_no_process(tmp_path, content, kept):
     launch.remove_garbled_lock(lock)
 
     assert lock.exists() is kept
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # the server outlives its Popen
+def test_start_waits_for_its_own_postmaster(tmp_path):
+    """The file of a crashed postmaster also says « ready »."""
+    status, (patroni, pipe) = tmp_path / "postmaster.pid", multiprocessing.Pipe(False)
+    status.write_text("1\n/data\nready   \n")
+    script = r'sleep 0.1; printf "$$\n/data\nready   \n" > "$1/postmaster.pid"; exec sleep 60'
+
+    launch.start_detached(pipe, ["sh", "-c", script, "-D", str(tmp_path)], {})
+    session = os.getsid(pid := patroni.recv())
+    os.kill(pid, signal.SIGKILL)
+
+    assert int(status.read_text().split()[0]) == pid == session
+
+
+def test_patroni_is_told_of_a_failed_start(tmp_path):
+    """It would otherwise wait for ever for the process number."""
+    patroni, pipe = multiprocessing.Pipe(False)
+
+    with pytest.raises(FileNotFoundError):
+        launch.start_detached(pipe, [str(tmp_path / "absent")], {})
+
+    assert patroni.poll()
+    assert patroni.recv() is None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -106,6 +107,11 @@ class Patroni:
         except (httpx.HTTPError, ValueError) as error:
             raise _no_answer(node, error) from None
         return found
+
+    def wake(self, node: str) -> None:
+        """Make a node run its HA loop now, as it does after any PATCH, even without a change."""
+        with suppress(httpx.HTTPError):  # it will run at its usual time
+            self.request(node, "PATCH", "/config", body={"no_such_key": None}, auth=self.auth)
 
     def ensure_configuration(self, wanted: dict[str, Any]) -> bool:
         """Merge ``wanted`` into the shared configuration and return whether it changed."""

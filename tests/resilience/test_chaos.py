@@ -89,6 +89,8 @@ def test_comes_back_to_health(played: Outcome) -> None:
     """The cluster heals within the fault's deadline, and the experiment itself has no incident."""
     assert played.incidents == ()
     assert played.health_seconds is not None
+    if played.fault.promotes:
+        assert played.without_standby_seconds > 0
 
 
 def test_pooled_clients_see_no_error_where_none_is_due(played: Outcome) -> None:

@@ -14,6 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.lab.faults import run
+from citadelle.lab.faults.failover_times import Times
 from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.outcome import EndpointStats, Outcome, ProbeStats
 from citadelle.lab.faults.probes import Answer, Sample, SplitBrainDetector
@@ -148,7 +149,7 @@ class Lab:
     def tools(self) -> run.Instruments:
         """Return the instruments in the form that the runner takes."""
         return run.Instruments(
-            self.problems, self.watching, self.loading, lambda _: None, lambda _: {}
+            self.problems, self.watching, self.loading, lambda _: Times(), lambda _: {}
         )
 
     def problems(self) -> list[str]:

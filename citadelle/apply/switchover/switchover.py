@@ -92,6 +92,8 @@ class Switchover:
     pauses: dict[Database, float]
     seconds: float
     problem: str | None
+    # From the promotion until a standby could take over in turn.
+    without_standby: float
 
 
 def run(
@@ -115,6 +117,7 @@ def run(
     with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
             timeline = _promote(patroni, plan, held)
+            promoted = time.monotonic()
         with steps.step("HAProxy : écritures vers le nouveau primaire"):
             _wait(held, lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target))
             held.resume(lambda database: not database.read_only)
@@ -134,9 +137,11 @@ def run(
     with steps.step("Un réplica synchrone suit le nouveau primaire"):
         # Until then, no failover would be possible without data loss.
         alone = partial(_missing_standby, patroni, plan.target)
-        wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE)
+        wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE, poll=0.2)
+    without_standby = time.monotonic() - promoted
     etcd_member.place_leader(cluster, steps)
-    return Switchover(plan, timeline, held.durations, seconds, held.problem() or late or None)
+    problem = held.problem() or late or None
+    return Switchover(plan, timeline, held.durations, seconds, problem, without_standby)
 
 
 def await_preferred(cluster: Cluster, leader: str) -> None:
@@ -162,6 +167,11 @@ def _missing_standby(patroni: Patroni, leader: str) -> str | None:
         return f"{leader} ne répond pas"
     if any(row["role"] == "sync_standby" for row in rows):
         return None
+    eligible = (
+        r for r in rows if r["role"] == "replica" and r.get("tags", {}).get("sync_priority")
+    )
+    if any(row["state"] in ("running", "streaming", "in archive recovery") for row in eligible):
+        patroni.wake(leader)
     return ", ".join(f"{row['name']} {translate.state(row['state'])}" for row in rows)
 
 
@@ -380,6 +390,7 @@ def show(outcome: Switchover) -> None:
         f"Primaire : {outcome.plan.leader} → {outcome.plan.target}, timeline "
         f"{outcome.timeline}, en {decimal(outcome.seconds)} s."
     )
+    console.print(f"Temps sans réplica synchrone : {decimal(outcome.without_standby)} s.")
     if outcome.problem:
         console.print(f"[red]✘[/] {outcome.problem}")
 

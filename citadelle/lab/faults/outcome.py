@@ -121,7 +121,8 @@ class Outcome:
     came. ``incidents`` are failures of the experiment itself, in French. ``foretold`` is the
     announced window of data loss, for a fault that may lose writes. ``old_primary`` is the primary
     that the fault struck, if any. ``succession_seconds`` runs from the fault to the fast failover,
-    and is None without one. ``alerts`` has the delay of each alert that fired.
+    and is None without one. ``without_standby_seconds`` is the longest time without a synchronous
+    standby. ``alerts`` has the delay of each alert that fired.
     """
 
     fault: Fault
@@ -136,6 +137,7 @@ class Outcome:
     foretold: tuple[float, float] | None = None
     old_primary: str = ""
     succession_seconds: float | None = None
+    without_standby_seconds: float | None = None
     alerts: Mapping[str, float] = field(default_factory=dict)
     mixed: MixedReport | None = None
 

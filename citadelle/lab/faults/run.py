@@ -17,7 +17,7 @@ from citadelle.base.signals import terminated_as_interrupted, uninterrupted
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
-from citadelle.lab.faults import cleanup, outcome
+from citadelle.lab.faults import cleanup, failover_times, outcome
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
@@ -45,8 +45,6 @@ SLACK_SECONDS = 60.0
 BASELINE_WRITES = 30
 # How long a restarted Prometheus may take to reload its data.
 WATCH_SECONDS = 60.0
-# The failover agent logs this when it takes the leader lock.
-TAKEN = " ; verrou pris"
 
 
 @dataclass(frozen=True)
@@ -56,7 +54,7 @@ class Instruments:
     problems: Callable[[], list[str]]
     watching: Callable[[], AbstractContextManager[SplitBrainDetector]]
     loading: Callable[[], AbstractContextManager[Loads]]
-    succession: Callable[[datetime], float | None]
+    times: Callable[[datetime], failover_times.Times]
     alerts: Callable[[datetime], dict[str, float]]
     workload: Callable[[], AbstractContextManager[Workload | None]] = nullcontext
     progress: Callable[[], set[str]] = set
@@ -69,7 +67,7 @@ def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments
         lambda: problems(cluster, reads=not mixed),
         lambda: probing(cluster),
         lambda: loading(cluster),
-        lambda since: failover_seconds(cluster, since),
+        lambda since: failover_times.read(cluster, since),
         lambda since: alerts(cluster, since),
         lambda: running_if_mixed(mixed),
         lambda: node_progress.markers(cluster.topology),
@@ -94,17 +92,6 @@ def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     except (psycopg.Error, CitadelleError) as error:
         return [f"une entrée ne sert pas : {' '.join(str(error).split())}"]
     return []
-
-
-def failover_seconds(cluster: Cluster, since: datetime) -> float | None:
-    """Return after how many seconds a standby took the leader lock; None when none did.
-
-    The time comes from the failover agent's log (docker/failover).
-    """
-    logs = (engine.logs(cluster.topology.container(node), since.isoformat()) for node in cluster.pg)
-    taken = (line[:23] for log in logs for line in log.splitlines() if TAKEN in line)
-    moments = (datetime.strptime(at, "%Y-%m-%d %H:%M:%S,%f").replace(tzinfo=UTC) for at in taken)
-    return min(((moment - since).total_seconds() for moment in moments), default=None)
 
 
 def alerts(cluster: Cluster, since: datetime) -> dict[str, float]:
@@ -161,6 +148,7 @@ def once(
                 loads.mark("cluster sain" if healthy is not None else "cluster malsain")
                 wait_for_seconds(TAIL_SECONDS, "Suite de la charge")
         seen = outcome.probe_stats(judge, during)
+    times = tools.times(struck)
     return Outcome(
         fault=fault.held(hold, context.cluster.topology),
         started=started,
@@ -170,7 +158,8 @@ def once(
         direct=outcome.endpoint_stats(loads.direct.result),
         watch=seen,
         notes=tuple(context.notes),
-        succession_seconds=tools.succession(struck),
+        succession_seconds=times.lock_taken,
+        without_standby_seconds=times.without_standby,
         alerts=tools.alerts(struck),
         foretold=context.foretold,
         old_primary=context.old_primary,

@@ -59,6 +59,10 @@ def show(outcomes: Sequence[Outcome]) -> None:
             show_mixed(run.mixed, f"Charge mixte : {run.fault.name}")
     console.print(table(found))
     for line in found:
+        if line.without_standby is not None:
+            seconds = amount(line.without_standby)
+            console.print(f"Temps sans réplica synchrone, {line.fault.name} : {seconds} s.")
+    for line in found:
         writer.show_lines(line.problems, f"{writer.PROBLEM} {line.fault.name} :")
 
 
@@ -100,7 +104,7 @@ def write(topology: Topology, outcomes: Sequence[Outcome], folder: Path = REPORT
 class FaultSummary:
     """The runs of one fault, aggregated; times are in seconds, and None when no run has one.
 
-    ``gap``, ``health`` and the error counts are medians, and ``worst_gap`` is the maximum.
+    The times and the error counts are medians, except ``worst_gap``, which is the maximum.
     ``lost``, ``phantom`` and ``dual`` are sums over both endpoints and all runs; nothing is known
     of the ``uncompared`` ledgers, nor of the runs whose probes were ``blind``. ``alerts`` has the
     earliest time of each alert. In ``problems``, targets are checked on the medians and failures
@@ -123,6 +127,7 @@ class FaultSummary:
     direct_classes: dict[str, int]
     health: float | None
     succession: float | None
+    without_standby: float | None
     problems: tuple[str, ...]
     notes: tuple[str, ...]
     alerts: dict[str, float]
@@ -202,6 +207,7 @@ def _line(runs: Sequence[Outcome]) -> FaultSummary:
         direct_classes=_classes(runs, lambda run: run.direct),
         health=_median(run.health_seconds for run in runs),
         succession=_median(run.succession_seconds for run in runs),
+        without_standby=_median(run.without_standby_seconds for run in runs),
         problems=(*_failures(runs), *missed(runs[0].fault, gap, errors)),
         notes=_distinct(note for run in runs for note in run.notes),
         alerts=_earliest(run.alerts for run in runs),

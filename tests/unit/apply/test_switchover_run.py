@@ -227,4 +227,5 @@ def test_report_shows_pauses(cluster: Cluster, capsys: pytest.CaptureFixture[str
     text = capsys.readouterr().out
 
     assert f"Primaire : {OLD} → {NEW}, timeline 5" in text
+    assert "Temps sans réplica synchrone : " in text
     assert text.count("pgbouncer1") == 3

@@ -55,6 +55,7 @@ def test_names_a_nearly_exhausted_sequence_and_an_invalid_index(cluster: Cluster
     assert "REINDEX INDEX CONCURRENTLY doctor_test.twice" in done.stdout
 
 
+@pytest.mark.ci
 def test_names_narrow_columns(cluster: Cluster) -> None:
     """One int refers to a bigint key, and another is fed by a sequence that it does not own."""
     with connect.connection(cluster, "rw") as connection:
@@ -68,6 +69,7 @@ def test_names_narrow_columns(cluster: Cluster) -> None:
     assert "doctor_test.bill.id" in said
 
 
+@pytest.mark.ci
 def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
     """The transactions are reported although they are only a few seconds old."""
     if cluster.settings.transaction_pooling == "non":

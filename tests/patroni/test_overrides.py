@@ -35,6 +35,7 @@ def test_case(topology, case):
         ("postgresql/__init__.py", "s/STOP_POLLING_/STOP_/", "has no STOP_POLLING_INTERVAL"),
     ],
 )
+@pytest.mark.ci
 def test_another_patroni_is_refused(cluster, file, change, said):
     """The overrides refuse to load if a method or attribute is renamed or a signature changes."""
     image = Confined(compose.image(cluster, "pg"), options=["--tmpfs=/tmp"])

@@ -30,6 +30,7 @@ pytestmark = pytest.mark.usefixtures("needs_forgotten")
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("entry", DIRECT)
+@pytest.mark.ci
 def test_random_sessions_get_the_direct_answers(cluster, entry, seed):
     """In session mode, no difference at all is allowed."""
     if cluster.settings.pooling == "strict":

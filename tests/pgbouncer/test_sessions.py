@@ -164,6 +164,7 @@ def _deallocate(client: psycopg.Connection[Any]) -> bytes | None:
 
 
 @pytest.mark.usefixtures("transaction_pooling")
+@pytest.mark.ci
 def test_sessions_have_their_own_places(open_session: Connect, topology: Topology) -> None:
     """When the session pool is full, a new session waits and transaction clients do not."""
     with contextlib.ExitStack() as stack:

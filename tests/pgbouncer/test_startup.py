@@ -82,6 +82,7 @@ def test_search_path_is_taken_as_written(open_session: Connect, path: str) -> No
             client.execute("RESET ALL")
 
 
+@pytest.mark.ci
 def test_role_setting_reaches_new_clients(cluster: Cluster, open_session: Connect) -> None:
     """By itself, PgBouncer would keep the settings of each pool's first connection."""
     points = [one for one in cluster.topology.endpoints if one.service == "pooled"]

@@ -43,6 +43,7 @@ sql "SET statement_timeout = 50; SELECT pg_sleep(60)" 2>&1 || sql "SELECT count(
 
 
 @pytest.mark.essential
+@pytest.mark.ci
 def test_every_kind_of_commit_outlasts_a_cancel(arena):
     """A cancelled commit keeps waiting with its row invisible, then succeeds without a warning.
 

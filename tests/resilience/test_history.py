@@ -57,7 +57,7 @@ def make_stray_timeline(scene):
 
 
 @pytest.mark.essential
-@pytest.mark.lengthy
+@pytest.mark.ci
 def test_trial_promotion(scene, monkeypatch):
     """The repository alone reveals the stray timeline, and the next failover skips its number."""
     monkeypatch.setattr("citadelle.backup.restore_source.Source.leader", lambda _: 0)
@@ -97,7 +97,7 @@ def test_repair_beside_a_stray_timeline(scene):
 @pytest.mark.parametrize(
     "holder",
     [
-        pytest.param("former primary", marks=[pytest.mark.essential, pytest.mark.lengthy]),
+        pytest.param("former primary", marks=[pytest.mark.essential, pytest.mark.ci]),
         pytest.param("standbys", marks=pytest.mark.slow),
     ],
 )

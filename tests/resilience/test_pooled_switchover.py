@@ -16,7 +16,7 @@ from citadelle.clients import connect
 from tests.operator import invoke
 from tests.probes.wire_client import Client
 
-pytestmark = [pytest.mark.disruptive, pytest.mark.essential]
+pytestmark = [pytest.mark.disruptive, pytest.mark.essential, pytest.mark.ci]
 
 POOL, SECONDS = 30, 120
 

@@ -22,8 +22,6 @@ from citadelle.model.cluster import Cluster
 from tests import operator, wheel
 from tests.unit import bundles
 
-pytestmark = pytest.mark.lengthy
-
 # This fake `docker` logs its arguments.
 DOCKER = """#!/bin/sh
 echo "$*" >> "$0.log"
@@ -86,7 +84,7 @@ def refusal(done):
     return done.stderr
 
 
-@pytest.mark.essential
+@pytest.mark.ci
 def test_renders_what_the_checkout_renders(installed, site):
     rendered = installed.succeed(site.home.path, "render")
 
@@ -95,6 +93,7 @@ def test_renders_what_the_checkout_renders(installed, site):
     assert rendered == operator.invoke(site.home, "render").stdout
 
 
+@pytest.mark.lengthy
 def test_images_are_the_checkouts(installed, site, tmp_path):
     """The wheel and the checkout give the same image tag, file names and modes."""
     code = """if True:
@@ -116,6 +115,7 @@ def test_images_are_the_checkouts(installed, site, tmp_path):
     assert (theirs[Path("pod/hold")], theirs[Path("pod/cancels.py")]) == (0o755, 0o644)
 
 
+@pytest.mark.lengthy
 def test_messages_name_the_installed_command(installed, tmp_path):
     """The command is run outside a site, and must leave no file there."""
     said = refusal(installed.run(tmp_path, "up"))
@@ -125,6 +125,7 @@ def test_messages_name_the_installed_command(installed, tmp_path):
     assert [*tmp_path.iterdir()] == []
 
 
+@pytest.mark.lengthy
 def test_home_variable_wins(installed, site, tmp_path):
     """CITADELLE_HOME overrides the current folder, for the reports too."""
     home = {"CITADELLE_HOME": str(site.home.path)}
@@ -136,11 +137,13 @@ def test_home_variable_wins(installed, site, tmp_path):
     assert [*tmp_path.iterdir()] == []
 
 
+@pytest.mark.lengthy
 def test_version(installed, tmp_path):
     """The version printed is Citadelle's rather than Invoke's."""
     assert installed.succeed(tmp_path, "--version") == f"citadelle {release.current()}\n"
 
 
+@pytest.mark.lengthy
 def test_completion_in_bash(installed, tmp_path):
     """The printed script is sourced, then called as bash calls it."""
     script = """source <(citadelle --print-completion-script bash)
@@ -150,6 +153,7 @@ def test_completion_in_bash(installed, tmp_path):
     assert subprocess.check_output(["bash", "-c", script], cwd=tmp_path, env=path) == b"--json\n"
 
 
+@pytest.mark.lengthy
 def test_second_folder_is_another_cluster(installed, site, tmp_path):
     """This holds even if the folders have the same name and the first cluster is stopped."""
     folder = tmp_path / site.home.path.name
@@ -169,6 +173,7 @@ def test_second_folder_is_another_cluster(installed, site, tmp_path):
     assert {str(one.port) for one in second.topology.endpoints}.isdisjoint(published.split(","))
 
 
+@pytest.mark.lengthy
 def test_copied_env_does_not_reach_the_first_cluster(installed, site, docker, tmp_path):
     """`restart` finds containers by name, so it would restart the first cluster's."""
     for file in (site.home.env_file, site.home.machines):
@@ -181,6 +186,7 @@ def test_copied_env_does_not_reach_the_first_cluster(installed, site, docker, tm
     assert "server" in installed.succeed(site.home.path, "-c", WITH_ENGINE, "certs.list", **first)
 
 
+@pytest.mark.lengthy
 def test_copied_folder_is_refused_and_a_moved_one_is_not(installed, site, tmp_path):
     """A copy has the same authority: `destroy` would remove the first folder's data."""
     first, copy = tmp_path / "prod", tmp_path / "essai"
@@ -194,6 +200,7 @@ def test_copied_folder_is_refused_and_a_moved_one_is_not(installed, site, tmp_pa
     installed.succeed(first.rename(tmp_path / "production"), "certs.list")
 
 
+@pytest.mark.lengthy
 def test_site_accepts_its_own_deviations(installed, tmp_path):
     """The site's entries add to the project's, or replace those for the same control."""
     entry = {"justification": "ici", "relu_par": "RSSI"}
@@ -220,6 +227,7 @@ def bundle(installed, site):
     return folder
 
 
+@pytest.mark.lengthy
 def test_bundle_verifies(bundle, site):
     key = site.home.signing_key.with_suffix(".pub")
     argv = [sys.executable, "-I", bundle / "airgap-verify", f"--cle={key}"]
@@ -228,6 +236,7 @@ def test_bundle_verifies(bundle, site):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.lengthy
 def test_bundle_names_the_commit(bundle):
     """A wheel built from modified files gives a hash instead of a commit."""
     said = json.loads((bundle / "MANIFEST.json").read_text())["commit"]
@@ -236,6 +245,7 @@ def test_bundle_names_the_commit(bundle):
     assert said.startswith(built if built and not built.endswith("-dirty") else "sha256:")
 
 
+@pytest.mark.lengthy
 def test_bundle_holds_the_repository(bundle):
     """The archive has every tracked file with its mode, and no private or generated file."""
     content = io.BytesIO((bundle / "repository" / "citadelle.tar").read_bytes())
@@ -251,6 +261,7 @@ def test_bundle_holds_the_repository(bundle):
     assert [name for name in held if private & {*name.split("/")}] == []
 
 
+@pytest.mark.lengthy
 def test_bundle_installs_as_a_checkout(bundle, site, tmp_path):
     """The real airgap-install installs the real repository; the other parts are fake."""
     whole = bundles.make(tmp_path / "bundle")
@@ -270,6 +281,7 @@ def test_bundle_installs_as_a_checkout(bundle, site, tmp_path):
     assert files.mode(target / "bootstrap") == 0o755
 
 
+@pytest.mark.lengthy
 def test_changed_installation_is_not_exported(installed, site, tmp_path):
     """A checkout that differs from its commit is refused in the same way."""
     shutil.copytree(installed.package.parent, tmp_path / "lib")

@@ -32,16 +32,13 @@ SILENT_MINUTES = 30
 # The -m expression of pytest for each stage; None leaves the choice to the Nox session.
 Markers = Mapping[str, str | None]
 ESSENTIAL = "essential and not slow"
-SHORT: Markers = {
+QUICK: Markers = {
     **dict.fromkeys((*STATIC, *LAYERS), "not slow and not lengthy"),
     **dict.fromkeys(("clients", "watch", "security", "chaos"), f"{ESSENTIAL} and not lengthy"),
 }
+SHORT: Markers = {stage: f"{marker} and not ci" for stage, marker in QUICK.items()}
 LEVELS: Mapping[str, Markers] = {
-    CI: {
-        **SHORT,
-        "unit": "not slow and (essential or not lengthy)",
-        **dict.fromkeys(("chaos", "busy", "backup", "airgap"), ESSENTIAL),
-    },
+    CI: {**QUICK, **dict.fromkeys(("busy", "backup", "airgap"), ESSENTIAL)},
     COMPLETE: {
         **dict.fromkeys(STAGES, "not variant"),
         # These two sessions are the two halves of one folder.

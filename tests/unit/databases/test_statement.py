@@ -62,9 +62,7 @@ def test_a_locale_that_the_image_lacks_is_replaced_and_reported(text):
     assert survey(text.format('"de_DE.utf8"')).collations == {"de_DE.utf8"}
 
 
-@pytest.mark.parametrize(
-    "depth", [10, 60, pytest.param(200_000, marks=[pytest.mark.essential, pytest.mark.lengthy])]
-)
+@pytest.mark.parametrize("depth", [10, 60, pytest.param(200_000, marks=pytest.mark.ci)])
 def test_a_deep_expression_does_not_crash_the_parser(depth):
     """Its policy still gets its role."""
     text = "CREATE POLICY p ON t TO {} USING (" + "a||" * depth + "b);"

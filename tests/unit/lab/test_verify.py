@@ -424,8 +424,7 @@ MODULES = {
 }
 
 
-@pytest.mark.lengthy
-@pytest.mark.essential
+@pytest.mark.ci
 def test_plugin_orders_and_records_modules(tmp_path):
     """A real pytest runs, and is interrupted in its fourth module."""
     for name, text in MODULES.items():

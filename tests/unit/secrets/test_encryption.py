@@ -73,8 +73,7 @@ def test_unchanged_secrets_keep_their_ciphertext(home, carole):
     assert one_secret.show(home, "WATCH_PASSWORD") == f"{NEW}\n".encode()
 
 
-@pytest.mark.essential
-@pytest.mark.lengthy
+@pytest.mark.ci
 @pytest.mark.parametrize("task", ["encrypt", "decrypt", "add", "remove", "set"])
 def test_kill_at_each_step(task, clear, model, people, tmp_path):
     """A copy at each fsync simulates a kill. Each copy must open, and let the task finish."""

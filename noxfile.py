@@ -49,7 +49,7 @@ def types(session: nox.Session) -> None:
 @nox.session
 def unit(session: nox.Session) -> None:
     """Tests unitaires, sans Docker, sur tous les processeurs."""
-    _layer(session, "unit", "--numprocesses=logical")
+    _layer(session, "unit", "--numprocesses=logical", "--dist=worksteal")
 
 
 @nox.session(default=False, tags=["cluster"])

@@ -58,6 +58,7 @@ def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
     [pytest.param(PSYCOPG, marks=pytest.mark.essential), *PACKAGED],
     ids=lambda driver: driver.name,
 )
+@pytest.mark.ci
 def test_work_is_as_with_plain_postgresql(
     cluster: Cluster, outcomes: Outcomes, driver: Driver, entrance: str
 ) -> None:

@@ -10,6 +10,8 @@ from citadelle.clients import engine
 from citadelle.deploy import compose
 from tests.confined import Confined
 
+pytestmark = pytest.mark.ci
+
 CASES = Path(__file__).with_name("_overrides.py").read_text()
 # This script runs the image build's import check on a copy of Patroni changed by sed.
 CHANGED = """
@@ -35,7 +37,6 @@ def test_case(topology, case):
         ("postgresql/__init__.py", "s/STOP_POLLING_/STOP_/", "has no STOP_POLLING_INTERVAL"),
     ],
 )
-@pytest.mark.ci
 def test_another_patroni_is_refused(cluster, file, change, said):
     """The overrides refuse to load if a method or attribute is renamed or a signature changes."""
     image = Confined(compose.image(cluster, "pg"), options=["--tmpfs=/tmp"])

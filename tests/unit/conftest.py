@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -25,6 +26,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="réécrit tests/unit/golden/ (à relire dans le diff)",
     )
+
+
+def pytest_collection_finish() -> None:
+    """Spare the garbage collector the objects of thousands of collected tests."""
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)

@@ -7,6 +7,7 @@ image_build.py builds the images.
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
 from collections.abc import Container, Iterable, Iterator, Mapping
@@ -89,11 +90,15 @@ def current_edition() -> str:
 
 def _digest(base: str) -> str:
     """Return the digest of the Dockerfile, its files and arguments, and the name of the base."""
-    total = hashlib.sha256(base.encode())
-    for path in _sources():
-        total.update(path.relative_to(SOURCES).as_posix().encode() + path.read_bytes())
+    total = hashlib.sha256(base.encode() + _contents(SOURCES))
     total.update(repr(sorted(ARGUMENTS.items())).encode())
     return total.hexdigest()[:12]
+
+
+@functools.cache
+def _contents(folder: Path) -> bytes:
+    """Return the names and contents of the sources; a command names its images many times."""
+    return b"".join(p.relative_to(folder).as_posix().encode() + p.read_bytes() for p in _sources())
 
 
 def _sources() -> list[Path]:

@@ -49,11 +49,11 @@ LEVELS: Mapping[str, Markers] = {
 # The minutes that a stage takes on two cores with cached images: its quick tests, then all of them.
 MINUTES: Mapping[str, tuple[float, float]] = {
     **dict.fromkeys(("lint", "types"), (0.3, 0.3)),
-    **dict.fromkeys(HARMLESS, (0.6, 2)),
+    **dict.fromkeys(HARMLESS, (0.4, 2)),
     **dict.fromkeys(("current", "attacks", "multidc"), (10, 10)),
     **dict.fromkeys(("compat", "engine"), (17, 17)),
     "unit": (2, 5),
-    "chaos": (2, 62),
+    "chaos": (1, 62),
     "databases": (38, 38),
     "busy": (6, 26),
     "backup": (2, 30),
@@ -64,7 +64,7 @@ MINUTES: Mapping[str, tuple[float, float]] = {
     "airgap_rpms": (1, 1),
     "airgap": (2, 10),
 }
-CLUSTER_MINUTES = 1.5
+CLUSTER_MINUTES = 1
 
 
 @dataclass(frozen=True)

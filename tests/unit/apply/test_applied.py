@@ -141,6 +141,7 @@ DECLARED = "databases: {dpi: {%s}}\nroles: {lea: {databases: {dpi: connect}, %s}
         ("", "login: non", "rôle lea, login : non"),
     ],
 )
+@pytest.mark.ci
 def test_outdated_workstation_cannot_undo_a_key_outside_the_digest(homes, database, role, undone):
     first, second = homes
     for home in homes:

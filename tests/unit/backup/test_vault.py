@@ -82,6 +82,7 @@ def test_keeps_the_key_of_the_package_mirror(home: Home, tmp_path: Path) -> None
 
 
 @pytest.mark.skipif(shutil.which("age") is None, reason="age n'est pas installé (apt install age)")
+@pytest.mark.ci
 def test_age_opens_it(home: Home, tmp_path: Path) -> None:
     """A vault must open without Citadelle. age reads the passphrase from a terminal."""
     line = f"age --decrypt {exported_vault(home)} > {tmp_path / 'coffre.tar'}"

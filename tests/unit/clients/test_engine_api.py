@@ -168,6 +168,7 @@ def test_refusals(api, found, wanted, said):
         ("exited", "running", True),
     ],
 )
+@pytest.mark.ci
 def test_stop_is_read_back(api, monkeypatch, status, holder, down):
     """Podman ignores each stop here, which is an error unless the container cannot restart."""
     monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: "")

@@ -29,6 +29,7 @@ def sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     copy = tmp_path / "docker"
     shutil.copytree(images.SOURCES, copy, ignore=shutil.ignore_patterns("__pycache__"))
     monkeypatch.setattr(images, "SOURCES", copy)
+    monkeypatch.setattr(images, "_contents", images._contents.__wrapped__)  # as in a new command
     return copy
 
 

@@ -87,6 +87,7 @@ def test_wrong_answer_is_refused_with_its_cause(lab: Lab, said: str) -> None:
     assert said in refusal(lab, signed)
 
 
+@pytest.mark.ci
 def test_what_is_missing_is_named(lab: Lab, tmp_path: Path) -> None:
     """The error says whether the root, the issuer or an endpoint's certificate is missing."""
     root, *signed, issuer = lab.site.answer(asked := lab.ask(leaves=True))
@@ -116,6 +117,7 @@ def test_request_written_again_keeps_its_key(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("by", ["issuer", "root"])
+@pytest.mark.ci
 def test_leaves_that_name_their_signer_by_its_serial(lab: Lab, by: str) -> None:
     """easy-rsa writes the authority key identifier in this way."""
     identifier = "authorityKeyIdentifier=keyid,issuer:always"

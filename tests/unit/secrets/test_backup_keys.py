@@ -71,6 +71,7 @@ def test_later_key_joins_those_of_an_old_vault(home):
 
 
 @pytest.mark.parametrize("kept_by", ["vault", "git"])
+@pytest.mark.ci
 def test_new_key_is_reported_until_it_has_left_the_workstation(home, tmp_path, kept_by):
     team.publish(home, tmp_path / "origine")
     rotate(home)

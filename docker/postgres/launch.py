@@ -72,7 +72,7 @@ def start_detached(pipe: Any, command: list[str], env: dict[str, str]) -> None: 
     try:
         server = subprocess.Popen(command, env=env, start_new_session=True)
     finally:
-        pipe.send(server and server.pid)
+        pipe.send(None if server is None else server.pid)
     status = Path(command[command.index("-D") + 1], "postmaster.pid")
     for _ in range(40):  # after these two seconds, Patroni looks only once a second
         with suppress(OSError):

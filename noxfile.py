@@ -49,7 +49,9 @@ def types(session: nox.Session) -> None:
 @nox.session
 def unit(session: nox.Session) -> None:
     """Tests unitaires, sans Docker, sur tous les processeurs."""
-    _layer(session, "unit", "--numprocesses=logical", "--dist=worksteal")
+    # Kept, the tests' folders would take 300 MB, which a later run spends ten seconds deleting.
+    retention = "--override-ini=tmp_path_retention_policy=failed"
+    _layer(session, "unit", "--numprocesses=logical", "--dist=worksteal", retention)
 
 
 @nox.session(default=False, tags=["cluster"])

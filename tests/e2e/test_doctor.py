@@ -45,6 +45,7 @@ def neglected(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("neglected")
+@pytest.mark.ci
 def test_names_a_nearly_exhausted_sequence_and_an_invalid_index(cluster: Cluster) -> None:
     done = invoke(cluster.home, "doctor")
 

@@ -94,6 +94,7 @@ def test_status_announces_the_end_of_certificates(cluster: Cluster, tmp_path: Pa
     assert any("certificats à renouveler" in warning for warning in seen["warnings"])
 
 
+@pytest.mark.ci
 def test_up_again_restarts_nothing(cluster: Cluster) -> None:
     before = start_times(cluster.topology)
     done = invoke(cluster.home, "up")

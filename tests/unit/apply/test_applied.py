@@ -16,6 +16,8 @@ from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from tests.unit.apply._model import Model
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def etcd(monkeypatch):
@@ -141,7 +143,6 @@ DECLARED = "databases: {dpi: {%s}}\nroles: {lea: {databases: {dpi: connect}, %s}
         ("", "login: non", "rôle lea, login : non"),
     ],
 )
-@pytest.mark.ci
 def test_outdated_workstation_cannot_undo_a_key_outside_the_digest(homes, database, role, undone):
     first, second = homes
     for home in homes:

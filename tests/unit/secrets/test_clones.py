@@ -20,7 +20,7 @@ from citadelle.model.env.keyring import Form
 from tests import team
 from tests.unit.secrets._homes import opened, stored
 
-pytestmark = pytest.mark.skipif(shutil.which("git") is None, reason="git absent")
+pytestmark = [pytest.mark.ci, pytest.mark.skipif(shutil.which("git") is None, reason="git absent")]
 NEW = "un-nouveau-secret-0123456789"
 
 

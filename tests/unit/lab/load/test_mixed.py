@@ -18,6 +18,8 @@ from citadelle.lab.load.result import ClientReport
 from citadelle.model.parsing.variables import Secret
 from tests.unit import factory
 
+pytestmark = pytest.mark.ci
+
 DATABASES = Databases(factory.CLUSTER, dict.fromkeys((BATCHES, REPORTS), Secret("x")))
 PAUSE_SECONDS = 2.0  # of the "update" client, whose second round the start waits for
 

@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from typing import Any
 
 import httpx
@@ -53,6 +54,8 @@ NEEDED_SECONDS = 3.0
 RENEWALS = 4
 # The former primary starts again, perhaps after a rewind, and is chosen in Patroni's next round.
 STANDBY_SECONDS = 120.0
+# That round is brought forward this many times at most; the gateway logs each request.
+WAKES = 4
 STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
 
 
@@ -136,7 +139,7 @@ def run(
     seconds = time.monotonic() - start
     with steps.step("Un réplica synchrone suit le nouveau primaire"):
         # Until then, no failover would be possible without data loss.
-        alone = partial(_missing_standby, patroni, plan.target)
+        alone = partial(_missing_standby, patroni, plan.target, count())
         wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE, poll=0.2)
     without_standby = time.monotonic() - promoted
     etcd_member.place_leader(cluster, steps)
@@ -161,7 +164,7 @@ def await_preferred(cluster: Cluster, leader: str) -> None:
     )
 
 
-def _missing_standby(patroni: Patroni, leader: str) -> str | None:
+def _missing_standby(patroni: Patroni, leader: str, wakes: Iterator[int]) -> str | None:
     """Return the state of each node as long as none is a synchronous standby, then None."""
     if not (rows := patroni.state(leader, "/cluster").get("members")):
         return f"{leader} ne répond pas"
@@ -170,7 +173,8 @@ def _missing_standby(patroni: Patroni, leader: str) -> str | None:
     eligible = (
         r for r in rows if r["role"] == "replica" and r.get("tags", {}).get("sync_priority")
     )
-    if any(row["state"] in ("running", "streaming", "in archive recovery") for row in eligible):
+    back = any(row["state"] in ("running", "streaming", "in archive recovery") for row in eligible)
+    if back and next(wakes) < WAKES:
         patroni.wake(leader)
     return ", ".join(f"{row['name']} {translate.state(row['state'])}" for row in rows)
 

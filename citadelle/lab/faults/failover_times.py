@@ -18,6 +18,8 @@ EMPTIED = re.compile(
     r"promoted self to leader|Updating synchronous privilege temporarily .* to \[\]"
     r"|Inconsistent state between synchronous_standby_names = \[\]"
 )
+# A deposed primary announces its write, which then fails.
+FAILED = re.compile(r"Updating synchronous privilege .*\n.*key updated by someone else\.")
 FILLED = "Synchronous standby status assigned to"
 
 
@@ -40,7 +42,8 @@ def read(cluster: Cluster, since: datetime) -> Times:
 def parse(logs: Iterable[str], since: datetime) -> Times:
     """Return the times that the nodes' logs show."""
     taken, periods, emptied = [], [], None
-    for stamp, text in sorted(line for log in logs for line in LINE.findall(log)):
+    lines = (line for log in logs for line in LINE.findall(FAILED.sub("", log)))
+    for stamp, text in sorted(lines):
         at = (datetime.fromisoformat(stamp).replace(tzinfo=UTC) - since).total_seconds()
         if TAKEN in text:
             taken.append(at)

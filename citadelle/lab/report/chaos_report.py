@@ -61,7 +61,7 @@ def show(outcomes: Sequence[Outcome]) -> None:
     for line in found:
         if line.without_standby is not None:
             seconds = amount(line.without_standby)
-            console.print(f"Temps sans réplica synchrone, {line.fault.name} : {seconds} s.")
+            console.print(f"{line.fault.name} : {seconds} s d'affilée sans réplica synchrone.")
     for line in found:
         writer.show_lines(line.problems, f"{writer.PROBLEM} {line.fault.name} :")
 

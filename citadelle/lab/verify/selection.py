@@ -135,8 +135,9 @@ def select(argv: Sequence[str]) -> Selection:
     paths = changes.since(revision, ROOT) if revision else []
     # The stages whose slow tests run too.
     full = changes.concerned(paths, Sources()) if paths else {}
-    if revision and level is SHORT and {*full} <= {*STATIC} and not any(map(is_product, paths)):
-        level = {name: SHORT[name] for name in STATIC}  # no cluster test can see these changes
+    if revision and level is SHORT:
+        needs_cluster = {*full} - {*STATIC} or any(map(is_product, paths))
+        level = {name: QUICK[name] for name in (QUICK if needs_cluster else STATIC)}
     if COMPLETE in words:
         full = {name: set() for name in named or STAGES}
     impossible = {name: need for name, need in _impossible().items() if name in full and not named}

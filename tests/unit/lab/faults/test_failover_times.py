@@ -11,13 +11,14 @@ PROMOTED = "promoted self to leader because I had the session lock"
 ASSIGNING = "Assigning synchronous standby status to ['pg1']"
 ASSIGNED = "Synchronous standby status assigned to ['pg1']"
 DROPPED = "Updating synchronous privilege temporarily from ['pg1'] to []"
+REFUSED = f"{DROPPED}\nINFO: Synchronous replication key updated by someone else."
 ONE_LEFT = "Updating synchronous privilege temporarily from ['pg1', 'pg3'] to ['pg3']"
 
 
 @pytest.mark.parametrize(
     ("nodes", "expected"),
     [
-        ([{1: TAKEN, 2: PROMOTED, 7: ASSIGNING, 9: ASSIGNED}, {}], (1.5, 7)),
+        ([{1: TAKEN, 2: PROMOTED, 7: ASSIGNING, 9: ASSIGNED}, {12: REFUSED}], (1.5, 7)),
         ([{20: PROMOTED, 25: ASSIGNED}, {0: DROPPED, 9: ASSIGNED}], (None, 9)),
         ([{4: PROMOTED, 12: ASSIGNED}, {0: DROPPED}], (None, 12)),
         ([{0: ONE_LEFT, 9: ASSIGNED}], (None, None)),

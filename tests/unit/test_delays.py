@@ -127,7 +127,7 @@ every_row = pytest.mark.parametrize("row", ROWS, ids=lambda row: str(row[0]))
 
 
 @every_row
-def test_sum_is_right(row: tuple[str, ...]) -> None:
+def test_total_is_the_sum_of_its_terms(row: tuple[str, ...]) -> None:
     """The bounds of the total are the sums of the terms' lower and upper bounds."""
     terms = [interval(cell.partition(" : ")[0]) for cell in row[1:5]]
     total = tuple(round(sum(ends), 1) for ends in zip(*terms, strict=True))
@@ -155,7 +155,7 @@ def test_fault_exists_and_its_target_is_possible(row: tuple[str, ...]) -> None:
     assert (low + high) / 2 <= fault.max_gap_seconds
 
 
-def test_a_stop_is_no_silence() -> None:
+def test_short_freeze_does_not_trigger_a_failover() -> None:
     """A primary that freezes for 1.5 seconds has time to answer before it is declared dead."""
     assert STOP_SECONDS + ANSWER_SECONDS <= SILENCE
 

@@ -239,7 +239,7 @@ def test_every_alert_has_its_runbook() -> None:
     ]
 
 
-def test_flows() -> None:
+def test_table_of_flows_matches_the_model() -> None:
     """Firewalls are written from this table."""
     ports = defaults()
     expected = [

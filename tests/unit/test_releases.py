@@ -28,7 +28,7 @@ every_release = pytest.mark.parametrize("release", RELEASES.values(), ids=list(R
 
 
 @every_release
-def test_tasks_and_flags(release):
+def test_released_tasks_and_flags_still_exist(release):
     """Short flags are checked too, because Invoke assigns them in the order of the parameters."""
     today = {name: task for task in namespace.to_contexts() for name in (task.name, *task.aliases)}
     assert release["tasks"].keys() - today.keys() == set()
@@ -45,7 +45,7 @@ def test_tasks_and_flags(release):
 
 
 @every_release
-def test_nox_sessions(release):
+def test_released_nox_sessions_still_exist(release):
     """Schedulers call the sessions by name."""
     assert {*release["sessions"]} - registry.get().keys() == set()
 
@@ -59,13 +59,13 @@ def keys(value, prefix=""):
 
 
 @every_release
-def test_status_keys(release):
+def test_released_status_keys_still_exist(release):
     status = replace(seen(replica()), etcd=[Member("etcd1", True, True)])
 
     assert {*release["status"]} - {*keys(status.as_json())} == set()
 
 
-def test_fencer_answers(tmp_path):
+def test_fencer_task_still_runs(tmp_path):
     """A systemd unit installed by c34f391 still calls this task."""
     done = invoke(Home(tmp_path), "fencer")
 

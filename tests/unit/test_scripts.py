@@ -39,7 +39,9 @@ def run(*argv: str | Path, cwd: Path, **environment: str) -> subprocess.Complete
         ("--dry-run", PATH),
     ],
 )
-def test_tools_look_nowhere_near(trap: Trap, option: str, path: str) -> None:
+def test_tools_script_loads_nothing_from_the_current_folder(
+    trap: Trap, option: str, path: str
+) -> None:
     """The script takes neither programs nor Python modules from the current directory."""
     done = run("bash", TOOLS, option, cwd=trap.lay(trap.folder), PATH=path)
 

@@ -138,7 +138,7 @@ def test_home_variable_wins(installed, site, tmp_path):
 
 
 @pytest.mark.lengthy
-def test_version(installed, tmp_path):
+def test_version_option_prints_the_citadelle_release(installed, tmp_path):
     """The version printed is Citadelle's rather than Invoke's."""
     assert installed.succeed(tmp_path, "--version") == f"citadelle {release.current()}\n"
 

@@ -46,7 +46,7 @@ def test_each_repository_is_proven(tmp_path: Path, target: Target, distribution:
         ), one.name
 
 
-def test_every_key_serves(tmp_path: Path) -> None:
+def test_every_pinned_key_is_used(tmp_path: Path) -> None:
     """A pinned key that no repository uses would be trusted needlessly."""
     pinned = yaml.safe_load(config.REPOSITORIES_FILE.read_text(encoding="utf-8"))["cles"]
     used = {

@@ -24,13 +24,13 @@ def test_debian_13_has_all_that_the_script_asks_for() -> None:
     assert asked() <= set(debs.WANTED["trixie"])
 
 
-def test_debian_12_has_all_but_what_is_debian_13_s() -> None:
+def test_debian_12_lacks_only_the_client_and_compose_packages() -> None:
     """Debian 12 has no separate client package, and Compose v2 is bundled separately."""
     assert asked() - set(debs.WANTED["bookworm"]) == {"docker-cli", debs.COMPOSE[1]}
 
 
 @pytest.mark.parametrize("suite", debs.WANTED)
-def test_python_of_the_bootstrap(suite: str) -> None:
+def test_bundle_has_the_python_packages_of_bootstrap(suite: str) -> None:
     """The bundle holds the packages that bootstrap installs when Python is missing."""
     (line,) = re.findall(r"apt-get -qq install .*no-install-recommends (python3.*) >", BOOTSTRAP)
 

@@ -134,6 +134,6 @@ def test_r_of_small_order() -> None:
 
 
 @pytest.mark.parametrize("y", [2, 7, P + 3, 2**255 - 1])
-def test_not_a_point(y: int) -> None:
+def test_invalid_point_is_not_decoded(y: int) -> None:
     """Either no x exists for this y, or y is outside the field."""
     assert VERIFY.decode(y.to_bytes(32, "little")) is None

@@ -19,7 +19,9 @@ from tests.unit.traps import PROGRAMS, SITE, Trap
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_modules_beside(bundle: Bundle, trap: Trap, program: str, tmp_path: Path) -> None:
+def test_modules_beside_the_script_are_not_imported(
+    bundle: Bundle, trap: Trap, program: str, tmp_path: Path
+) -> None:
     """Python looks first in the folder of the program that it runs."""
     trap.lay(bundle.folder)
     done = bundle.run(program, *(["--vers", str(tmp_path / "x")] if "install" in program else []))
@@ -30,7 +32,7 @@ def test_modules_beside(bundle: Bundle, trap: Trap, program: str, tmp_path: Path
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_started_without_isolation(bundle: Bundle, trap: Trap, program: str) -> None:
+def test_start_without_isolated_mode_is_refused(bundle: Bundle, trap: Trap, program: str) -> None:
     """`python3 airgap-verify` is refused before it looks for a module."""
     trap.lay(bundle.folder)
     done = subprocess.run(
@@ -52,7 +54,7 @@ def test_older_python_is_told(program: str) -> None:
     ("variable", "place"),
     [("PYTHONPATH", "."), ("PYTHONUSERBASE", SITE), ("PYTHONHOME", SITE.rpartition("/")[0])],
 )
-def test_what_the_environment_names(
+def test_environment_variables_cannot_inject_code(
     bundle: Bundle, trap: Trap, docker: Path, tmp_path: Path, variable: str, place: str
 ) -> None:
     """An operator may have one of these variables set without knowing it."""
@@ -63,7 +65,7 @@ def test_what_the_environment_names(
     assert done.returncode == 0, done.stderr
 
 
-def test_current_folder(
+def test_nothing_is_loaded_from_the_current_folder(
     bundle: Bundle, trap: Trap, docker: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Others may write to the current folder, so no module or program is loaded from it."""
@@ -96,7 +98,7 @@ EXPOSED = {
 
 
 @pytest.mark.parametrize("who", EXPOSED)
-def test_who_could_change_it(who: str) -> None:
+def test_exposure_depends_on_mode_owner_and_group(who: str) -> None:
     """The check is modelled on the one that OpenSSH applies to authorized_keys."""
     mode, owner, group, expected = EXPOSED[who]
     found = os.stat_result((mode, 0, 0, 1, owner, group, 0, 0, 0, 0))

@@ -38,7 +38,9 @@ def project(target: Path) -> dict[str, bytes]:
     }
 
 
-def test_install(bundle: Bundle, target: Path, docker: Path) -> None:
+def test_project_is_installed_with_its_modes_and_wheels(
+    bundle: Bundle, target: Path, docker: Path
+) -> None:
     """The project is installed with its file modes, and with the wheels for this Python."""
     done = bundle.install(target, docker=docker)
 
@@ -82,7 +84,7 @@ def test_store_that_gives_other_identifiers(bundle: Bundle, target: Path, docker
 @pytest.mark.parametrize(
     "name", ["repository/citadelle.tar", "images/images.tar", "airgap-install", manifest.NAME]
 )
-def test_tampered_bundle(bundle: Bundle, target: Path, docker: Path, name: str) -> None:
+def test_tampered_bundle_is_refused(bundle: Bundle, target: Path, docker: Path, name: str) -> None:
     """The bundle is refused before the destination is created or `docker` is called."""
     path = bundle.folder / name
     path.write_bytes(path.read_bytes() + b"\n")
@@ -95,7 +97,9 @@ def test_tampered_bundle(bundle: Bundle, target: Path, docker: Path, name: str) 
     assert log(docker) == ""
 
 
-def test_wrong_fingerprint(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> None:
+def test_wrong_fingerprint_is_refused(
+    bundle: Bundle, target: Path, docker: Path, tmp_path: Path
+) -> None:
     """The bundle is valid, but signed by another key."""
     other = bundles.make(tmp_path / "autre")
     done = Bundle(other.folder, bundle.signer).install(target, docker=docker)
@@ -105,7 +109,7 @@ def test_wrong_fingerprint(bundle: Bundle, target: Path, docker: Path, tmp_path:
     assert log(docker) == ""
 
 
-def test_change_after_verification(bundle: Bundle) -> None:
+def test_change_after_verification_is_refused(bundle: Bundle) -> None:
     """The installer reads each file again, and refuses one that changed in the meantime."""
     program = runpy.run_path(str(bundle.folder / "airgap-install"), run_name="install")
     verified = program["Bundle"](json.loads((bundle.folder / manifest.NAME).read_bytes()))
@@ -130,7 +134,7 @@ def test_images_changed_after_verification(
     assert "load" not in log(docker)
 
 
-def test_images_that_the_cluster_may_take(bundle: Bundle, target: Path, docker: Path) -> None:
+def test_verified_image_ids_are_recorded(bundle: Bundle, target: Path, docker: Path) -> None:
     """The local engine's image IDs are recorded, so that `invoke up` can recognise them."""
     mine = f"sha256:{'2' * 64}"
     bundles.has_image(docker, mine, bundles.LAYERS)
@@ -148,7 +152,7 @@ def test_nothing_is_written_in_the_bundle(bundle: Bundle, target: Path, docker: 
     assert sorted(bundle.folder.rglob("*")) == before
 
 
-def test_other_checkout(bundle: Bundle, target: Path, docker: Path) -> None:
+def test_foreign_checkout_is_not_overwritten(bundle: Bundle, target: Path, docker: Path) -> None:
     """The installer must not overwrite files that it did not install."""
     target.mkdir(parents=True)
     (target / "tasks.py").write_text("mine\n")
@@ -159,7 +163,7 @@ def test_other_checkout(bundle: Bundle, target: Path, docker: Path) -> None:
     assert project(target) == {"tasks.py": b"mine\n"}
 
 
-def test_into_the_bundle(bundle: Bundle, docker: Path) -> None:
+def test_destination_inside_the_bundle_is_refused(bundle: Bundle, docker: Path) -> None:
     """Installing there would make the next verification of the bundle fail."""
     done = bundle.install(bundle.folder / "ici", docker=docker)
 
@@ -191,7 +195,9 @@ def updated(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> Bundl
     return newer
 
 
-def test_update(updated: Bundle, target: Path, docker: Path) -> None:
+def test_update_replaces_only_the_project_files(
+    updated: Bundle, target: Path, docker: Path
+) -> None:
     """An update removes the project's obsolete files and keeps the operator's."""
     done = updated.install(target, docker=docker)
 
@@ -214,7 +220,9 @@ def test_update_keeps_what_was_changed_here(updated: Bundle, target: Path, docke
     assert (aside / "tasks.py").read_bytes() == b"changed here\n"
 
 
-def test_interrupted_update(updated: Bundle, target: Path, docker: Path) -> None:
+def test_interrupted_update_is_completed_by_a_second_run(
+    updated: Bundle, target: Path, docker: Path
+) -> None:
     """A second run completes it, and does not mistake files not yet updated for local edits."""
     (target / "scripts/new").mkdir(parents=True)
     assert updated.install(target, docker=docker).returncode == 2
@@ -229,7 +237,9 @@ def test_interrupted_update(updated: Bundle, target: Path, docker: Path) -> None
     assert {name: found[name] for name in NEWER} == NEWER
 
 
-def test_older_bundle(updated: Bundle, bundle: Bundle, target: Path, docker: Path) -> None:
+def test_older_bundle_needs_an_explicit_option(
+    updated: Bundle, bundle: Bundle, target: Path, docker: Path
+) -> None:
     """An old bundle still has a valid signature, so a downgrade needs an explicit option."""
     updated.install(target, docker=docker)
     done = bundle.install(target, docker=docker)
@@ -241,7 +251,9 @@ def test_older_bundle(updated: Bundle, bundle: Bundle, target: Path, docker: Pat
     assert (target / "tasks.py").read_bytes() == b"pass\n"
 
 
-def test_partial_bundle(updated: Bundle, target: Path, docker: Path) -> None:
+def test_partial_bundle_keeps_the_omitted_parts(
+    updated: Bundle, target: Path, docker: Path
+) -> None:
     """The parts that a bundle omits are left as they were installed."""
     for folder in ("repository", "wheels"):
         shutil.rmtree(updated.folder / folder)
@@ -253,7 +265,9 @@ def test_partial_bundle(updated: Bundle, target: Path, docker: Path) -> None:
     assert project(target) == before
 
 
-def test_partial_bundle_first(bundle: Bundle, target: Path, docker: Path) -> None:
+def test_first_installation_refuses_a_partial_bundle(
+    bundle: Bundle, target: Path, docker: Path
+) -> None:
     """A first installation needs a complete bundle."""
     shutil.rmtree(bundle.folder / "wheels")
     bundle.sign()

@@ -90,7 +90,9 @@ def test_secret_is_found(
         search()
 
 
-def test_value_is_not_told(bundle: Path, search: Callable[[], secret_scan.Result]) -> None:
+def test_error_does_not_show_the_secret(
+    bundle: Path, search: Callable[[], secret_scan.Result]
+) -> None:
     """The error must not leak the secret that it reports."""
     (bundle / "fuite.txt").write_bytes(VALUE)
 
@@ -164,7 +166,7 @@ def test_key_in_a_layer_is_found(
         search()
 
 
-def test_public_private_key_passes(
+def test_private_key_inside_gnutls_is_accepted(
     bundle: Path, signer: Signer, search: Callable[[], secret_scan.Result]
 ) -> None:
     """GnuTLS embeds its own test keys, which are public."""

@@ -39,7 +39,9 @@ def path(tmp_path: Path) -> Path:
         ("3.12", "aarch64", ["typing-extensions", "zope-interface"]),
     ],
 )
-def test_markers(path: Path, python: str, machine: str, expected: list[str]) -> None:
+def test_markers_are_evaluated_for_the_target(
+    path: Path, python: str, machine: str, expected: list[str]
+) -> None:
     """Markers are evaluated for the target, not for the Python that reads the lock file."""
     assert [one.name for one in lockfile.read(path, python, machine)] == expected
 

@@ -50,7 +50,7 @@ def test_every_file_is_there(bundle: Path, signer: Signer) -> None:
     assert paths == sorted([*FILES, manifest.PUBLIC])
 
 
-def test_rows(bundle: Path, signer: Signer) -> None:
+def test_file_entry_has_size_digest_and_mode(bundle: Path, signer: Signer) -> None:
     (row,) = (r for r in written(bundle, signer)["files"] if r["path"] == "airgap-verify")
 
     assert row["size"] == 1
@@ -58,7 +58,7 @@ def test_rows(bundle: Path, signer: Signer) -> None:
     assert row["mode"] == "0755"
 
 
-def test_parts(bundle: Path, signer: Signer) -> None:
+def test_parts_count_their_files_and_bytes(bundle: Path, signer: Signer) -> None:
     """Licences count in the SBOM part, and a requested part is listed even when empty."""
     parts = written(bundle, signer, "images", "rpms", "sbom")["parts"]
 
@@ -68,7 +68,7 @@ def test_parts(bundle: Path, signer: Signer) -> None:
     assert parts["tools"]["files"] == 2  # the program and the public key
 
 
-def test_moment(bundle: Path, signer: Signer) -> None:
+def test_timestamp_is_in_utc(bundle: Path, signer: Signer) -> None:
     """The manifest's timestamp is written in UTC."""
     assert written(bundle, signer)["created"] == "2026-01-02T03:04:05Z"
 
@@ -98,7 +98,7 @@ def test_empty_folder_is_refused(bundle: Path, signer: Signer) -> None:
         written(bundle, signer)
 
 
-def test_source_date_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_source_date_epoch_sets_the_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SOURCE_DATE_EPOCH", "0")
 
     assert manifest.now() == datetime(1970, 1, 1, tzinfo=UTC)

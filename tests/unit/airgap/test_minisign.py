@@ -43,7 +43,7 @@ def minisign_says(folder: Path, signature: str, content: bytes, public: str) -> 
 
 
 @needs_minisign
-def test_minisign_accepts(signer: Signer, tmp_path: Path) -> None:
+def test_minisign_accepts_our_signature(signer: Signer, tmp_path: Path) -> None:
     """The recipient may verify the bundle with minisign instead of our script."""
     signature = signer.sign(CONTENT, COMMENT)
 
@@ -52,7 +52,9 @@ def test_minisign_accepts(signer: Signer, tmp_path: Path) -> None:
 
 @needs_minisign
 @pytest.mark.parametrize("changed", ["content", "comment", "key"])
-def test_minisign_refuses(signer: Signer, tmp_path: Path, changed: str) -> None:
+def test_minisign_refuses_a_changed_content_comment_or_key(
+    signer: Signer, tmp_path: Path, changed: str
+) -> None:
     signature = signer.sign(CONTENT, COMMENT)
     content, public = CONTENT, signer.public_file()
     if changed == "content":
@@ -73,7 +75,7 @@ def test_key_is_drawn_once(key: Path) -> None:
     assert (drawn, again, first.fingerprint) == (True, False, second.fingerprint)
 
 
-def test_key_is_its_owner_s(signer: Signer, key: Path) -> None:
+def test_key_is_readable_only_by_its_owner(signer: Signer, key: Path) -> None:
     """Anyone who can read the key can sign as its owner."""
     assert key.stat().st_mode & 0o777 == 0o600
 
@@ -100,7 +102,7 @@ def test_missing_key_is_told(tmp_path: Path) -> None:
         minisign.load(tmp_path / "absente.key")
 
 
-def test_fingerprint(signer: Signer) -> None:
+def test_fingerprint_is_the_start_of_the_key_digest(signer: Signer) -> None:
     """The fingerprint is the start of the raw public key's SHA-256, in groups of four digits."""
     digits = hashlib.sha256(signer.public).hexdigest()[:32]
 

@@ -50,7 +50,7 @@ def document(*components: Component) -> dict[str, Any]:
     return found
 
 
-def test_head() -> None:
+def test_header_has_the_format_and_timestamp() -> None:
     """The header identifies CycloneDX 1.6 and carries the timestamp that was given."""
     found = document()
 

@@ -24,7 +24,7 @@ def flip(path: Path, bit: int) -> None:
     path.write_bytes(content)
 
 
-def test_sound_bundle(bundle: Bundle, capsys: pytest.CaptureFixture[str]) -> None:
+def test_intact_bundle_is_accepted(bundle: Bundle, capsys: pytest.CaptureFixture[str]) -> None:
     """The output gives the number of files, the signed version and the throughput."""
     assert bundle.verify() == 0
     said = capsys.readouterr()
@@ -49,7 +49,9 @@ def test_verification_writes_nothing(bundle: Bundle) -> None:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_flipped_bit(bundle: Bundle, name: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_flipped_bit_is_detected(
+    bundle: Bundle, name: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     """The first bit, the last bit and a random bit are flipped in turn."""
     path = bundle.folder / name
     last = path.stat().st_size * 8 - 1
@@ -62,7 +64,7 @@ def test_flipped_bit(bundle: Bundle, name: str, capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.parametrize("name", [MANIFEST, SIGNATURE])
-def test_flipped_bit_of_what_proves(
+def test_flipped_bit_in_manifest_or_signature_is_detected(
     bundle: Bundle, name: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Any bit of the manifest or signature counts, even in comments or base64 padding."""
@@ -123,7 +125,9 @@ TAMPERED: dict[str, tuple[Callable[[Path], object], str]] = {
 
 
 @pytest.mark.parametrize("what", TAMPERED)
-def test_tampered(bundle: Bundle, what: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_tampered_bundle_is_refused(
+    bundle: Bundle, what: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     change, expected = TAMPERED[what]
     change(bundle.folder)
 

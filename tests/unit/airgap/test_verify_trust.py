@@ -24,7 +24,7 @@ def stranger() -> Signer:
     return Signer(Ed25519PrivateKey.generate())
 
 
-def test_key_file(bundle: Bundle, tmp_path: Path) -> None:
+def test_key_file_can_replace_the_fingerprint(bundle: Bundle, tmp_path: Path) -> None:
     """A key file from outside the bundle can be used instead of a fingerprint."""
     (tmp_path / "ancienne.pub").write_text(bundle.signer.public_file())
 
@@ -42,7 +42,7 @@ def test_key_from_the_bundle(bundle: Bundle, capsys: Capture) -> None:
     assert "ne prouve rien" in capsys.readouterr().err
 
 
-def test_wrong_fingerprint(bundle: Bundle, stranger: Signer, capsys: Capture) -> None:
+def test_wrong_fingerprint_is_refused(bundle: Bundle, stranger: Signer, capsys: Capture) -> None:
     assert bundle.verify("--empreinte", stranger.fingerprint) == 1
     assert "citadelle.pub : clé d'un autre" in capsys.readouterr().err
 
@@ -65,7 +65,7 @@ def test_no_terminal_to_confirm(bundle: Bundle, capsys: Capture) -> None:
 
 
 @pytest.mark.parametrize(("answer", "code"), [("oui", 0), ("", 2), ("o", 2), ("non", 2)])
-def test_typed_confirmation(
+def test_only_oui_confirms_the_fingerprint(
     bundle: Bundle, answer: str, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the whole word « oui » confirms the fingerprint."""
@@ -75,7 +75,9 @@ def test_typed_confirmation(
     assert bundle.verify("--bundle", str(bundle.folder)) == code
 
 
-def test_signed_by_another(bundle: Bundle, stranger: Signer, capsys: Capture) -> None:
+def test_signature_by_another_key_is_refused(
+    bundle: Bundle, stranger: Signer, capsys: Capture
+) -> None:
     """The bundle ships the trusted public key, but another key signed its manifest."""
     Bundle(bundle.folder, stranger).sign()
     (bundle.folder / manifest.PUBLIC).write_text(bundle.signer.public_file())
@@ -115,7 +117,7 @@ def test_signature_of_another_manifest(bundle: Bundle, tmp_path: Path, capsys: C
     assert "MANIFEST.json : n'est pas ce que cette clé a signé" in capsys.readouterr().err
 
 
-def test_altered_trusted_comment(bundle: Bundle, capsys: Capture) -> None:
+def test_altered_trusted_comment_is_refused(bundle: Bundle, capsys: Capture) -> None:
     """The trusted comment is covered by the signature."""
     path = bundle.folder / manifest.SIGNATURE
     path.write_text(path.read_text().replace("2026-11-20", "2026-11-28"))
@@ -124,7 +126,7 @@ def test_altered_trusted_comment(bundle: Bundle, capsys: Capture) -> None:
     assert "commentaire de confiance modifié" in capsys.readouterr().err
 
 
-def test_comment_of_another_moment(bundle: Bundle, capsys: Capture) -> None:
+def test_signed_comment_must_match_the_manifest(bundle: Bundle, capsys: Capture) -> None:
     """The signed comment, which people read, must match the manifest."""
     text = (bundle.folder / manifest.NAME).read_text()
     bundle.sign_text(text, "citadelle 9.9.9 2030-01-01T00:00:00Z")
@@ -163,7 +165,7 @@ WRONG: dict[str, tuple[Callable[[dict[str, Any]], object], str]] = {
 
 
 @pytest.mark.parametrize("what", WRONG)
-def test_wrong_manifest(bundle: Bundle, what: str, capsys: Capture) -> None:
+def test_malformed_manifest_is_refused(bundle: Bundle, what: str, capsys: Capture) -> None:
     """A malformed manifest is refused even if the right key signed it."""
     change, expected = WRONG[what]
     bundle.rewrite(change)
@@ -173,7 +175,9 @@ def test_wrong_manifest(bundle: Bundle, what: str, capsys: Capture) -> None:
 
 
 @pytest.mark.parametrize("text", ['{"format": 1, "format": 1}', "[]", "{", "[" * 100_000, "NaN"])
-def test_not_a_manifest(bundle: Bundle, text: str, capsys: Capture) -> None:
+def test_signed_text_that_is_not_a_manifest_is_refused(
+    bundle: Bundle, text: str, capsys: Capture
+) -> None:
     bundle.sign_text(text)
 
     assert bundle.verify() == 1

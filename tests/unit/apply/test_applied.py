@@ -48,7 +48,7 @@ def apply(home, only="", **variables):
     applied.record(Cluster.load(home), only)
 
 
-def test_workstations_take_turns(homes):
+def test_only_an_up_to_date_workstation_may_apply(homes):
     """Any workstation whose files are up to date may apply a change."""
     first, second = homes
     apply(second)
@@ -60,7 +60,7 @@ def test_workstations_take_turns(homes):
     apply(first, LOG_DAYS="60")
 
 
-def test_vault_is_a_starting_point(homes):
+def test_files_from_a_vault_may_be_edited_before_applying(homes):
     """Files imported from the vault may be edited before they are first applied."""
     applied.adopt(Cluster.load(homes[1]))
 
@@ -79,7 +79,7 @@ def test_force_lasts_one_command(homes):
         apply(second)
 
 
-def test_renewal_does_not_record_what_waits(homes, etcd):
+def test_renewal_does_not_record_pending_changes(homes, etcd):
     """A renewal leaves pending changes unrecorded, and they can still be applied afterwards."""
     apply(homes[0], applied.CERTIFICATES, LOG_DAYS="30")
     assert etcd[-1].inputs["LOG_DAYS"] == "365"
@@ -88,7 +88,7 @@ def test_renewal_does_not_record_what_waits(homes, etcd):
     assert etcd[-1].history[-1]["changes"] == [{"name": "LOG_DAYS", "old": "365", "new": "30"}]
 
 
-def test_certificates_only_go_forward(homes):
+def test_older_certificates_are_refused(homes):
     """A workstation with older certificates is refused until it has renewed them."""
     first, second = map(Cluster.load, homes)
     later = datetime.now(UTC) + timedelta(days=70)

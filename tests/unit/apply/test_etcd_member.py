@@ -53,7 +53,9 @@ def quorum(monkeypatch: pytest.MonkeyPatch, leader: str) -> Quorum:
 
 
 @pytest.mark.parametrize(("leader", "then"), [("etcd4", "etcd1"), ("etcd2", "etcd2")])
-def test_described_member_leads(monkeypatch: pytest.MonkeyPatch, leader: str, then: str) -> None:
+def test_leader_is_a_member_of_the_inventory(
+    monkeypatch: pytest.MonkeyPatch, leader: str, then: str
+) -> None:
     """Otherwise a healthy cluster would seem to have no leader."""
     found = quorum(monkeypatch, leader)
     etcd_member.ensure_listed_leader(CLUSTER)

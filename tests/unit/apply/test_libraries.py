@@ -42,7 +42,7 @@ def test_order_on_nodes_and_copies():
         ({"PG_PRELOAD": "credcheck", "PG_SETTINGS": "credcheck.password_valid_max=9"}, "expirent"),
     ],
 )
-def test_refused_in_env(variables, why):
+def test_invalid_library_settings_are_refused(variables, why):
     with pytest.raises(CitadelleError, match=why):
         factory.topology(**variables)
 

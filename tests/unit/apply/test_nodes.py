@@ -112,7 +112,9 @@ def test_new_node_joins_a_healthy_cluster(scene: Scene, beside: tuple[str, ...])
     ],
     ids=["nothing is new", "everything is", "no synchronous standby"],
 )
-def test_ordinary_start(scene: Scene, absent: tuple[str, ...], roles: dict[str, str]) -> None:
+def test_ordinary_start_has_no_joining_node(
+    scene: Scene, absent: tuple[str, ...], roles: dict[str, str]
+) -> None:
     """In these cases, `up` starts or repairs everything at once."""
     scene.absent = absent
     scene.roles |= roles
@@ -141,7 +143,7 @@ def removal_refusal(cluster: Cluster, node: str) -> str:
         ({"absent": ("pg4",)}, "pg4 n'a ni conteneur ni données"),
     ],
 )
-def test_node_that_something_leans_on_stays(
+def test_node_that_is_still_needed_is_not_removed(
     scene: Scene, changes: dict[str, Any], reason: str
 ) -> None:
     """The removal is refused before confirmation is asked for."""
@@ -151,14 +153,14 @@ def test_node_that_something_leans_on_stays(
     assert removal_refusal(factory.CLUSTER, "pg4").startswith(reason)
 
 
-def test_described_node_stays(scene: Scene) -> None:
+def test_node_still_in_the_inventory_is_not_removed(scene: Scene) -> None:
     """The node must first be removed from machines.yml."""
     assert scene.roles
     assert "retirez d'abord la ligne" in removal_refusal(FOUR, "pg4")
 
 
 @pytest.mark.parametrize("name", ["pg", "tools", "pg1-gw", "../pg1"])
-def test_name_of_nothing(scene: Scene, name: str) -> None:
+def test_invalid_node_name_is_refused(scene: Scene, name: str) -> None:
     """An invalid node name would end up in a volume's name."""
     assert scene.roles
     assert "n'est pas un nom de nœud" in removal_refusal(factory.CLUSTER, name)

@@ -55,7 +55,7 @@ def takes_lock(task):
         return True
 
 
-def test_other_workstation_may_only_save(site):
+def test_older_tool_may_only_take_a_backup(site):
     """An older tool may take a backup but change nothing, even with --force."""
     site.cluster.home.applied_version.unlink()
 
@@ -66,7 +66,7 @@ def test_other_workstation_may_only_save(site):
         applied.record(site.cluster)
 
 
-def test_stopped_cluster(site):
+def test_older_tool_is_refused_on_a_stopped_cluster(site):
     """The refusal also applies to a stopped cluster, until its volumes are removed."""
     site.containers = {}
     with pytest.raises(CitadelleError, match=REFUSAL):
@@ -76,7 +76,7 @@ def test_stopped_cluster(site):
     assert takes_lock("up")
 
 
-def test_record_of_942d7a4(site):
+def test_record_without_a_version_is_read(site):
     """A record without a version is read, and gets one at the next complete apply."""
     known = vars(applied.read(site.cluster))
     old = {key: known[key] for key in ("inputs", "history", "reloaded", "environment")}

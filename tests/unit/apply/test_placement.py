@@ -33,7 +33,9 @@ def members(leader: str, *, silent: tuple[str, ...] = ()) -> list[Member]:
         ("pg3", "etcd3", "etcd1"),
     ],
 )
-def test_place(primary: str, leader: str, expected: str | None) -> None:
+def test_etcd_leader_is_placed_by_datacentre_and_rack(
+    primary: str, leader: str, expected: str | None
+) -> None:
     """The leader should be in the preferred datacentre, and not in the primary's rack."""
     assert better(TOPOLOGY, primary, members(leader)) == expected
 
@@ -55,7 +57,7 @@ def test_remote_member_is_never_chosen() -> None:
     assert better(alone, "pg1", members("etcd1")) is None
 
 
-def test_no_leader_is_left_to_etcd() -> None:
+def test_no_move_is_proposed_during_an_election() -> None:
     """An election is in progress."""
     assert better(TOPOLOGY, "pg1", members("")) is None
 

@@ -70,7 +70,7 @@ def planned(ready, **variables):
     ids=str,
 )
 @pytest.mark.lengthy
-def test_gentlest_way(ready, variables, expected):
+def test_each_change_gets_the_least_disruptive_plan(ready, variables, expected):
     """Each change gets the least disruptive plan; None means that it only reloads."""
     found = [step for step in steps(planned(ready, **variables)) if "backup1" not in step]
 
@@ -80,7 +80,7 @@ def test_gentlest_way(ready, variables, expected):
         assert found == expected
 
 
-def test_values_are_told(ready):
+def test_plan_shows_old_and_new_values(ready):
     """The plan shows the value in force and the new one."""
     reload = next(a for a in planned(ready, PG_SETTINGS="work_mem=9MB") if a.kind is Kind.RELOAD)
 
@@ -129,7 +129,7 @@ def test_file_edited_in_place(ready, ctime, expected):
     assert steps(actions) == expected
 
 
-def test_forced_order(ready):
+def test_forced_restart_takes_leaders_after_followers(ready):
     """The order is etcd's followers, its leader, the remote replica, the other, the primary."""
     goal = wanted(ready.home)
     found = steps(plan(goal, Model(goal).observe(), Scope(force=True)))

@@ -78,7 +78,7 @@ def home(tmp_path: Path) -> Home:
     return Home(tmp_path)
 
 
-def test_networks_first(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
+def test_network_holders_start_first(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
     """A container can only start after the one that holds its network namespace."""
     fake = Engine(pg1=FAILED, pg1_net=FAILED, pgbouncer1=FAILED, pgbouncer1_net=FAILED)
 
@@ -98,7 +98,7 @@ def test_exporter_of_a_late_pooler_is_waited_for(
     assert "pgbouncer2" not in str(error.value)
 
 
-def test_made_and_never_run(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
+def test_container_that_never_ran_is_started(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
     """Power was lost while `up` replaced the container, and the engine then failed to start it."""
     fake = Engine(pg3_gw=container("created", REFUSAL))
 
@@ -115,7 +115,7 @@ def test_stopped_by_somebody_stays(monkeypatch: pytest.MonkeyPatch, home: Home) 
     assert fake.started == ["pg3-gw"]
 
 
-def test_lost_site_stays(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
+def test_lost_site_stays_stopped(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
     """A container whose restart is disabled stays stopped, even after a failed start."""
     fake = Engine(pg1=LOST, pg3_gw=FAILED)
 
@@ -134,7 +134,7 @@ def test_silent_machine_is_told(monkeypatch: pytest.MonkeyPatch, home: Home) -> 
     assert fake.started == ["pg3-gw"]
 
 
-def test_nothing_to_do(
+def test_running_cluster_needs_no_restart(
     monkeypatch: pytest.MonkeyPatch, home: Home, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(monkeypatch, home, Engine()) == []
@@ -155,7 +155,7 @@ def test_one_that_does_not_start_holds_no_other(
     assert "pg3-gw : malade" in str(told.value)
 
 
-def test_no_cluster(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
+def test_missing_cluster_is_an_error(monkeypatch: pytest.MonkeyPatch, home: Home) -> None:
     fake = Engine()
     fake.states = {}
 

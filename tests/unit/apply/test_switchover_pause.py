@@ -37,7 +37,7 @@ def verbs(scene: Scene) -> list[str]:
     return [event.split(" ")[0] for event in scene.events]
 
 
-def test_order(scene: Scene) -> None:
+def test_timers_are_armed_during_the_whole_pause(scene: Scene) -> None:
     """The timers are armed before the first PAUSE and disarmed after the last RESUME."""
     with paused(CLUSTER, Steps()):
         scene.events.append("body")
@@ -118,7 +118,7 @@ def test_writers_can_go_first(scene: Scene) -> None:
     assert scene.paused == set()
 
 
-def test_some_databases_only(scene: Scene) -> None:
+def test_only_selected_databases_are_paused(scene: Scene) -> None:
     """Writers are not paused while a replica is removed."""
     with paused(CLUSTER, Steps(), lambda database: database.read_only):
         held = {name for _, name in scene.paused}
@@ -249,7 +249,7 @@ def test_slow_resume_renews_the_timers(scene: Scene, monkeypatch: pytest.MonkeyP
     assert scene.paused == set()
 
 
-def test_left_never_outlives_the_timers(scene: Scene) -> None:
+def test_time_left_ends_before_the_timers_fire(scene: Scene) -> None:
     """The time allowed for the work during a pause ends before the timers fire."""
     with paused(CLUSTER, Steps()) as held:
         left = held.left()

@@ -79,7 +79,7 @@ def test_priority_zero_is_never_promoted() -> None:
         ("", "aucun réplica synchrone"),
     ],
 )
-def test_wrong_target(node: str, reason: str) -> None:
+def test_wrong_target_is_refused(node: str, reason: str) -> None:
     """An asynchronous replica may miss acknowledged writes."""
     [found] = problems(node)
 
@@ -101,7 +101,7 @@ def test_synchronous_standby_is_chosen() -> None:
     assert choose(NEAR, members()) == "pg2"
 
 
-def test_nobody_is_chosen_without_one() -> None:
+def test_no_target_is_chosen_without_a_synchronous_standby() -> None:
     assert choose(NEAR, members(role="replica")) == ""
 
 
@@ -117,7 +117,7 @@ def test_preferred_datacentre_is_chosen_first() -> None:
     assert choose(NEAR, both) == "pg2"
 
 
-def test_then_the_priority() -> None:
+def test_highest_priority_wins_within_a_datacentre() -> None:
     """Within a datacentre the highest priority wins, as it does in Patroni."""
     topology = factory.topology(pg2={"priority": 10}, pg3={"priority": 90, "datacenter": "dc1"})
 

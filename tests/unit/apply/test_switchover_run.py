@@ -108,7 +108,7 @@ def index(cluster: Cluster, event: str) -> int:
     return next(n for n, found in enumerate(cluster.scene.events) if found.startswith(event))
 
 
-def test_order(cluster: Cluster) -> None:
+def test_slow_steps_come_before_the_pause(cluster: Cluster) -> None:
     """The slow steps come before clients are paused."""
     run(cluster)
     steps = ("arm", "CHECKPOINT", "PAUSE", "switchover", "RESUME", "disarm")
@@ -116,14 +116,14 @@ def test_order(cluster: Cluster) -> None:
     assert [index(cluster, s) for s in steps] == sorted(index(cluster, s) for s in steps)
 
 
-def test_both_nodes_write_their_memory_first(cluster: Cluster) -> None:
+def test_both_nodes_run_a_checkpoint(cluster: Cluster) -> None:
     """The old and the new primary each run a CHECKPOINT."""
     run(cluster)
 
     assert {f"CHECKPOINT; {node}" for node in (OLD, NEW)} <= set(cluster.scene.events)
 
 
-def test_outcome(cluster: Cluster) -> None:
+def test_result_has_the_primary_timeline_and_pauses(cluster: Cluster) -> None:
     """The result gives the new primary, its timeline and the duration of each pause."""
     found = run(cluster)
 
@@ -194,7 +194,7 @@ def test_readers_wait_for_the_load_balancers(cluster: Cluster) -> None:
     assert sorted(resumed[4:]) == fake_poolers.each("RESUME app_ro")
 
 
-def test_unsafe_changes_nothing(cluster: Cluster) -> None:
+def test_unsafe_switchover_changes_nothing(cluster: Cluster) -> None:
     """Nothing is paused or switched if a load balancer disagrees about the primary."""
     cluster.stuck = "writes"
     cluster.primary = NEW

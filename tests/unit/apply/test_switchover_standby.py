@@ -9,7 +9,7 @@ from citadelle.apply.switchover import switchover
 from citadelle.clients.patroni import Patroni
 
 
-def test_one_late_answer_does_not_end_it(ready, monkeypatch):
+def test_read_timeout_does_not_abort_the_wait(ready, monkeypatch):
     """A new primary may be too busy to answer, which must not abort a rolling change."""
 
     def late(*_):

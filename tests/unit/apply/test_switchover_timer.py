@@ -67,7 +67,7 @@ def psql_commands(fake_bin: Path) -> list[str]:
     return log.read_text().splitlines() if log.exists() else []
 
 
-def test_fires(fake_bin: Path) -> None:
+def test_expired_timer_resumes_each_database(fake_bin: Path) -> None:
     """A timer that is not disarmed resumes each database and removes its token."""
     timer(fake_bin)
 
@@ -144,7 +144,7 @@ def test_armed_sees_a_living_timer(fake_bin: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "autre 1\n", f"{TOKEN} 999999999\n"])
-def test_armed_does_not_believe_the_rest(fake_bin: Path, content: str) -> None:
+def test_missing_foreign_or_dead_timer_is_not_armed(fake_bin: Path, content: str) -> None:
     """The cases are a missing file, another command's timer and a timer that has died."""
     if content:
         (fake_bin / "token").write_text(content)
@@ -160,7 +160,7 @@ def test_disarm_removes_its_own_token(fake_bin: Path, held: str, left: bool) -> 
     assert (fake_bin / "token").exists() == left
 
 
-def test_disarm_twice(fake_bin: Path) -> None:
+def test_disarm_succeeds_without_a_timer(fake_bin: Path) -> None:
     """Disarming succeeds when no timer is armed."""
     assert sh(fake_bin, DISARM, str(fake_bin / "token"), TOKEN) == 0
 

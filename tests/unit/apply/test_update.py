@@ -126,7 +126,7 @@ def test_bundle_is_taken_without_debian(scene: Scene, ready: Cluster) -> None:
     assert update_events(scene, ready) == ["sain", "machines", "ménage"]
 
 
-def test_silence_is_no_good_news(scene: Scene, ready: Cluster) -> None:
+def test_unreachable_mirror_is_an_error(scene: Scene, ready: Cluster) -> None:
     """Without a mirror or a bundle, the images cannot be declared up to date."""
     scene.newer = None
     with pytest.raises(CitadelleError, match="pas répondu"):

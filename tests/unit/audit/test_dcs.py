@@ -102,7 +102,7 @@ def test_our_etcd_passes(quorum: Quorum) -> None:
 
 
 @pytest.mark.parametrize("said", [None, EtcdError("etcdserver: not capable")])
-def test_certificate_alone_that_opens_is_seen(quorum: Quorum, said: Exception | None) -> None:
+def test_access_without_a_password_is_reported(quorum: Quorum, said: Exception | None) -> None:
     """Authentication is off, or the refusal has a cause other than the missing password."""
     quorum.stranger = said
 

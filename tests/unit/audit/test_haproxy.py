@@ -181,7 +181,9 @@ def test_our_balancers_pass(readings: Readings) -> None:
 
 @pytest.mark.parametrize("name", ALL)
 @pytest.mark.parametrize("said", ["PATH=/usr/bin\n", ""])
-def test_socket_that_obeys_is_seen(readings: Readings, name: str, said: str) -> None:
+def test_socket_that_accepts_admin_commands_is_reported(
+    readings: Readings, name: str, said: str
+) -> None:
     """With `level admin`, anyone who reaches the socket can redirect the servers."""
     readings.orders[name] = said
 

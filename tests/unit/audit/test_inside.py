@@ -109,7 +109,7 @@ def test_gateway_s_worker_may_not_keep_the_master_s_powers() -> None:
 
 
 @pytest.mark.parametrize("name", HOLDERS)
-def test_sleeper_is_nobody_without_anything(name: str) -> None:
+def test_network_holder_runs_as_nobody_without_capabilities(name: str) -> None:
     """The holder of a pod's network starts with NET_ADMIN, and must drop every capability."""
     rights = ROWS[name].rights
     assert {(uid, len(names)) for uid, names in rights.processes} == {(NOBODY, 0)}

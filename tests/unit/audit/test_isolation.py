@@ -72,7 +72,7 @@ def test_stranger_on_a_network_is_reported() -> None:
         ("bash: exec: not found\ncode 127", True),
     ],
 )
-def test_trial_s_words_are_understood(words: str, out: bool) -> None:
+def test_only_timeout_or_missing_route_proves_isolation(words: str, out: bool) -> None:
     """Only a time-out or a missing route shows that the network is closed."""
     assert isolation.got_out(words) is out
 

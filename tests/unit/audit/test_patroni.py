@@ -132,7 +132,7 @@ def test_shared_configuration_that_differs_is_seen(
 
 
 @pytest.mark.parametrize("node", PG)
-def test_pod_that_believes_etcd_is_seen(readings: Readings, node: str) -> None:
+def test_pod_that_accepts_commands_from_etcd_is_reported(readings: Readings, node: str) -> None:
     """Patroni must not accept a command or an address that was written into etcd."""
     readings.believed[node] = "{'standby_cluster': {'restore_command': 'audit'}}"
 

@@ -21,7 +21,7 @@ VARIABLES |= {"LDAP_BASE_DN": "dc=a", "LDAP_BIND_DN": "cn=a", "LDAP_BIND_PASSWOR
         ("marie", {}, "never", False),
     ],
 )
-def test_line_of_the_directory(monkeypatch, user, options, demand, ok):
+def test_ldap_line_passes_only_when_secure(monkeypatch, user, options, demand, ok):
     """The control fails on another user, no TLS, an inline password or no verification."""
     cluster = factory.cluster(**VARIABLES, databases="roles: {marie: {ldap: oui}}")
     words = tuple(map("=".join, (ldap_auth.hba_options(cluster.settings) | options).items()))

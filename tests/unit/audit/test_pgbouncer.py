@@ -158,7 +158,7 @@ def has_wrong_password(changes: dict[str, str]) -> bool:
 
 @pytest.mark.parametrize("node", PGBOUNCER)
 @pytest.mark.parametrize("said", ["", "FATAL:  server login failed", "Connection refused"])
-def test_password_that_nobody_looks_at_is_seen(
+def test_accepted_wrong_password_is_reported(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, node: str, said: str
 ) -> None:
     """A « trust » line in pgbouncer_hba.conf shows in no setting, so a login is attempted."""
@@ -231,7 +231,7 @@ def has_unknown_user(changes: dict[str, str]) -> bool:
     ("login", "said"),
     [(has_wrong_password, ""), (has_wrong_password, "Connection refused"), (has_unknown_user, "")],
 )
-def test_login_that_is_no_refusal_is_no_known_limit(
+def test_deviation_covers_only_refused_logins(
     monkeypatch: pytest.MonkeyPatch,
     cluster: Cluster,
     login: Callable[[dict[str, str]], bool],

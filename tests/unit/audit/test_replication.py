@@ -63,7 +63,7 @@ def test_no_synchronous_replica_is_seen(
         (RECEIVER, ""),
     ],
 )
-def test_replica_that_asks_less_is_seen(
+def test_weak_replica_connection_settings_are_reported(
     monkeypatch: pytest.MonkeyPatch, node: str, old: str, new: str
 ) -> None:
     """The replica could stream from an impostor; one that is not streaming also fails."""
@@ -83,7 +83,7 @@ def test_replica_that_asks_less_is_seen(
         (),
     ],
 )
-def test_replica_that_proves_less_is_seen(
+def test_replica_without_tls_1_3_and_certificate_is_reported(
     monkeypatch: pytest.MonkeyPatch, rows: tuple[str, ...]
 ) -> None:
     """The cases are no TLS, TLS 1.2, a missing or wrong certificate, and no replica at all."""

@@ -53,7 +53,7 @@ def html() -> str:
         *(str(state) for state in State),
     ],
 )
-def test_page_says(html: str, text: str) -> None:
+def test_page_shows_context_controls_and_evidence(html: str, text: str) -> None:
     """An auditor finds the cluster, the date, the versions, each control and its evidence."""
     assert text in html
 

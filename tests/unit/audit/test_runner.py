@@ -56,7 +56,9 @@ def _raising(error: Exception) -> Control:
         (_finding(False), [EXPIRED], State.FAILING),
     ],
 )
-def test_state(control: Control, accepted: list[Deviation], state: State) -> None:
+def test_state_depends_on_the_finding_and_its_deviation(
+    control: Control, accepted: list[Deviation], state: State
+) -> None:
     """A deviation covers a failure until its review date."""
     assert _judge(control, *accepted).state is state
 

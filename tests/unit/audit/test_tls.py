@@ -228,7 +228,7 @@ def test_kernel_s_addresses_are_read(row: str, place: tuple[str, int]) -> None:
 
 
 @pytest.mark.parametrize(("lost", "pods"), [("no such rule", []), ("tcp dport 8008 ", list(PG))])
-def test_door_without_a_bound_is_seen(
+def test_listener_without_a_connection_limit_is_reported(
     monkeypatch: pytest.MonkeyPatch, ready: Cluster, lost: str, pods: list[str]
 ) -> None:
     """The control reads the kernel's rules, which may differ from the delivered file."""

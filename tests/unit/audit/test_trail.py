@@ -37,17 +37,17 @@ def test_named_tables_pass(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("classes", ["none", "ddl,role"])
-def test_class_less_is_seen(monkeypatch: pytest.MonkeyPatch, classes: str) -> None:
+def test_missing_audit_class_is_reported(monkeypatch: pytest.MonkeyPatch, classes: str) -> None:
     """Every node is checked, since any of them may be promoted."""
     assert failing(monkeypatch, classes) == {"PG-19"}
 
 
-def test_right_less_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_privilege_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """The owner has revoked the privilege, or .env misspells the table."""
     assert failing(monkeypatch, missing=(f"{PATIENTS} DELETE",)) == {"PG-27"}
 
 
-def test_trigger_less_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_trigger_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the trigger, a revoked privilege would not be granted again."""
     assert failing(monkeypatch, trigger=()) == {"PG-27"}
 

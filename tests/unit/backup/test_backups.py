@@ -59,7 +59,7 @@ def test_everything_since_the_first_backup() -> None:
     assert spans(repository(backup(1, 10), backup(20, 16))) == [(at(1), at(60))]
 
 
-def test_hole_ends_what_a_backup_reaches() -> None:
+def test_wal_gap_ends_the_restorable_period() -> None:
     """Nothing can be restored between the gap and the next backup."""
     found = repository(backup(1, 10), backup(20, 16), gaps=1)
 

@@ -47,7 +47,7 @@ def test_what_the_disk_spoilt_is_written_again(work):
 @pytest.mark.parametrize(
     "name", ["../x", "depot/backup/main/../../../../x", MANIFEST, "depot/backup/main/link/x"]
 )
-def test_no_name_leads_out(work, tmp_path, name):
+def test_path_outside_the_export_is_refused(work, tmp_path, name):
     """A symbolic link on the disk cannot lead out of the export either."""
     (work.folder / "depot/backup/main/link").symlink_to(tmp_path)
     with pytest.raises(CitadelleError, match="refusé"):

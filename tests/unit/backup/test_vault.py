@@ -83,7 +83,7 @@ def test_keeps_the_key_of_the_package_mirror(home: Home, tmp_path: Path) -> None
 
 @pytest.mark.skipif(shutil.which("age") is None, reason="age n'est pas installé (apt install age)")
 @pytest.mark.ci
-def test_age_opens_it(home: Home, tmp_path: Path) -> None:
+def test_vault_opens_with_age_alone(home: Home, tmp_path: Path) -> None:
     """A vault must open without Citadelle. age reads the passphrase from a terminal."""
     line = f"age --decrypt {exported_vault(home)} > {tmp_path / 'coffre.tar'}"
     argv = ["script", "--quiet", "--return", "--command", line, "/dev/null"]
@@ -109,7 +109,7 @@ class TestRefused:
             vault.restore(Home(tmp_path / "là"), "une autre phrase de passe", exported_vault(home))
         assert not (tmp_path / "là").exists()
 
-    def test_other_files_there(self, home: Home) -> None:
+    def test_import_over_different_files(self, home: Home) -> None:
         """The secrets of an existing cluster are never replaced."""
         source = exported_vault(home)
         home.env_file.write_text("d'un autre cluster")
@@ -121,7 +121,7 @@ class TestRefused:
     @pytest.mark.parametrize(
         "name", ["../.bashrc", "/etc/passwd", "tasks.py", "build/pki/../../x.key", "build/pki/a/b"]
     )
-    def test_foreign_files(self, tmp_path: Path, name: str) -> None:
+    def test_vault_with_unexpected_paths(self, tmp_path: Path, name: str) -> None:
         """The author of a vault must not be able to write to arbitrary paths."""
         buffer = io.BytesIO()
         with tarfile.open(fileobj=buffer, mode="w") as archive:
@@ -133,7 +133,7 @@ class TestRefused:
             vault.restore(Home(tmp_path / "là"), PHRASE, source)
         assert not (tmp_path / "là").exists()
 
-    def test_no_archive(self, tmp_path: Path) -> None:
+    def test_file_that_is_not_an_archive(self, tmp_path: Path) -> None:
         """The file decrypts, but is not a vault."""
         source = tmp_path / "coffre.age"
         source.write_bytes(PHRASE.encode() + b"une lettre")
@@ -143,7 +143,7 @@ class TestRefused:
 
 
 @pytest.mark.usefixtures("quick")
-def test_says_what_the_last_one_lacks(home: Home) -> None:
+def test_advice_names_what_the_last_vault_lacks(home: Home) -> None:
     """The vault is first absent, then complete, then out of date."""
     assert "Aucun coffre" in str(vault.advice(home))
     exported_vault(home)

@@ -12,7 +12,7 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 
 
-def test_second_command_is_told_who_works(tmp_path: Path) -> None:
+def test_refusal_names_the_lock_holder(tmp_path: Path) -> None:
     """The error gives the holder's command, process ID and start time."""
     path = tmp_path / "build" / "commande.lock"
     with (
@@ -25,7 +25,7 @@ def test_second_command_is_told_who_works(tmp_path: Path) -> None:
         assert "invoke up" not in path.read_text()
 
 
-def test_who_can_wait_waits(tmp_path: Path) -> None:
+def test_waiting_command_runs_after_the_holder(tmp_path: Path) -> None:
     """With wait=True, the second command starts when the first has ended."""
     path, events = tmp_path / "commande.lock", []
 

@@ -35,7 +35,7 @@ def test_index_links_every_report_with_its_verdict(tmp_path: Path) -> None:
     assert shown.count("dit « &#34;oui&#34; &amp; non »") == 2
 
 
-def test_report_for_programs(tmp_path: Path) -> None:
+def test_json_is_written_beside_the_page(tmp_path: Path) -> None:
     """A JSON file is written beside the page, with its dates as text."""
     write(tmp_path, "essai", kept=None)
 
@@ -44,7 +44,7 @@ def test_report_for_programs(tmp_path: Path) -> None:
     )
 
 
-def test_forgotten_report(tmp_path: Path) -> None:
+def test_forget_removes_the_page_and_its_json(tmp_path: Path) -> None:
     """The HTML and the JSON are both removed, and removing them twice is harmless."""
     write(tmp_path, "essai", kept=True)
     pages.forget(tmp_path, "essai")
@@ -62,6 +62,6 @@ def test_forgotten_report(tmp_path: Path) -> None:
         (3, "flux", "3 flux"),
     ],
 )
-def test_quantity(number: int, noun: str, text: str) -> None:
+def test_quantity_follows_french_plural_rules(number: int, noun: str, text: str) -> None:
     """Zero is singular in French."""
     assert quantity(number, noun) == text

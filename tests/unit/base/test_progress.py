@@ -49,7 +49,9 @@ def test_condition_is_looked_at_once_at_least() -> None:
 
 
 @pytest.mark.parametrize("hiccup", [60.0, 0.0])
-def test_one_question_without_an_answer(monkeypatch: pytest.MonkeyPatch, hiccup: float) -> None:
+def test_error_is_retried_only_during_the_grace_period(
+    monkeypatch: pytest.MonkeyPatch, hiccup: float
+) -> None:
     """An error is retried during a grace period, then raised instead of a time-out."""
     monkeypatch.setattr(progress, "ERROR_GRACE_SECONDS", hiccup)
     seen = states("démarre", None)

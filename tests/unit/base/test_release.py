@@ -21,7 +21,7 @@ def head(tmp_path):
     return subprocess.check_output([*git, "rev-parse", "HEAD"], text=True).strip()
 
 
-def test_checkout(tmp_path, head):
+def test_only_tracked_changes_make_a_checkout_dirty(tmp_path, head):
     """A modified tracked file makes the checkout dirty, and an untracked file does not."""
     (tmp_path / "site.crt").touch()
     assert commit.of(tmp_path) == head
@@ -30,7 +30,7 @@ def test_checkout(tmp_path, head):
     assert commit.short(commit.of(tmp_path)) == f"{head[:7]}-dirty"
 
 
-def test_unknown_commit(tmp_path, head):
+def test_commit_is_unknown_without_a_checkout_or_valid_marker(tmp_path, head):
     """The commit is taken neither from an enclosing repository nor from a damaged marker."""
     (root := tmp_path / "copy").mkdir()
     (root / commit.BUNDLE_MARK).write_text("{")
@@ -46,14 +46,14 @@ def test_invoke_keeps_its_output(tmp_path):
     assert done.stderr == f"citadelle {release.current()}\n"
 
 
-def test_reports_name_it():
+def test_reports_name_the_release():
     """The version is in the base template, which every report extends."""
     page = pages.render("base/page.html.j2", pages.Head("essai", datetime.now(UTC), None, ""))
 
     assert f"Citadelle {release.current()}" in page
 
 
-def test_changelog_begins_with_it():
+def test_changelog_begins_with_the_current_version():
     """The changelog's first section must be that of the current version."""
     sections = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")
 

@@ -12,7 +12,7 @@ from citadelle.base import signals
 
 @pytest.mark.usefixtures("heard")
 @pytest.mark.parametrize("number", signals.TERMINATION_SIGNALS, ids=lambda number: number.name)
-def test_a_polite_kill_restores_too(number: signal.Signals) -> None:
+def test_termination_signal_raises_keyboard_interrupt(number: signal.Signals) -> None:
     """By default, SIGTERM and SIGHUP end Python without running `finally` blocks."""
     with pytest.raises(KeyboardInterrupt), signals.terminated_as_interrupted():
         os.kill(os.getpid(), number)

@@ -20,7 +20,7 @@ UNSUPPORTED = "API version 1.41 is not supported by this client: the minimum sup
         ("echo 'permission denied' >&2; exit 1", "a échoué : permission denied"),
     ],
 )
-def test_refusal(tmp_path, monkeypatch, script, said):
+def test_incompatible_api_version_is_refused(tmp_path, monkeypatch, script, said):
     """The third case is that of client 29.2, which reports no error."""
     (client := tmp_path / "docker").write_text(f"#!/bin/sh\n{script}\n")
     client.chmod(0o755)

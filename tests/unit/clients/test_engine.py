@@ -45,21 +45,21 @@ def _fake_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tunnel, "engine", lambda _: tunnel.DOCKER)
 
 
-def test_here() -> None:
+def test_local_names_go_to_the_local_engine() -> None:
     """Plain names and local names go to the local engine."""
     assert (
         engine.cli.docker("restart", "c-pg1", LocatedName("c-pg2", HERE)) == "restart c-pg1 c-pg2\n"
     )
 
 
-def test_elsewhere() -> None:
+def test_remote_name_goes_to_its_engine() -> None:
     """The command goes to the engine that hosts the container."""
     assert (
         engine.cli.docker("restart", "-t", "5", PG1) == "--host=unix:///s/srv1 restart -t 5 c-pg1\n"
     )
 
 
-def test_several() -> None:
+def test_each_engine_gets_only_its_own_names() -> None:
     """Each engine receives only the names of its own containers."""
     assert engine.cli.docker("stop", PG2, PG1, HA2).splitlines() == [
         "--host=unix:///s/srv2 stop c-pg2 c-haproxy2",
@@ -67,7 +67,7 @@ def test_several() -> None:
     ]
 
 
-def test_several_are_no_single_command() -> None:
+def test_one_command_line_cannot_address_two_engines() -> None:
     """A single command line can address only one engine."""
     with pytest.raises(CitadelleError, match="une machine à la fois, pas srv1, srv2"):
         engine.cli.command("logs", PG1, PG2)
@@ -91,7 +91,7 @@ def test_names_know_their_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     assert {word.machine for word in found if isinstance(word, LocatedName)} == {SRV1, SRV2}
 
 
-def test_json_of_a_placed_name() -> None:
+def test_located_name_is_a_plain_string_in_json() -> None:
     """A LocatedName is serialised as a plain string."""
     assert json.dumps({PG1: f"{PG1}-gw"}) == '{"c-pg1": "c-pg1-gw"}'
 

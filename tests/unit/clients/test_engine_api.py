@@ -56,7 +56,7 @@ def frame(content, stream=1):
 
 
 @both
-def test_output(api):
+def test_output_excludes_standard_error(api):
     """Standard error is left out, even when it arrives inside a UTF-8 character."""
     api.answers["/exec/1/start"] = lambda _: frame(b"cl\xc3") + frame(b"avis", 2) + frame(b"\xa9")
 
@@ -145,7 +145,7 @@ def test_absent_volume_is_never_named(api, monkeypatch):
     ],
     indirect=["api"],
 )
-def test_refusals(api, found, wanted, said):
+def test_unsuitable_engine_is_refused(api, found, wanted, said):
     """An engine is refused if it is old, rootless, unprepared or not the one declared."""
     product, version, *options = found.split()
     info = {"ServerVersion": version, "SecurityOptions": options or None}

@@ -54,7 +54,7 @@ def test_plain_docker_has_the_model_as_it_is():
         ("/tmp:mode=0700", True, "mode=0700,noexec"),
     ],
 )
-def test_tmpfs_of_podman(mount, from_root, options):
+def test_default_tmpfs_of_podman_are_read_only(mount, from_root, options):
     """The paths that Podman makes writable by default are read-only, unless they are mounted."""
     assert sorted(podman.tmpfs([mount], ["/var/tmp"], from_root=from_root)) == [
         "/run/secrets:ro,noexec,notmpcopyup",

@@ -68,7 +68,7 @@ def test_answer_that_was_late_is_no_failure(message: str) -> None:
     etcd_users._add(late, "/auth/user/add", {})  # type: ignore[arg-type]  # asked only
 
 
-def test_any_other_refusal_is_one() -> None:
+def test_denied_user_creation_is_an_error() -> None:
     """Any error other than « already exists » means that the user was not added."""
     late = RefusingEtcd("etcdserver: permission denied")
     with pytest.raises(EtcdError, match="permission denied"):

@@ -63,22 +63,24 @@ def test_servers_that_get_connections() -> None:
         (601, 600, {"trop_en_tout": 600}),
     ],
 )
-def test_connections_refused_lately(address: int, everybody: int, expected: Refusals) -> None:
+def test_only_recent_refusals_are_reported(
+    address: int, everybody: int, expected: Refusals
+) -> None:
     """Only the refusals of the last ten minutes are reported."""
     assert refused(REFUSING.format(address=address, all=everybody)) == expected
 
 
-def test_right_writer() -> None:
+def test_writes_routed_to_the_primary_pass() -> None:
     assert writes_elsewhere(routes("1", "23"), "pg1") is None
 
 
 @pytest.mark.parametrize("rw", ["", "2", "12"])
-def test_wrong_writer(rw: str) -> None:
+def test_misrouted_writes_are_reported(rw: str) -> None:
     """Writes go to no node, to another node, or to two nodes at once."""
     assert "écritures" in str(writes_elsewhere(routes(rw, "23"), "pg1"))
 
 
-def test_one_load_balancer_of_another_opinion() -> None:
+def test_one_misrouting_load_balancer_is_reported() -> None:
     """PgBouncer may use either load balancer, so both must be right."""
     mixed = {**routes("2", "13"), HAPROXY[1]: routes("1", "23")[HAPROXY[1]]}
 
@@ -94,7 +96,7 @@ def test_silent_load_balancer_is_not_right(judge: haproxy.RouteCheck) -> None:
 
 
 @pytest.mark.parametrize(("ro", "alone"), [("23", False), ("3", False), ("2", True), ("", True)])
-def test_only_reader(ro: str, *, alone: bool) -> None:
+def test_last_replica_serving_reads_is_detected(ro: str, *, alone: bool) -> None:
     """Before a replica leaves, another one must be able to take its readers."""
     assert (only_replica(routes("1", ro), "pg2") is not None) is alone
 

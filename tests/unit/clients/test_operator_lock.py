@@ -19,7 +19,9 @@ from citadelle.model.topology.inventory import Machine
     ],
     ids=["connection lost", "somebody else"],
 )
-def test_not_his_turn(monkeypatch: pytest.MonkeyPatch, answer: str, reason: str) -> None:
+def test_refused_lock_gives_its_reason(
+    monkeypatch: pytest.MonkeyPatch, answer: str, reason: str
+) -> None:
     """The lock is refused, and control characters written by another account are escaped."""
     monkeypatch.setattr(operator_lock, "HOLD", answer)
 
@@ -28,7 +30,9 @@ def test_not_his_turn(monkeypatch: pytest.MonkeyPatch, answer: str, reason: str)
     assert reason in str(refused.value)
 
 
-def test_his_turn(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_lock_in_the_temporary_folder_excludes_a_second_command(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """Without a dedicated folder, the lock is taken in the shared temporary one."""
     hold = operator_lock.HOLD.replace("place=/tmp", f"place={tmp_path}")
     monkeypatch.setattr(operator_lock, "HOLD", hold)

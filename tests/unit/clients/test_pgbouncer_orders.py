@@ -47,7 +47,7 @@ def test_pause_that_waits_holds_back_no_other(ends: Ends) -> None:
     assert pooler.recv(PKT_BUF) == b"".join(message(b"Q", one) for one in sent)
 
 
-def test_refusal_is_told(ends: Ends) -> None:
+def test_pgbouncer_error_is_returned(ends: Ends) -> None:
     """PgBouncer's error is returned, even after a late answer to a PAUSE."""
     console, pooler = ends
     refusal = message(b"E", b"SERROR\0C08P01\0Mno such database: app\0\0")

@@ -67,7 +67,7 @@ def test_bytes_arrive_whole_beside_a_client_that_does_not_read(machine, target):
     wait_until(lambda: str(left) if (left := tunnel._links[machine].channels) else None, "Fin", 60)
 
 
-def test_nobody_listens(machine, tmp_path):
+def test_client_is_disconnected_when_the_target_is_down(machine, tmp_path):
     """When the target is not listening, the client is disconnected instead of left waiting."""
     with sent(machine, str(tmp_path / "absent"), b"") as answer:
         assert answer.read() == b""

@@ -44,7 +44,9 @@ def failing(folder: Path, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
          r"srv1 : ne répond pas \(ssh: connect to host srv1 port 22: No route to host\)"),
     ],
 )  # fmt: skip
-def test_advice(folder: Path, monkeypatch: pytest.MonkeyPatch, said: str, told: str) -> None:
+def test_ssh_error_gives_its_cause_and_next_step(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, said: str, told: str
+) -> None:
     """The error gives the cause and, where there is one, the next step."""
     failing(folder, said, monkeypatch)
     with pytest.raises(ssh.UnreachableError, match=told):
@@ -61,6 +63,6 @@ def test_folder_of_somebody_else(folder: Path, monkeypatch: pytest.MonkeyPatch) 
         ssh.run(SRV1, "true")
 
 
-def test_this_machine() -> None:
+def test_local_command_runs_without_ssh() -> None:
     """A command for the local machine runs without SSH."""
     assert ssh.run(Machine("ici"), "echo $((1 + 1))") == "2\n"

@@ -56,7 +56,7 @@ def test_full_disk_is_no_traceback() -> None:
     assert "(reports/audit.html)" in str(ended.value)
 
 
-def test_destroy_goes_on_past_what_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_destroy_removes_volumes_despite_a_busy_network(monkeypatch: pytest.MonkeyPatch) -> None:
     """A stale endpoint keeps a network in use, but the volumes are still removed."""
     there = {"container": ["pg1"], "network": ["pg", "dcs"], "volume": ["data-pg1"]}
 

@@ -124,7 +124,7 @@ def test_task_without_engine_refuses(invoke: Invoke, ready: Cluster, task: str) 
         ("stress", "--duration", "nan"),
     ],
 )
-def test_number_that_is_none_is_refused(
+def test_non_numeric_value_is_refused(
     invoke: Invoke, tmp_path: Path, task: str, option: str, value: str
 ) -> None:
     write_env(tmp_path)
@@ -174,7 +174,9 @@ def test_certificates_are_readable_at_80_columns(
         ("logs --node", "--node : il manque sa valeur."),
     ],
 )
-def test_mistyped_command_line(invoke: Invoke, tmp_path: Path, typed: str, told: str) -> None:
+def test_mistyped_command_line_is_explained_in_french(
+    invoke: Invoke, tmp_path: Path, typed: str, told: str
+) -> None:
     """Invoke's parser reports errors in English, so they are translated."""
     found = invoke(tmp_path, *typed.split())
 

@@ -30,7 +30,9 @@ def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
         restore.restore(Context(), "hier", base="dpi")
 
 
-def test_whole_cluster_s_sentence_is_another(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_confirmation_does_not_restore_the_cluster(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A script's --base may be empty, so its confirmation must not restore the whole cluster."""
     monkeypatch.setattr("builtins.input", lambda _: "ramener app au 17/12/2026 10:41:00")
     restore._confirm_base("app", "17/12/2026 10:41:00", [])
@@ -39,7 +41,7 @@ def test_whole_cluster_s_sentence_is_another(monkeypatch: pytest.MonkeyPatch) ->
         restore._confirm(factory.cluster(), "17/12/2026 10:41:00")
 
 
-def test_only_a_kept_state_takes_a_name_back() -> None:
+def test_revert_accepts_only_a_kept_copy_of_the_database() -> None:
     """Another application's database must not match, even when the name was truncated."""
     long = "é" * 31
     assert one_database.is_kept(suffixed(long, "_avant_20261217_104100"), long)

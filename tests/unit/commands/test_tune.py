@@ -25,7 +25,9 @@ def home_with(place: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> Home
     return home
 
 
-def test_written_on_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_are_written_only_on_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The operator's own settings are kept."""
     home = home_with(tmp_path, monkeypatch, "DateStyle = 'iso, mdy'")
     before = home.env_file.read_bytes()
@@ -38,7 +40,9 @@ def test_written_on_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.parametrize("chosen", ["jit=off; app.a=1", "jit=off; app.a='1 #2'"])
-def test_file_stays_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chosen: str) -> None:
+def test_quoted_settings_survive_a_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chosen: str
+) -> None:
     """The operator's own settings stay, also those that need quotes."""
     home = home_with(tmp_path, monkeypatch, chosen)
     before = {*Cluster.load(home).settings.pg_settings}

@@ -71,7 +71,7 @@ def test_help_of_a_task(citadelle, name):
     ("typed", "meant"),
     [("cert", "certs"), ("roll --pendng", "--pending"), ("--verison", "--version")],
 )
-def test_nearest_spelling(citadelle, typed, meant):
+def test_nearest_spelling_is_suggested(citadelle, typed, meant):
     """The typos are in a group's default task, a task's option and a global option."""
     code, said = citadelle(*typed.split())
 

@@ -12,7 +12,7 @@ from tests.unit import factory
 
 
 @pytest.mark.parametrize("answer", ["", "0/0' \\! id", "0/1F\n\\! id", "0/1F;"])
-def test_position_is_one(answer: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_wal_position_is_refused(answer: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The WAL position goes into a psql script, where a backslash would start a command."""
     monkeypatch.setattr(Import, "_there", lambda *_: answer)
 

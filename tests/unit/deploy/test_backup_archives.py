@@ -104,7 +104,7 @@ EARLY, GIVEN_UP = backup("early", 1, 1, 100), backup("given up", 1, 5, 104)
         (None, ("early", "3", 6)),
     ],
 )
-def test_plan(archive, target, expected):
+def test_plan_follows_the_timeline_of_the_target_time(archive, target, expected):
     """The plan follows the timeline that the cluster was on at the target time."""
     plan = restore_plan.plan({**STATE, "backups": [EARLY, GIVEN_UP], "gaps": gaps()}, target)
 

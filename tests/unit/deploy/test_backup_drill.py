@@ -52,7 +52,7 @@ def test_week_without_a_restoration_is_made_up_for(
         ([2], 1 << 20, "nécessaires"),
     ],
 )
-def test_nothing_is_said_of_what_cannot_be_tried(
+def test_drill_that_cannot_start_is_not_a_failure(
     monkeypatch: pytest.MonkeyPatch, saved: list[int], free: int, reason: str
 ) -> None:
     """A drill that cannot start is not a failure of the backup."""

@@ -105,7 +105,9 @@ def test_measures_say_what_is_late(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
     ]
 
 
-def test_backup_is_ever_later(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_overdue_time_counts_from_the_first_missed_backup(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """The delay counts from the first missed backup. Without WAL, there is no archive metric."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
     monkeypatch.setattr(keeper, "integrity_metrics", lambda _: ())

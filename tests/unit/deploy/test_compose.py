@@ -171,14 +171,14 @@ def test_front_does_not_masquerade() -> None:
     assert options == {"com.docker.network.bridge.enable_ip_masquerade": "false"}
 
 
-def test_wal_is_received_with_everybody_s_share() -> None:
+def test_backup_container_keeps_the_default_cpu_share() -> None:
     """With crun 1.21 and cgroup v2, shares of 0, 1024 and 128 gave weights of 100, 39 and 5."""
     shares = {name: one.get("cpu_shares", 0) for name, one in composed()["services"].items()}
 
     assert (shares["backup1"], {*shares.values()}) == (0, {0, 128})
 
 
-def test_variables_are_the_values() -> None:
+def test_compose_variables_match_the_provided_values() -> None:
     """An unknown variable would be empty, and an unused value would be misleading."""
     assert set(VALUES) == VARIABLES | UNUSED
     assert VARIABLES.isdisjoint(UNUSED)

@@ -16,7 +16,7 @@ POOLER = next(c for c in CONTAINERS if c.role is Role.PGBOUNCER)
 
 
 @pytest.mark.parametrize("container", CONTAINERS, ids=lambda c: c.name)
-def test_nothing_restarts(container: object) -> None:
+def test_new_database_restarts_nothing(container: object) -> None:
     """A new database changes only files that are read again."""
     assert isinstance(container, type(POOLER))
     one, more = (render.files(factory.topology(**c), container, "") for c in ({}, MORE))
@@ -31,7 +31,7 @@ def test_taken_name_is_refused(name: str) -> None:
     assert f"« {name} » est déjà le nom" in refusal(EXTRA_DATABASES=name)
 
 
-def test_second_account_is_nobody_else_s() -> None:
+def test_derived_role_name_collision_is_refused() -> None:
     """A second account for `dossiers` would otherwise take over another application's role."""
     assert "autre compte" in refusal(EXTRA_DATABASES="dossiers,dossiers_bis")
     assert "autre compte" in refusal(APP_USER="app", MONITORING_USER="app_lecture")

@@ -78,7 +78,7 @@ def test_edition_is_part_of_the_tag(edition: Path) -> None:
     ],
 )
 @pytest.mark.lengthy
-def test_edition_to_go_by(
+def test_latest_complete_edition_is_chosen(
     edition: Path,
     monkeypatch: pytest.MonkeyPatch,
     current: str,

@@ -47,13 +47,13 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Home:
     return Home(tmp_path)
 
 
-def test_oldest_packages_count(home: Home) -> None:
+def test_oldest_packages_set_the_date(home: Home) -> None:
     """The oldest layer that installed packages decides, since it may hold a vulnerability."""
     assert freshness.as_of(home, {"ancienne", "récente"}) == date(2026, 11, 3)
 
 
 @pytest.mark.parametrize("images", [set(), {"récente", "effacée"}])
-def test_unknown_is_no_date(home: Home, images: set[str]) -> None:
+def test_unknown_images_have_no_date(home: Home, images: set[str]) -> None:
     """Either no container runs, or one of the images was deleted."""
     assert freshness.as_of(home, images) is None
 
@@ -102,7 +102,7 @@ def test_stale_mirror_does_not_make_images_younger(home, monkeypatch, suite):
     assert freshness.indexes_of(home, {"récente"}) == [index(suite, 10)]
 
 
-def test_index_later_than_cached_layers_is_not_theirs(home, monkeypatch):
+def test_index_newer_than_cached_layers_is_ignored(home, monkeypatch):
     """The mirror was updated after the builder cached these packages."""
     labelled(monkeypatch, index("forky", 10), index("trixie-security", 12, expired=False))
 

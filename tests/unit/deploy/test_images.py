@@ -107,7 +107,7 @@ def test_base_that_is_not_pinned_is_told(
     ("noexec", "said"),
     [((), "in .*/tmp$"), (("tmp",), "in .*/build$"), (("tmp", "build"), "noexec.*TMPDIR")],
 )
-def test_base_is_made_where_programs_run(
+def test_base_image_is_not_built_on_a_noexec_mount(
     noexec: tuple[str, ...], said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This mmdebstrap fails with the name of the folder where it would run dpkg."""

@@ -63,7 +63,7 @@ def test_survives_the_removal_of_its_file(tmp_path: Path) -> None:
     assert reader.read() == [line("b")]
 
 
-def test_who_lags_behind_still_reads_the_trail(tmp_path: Path) -> None:
+def test_lagging_reader_still_gets_the_audit_lines(tmp_path: Path) -> None:
     """A file that was reduced to its audit lines is read again under its new name."""
     write(tmp_path, ONE, line("act", TRAIL), *[line("flood")] * 1000)
     write(tmp_path, TWO, line("now"))
@@ -94,14 +94,14 @@ def test_a_long_line_that_is_no_text_is_still_json(tmp_path: Path) -> None:
     assert json.loads(files.Reader(tmp_path).read()[0])["truncated"]
 
 
-def test_a_long_line_of_another_is_no_trail(tmp_path: Path) -> None:
+def test_long_line_cannot_pose_as_an_audit_line(tmp_path: Path) -> None:
     """A message must not be able to pass itself off as a line of pgAudit."""
     write(tmp_path, ONE, line(LONG + '"file_name":"pgaudit.c"'))
 
     assert "file_name" not in json.loads(files.Reader(tmp_path).read()[0])
 
 
-def test_keeps_some_days(tmp_path: Path) -> None:
+def test_files_past_retention_are_deleted(tmp_path: Path) -> None:
     """Older files are deleted, including those of PostgreSQL's standard error."""
     now = datetime.now(UTC)
     old, young = (f"{now - timedelta(days):%Y-%m-%d}T000000" for days in (31, 29))
@@ -129,7 +129,7 @@ def test_a_flood_costs_only_its_own_day(tmp_path: Path) -> None:
     assert len(said) == 2
 
 
-def test_a_flood_of_acts_costs_their_oldest(tmp_path: Path) -> None:
+def test_size_limit_removes_the_oldest_audit_lines(tmp_path: Path) -> None:
     """The size limit also applies to audit lines, and their removal is reported."""
     write(tmp_path, ONE, *[line("old", TRAIL)] * 100)
     write(tmp_path, ONE.replace("00.json", "01.json"), *[line("new", TRAIL)] * 100)

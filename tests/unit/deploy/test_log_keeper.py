@@ -152,7 +152,7 @@ def test_what_has_settled_is_not_sent_again(
     ("own", "name"),
     [("syslog/collector", "autre"), ("server/pgbouncer1", "pgbouncer1"), ("syslog/pg2", "pg2")],
 )
-def test_nobody_else_is_told(collector: FakeCollector, own: str, name: str) -> None:
+def test_unverified_collector_gets_no_line(collector: FakeCollector, own: str, name: str) -> None:
     """A wrong name, another authority or another sender's certificate gets no line."""
     write(collector.directory, FILE, line("secret"))
     collector.own = own

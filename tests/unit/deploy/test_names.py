@@ -38,7 +38,7 @@ def rendered(name, path):
     return render.files(EVERYTHING, container, "0" * 64)[path]
 
 
-def test_only_who_calls_out_resolves():
+def test_only_containers_with_outbound_flows_get_dns():
     """A PostgreSQL pod never gets a DNS server."""
     asking = {
         name for name, one in services(EVERYTHING).items() if {*one.get("dns", ())} - {"127.0.0.1"}
@@ -106,7 +106,7 @@ def test_dns_is_a_flow_without_a_rule():
 
 
 @pytest.mark.parametrize("answer", [[], ["127.0.0.1"], ["169.254.7.7"], ["10.209.65.21"]])
-def test_answer_is_not_followed(monkeypatch, answer):
+def test_empty_or_forbidden_dns_answer_is_ignored(monkeypatch, answer):
     """An empty, loopback, link-local or internal answer leaves the filter unchanged."""
     loaded, answers = [], iter([["192.0.2.5"], answer])
     monkeypatch.setattr(resolver, "nft", loaded.append)
@@ -119,7 +119,7 @@ def test_answer_is_not_followed(monkeypatch, answer):
     assert [*server.seen] == [IPv4Address("192.0.2.5")]
 
 
-def test_old_address_ends():
+def test_old_address_expires_after_a_grace_period():
     """New connections use the new address at once, and open ones get a grace period."""
     old, new = IPv4Address("192.0.2.5"), IPv4Address("192.0.2.6")
     server = resolver.Server(0, NAME, 6514, "10.209.66.238", 0)

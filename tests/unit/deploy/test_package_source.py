@@ -100,7 +100,7 @@ def test_key_that_nothing_keeps_is_told(key, warned):
     ("suite", "days", "expired"),
     [("trixie", 90, False), ("trixie-pgdg", 30, False), ("trixie-pgdg", 32, True)],
 )
-def test_index_without_an_end(suite, days, expired):
+def test_index_without_an_expiry_date_is_judged_by_suite_and_age(suite, days, expired):
     """Debian's stable index only changes at a point release; PGDG's changes all the time."""
     date = format_datetime(datetime.now(UTC) - timedelta(days=days))
     found = indexes.parse(f"index|{suite}|{date}|\n")

@@ -86,7 +86,7 @@ def test_two_versions_are_both_asked_about(monkeypatch: pytest.MonkeyPatch) -> N
     assert all(OPENSSL.version in text for text in texts)
 
 
-def test_silent_mirror_is_no_good_news(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_mirror_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     """Images may be called up to date only when Debian has answered."""
 
     def silent(*_: object, **__: object) -> str:

@@ -36,12 +36,12 @@ def parameters(**more: object) -> dict[str, Any]:
     return HONEST | {"postgresql": ours | {"parameters": ours["parameters"] | more}}
 
 
-def test_own_configuration_is_believed() -> None:
+def test_own_configuration_is_accepted() -> None:
     """A pause that an operator requested is accepted too."""
     assert filtered("config", HONEST | {"pause": True}) == HONEST | {"pause": True}
 
 
-def test_other_number_is_believed() -> None:
+def test_changed_numeric_value_is_accepted() -> None:
     """`invoke up` changes a value in etcd before the pods restart."""
     assert filtered("config", parameters(max_connections=77)) == parameters(max_connections=77)
 
@@ -61,7 +61,7 @@ def test_other_number_is_believed() -> None:
         parameters(**{"max_connections\n": 300}),
     ],
 )
-def test_other_name_is_not(hostile: dict[str, Any]) -> None:
+def test_unlisted_key_is_dropped(hostile: dict[str, Any]) -> None:
     """Any key that patroni.yml does not list as shared is dropped."""
     assert filtered("config", hostile) == HONEST
 
@@ -70,7 +70,7 @@ def test_other_name_is_not(hostile: dict[str, Any]) -> None:
     "value",
     ["replica'\narchive_command = 'evil", "replica\0", "a b", 5, None, ["replica"], {"a": 1}],
 )
-def test_value_that_is_no_word_is_not(value: object) -> None:
+def test_unsafe_value_is_ignored(value: object) -> None:
     """A value is ignored if it could end its line, or if it has the wrong type."""
     assert filtered("config", parameters(wal_level=value)) == HONEST
 
@@ -81,7 +81,7 @@ def test_configuration_without_sense_is_empty(text: str) -> None:
     assert filtered("config", text) == {}
 
 
-def test_member_says_how_it_is() -> None:
+def test_member_state_comes_from_etcd() -> None:
     """A member's state comes from etcd, but its addresses come from patroni.yml."""
     said = {"state": "running", "role": "replica", "xlog_location": 7, "tags": {"clonefrom": True}}
 
@@ -98,11 +98,11 @@ def test_member_says_how_it_is() -> None:
         {"conn_kwargs": {"host": "pg2", "sslcrldir": "x\tsslmode=disable\thostaddr=192.0.2.1"}},
     ],
 )
-def test_member_sends_nobody_elsewhere(hostile: dict[str, Any]) -> None:
+def test_member_addresses_in_etcd_are_ignored(hostile: dict[str, Any]) -> None:
     """A member's key cannot make a replica run a command either."""
     assert filtered("members/pg2", hostile) == FILE["members"]["pg2"]
 
 
-def test_list_is_never_etcd_s() -> None:
+def test_list_from_etcd_is_ignored() -> None:
     """A list such as ignore_slots could contain anything."""
     assert filtered("config", HONEST | {"ignore_slots": [{"name": "a\nb"}]}) == HONEST

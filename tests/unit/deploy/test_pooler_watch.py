@@ -58,7 +58,7 @@ def watched(monkeypatch):
     return watch
 
 
-def test_switchover_renews_nothing(watched):
+def test_switchover_causes_no_reconnect(watched):
     """A RECONNECT among the logins that follow RESUME could have clients refused."""
     assert watched(SERVING, PAUSED, RESUMED, SERVING).reconnected == []
 
@@ -70,7 +70,7 @@ def test_unused_entry_forgets_its_settings_once(watched):
     assert (pooler.reconnected, pooler.reads) == (['"app"'], 1)
 
 
-def test_trail_of_every_read_is_spared(watched):
+def test_unchanged_catalog_is_read_once_when_reads_are_audited(watched):
     """The catalog is read again only when its counters have moved."""
     assert watched(SERVING, audited="ddl,role,read,function").reads == 1
 

@@ -49,7 +49,7 @@ def test_session_may_be_ended(tmp_path: Path, title: str, role: str) -> None:
         "/opt/patroni/bin/python3\0/opt/patroni/bin/patroni",
     ],
 )
-def test_no_other_process_is(tmp_path: Path, title: str) -> None:
+def test_server_process_is_not_a_session(tmp_path: Path, title: str) -> None:
     """Ending one of these would disrupt PostgreSQL for every client."""
     assert governor.session(process(tmp_path, 71, title)) is None
 
@@ -83,7 +83,7 @@ def test_greedy_role_pays_for_its_many_sessions(tmp_path: Path) -> None:
         ("memory", "memory.usage_in_bytes", "memory.limit_in_bytes"),
     ],
 )
-def test_cache_is_nobody_s(
+def test_page_cache_is_not_counted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str, usage: str, limit: str
 ) -> None:
     """The kernel reclaims the page cache by itself."""
@@ -163,7 +163,7 @@ def test_as_many_are_ended_as_needed(machine: Machine, held: int, ended: list[st
 
 
 @pytest.mark.parametrize(("before", "after", "ended"), [(876, 79, []), (772, 950, ["1"])])
-def test_memory_that_moves_during_a_look(
+def test_memory_change_during_a_poll_is_counted(
     machine: Machine, monkeypatch: pytest.MonkeyPatch, before: int, after: int, ended: list[str]
 ) -> None:
     """Memory freed during a poll spares the sessions, and memory taken then counts at once."""

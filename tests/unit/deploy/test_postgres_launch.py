@@ -22,7 +22,9 @@ PINS = ["-c", "archive_command=", "-c", 'search_path="$user", public']
         (["--single", "-F", "-D", "/data", "template1"], ["--single"]),
     ],
 )
-def test_what_is_fixed_comes_after_the_mode_only(asked: list[str], mode: list[str]) -> None:
+def test_pinned_options_come_between_the_mode_and_other_options(
+    asked: list[str], mode: list[str]
+) -> None:
     """The caller's options come last, since Patroni overrides archive_command for a repair."""
     fixed = {"archive_command": "", "search_path": '"$user", public'}
 

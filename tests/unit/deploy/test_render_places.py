@@ -60,7 +60,7 @@ def test_reads_prefer_the_own_datacentre(
 
 
 @pytest.mark.parametrize("choice", ["souple", "strict"])
-def test_who_shares_a_machine_with_a_pooler_enters(choice: str) -> None:
+def test_pooler_machine_needs_a_certificate_only_in_strict_mode(choice: str) -> None:
     """Applications on that machine have the pooler's address, but no client certificate."""
     topology = validated_topology(
         env_file.parse(factory.env(POOLING=choice)), inventory.parse(SEVERAL)

@@ -23,7 +23,7 @@ def cluster(ready: Cluster, tmp_path: Path) -> Cluster:
     return factory.cluster(Home(shutil.copytree(ready.home.path, tmp_path / "home")))
 
 
-def test_new_workstation_takes_those_that_run(
+def test_new_workstation_uses_the_running_images(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The workstation's sources are newer, and their images have not been built yet."""
@@ -33,7 +33,9 @@ def test_new_workstation_takes_those_that_run(
     assert compose.image(cluster, "log") == "citadelle/log:ancien"
 
 
-def test_silent_machine_does_not_hold_it(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_image_is_named_despite_an_unreachable_machine(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The command then derives the image's name from its own sources."""
 
     def silent(*_: object, **__: object) -> list[str]:

@@ -68,7 +68,7 @@ def test_secret_across_two_blocks_is_found() -> None:
     assert hits == (Hit(NAME, "ici"),)
 
 
-def test_secret_across_two_places_is_none() -> None:
+def test_secret_split_across_two_files_is_not_a_hit() -> None:
     """The end of one file must not be joined to the beginning of the next."""
     assert secret_scan.search([("a", [VALUE[:9]]), ("b", [VALUE[9:]])], CANARIES).hits == ()
 

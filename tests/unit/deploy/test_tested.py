@@ -27,7 +27,7 @@ from tests.unit import factory
         ("curl 99.0-1", 0),
     ],
 )
-def test_build_tells(tmp_path, monkeypatch, capsys, package, told):
+def test_build_warns_once_about_an_untested_version(tmp_path, monkeypatch, capsys, package, told):
     """The warning appears once, however many images hold the package."""
     name, version = package.split()
     monkeypatch.setattr(image_build, "follow_edition", lambda _: None)

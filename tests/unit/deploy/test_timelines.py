@@ -121,7 +121,7 @@ def test_no_other_branch_hides_a_gap(simulations):
         assert len([*archives.gaps(*archives.followed({1: tree}, {})[1:])]) == 1
 
 
-def test_without_records_right_or_undecided(simulations):
+def test_timeline_without_records_is_correct_or_undecided(simulations):
     """An earlier release's repository has no records, but a running primary settles the choice."""
     decided = 0
     for simulation in simulations:

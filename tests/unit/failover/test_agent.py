@@ -51,7 +51,9 @@ def log(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
 
 
 @pytest.mark.parametrize(("state", "patience"), [(MUTE, 2.0), (DEMOTED, 2.0), (GONE, 1.0)])
-def test_takes_the_lock(log: pytest.LogCaptureFixture, state: str, patience: float) -> None:
+def test_standby_takes_the_lock_after_its_delay(
+    log: pytest.LogCaptureFixture, state: str, patience: float
+) -> None:
     """The agent waits for its delay, halved if nothing listens, and logs its evidence."""
     lab = Lab()
     lab.suffer(state, patience - 2 * DOUBT_SECONDS)
@@ -87,7 +89,7 @@ KEYS: dict[str, dict[str, object]] = {
 
 
 @pytest.mark.parametrize("keys", KEYS.values(), ids=KEYS)
-def test_leaves_it_to_the_lease(keys: dict[str, object]) -> None:
+def test_ineligible_standby_waits_for_the_lease(keys: dict[str, object]) -> None:
     """With these keys, the agent never takes the lock, however long the primary is down."""
     lab = Lab(**keys)
     lab.suffer(GONE, 30)
@@ -116,7 +118,7 @@ def test_primary_that_serves_again(log: pytest.LogCaptureFixture) -> None:
     assert log.messages[1:] == ["succession : muet 1,5 s ; surveille pg1"] * 10
 
 
-def test_own_sleep_is_no_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_standby_freeze_does_not_count_against_the_primary(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standby that was frozen for an hour must not count that time against the primary."""
     lab = Lab()
     hours = itertools.count(step=3600.0)
@@ -207,7 +209,7 @@ def monitor_sees(monkeypatch, *paths):
 
 
 @pytest.mark.parametrize(("seen", "holder"), [([PROBE_PASSED], "pg2"), ([], "pg1")])
-def test_stalled_primary(monkeypatch, seen, holder):
+def test_stalled_primary_is_replaced_only_by_a_healthy_standby(monkeypatch, seen, holder):
     """A stalled primary is replaced despite its lease, if the standby's own probe passes."""
     monitor_sees(monkeypatch, *seen)
     lab = Lab(health_pg1={"stalled": "son disque n'écrit plus"})

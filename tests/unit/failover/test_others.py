@@ -95,7 +95,7 @@ ANSWERED = {
 
 
 @pytest.mark.parametrize(("answer", "expected"), ANSWERED.values(), ids=ANSWERED)
-def test_what_an_answer_means(answers: Script, port: int, answer: Any, expected: str) -> None:  # noqa: ANN401
+def test_only_status_200_is_healthy(answers: Script, port: int, answer: Any, expected: str) -> None:  # noqa: ANN401
     """Only status 200 is healthy, and the gateway hangs up when Patroni is dead."""
     answers(answer)
 
@@ -103,7 +103,7 @@ def test_what_an_answer_means(answers: Script, port: int, answer: Any, expected:
 
 
 @pytest.mark.parametrize("answer", [ConnectionRefusedError(), DISCONNECTED])
-def test_nobody_is_there(answers: Script, answer: Any) -> None:  # noqa: ANN401
+def test_node_is_gone_when_nothing_listens(answers: Script, answer: Any) -> None:  # noqa: ANN401
     """A node is gone when neither Patroni nor PostgreSQL listens."""
     answers(answer)
     with socket.create_server(("127.0.0.1", 0)) as server:

@@ -203,7 +203,7 @@ def test_fixed_work_has_the_time_that_it_needs() -> None:
     assert limits[-1] > workloads.MOST_CONNECTIONS / 5
 
 
-def test_crowd_fits_the_bounds_as_shipped() -> None:
+def test_benchmark_clients_fit_the_default_limits() -> None:
     """The limits of .env.example admit 2,000 clients at two poolers and 50 at a load balancer."""
     limits = {n: v for n, v in env.defaults().items() if re.search("CLIENTS|CONNECTIONS|POOL_", n)}
     shipped = factory.topology(**limits)

@@ -6,7 +6,7 @@ from citadelle.lab import restore_drill
 from citadelle.lab.load.ledger import Entry
 
 
-def test_hole_is_a_loss_and_an_end_is_none() -> None:
+def test_gap_is_a_loss_but_unarchived_last_writes_are_not() -> None:
     """Timestamps play no part, and none of the second client's writes is archived yet."""
     sent = [Entry(1, client, n, at=0) for client, n in ((1, 1), (1, 2), (1, 3), (1, 4), (2, 1))]
 

@@ -172,7 +172,7 @@ def play(monkeypatch: pytest.MonkeyPatch, nox: Nox, *names: str) -> int:
     ],
     ids=["passés", "échoués", "vide", "sautés", "sans suite", "code", "absent", "absent et code"],
 )
-def test_counted(monkeypatch, reports, counts, code, expected):
+def test_report_has_the_counts_and_problem_of_a_stage(monkeypatch, reports, counts, code, expected):
     """A stage that ran no test has failed, whatever its code."""
     play(monkeypatch, Nox({"unit": code}, **{"unit": counts} if counts else {}), "unit")
     (row,) = json.loads((reports / "verify.json").read_text())
@@ -191,7 +191,9 @@ def test_counted(monkeypatch, reports, counts, code, expected):
     ],
     ids=["tout passe", "test échoué", "style", "rien compté", "aucun résultat"],
 )
-def test_exit_code(monkeypatch: pytest.MonkeyPatch, reports: Path, nox: Nox, code: int) -> None:
+def test_exit_code_reflects_every_stage(
+    monkeypatch: pytest.MonkeyPatch, reports: Path, nox: Nox, code: int
+) -> None:
     """CI relies on the exit code, and a failing stage does not stop the others."""
     assert play(monkeypatch, nox, "lint", "unit") == code
     assert nox.ran == ["lint", "unit"]
@@ -207,7 +209,7 @@ def test_results_of_another_run_are_not_counted(
     assert play(monkeypatch, Nox(), "unit") == 1
 
 
-def test_unknown_stage(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
+def test_unknown_stage_is_refused(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
     """A misspelt name is refused before any stage runs."""
     nox = Nox(unit=junit(tests=3))
 
@@ -282,7 +284,9 @@ def test_cluster_that_does_not_come_up(monkeypatch: pytest.MonkeyPatch, reports:
 
 
 @pytest.mark.usefixtures("apart")
-def test_cluster_that_comes_and_goes(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
+def test_sandbox_cluster_has_its_own_report_row(
+    monkeypatch: pytest.MonkeyPatch, reports: Path
+) -> None:
     assert play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd") == 0
     assert rows(reports) == [("cluster", ""), ("etcd", "")]
 

@@ -63,7 +63,9 @@ def test_filters_are_loaded_as_in_a_pod(monkeypatch):
         ("", [], "", "installez-y le paquet nftables"),
     ],
 )
-def test_failure(monkeypatch, error, facts, problem, warning):
+def test_failed_trial_is_reported_and_its_image_removed(
+    monkeypatch, error, facts, problem, warning
+):
     """What could not be tried is a warning, and the temporary image is removed in every case."""
     (problems, warnings), calls = run_trial(monkeypatch, error, facts=facts)
 

@@ -39,7 +39,7 @@ firewall-cmd --reload
 """
 
 
-def test_sheet() -> None:
+def test_csv_has_one_row_per_rule() -> None:
     """The sheet has one row for each rule that a firewall needs."""
     assert firewall_rules.as_csv(FOUND).splitlines()[1:] == [
         "srv1;192.0.2.11;2379;srv2 (192.0.2.12);etcd1;mTLS",
@@ -49,10 +49,10 @@ def test_sheet() -> None:
     ]
 
 
-def test_nftables() -> None:
+def test_nftables_rules_match_the_expected_text() -> None:
     """Internal ports admit only the listed machines, and application ports stay open."""
     assert firewall_rules.nftables(FOUND, "prod-3fa1") == NFTABLES
 
 
-def test_firewalld() -> None:
+def test_firewalld_rules_match_the_expected_text() -> None:
     assert firewall_rules.firewalld(FOUND) == FIREWALLD

@@ -25,7 +25,7 @@ from tests.unit import factory
         ({"modules_disabled": ["1"]}, None),
     ],
 )
-def test_modules(facts, said):
+def test_only_an_unloadable_required_module_blocks(facts, said):
     """A machine is refused only if a required module cannot be loaded."""
     assert [said in one for one in survey.hardening_blockers(facts)] == [True] * bool(said)
 
@@ -40,7 +40,7 @@ def test_modules(facts, said):
         ({}, False),
     ],
 )
-def test_encrypted_device(tmp_path, devices, encrypted):
+def test_disk_is_encrypted_only_if_every_branch_is(tmp_path, devices, encrypted):
     """A disk counts as encrypted only if every branch below it in sysfs is encrypted."""
     number = tmp_path.stat().st_dev
     for place, uuid in devices.items():

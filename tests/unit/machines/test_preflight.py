@@ -52,20 +52,20 @@ def refused(home: Home, **changes: str) -> str:
 
 
 @pytest.mark.parametrize("name", FROZEN)
-def test_name_that_the_data_bear(stopped_home: Home, name: str) -> None:
+def test_name_stored_in_the_data_cannot_change(stopped_home: Home, name: str) -> None:
     """After a rename, Patroni would use a missing role, or the application find no table."""
     assert f"{name} = autre : les données ont été créées avec « " in refused(
         stopped_home, **{name: "autre"}
     )
 
 
-def test_same_names(stopped_home: Home) -> None:
+def test_monitoring_user_may_be_renamed(stopped_home: Home) -> None:
     """A name that the data do not depend on may change."""
     assert refused(stopped_home, MONITORING_USER="regards") == ""
 
 
 @pytest.mark.parametrize("name", IRREPLACEABLE)
-def test_env_made_anew(stopped_home: Home, name: str) -> None:
+def test_regenerated_secret_is_refused(stopped_home: Home, name: str) -> None:
     """A regenerated secret would not open the existing data, so it is refused before delivery."""
     found = refused(stopped_home, **{name: "autre.mot.de.passe.de.ce.cluster"})
 
@@ -79,7 +79,7 @@ def test_new_name_without_data(stopped_home: Home, monkeypatch: pytest.MonkeyPat
     assert refused(stopped_home, APP_DATABASE="autre") == ""
 
 
-def test_name_never_noted(stopped_home: Home) -> None:
+def test_unrecorded_name_is_not_checked(stopped_home: Home) -> None:
     """An earlier version started the cluster without recording the name."""
     kept = [
         line for line in stopped_home.compose_env.read_text().splitlines() if "USER" not in line
@@ -137,7 +137,7 @@ def busy_port() -> Iterator[int]:
         yield int(other.getsockname()[1])
 
 
-def test_busy_port(stopped_home: Home, busy_port: int) -> None:
+def test_busy_port_is_refused(stopped_home: Home, busy_port: int) -> None:
     """The error names the program that holds the port."""
     found = refused(stopped_home, PGBOUNCER_PUBLISHED_PORTS=f"{busy_port},19014")
 

@@ -70,12 +70,12 @@ def test_route_is_refused_with_a_range_that_passes(routes, named, proposed):
         ["local 10.209.65.1 dev ctdi0123456789a table local proto kernel scope host "],
     ],
 )
-def test_route_that_hides_nothing(routes):
+def test_harmless_routes_are_accepted(routes):
     """Default routes, reserved ranges and the cluster's own bridges are accepted."""
     assert found(*routes) == []
 
 
-def test_no_free_range():
+def test_reservation_is_advised_when_no_range_is_free():
     """The operator is told to have a range reserved."""
     (overlap,) = found(WIDE, "172.16.0.0/12 dev eth1 ", "192.168.0.0/16 dev eth1 ")
 
@@ -92,14 +92,14 @@ def test_no_free_range():
         ({}, {"client": ["10.209.67.8"]}, "10.209.67.8 (d'où vient la connexion SSH)"),
     ],
 )
-def test_address_to_reach(settings, facts, named):
+def test_needed_address_inside_the_subnet_is_refused(settings, facts, named):
     """An address inside SUBNET is refused, even if only the default route leads to it."""
     (overlap,) = found(cluster=factory.cluster(**settings), **facts)
 
     assert (overlap.refused, named in overlap.message) == (True, True)
 
 
-def test_other_machine():
+def test_machine_inside_the_subnet_is_reported():
     """A machine of another site is reached by the default route."""
     machines = inventory.parse(SEVERAL.replace("198.18.0.13", "10.209.64.13"))
     (overlap,) = found(
@@ -117,7 +117,9 @@ def test_server_on_this_machine():
 
 
 @pytest.mark.parametrize(("applied", "refused"), [("10.209.64.0/22", False), ("10.9.0.0/22", True)])
-def test_cluster_with_data(tmp_path, monkeypatch, applied, refused):
+def test_existing_cluster_may_overlap_only_in_its_current_range(
+    tmp_path, monkeypatch, applied, refused
+):
     """An existing cluster still starts in its own range, but may not move to one that overlaps."""
     home = Home(tmp_path)
     home.compose_env.parent.mkdir(parents=True)

@@ -32,7 +32,7 @@ def facts(**changes: list[str]) -> Survey:
     return dataclasses.replace(SOUND, facts={k: v for k, v in (FACTS | changes).items() if v})
 
 
-def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_survey_reads_the_local_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """The survey runs on the local machine, with tools that every distribution has."""
     monkeypatch.setattr(engine.system, "info", lambda _: INFO)
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -46,7 +46,9 @@ def test_look(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("theirs", "ahead"), [(1000.9, 0.0), (999.0, -1.0), (1003.0, 2.0)])
-def test_clock(monkeypatch: pytest.MonkeyPatch, theirs: float, ahead: float) -> None:
+def test_clock_offset_excludes_the_round_trip(
+    monkeypatch: pytest.MonkeyPatch, theirs: float, ahead: float
+) -> None:
     """A difference that the round trip can explain is not a clock offset."""
     ours = iter([1000.0, 1001.0])
     monkeypatch.setattr(survey, "time", SimpleNamespace(time=lambda: next(ours)))
@@ -55,7 +57,7 @@ def test_clock(monkeypatch: pytest.MonkeyPatch, theirs: float, ahead: float) -> 
     assert survey._ahead(HERE) == pytest.approx(ahead)
 
 
-def test_sound() -> None:
+def test_healthy_machine_has_no_problem() -> None:
     assert [*survey.problems(SOUND), *survey.capacity_problems(SOUND, {5432})] == []
 
 
@@ -75,7 +77,7 @@ def test_sound() -> None:
         (dataclasses.replace(facts(closed=["dba"]), engine=None), "« dba » n'a pas accès à Docker"),
     ],
 )
-def test_problem(seen: Survey, said: str) -> None:
+def test_each_defect_gives_one_problem(seen: Survey, said: str) -> None:
     (problem,) = survey.problems(seen)
 
     assert said in problem
@@ -89,7 +91,7 @@ def test_problem(seen: Survey, said: str) -> None:
         (facts(port=["0016", "1538"]), "port 5432 déjà pris"),
     ],
 )
-def test_room(seen: Survey, said: str) -> None:
+def test_first_start_needs_memory_disk_and_free_ports(seen: Survey, said: str) -> None:
     """A first start needs enough memory and disk space, and free ports."""
     (problem,) = survey.capacity_problems(seen, {5432, 2379})
 

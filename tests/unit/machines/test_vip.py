@@ -111,7 +111,7 @@ def test_turned_on_and_off_without_a_restart(tmp_path):
         assert [action.target for action in actions if action.kind is kind] == names
 
 
-def test_firewalls_are_told():
+def test_firewall_rules_open_vrrp():
     """VRRP is opened between the two candidates as IP protocol 112, never as a TCP port."""
     found = open_ports_with_vip(topology())
     sheet = firewall_rules.as_csv(found).splitlines()

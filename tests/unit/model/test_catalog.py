@@ -198,7 +198,7 @@ def test_database_that_a_role_names_stays_in_the_file(tmp_path):
     assert home.databases.read_text(encoding="utf-8") == EXAMPLE
 
 
-def test_anchors_and_dates():
+def test_yaml_anchors_and_date_formats_are_accepted():
     """Anchors let databases share a model, and a date may start with the year or the day."""
     text = "databases: {a: &m {locale: C, pool_size: 3}, b: {<<: *m, pool_size: 4}}"
     days = ("2027-06-30", "2027/6/30", "30.06.2027", "30/6/2027")

@@ -232,7 +232,7 @@ def test_places_move_with_their_values(home: Home) -> None:
     assert found.endpoint("rw", "haproxy2").port == 6010
 
 
-def test_default_that_nobody_chose_is_today_s(home: Home) -> None:
+def test_migration_replaces_the_old_default_client_limit(home: Home) -> None:
     """The old default of 50 was a limit for each load balancer, not for both together."""
     write_older_env(
         home, "HAPROXY_CLIENTS_PER_ADDRESS", end=f"\nHAPROXY_CLIENTS_PER_ADDRESS=50\n{OLD}"

@@ -26,7 +26,7 @@ def test_laboratory_is_open_to_applications_only() -> None:
     assert {entrance.port for entrance in found} == {e.port for e in factory.topology().endpoints}
 
 
-def test_between_machines(several: Topology) -> None:
+def test_internal_port_admits_only_the_machines_that_use_it(several: Topology) -> None:
     """An internal port admits only the other machines whose nodes use it."""
     s = several.settings
     found = {e.port: e for e in open_ports(several) if e.machine.name == "srv1"}
@@ -44,7 +44,7 @@ def test_between_machines(several: Topology) -> None:
     )
 
 
-def test_collector() -> None:
+def test_collector_admits_each_postgresql_machine() -> None:
     """The syslog collector receives connections from each machine that has a PostgreSQL."""
     found = validated_topology(
         env_file.parse(factory.env(SYSLOG_ADDRESS="192.0.2.9")), inventory.parse(SEVERAL)

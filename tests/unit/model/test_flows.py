@@ -118,13 +118,15 @@ def test_nodes_are_known_by_their_addresses(network: str) -> None:
         ("out", 50, Party("pg", "pg")),
     ],
 )
-def test_strangers_have_a_place(network: str, last: int, party: Party) -> None:
+def test_unknown_address_is_classified_by_its_network(
+    network: str, last: int, party: Party
+) -> None:
     """An address that belongs to no node is classified by the network that it is on."""
     assert flows.party(TOPOLOGY, network, TOPOLOGY.subnets[network][last]) == party
 
 
 @pytest.mark.parametrize("network", NETWORKS)
-def test_who_may_be_elsewhere(network: str) -> None:
+def test_only_clients_and_the_collector_may_be_outside(network: str) -> None:
     """Only applications and the site's collector may have an address outside the cluster."""
     found = flows.party(TOPOLOGY, network, ip_address("192.0.2.1"))
 

@@ -121,7 +121,7 @@ def test_contradiction_is_refused(overrides: dict[str, Any], reason: str) -> Non
         ("ssh: srv1, ", "", "ligne 6 : srv2 : sans « ssh », comme srv1"),
     ],
 )
-def test_machines_are_entered_apart(before: str, after: str, reason: str) -> None:
+def test_two_machines_cannot_be_the_same_host(before: str, after: str, reason: str) -> None:
     """Two entries for the same host would remove each other's containers."""
     text = SEVERAL.replace(before, after)
     if not after:

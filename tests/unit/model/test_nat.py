@@ -11,12 +11,12 @@ SPREAD = Topology(factory.topology().settings, inventory.parse(SEVERAL))
 HERE, THERE = SPREAD.machines[0].address, SPREAD.machines[1].address
 
 
-def test_none_on_one_machine() -> None:
+def test_single_machine_has_no_nat_rules() -> None:
     """On a single machine, all the nodes share the same networks."""
     assert nat.rules(factory.topology(), "pg1") is None
 
 
-def test_calls() -> None:
+def test_remote_node_is_reached_at_its_machine_address() -> None:
     """A remote node is reached at its machine's address, and a local one at its own."""
     links = nat.rules(SPREAD, "pg1")
     assert links
@@ -28,7 +28,7 @@ def test_calls() -> None:
     assert SPREAD.settings.etcd_peer_port not in links.ways
 
 
-def test_identities() -> None:
+def test_source_maps_to_a_node_only_when_unambiguous() -> None:
     """A source machine maps back to a node only on ports that one kind of node uses."""
     links = nat.rules(SPREAD, "pg2")
     assert links
@@ -39,7 +39,7 @@ def test_identities() -> None:
     assert not found[s.patroni_rest_port]
 
 
-def test_poolers() -> None:
+def test_pooler_addresses_include_their_machines() -> None:
     """A local pooler appears with its own address, and a remote one with its machine's."""
     found = [str(address) for address in SPREAD.pooler_addresses()]
 

@@ -55,7 +55,7 @@ PG, POOLER = Container("pg1", Role.PG, "pg1"), Container("pgbouncer1", Role.PGBO
         ({}, "citadelle_dba: {}", "réservé"),
     ],
 )
-def test_refused(variables, roles, cause):
+def test_invalid_role_or_ldap_settings_are_refused(variables, roles, cause):
     with pytest.raises(CitadelleError, match=cause):
         factory.topology(**variables, databases=f"roles: {{{roles}}}")
 
@@ -71,7 +71,7 @@ def test_filter_of_active_directory_is_taken():
 
 
 @pytest.mark.parametrize("pooling", ["souple", "strict"])
-def test_who_enters_where(pooling):
+def test_hba_limits_people_by_path_database_and_network(pooling):
     """An LDAP user connects only directly, and a DBA to any database, from their networks."""
     topology = factory.topology(**SEARCH, POOLING=pooling, databases=FILE)
     server = rights.parse_hba(render.files(topology, PG, "0" * 64)["pg_hba.conf"])

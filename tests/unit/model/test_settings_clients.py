@@ -141,7 +141,7 @@ def test_share_grows_with_postgresql() -> None:
     assert found.direct_per_address == 180
 
 
-def test_more_poolers_leave_less() -> None:
+def test_more_poolers_leave_fewer_direct_connections() -> None:
     """The connections reserved for poolers are not available to direct clients."""
     more = {f"pgbouncer{n}": {"datacenter": "dc1"} for n in (3, 4)}
     found = factory.topology(**more, PGBOUNCER_PUBLISHED_PORTS="19004,19014,19024,19034")

@@ -61,7 +61,7 @@ def test_user_serves_one_role(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", SECRETS[1:])
-def test_secret_serves_once(name: str) -> None:
+def test_reused_secret_is_refused(name: str) -> None:
     """A secret that leaks gives access to one listener, not two."""
     found = refusal(**{name: factory.env()[SECRETS[0]]})
 
@@ -100,7 +100,7 @@ def test_settings_hide_their_secrets(show: type[str]) -> None:
 
 
 @pytest.mark.parametrize("show", [repr, str, "{}".format])
-def test_secret_hides_itself(show: type[str]) -> None:
+def test_secret_is_masked_when_printed(show: type[str]) -> None:
     """``reveal()`` is the only way to read it."""
     assert show(Secret("fictif")) == "<secret>"
 

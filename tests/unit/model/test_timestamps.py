@@ -41,7 +41,7 @@ MEANT = {
 
 
 @pytest.mark.parametrize("text", MEANT)
-def test_understood(text):
+def test_valid_timestamp_is_parsed(text):
     """A timestamp without a time zone is read in that of .env."""
     assert timestamps.parse(text, NOW) == datetime.fromisoformat(f"2026-{MEANT[text]}Z")
 
@@ -55,7 +55,7 @@ def test_understood(text):
         ("2026-10-25 02:30", r"deux fois.*02:30:00\+02:00.*02:30:00\+01:00"),
     ],
 )
-def test_refused(text, reason):
+def test_invalid_or_ambiguous_timestamp_is_refused(text, reason):
     """An invalid or ambiguous timestamp must not be read as some other time."""
     with pytest.raises(ValueError, match=reason):
         timestamps.parse(text, NOW)

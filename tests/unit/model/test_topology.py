@@ -127,7 +127,9 @@ def test_preferred_datacenter_is_the_first() -> None:
     ("replication", "ranks", "waited"),
     [("asynchrone", [2, 2, 0], 1), ("secours", [2, 2, 1], 1), ("synchrone", [2, 2, 1], 2)],
 )
-def test_synchronous_set(replication: str, ranks: list[int], waited: int) -> None:
+def test_replication_mode_sets_the_synchronous_standbys(
+    replication: str, ranks: list[int], waited: int
+) -> None:
     """The mode sets each standby's synchronous priority, and how many a commit waits for."""
     found = factory.topology(REMOTE_REPLICATION=replication)
 
@@ -135,7 +137,7 @@ def test_synchronous_set(replication: str, ranks: list[int], waited: int) -> Non
     assert found.synchronous_nodes == waited
 
 
-def test_nothing_remote_is_waited_for_where_nothing_is() -> None:
+def test_single_datacentre_waits_for_one_standby() -> None:
     """With every PostgreSQL in one datacentre, `synchrone` changes nothing."""
     found = factory.topology(REMOTE_REPLICATION="synchrone", pg3={"datacenter": "dc1"})
 

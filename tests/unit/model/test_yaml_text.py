@@ -12,7 +12,7 @@ MERGES = "databases:\n  a0: &a0 {owner: x}\n" + "".join(LEVELS)
 
 @pytest.mark.parametrize("parse", [catalog_file.parse, inventory.parse])
 @pytest.mark.parametrize("text", [MERGES, "a: &a {<<: *a}", "[" * 10**5], ids=range(3))
-def test_without_bound(parse, text):
+def test_unbounded_expansion_is_refused(parse, text):
     """Exponential merges, cycles and deep nesting are refused before they are expanded."""
     with pytest.raises(CitadelleError, match=r"ligne \d+ : .*modèle"):
         parse(text)

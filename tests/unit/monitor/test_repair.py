@@ -46,7 +46,7 @@ class Stuck:
         return self.done
 
 
-def test_each_step_once_then_a_person():
+def test_each_repair_is_tried_once_before_blocking():
     """Repairs are tried from the cheapest up, then the node waits for an operator."""
     node = Stuck()
 
@@ -103,7 +103,7 @@ def test_pause_while_the_source_is_read():
     assert node.wait() == ["fetch", "restart"]
 
 
-def test_wal_disk(monkeypatch, tmp_path):
+def test_wal_move_is_progress_and_a_full_wal_disk_blocks(monkeypatch, tmp_path):
     """Moving the WAL to its disk counts as progress, and a full WAL disk blocks repairs."""
     info = {"name": "python3", "status": "sleeping", "create_time": 0}
     copying = SimpleNamespace(pid=7, info=info), "python3 -IS /usr/local/lib/citadelle/disks.py"

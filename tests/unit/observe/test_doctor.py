@@ -84,7 +84,9 @@ def test_quiet_server_needs_nothing() -> None:
         ({"reads": {"cached": 10**7, "read": 10**8}}, "9 %", Urgency.LATER),
     ],
 )
-def test_advice(rows: dict[str, dict[str, Any]], words: str, urgency: Urgency) -> None:
+def test_each_exceeded_threshold_gives_advice(
+    rows: dict[str, dict[str, Any]], words: str, urgency: Urgency
+) -> None:
     """Each figure over its threshold gives one piece of advice, with a reason and a remedy."""
     (found,) = advised(**rows)
 

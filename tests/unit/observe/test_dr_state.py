@@ -27,7 +27,7 @@ def home(tmp_path: Path) -> Home:
     return place
 
 
-def test_found_again(home: Home) -> None:
+def test_saved_record_is_read_back(home: Home) -> None:
     """The next command reads the record back, with its steps."""
     known = dr_state.load(home)
     assert known is not None
@@ -39,31 +39,31 @@ def test_found_again(home: Home) -> None:
     assert (again.node, again.steps) == ("pg3", {"promu": 4.2})
 
 
-def test_up(home: Home) -> None:
+def test_up_is_refused_after_a_takeover(home: Home) -> None:
     """`up` is refused, because it would start the lost site."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         bootstrap.up(factory.cluster(home))
 
 
-def test_create(home: Home) -> None:
+def test_create_is_refused_after_a_takeover(home: Home) -> None:
     """`create` is refused, because recreated containers would restart by themselves."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         bootstrap.create(factory.cluster(home))
 
 
-def test_down(home: Home) -> None:
+def test_down_is_refused_after_a_takeover(home: Home) -> None:
     """`down` is refused, because removing the containers would remove their fencing."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         teardown.down(factory.cluster(home))
 
 
-def test_restart(home: Home) -> None:
+def test_restart_is_refused_after_a_takeover(home: Home) -> None:
     """Restarting a node of the lost site is refused."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         bootstrap.restart(factory.cluster(home), "pg1")
 
 
-def test_faults(home: Home) -> None:
+def test_faults_are_refused_after_a_takeover(home: Home) -> None:
     """Faults are refused, because undoing one starts every stopped container."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
         command.play(factory.cluster(home), FAULTS, 1, None)

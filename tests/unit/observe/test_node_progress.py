@@ -34,7 +34,7 @@ def _wait(monkeypatch: pytest.MonkeyPatch, *copies: str) -> None:
     node_progress.wait(CLUSTER, condition, "Réplicas", 0, "Voir le journal.")
 
 
-def test_copy_may_last(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_copy_extends_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     """After the copy, the node also gets time to replay what was written meanwhile."""
     _wait(monkeypatch, *"xxxx---")
 
@@ -45,7 +45,7 @@ def test_copy_that_begins_again_has_failed(monkeypatch: pytest.MonkeyPatch) -> N
         _wait(monkeypatch, *"xx-x-x-x-x")
 
 
-def test_who_copies_nothing_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_that_is_not_copying_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """The usual deadline applies to a node that is not copying."""
     with pytest.raises(CitadelleError, match="toujours pas après 0 s"):
         _wait(monkeypatch, *"-----")

@@ -117,7 +117,7 @@ MARKERS = [
 
 
 @pytest.mark.parametrize(("marker", "content", "kind", "command", "blocked"), MARKERS)
-def test_marker(site, marker, content, kind, command, blocked):
+def test_marker_is_listed_and_blocks_its_steps(site, marker, content, kind, command, blocked):
     """Each marker is listed with its command, and blocks exactly these steps."""
     write(site, marker, content)
 
@@ -125,7 +125,7 @@ def test_marker(site, marker, content, kind, command, blocked):
     assert refused(site) == blocked
 
 
-def test_nothing_in_progress(site):
+def test_finished_copy_or_load_is_not_in_progress(site):
     """Neither a copy restored aside nor a loaded database that is open is in progress."""
     site.copy, site.loads = '--to "10:00"', {"app": ["clone", "autre"]}
 

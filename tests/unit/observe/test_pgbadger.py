@@ -42,7 +42,7 @@ def spooled(*lines: bytes, database: str = "") -> tuple[list[dict[str, str]], pg
     ],
     ids=["too old", "audit trail", "other database", "half a line"],
 )
-def test_left_out(left_out: bytes) -> None:
+def test_excluded_line_does_not_stop_the_reading(left_out: bytes) -> None:
     """The lines after an excluded one are still read."""
     _, counts = spooled(left_out, line(), line("checkpoint starting: time"), database="app")
 

@@ -120,7 +120,9 @@ def test_unknown_route_is_not_an_open_one(sockets, name, count):
         ("admin,FRONTEND,20,PAUSED,,", Effect.NARROWS, Repair.ON_REQUEST, "enable frontend admin"),
     ],
 )
-def test_frontend(sockets, row, effect, repair, undo):
+def test_frontend_drift_blocks_a_switchover_only_if_it_closes_writes(
+    sockets, row, effect, repair, undo
+):
     """Only a change that blocks writes prevents a switchover."""
     sockets.statistics["haproxy1"] = [row]
     (found,) = changed()

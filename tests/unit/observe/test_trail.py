@@ -54,7 +54,7 @@ def test_read_says_table_statement_and_parameters() -> None:
     assert " pg2 dr_martin app 192.0.2.7 dossiers : lecture SELECT public.patients\n" in str(found)
 
 
-def test_cut_line_is_still_an_act() -> None:
+def test_truncated_line_is_still_an_event() -> None:
     """A truncated line has an unclosed quote, and lacks its last fields."""
     found = event_of(
         'AUDIT: SESSION,4,1,READ,SELECT,TABLE,public.patients,"SELECT ""x', truncated=True
@@ -64,7 +64,7 @@ def test_cut_line_is_still_an_act() -> None:
 
 
 @pytest.mark.parametrize("state", ["28P01", "28000", "42501"])
-def test_refusal_is_an_act(state: str) -> None:
+def test_refusal_is_an_event(state: str) -> None:
     """Failed logins and denied privileges are both events."""
     found = event_of("permission denied", state_code=state, file_name="aclchk.c")
 
@@ -79,7 +79,7 @@ def test_refusal_is_an_act(state: str) -> None:
         {"file_name": "xlog.c", "state_code": "57P01"},
     ],
 )
-def test_other_line_is_none(other: dict[str, str]) -> None:
+def test_forged_duplicate_or_unrelated_line_is_not_an_event(other: dict[str, str]) -> None:
     """A forged line, a parallel worker's duplicate and an unrelated line are not events."""
     assert trail.parse_event("pg1", entry(READ.format("SELECT 1", "<none>"), **other)) is None
 
@@ -123,13 +123,13 @@ def test_a_name_that_is_no_text_hides_nothing(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize(("text", "hours"), [("24h", 24), ("7j", 168), ("30min", 0.5)])
-def test_since_so_long_ago(text: str, hours: int) -> None:
+def test_since_accepts_a_duration(text: str, hours: int) -> None:
     found = datetime.now(UTC) - trail.parse_since(text)
 
     assert abs(found - timedelta(hours=hours)) < timedelta(seconds=5)
 
 
-def test_since_a_date() -> None:
+def test_since_accepts_a_local_date() -> None:
     """The date is read in the operator's own time zone."""
     assert trail.parse_since("2026-01-31T08:00") == datetime(2026, 1, 31, 8).astimezone()
 
@@ -216,7 +216,7 @@ def test_a_client_s_json_is_no_line_of_postgresql(said: str) -> None:
 @pytest.mark.parametrize(
     ("node", "names"), [("", []), ("pg1", ["pg1", "pg1-log"]), ("pg1-gw", ["pg1-gw"])]
 )
-def test_writers(node: str, names: list[str]) -> None:
+def test_node_maps_to_its_log_containers(node: str, names: list[str]) -> None:
     """PostgreSQL's own log is read from the node's log container."""
     assert show.log_containers(node) == names
 

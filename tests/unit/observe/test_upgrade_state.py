@@ -33,6 +33,6 @@ def test_unreadable_file_is_told(tmp_path: Path) -> None:
     ("version", "lacks"),
     [("17.12 (Debian 17.12-0+deb13u1)", False), ("17.9", True), ("18.6 (Debian)", True)],
 )
-def test_version_without_corrections(version: str, lacks: bool) -> None:
+def test_version_without_fixes_is_flagged(version: str, lacks: bool) -> None:
     """A newer major version may lack fixes that an older one has."""
     assert bool(upgrade_state.flawed(version)) is lacks

@@ -55,7 +55,7 @@ def cut_after(monkeypatch: pytest.MonkeyPatch, writes: int) -> Iterator[None]:
         yield
 
 
-def test_each_step_trusts_who_was_there_before(cluster: Cluster) -> None:
+def test_consecutive_steps_trust_each_other(cluster: Cluster) -> None:
     """Nodes that are one step apart must still accept each other's certificates."""
     home, identity = cluster.home, pki.fingerprint(cluster.home)
     (first,) = store.trusted(home, PLANE)
@@ -79,7 +79,7 @@ def test_each_step_trusts_who_was_there_before(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("writes", [0, 1, 2])
-def test_announcement_cut_short_is_none(
+def test_interrupted_announcement_is_discarded(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, writes: int
 ) -> None:
     """Otherwise a CA that no node trusts could go on to issue certificates."""

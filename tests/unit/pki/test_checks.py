@@ -248,7 +248,7 @@ def test_fingerprint_without_certificates_says_what_to_run(tmp_path: Path) -> No
     [lambda c: (c.plane, c.name), lambda c: (c.container, c.file)],
     ids=["on the operator's disk", "in the container"],
 )
-def test_place_of_a_certificate_is_its_own(identity: Callable[[object], object]) -> None:
+def test_certificates_have_distinct_paths(identity: Callable[[object], object]) -> None:
     """Two certificates of the inventory never overwrite each other."""
     assert Counter(map(identity, ALL)).most_common(1)[0][1] == 1
 

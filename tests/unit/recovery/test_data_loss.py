@@ -37,7 +37,7 @@ def test_more_received_than_noted() -> None:
     [(ReplicaProgress(None, None, None), 1200), (HAS, None), (ReplicaProgress(1, 1, None), 1200)],
     ids=["rien", "sans battement", "sans transaction"],
 )
-def test_unknown_is_said(has: ReplicaProgress, optime: int | None) -> None:
+def test_missing_fact_makes_the_loss_unknown(has: ReplicaProgress, optime: int | None) -> None:
     """A single missing fact makes the loss unknown."""
     found = compute_bound(has, optime, LATER)
 

@@ -43,7 +43,7 @@ def test_a_site_that_wrote_since_is_confirmed_again(
 @pytest.mark.parametrize(
     ("end", "said"), [(LATER, "arrêté à 2026-01-28 18:00:00 UTC"), (None, "perte sans borne")]
 )
-def test_what_was_foreseen_grows_until_the_stop(
+def test_loss_estimate_is_extended_once_to_the_stop_time(
     monkeypatch: pytest.MonkeyPatch, end: datetime | None, said: str
 ) -> None:
     """The estimate is extended only once, however often the command is run."""

@@ -66,7 +66,7 @@ def test_a_rehearsal_has_its_own_data() -> None:
     )  # a path inside the container
 
 
-def test_what_a_member_knows(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rehearsal_reads_the_state_of_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
     """The rehearsal reads the members, users, roles and the primary's last recorded position."""
     commands = _engine(monkeypatch, ANSWERS)
     past = quorum.rehearse(CLUSTER, "etcd3")

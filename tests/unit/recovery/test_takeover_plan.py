@@ -34,7 +34,7 @@ def plan_for(**changes: Any) -> takeover_plan.PromotionPlan:  # noqa: ANN401  # 
     return takeover_plan.plan(TOPOLOGY, "pg3", assessment(**changes))
 
 
-def test_a_lost_site() -> None:
+def test_lost_site_allows_the_takeover() -> None:
     """Nothing blocks the takeover, and the confirmation names the node and the lost site."""
     found = plan_for()
 
@@ -56,7 +56,7 @@ def test_a_site_that_nobody_saw_stop() -> None:
     ],
     ids=["quorum", "primaire", "figé"],
 )
-def test_a_living_site(changes: dict[str, Any]) -> None:
+def test_responding_site_needs_an_explicit_confirmation(changes: dict[str, Any]) -> None:
     """To override the refusal, the operator must confirm that the site still answers."""
     found = plan_for(**changes)
 
@@ -72,7 +72,7 @@ def test_a_living_site(changes: dict[str, Any]) -> None:
     ],
     ids=["etcd", "PostgreSQL"],
 )
-def test_an_unknown_lag(changes: dict[str, Any]) -> None:
+def test_unknown_lag_is_stated_in_the_confirmation(changes: dict[str, Any]) -> None:
     """The takeover is allowed, but the confirmation states that the loss is unknown."""
     found = plan_for(**changes)
 
@@ -112,7 +112,7 @@ def test_what_cannot_be_overridden(changes: dict[str, Any], said: str) -> None:
     ("node", "said"),
     [("pg1", "est dans dc1"), ("pg9", "pas un PostgreSQL"), ("etcd3", "pas un PostgreSQL")],
 )
-def test_a_wrong_node(node: str, said: str) -> None:
+def test_wrong_node_is_refused(node: str, said: str) -> None:
     with pytest.raises(CitadelleError, match=said):
         takeover_plan.check_node(TOPOLOGY, node)
 

@@ -246,7 +246,7 @@ def test_audit_reads_the_history_of_the_site(second, home, model, tmp_path, monk
 
 
 @pytest.mark.lengthy
-def test_operators_take_turns(whole, ready, alice, bob, tmp_path, monkeypatch):
+def test_outdated_clone_is_refused_until_it_pulls(whole, ready, alice, bob, tmp_path, monkeypatch):
     """A pull is enough, even with a change of one's own; a clone that is behind is refused."""
     etcd, first = [], whole.home
     monkeypatch.setattr(applied, "read", lambda _: etcd[-1] if etcd else None)

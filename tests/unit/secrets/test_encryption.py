@@ -30,7 +30,7 @@ def patterns(model):
     return secret_scan.of_settings(settings) | secret_scan.of_keys(model) | others
 
 
-def test_there_and_back(clear, model, alice, bob, patterns, monkeypatch):
+def test_decryption_restores_the_same_bytes(clear, model, alice, bob, patterns, monkeypatch):
     """Only the secret lines change; the other operator decrypts, and gets the very same bytes."""
     edit(clear, "APP_PASSWORD", lambda value: f"{value}  # donné à la paie")
     (clear.pki / "server" / "next.key.partial").write_text("-----BEGIN PRIVATE KEY-----")

@@ -72,7 +72,7 @@ def test_age_key_with_a_passphrase_on_a_terminal(home, alice, tmp_path):
     assert said.endswith(b"\nun-nouveau-secret-0123456789\n"), errors
 
 
-def test_command_runs_once(home, model, alice, tmp_path, monkeypatch):
+def test_identity_command_runs_once(home, model, alice, tmp_path, monkeypatch):
     """The command prints the key, as `pass show` would."""
     monkeypatch.delenv(identity.FILE_VARIABLE)
     command = f"sh -c 'echo >> {tmp_path}/appels; cat {alice.file}'"
@@ -98,7 +98,9 @@ def test_command_runs_once(home, model, alice, tmp_path, monkeypatch):
         ("", "cat 'x", "guillemet"),
     ],
 )
-def test_wrong_identity(home, people, monkeypatch, file, command, message):
+def test_wrong_identity_is_refused_without_showing_a_key(
+    home, people, monkeypatch, file, command, message
+):
     """The message never repeats what may be a key."""
     files = {one.recipient.name: one.file for one in people}
     monkeypatch.setenv(identity.FILE_VARIABLE, file.format(**files))
@@ -109,7 +111,7 @@ def test_wrong_identity(home, people, monkeypatch, file, command, message):
     assert "1SECRET" not in str(error.value)
 
 
-def test_wrong_recipient(alice, bob):
+def test_wrong_recipient_is_refused(alice, bob):
     """A key with a typo would lock its owner out."""
     key = alice.recipient.key
     for wrong in ("", key[:-1], f"{key} a\n{key} b", f"{key} \x1b[2J", "ssh-ed25519 AAAA", "~x/y"):

@@ -41,7 +41,7 @@ def test_it_reaches_a_colleague_by_git_without_being_in_clear(whole, bob, tmp_pa
     repository.refuse_foreign(home)
 
 
-def test_it_follows_the_other_secrets(whole, alice, bob):
+def test_secret_setting_is_reencrypted_with_the_other_secrets(whole, alice, bob):
     """Through the removal of an operator, a decryption and a new encryption."""
     home, path = declare(whole).home, whole.home.path / FILE
     before = path.read_bytes()

@@ -142,7 +142,7 @@ def test_timer_has_its_own_identity(home, alice, carole, tmp_path):
     assert lines in service.read_text()
 
 
-def test_commands(clear, alice, bob, monkeypatch, capfd):
+def test_secrets_commands_run_and_only_show_prints_a_secret(clear, alice, bob, monkeypatch, capfd):
     """The home is encrypted then decrypted, and only `show` prints a secret."""
     monkeypatch.setenv("CITADELLE_HOME", str(clear.path))
     monkeypatch.setattr("citadelle.base.program.set_name", lambda *_: None)

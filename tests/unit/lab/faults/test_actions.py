@@ -26,7 +26,7 @@ def engine(monkeypatch: pytest.MonkeyPatch) -> chaos_lab.Engine:
     return chaos_lab.Engine().install(monkeypatch)
 
 
-def test_only_what_was_touched(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_revive_starts_only_what_the_fault_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
     """What an operator stopped on purpose stays stopped."""
     engine = chaos_lab.Engine(pg1="exited", pg2="exited").install(monkeypatch)
     context = chaos_lab.context()
@@ -36,7 +36,7 @@ def test_only_what_was_touched(monkeypatch: pytest.MonkeyPatch) -> None:
     assert engine.verbs() == [("start", "pg2")]
 
 
-def test_touched_before_it_is_killed(engine: chaos_lab.Engine) -> None:
+def test_containers_are_recorded_before_they_are_killed(engine: chaos_lab.Engine) -> None:
     """The engine may kill one container before it fails, so both are recorded first."""
     engine.refused = ("kill",)
     context = chaos_lab.context()

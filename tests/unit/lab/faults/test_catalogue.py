@@ -61,7 +61,7 @@ def test_names_are_distinct() -> None:
 
 
 @pytest.mark.parametrize(("name", "targets"), TARGETS.items(), ids=TARGETS)
-def test_targets(name: str, targets: tuple[float | None, int | None]) -> None:
+def test_fault_targets_are_unchanged(name: str, targets: tuple[float | None, int | None]) -> None:
     """A fault's targets must not be relaxed unnoticed."""
     (fault,) = named(name)
 
@@ -107,12 +107,12 @@ def test_the_short_set_is_short() -> None:
     assert sum(fault.hold(topology) for fault in named(*SHORT)) <= SHORT_SECONDS
 
 
-def test_unknown_name() -> None:
+def test_unknown_name_is_refused() -> None:
     with pytest.raises(CitadelleError, match="Panne inconnue : postgres-tuee"):
         named("postgres-tue", "postgres-tuee")
 
 
-def test_chosen_faults() -> None:
+def test_selection_is_by_name_all_or_the_short_set() -> None:
     """The operator names faults, asks for all of them, or gets the short set by default."""
     assert [f.name for f in command.select_faults(" pod-tue, postgres-tue", everything=False)] == [
         "postgres-tue",
@@ -134,7 +134,7 @@ def test_numbers_are_positive(runs: int, hold: float | None) -> None:
         command.play(factory.CLUSTER, FAULTS, runs, hold)
 
 
-def test_the_words_that_a_rejoin_changes() -> None:
+def test_etcd_template_has_each_rejoin_setting_once() -> None:
     """The template has each of the two settings that a rejoin rewrites exactly once."""
     text = config("etcd/etcd.yml.j2")
 
@@ -164,7 +164,9 @@ def test_clients_outlast_the_lost_quorum() -> None:
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [("2", (8, True, 2.5)), ("0", (28, False, None))])
-def test_without_succession(seconds: str, expected: tuple[float, bool, float | None]) -> None:
+def test_fault_lasts_longer_without_succession(
+    seconds: str, expected: tuple[float, bool, float | None]
+) -> None:
     """Failover then waits for the lease to expire, so the fault lasts longer and has no target."""
     timers = {"PATRONI_TTL": "20", "PATRONI_LOOP_WAIT": "2", "PATRONI_RETRY_TIMEOUT": "5"}
     topology = factory.topology(**timers, SUCCESSION_SECONDS=seconds)

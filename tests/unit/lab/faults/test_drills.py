@@ -19,7 +19,7 @@ SILENT = replace(QUIET, phases={drills.BACK: 0})
 LOSES = chaos_lab.fault(loses_nothing=False, quiet=(drills.BACK,))
 
 
-def test_sites() -> None:
+def test_site_list_omits_network_holders() -> None:
     """A site's list leaves out the containers that only hold a network namespace."""
     assert drills.site(TOPOLOGY, remote=True) == [
         *("etcd3", "pg3", "pg3-gw", "haproxy2", "pgbouncer2", "backup1", "watch1"),
@@ -46,7 +46,7 @@ def test_a_loss_is_held_against_the_bound(lost_at: tuple[float, float], problems
     assert len(seen.problems()) == problems
 
 
-def test_a_loss_that_nobody_foretold() -> None:
+def test_unannounced_loss_is_a_failure() -> None:
     """An unannounced loss is a failure, even for a fault that is allowed to lose writes."""
     pooled = replace(SILENT, lost=1, lost_at=(11.0, 11.0))
 
@@ -65,7 +65,7 @@ def test_no_error_during_the_switchover_back() -> None:
     assert not chaos_report.survived([found])
 
 
-def test_a_mark_that_was_never_put() -> None:
+def test_missing_switchover_mark_is_a_problem() -> None:
     """If the switchover back never began, it cannot be reported as free of errors."""
     noisy = replace(QUIET, phases={"dr.promote": 40})
     found = chaos_lab.outcome(fault=LOSES, pooled=noisy)
@@ -76,7 +76,7 @@ def test_a_mark_that_was_never_put() -> None:
     assert not chaos_report.survived([found])
 
 
-def test_errors_by_phase() -> None:
+def test_errors_are_counted_by_phase() -> None:
     """A phase runs from its mark to the next mark, or to the end."""
     seconds = tuple(
         Second(at, 0, errors, None, None, None) for at, errors in enumerate([1, 2, 4, 8])

@@ -26,7 +26,7 @@ ONE_LEFT = "Updating synchronous privilege temporarily from ['pg1', 'pg3'] to ['
     ],
     ids=["failover", "longest", "across-two-nodes", "another-standby-stays", "never-back"],
 )
-def test_times(nodes, expected):
+def test_failover_times_are_read_from_the_logs(nodes, expected):
     logs = (
         "\nserver signaled\n".join(
             f"2026-01-01 00:00:{second:02},500 INFO: {text}" for second, text in node.items()

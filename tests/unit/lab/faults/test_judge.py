@@ -27,7 +27,7 @@ NEW = ack("pg2", 2, 1.0, 1.1)
 LATE = ack("pg1", 1, 2.0, 2.1)
 
 
-def test_a_failover_is_none() -> None:
+def test_failover_is_not_a_split_brain() -> None:
     """A second server that writes later, on a newer timeline, is not a split brain."""
     assert judged(OLD, NEW, ack("pg2", 2, 3.0, 3.1)).violation_count == 0
 

@@ -119,7 +119,7 @@ def test_a_watcher_who_did_not_reach_the_old_primary(
 
 
 @pytest.mark.parametrize(("changes", "problem"), BAD.values(), ids=BAD)
-def test_problems(changes: dict[str, Any], problem: str) -> None:
+def test_each_bad_outcome_gives_one_problem(changes: dict[str, Any], problem: str) -> None:
     (found,) = chaos_lab.outcome(**changes).problems()
 
     assert problem in found
@@ -132,7 +132,7 @@ def test_direct_errors_are_no_problem() -> None:
     assert chaos_lab.outcome(fault=TARGET, direct=direct).problems() == []
 
 
-def test_from_a_load() -> None:
+def test_endpoint_stats_come_from_the_load_result() -> None:
     found = outcome.endpoint_stats(
         chaos_lab.result(lost=1, phantom=2, gap=3.0, errors={"57P01": 4})
     )
@@ -155,7 +155,7 @@ def test_a_load_without_a_write_in_one_run_of_many() -> None:
     assert line.problems == ("essai 2 : aucune écriture acquittée (pooler) : rien à perdre",)
 
 
-def test_medians() -> None:
+def test_target_applies_to_the_median_gap() -> None:
     """The target applies to the median gap, and the worst gap is only reported."""
     (line,) = summarise(gaps(1.0, 1.5, 2.0, 2.5, 30.0))
 

@@ -55,7 +55,7 @@ def test_etcd_is_cut_in_both_directions() -> None:
 
 
 @pytest.mark.parametrize("network", ATTACHED["pg"])
-def test_one_way(network: str) -> None:
+def test_one_way_partition_drops_only_outgoing_packets(network: str) -> None:
     """Packets to the replica are dropped on every network, and packets from it still arrive."""
     address = str(CLUSTER.topology.address("pg2", network))
 
@@ -63,7 +63,7 @@ def test_one_way(network: str) -> None:
     assert "drop" not in chain(TABLES["sens unique"], "input")
 
 
-def test_remembered_before_it_is_made(engine: chaos_lab.Engine) -> None:
+def test_partition_is_recorded_before_it_is_applied(engine: chaos_lab.Engine) -> None:
     """A partition that fails halfway must be healed too."""
     engine.refused = ("run",)
     context = chaos_lab.context()

@@ -82,7 +82,7 @@ FAILURES = {
 
 
 @pytest.mark.parametrize(("server", "outcome", "closed"), FAILURES.values(), ids=FAILURES)
-def test_failures(
+def test_failure_never_counts_as_a_write(
     server: Server, outcome: Answer, closed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No failure counts as a write, and a connection that may still answer is closed."""
@@ -90,7 +90,7 @@ def test_failures(
     assert server.closed is closed
 
 
-def test_nobody_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_connection_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     """The pod may be partitioned or dead, or the load balancer may have no server."""
     found = probe(psycopg.OperationalError("refusé"), monkeypatch).sample()
 

@@ -34,7 +34,7 @@ def gaps(*seconds: float) -> list[Any]:
     ]
 
 
-def test_json(tmp_path: Path) -> None:
+def test_json_has_the_verdict_runs_and_median_gap(tmp_path: Path) -> None:
     chaos_report.write(CLUSTER.topology, gaps(1.0, 2.0), tmp_path)
     found = json.loads((tmp_path / "chaos.json").read_text())
 
@@ -89,7 +89,9 @@ HEADLINES = {
 
 
 @pytest.mark.parametrize(("changes", "texts"), HEADLINES.values(), ids=HEADLINES)
-def test_headlines(changes: dict[str, Any], texts: tuple[str, str], tmp_path: Path) -> None:
+def test_headlines_claim_only_what_every_run_verified(
+    changes: dict[str, Any], texts: tuple[str, str], tmp_path: Path
+) -> None:
     """What one run could not verify is not reported as correct, even if another run passed."""
     runs = [chaos_lab.outcome(), chaos_lab.outcome(**changes)]
     shown = headlines(summarise(runs))
@@ -101,7 +103,7 @@ def test_headlines(changes: dict[str, Any], texts: tuple[str, str], tmp_path: Pa
         assert f'<p class="{"ok" if headline.kept else "ko"}">{headline.text}</p>' in page
 
 
-def test_headlines_of_nothing() -> None:
+def test_empty_campaign_has_no_passing_headline() -> None:
     """A campaign that ran no fault proves nothing."""
     assert [headline.kept for headline in headlines([])] == [False, False]
 
@@ -140,7 +142,9 @@ def test_no_secret_in_the_reports(tmp_path: Path) -> None:
     ],
     ids=["tenue", "dépassée", "sans cible"],
 )
-def test_bars(changes: dict[str, Any], css: str, tmp_path: Path) -> None:
+def test_bar_colour_shows_whether_the_target_is_met(
+    changes: dict[str, Any], css: str, tmp_path: Path
+) -> None:
     """A colour says whether the target is met."""
     runs = [chaos_lab.outcome(**{"fault": TARGET, **changes})]
     page = chaos_report.write(CLUSTER.topology, runs, tmp_path).read_text()

@@ -143,7 +143,7 @@ def test_restore_is_not_interrupted(number: signal.Signals) -> None:
     assert "remise" in lab.journal
 
 
-def test_a_restore_that_fails_calls_for_everything(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_restore_triggers_a_full_cleanup(monkeypatch: pytest.MonkeyPatch) -> None:
     """The runner falls back on a full cleanup, and reports what that could not repair."""
     monkeypatch.setattr(cleanup, "undo_all", lambda _cluster: ["pg1 : absent"])
     lab = Lab([])
@@ -170,7 +170,7 @@ def test_held_beyond_the_lease() -> None:
     assert chaos_lab.fault(hold_seconds=8).hold(topology) == 8
 
 
-def test_an_explicit_duration() -> None:
+def test_explicit_duration_overrides_the_default() -> None:
     """`--duration` overrides the fault's own duration."""
     lab = Lab([])
     found = run.once(chaos_lab.fault(hold_seconds=3600), chaos_lab.context(), lab.tools(), 0.01)
@@ -195,7 +195,7 @@ def test_a_promotion_of_the_judge_is_told() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "pg1"])
-def test_the_old_primary(name: str) -> None:
+def test_old_primary_is_named_only_if_looked_up(name: str) -> None:
     """The outcome names the old primary only if the fault had looked it up."""
     context = chaos_lab.context()
     if name:
@@ -221,7 +221,7 @@ def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("hold", "promotes"), [(0.01, None), (0.02, True), (0.03, True)])
-def test_cut_short_it_promises_nothing(hold: float, promotes: bool | None) -> None:
+def test_shortened_fault_expects_no_effect(hold: float, promotes: bool | None) -> None:
     """With a shorter `--duration` the lease may not expire, so no effect is expected."""
     fault = chaos_lab.fault(promotes=True, min_gap_seconds=1, watched=True, hold_seconds=0.02)
     judged = run.once(fault, chaos_lab.context(), Lab([]).tools(), hold).fault

@@ -17,7 +17,7 @@ def test_open_loop_keeps_its_cadence_through_a_stall() -> None:
     assert [pace.take() for _ in range(3)] == [100.0, 100.1, 100.2]
 
 
-def test_closed_loop_asks_now() -> None:
+def test_closed_loop_request_is_due_at_once() -> None:
     """Without a rate, a request is due when its client is free."""
     clock = Clock()
     pace = Pace(LoadPlan(), clock)
@@ -68,7 +68,7 @@ def test_stop_ends_the_run_before_its_time() -> None:
     ("plan", "owed"),
     [(LoadPlan(rate=10), 40), (LoadPlan(rate=10, requests=15), 15), (LoadPlan(), None)],
 )
-def test_open_loop_knows_what_it_owed(plan: LoadPlan, owed: int | None) -> None:
+def test_open_loop_counts_unsent_requests_as_due(plan: LoadPlan, owed: int | None) -> None:
     """Requests that a final stall kept from being sent are still counted as due."""
     clock = Clock()
     pace = Pace(plan, clock)

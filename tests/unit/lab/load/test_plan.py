@@ -55,7 +55,7 @@ def test_every_contradiction_is_told() -> None:
         ("ro", "ro", "ro"),
     ],
 )
-def test_service(mode: str, path: str, service: str) -> None:
+def test_service_depends_on_mode_and_path(mode: str, path: str, service: str) -> None:
     """Only a read-only load uses the pooler's read-only database."""
     assert LoadPlan(mode=mode, path=path).service == service
 

@@ -81,7 +81,9 @@ def write(recorder: Recorder, *moments: float) -> None:
     ],
     ids=["between", "before the first", "after the last", "no write at all"],
 )
-def test_longest_gap(recorder: Recorder, writes: tuple[float, ...], gap: Gap) -> None:
+def test_longest_gap_includes_the_start_and_end_of_the_run(
+    recorder: Recorder, writes: tuple[float, ...], gap: Gap
+) -> None:
     """An outage at the start or the end of the ten-second run also counts as a gap."""
     write(recorder, *writes)
     recorder.finish(recorder.start + 10)

@@ -170,7 +170,7 @@ def test_markup_in_a_message_is_not_run(capsys: pytest.CaptureFixture[str]) -> N
     assert "[/red][bold]" in capsys.readouterr().out
 
 
-def test_live_line() -> None:
+def test_progress_line_shows_rate_latency_gap_and_errors() -> None:
     seen = Snapshot(75.2, 9000, seconds()[0], (ERROR,), 2.5)
 
     assert stress_report.progress_line(seen).plain == (

@@ -108,7 +108,7 @@ def command(
     ],
     ids=["clean", "lost", "exceeded", "within"],
 )
-def test_exit_code(
+def test_exit_code_reflects_the_result(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, found: Result, code: int
 ) -> None:
     """A scheduler or a CI job relies on the exit code."""

@@ -29,7 +29,7 @@ def bounded(expired: bool) -> Generator[str, int, str]:
     return cast("Generator[str, int, str]", instance(kind, exchange()))
 
 
-def test_silence_is_given_up_when_patience_ends() -> None:
+def test_wait_fails_after_the_timeout() -> None:
     """Sending 0 tells the generator that the socket is not ready."""
     waiting = bounded(expired=True)
     next(waiting)
@@ -38,7 +38,7 @@ def test_silence_is_given_up_when_patience_ends() -> None:
         waiting.send(0)
 
 
-def test_silence_is_borne_before() -> None:
+def test_wait_continues_before_the_timeout() -> None:
     """Before the time-out, the connection keeps waiting."""
     waiting = bounded(expired=False)
 
@@ -87,21 +87,21 @@ def test_idle_connection_is_usable(line: tuple[Connection, socket.socket]) -> No
     assert session.usable(line[0])
 
 
-def test_closed_connection_is_not(line: tuple[Connection, socket.socket]) -> None:
+def test_closed_connection_is_not_usable(line: tuple[Connection, socket.socket]) -> None:
     """A connection that the peer has closed is detected before anything is sent."""
     line[1].close()
 
     assert not session.usable(line[0])
 
 
-def test_notice_does_not_condemn(line: tuple[Connection, socket.socket]) -> None:
+def test_notice_leaves_the_connection_usable(line: tuple[Connection, socket.socket]) -> None:
     """Pending data, such as a notice, leaves the connection usable."""
     line[1].send(b"notice")
 
     assert session.usable(line[0])
 
 
-def test_last_words_are_an_end(line: tuple[Connection, socket.socket]) -> None:
+def test_connection_is_unusable_after_a_fatal_error(line: tuple[Connection, socket.socket]) -> None:
     """A connection is unusable once the server has sent a fatal error and closed it."""
     line[1].send(b"FATAL")
     line[1].close()

@@ -58,7 +58,7 @@ def test_same_site_is_untouched() -> None:
         assert not any(TWO.datacenter(peer) == TWO.datacenter(node) for peer in peers)
 
 
-def test_only_who_shares_a_network() -> None:
+def test_peers_are_only_nodes_on_a_shared_network() -> None:
     """No flow leads from etcd to a pooler."""
     assert ends(TWO)["etcd3"] == {"etcd1", "etcd2", "pg1", "pg2"}
     assert ends(TWO)["pgbouncer2"] == {"haproxy1", "pgbouncer1"}
@@ -72,7 +72,7 @@ def test_one_site_of_three() -> None:
     assert {"etcd1", "etcd3"} <= found["etcd2"]
 
 
-def test_a_site_that_is_none() -> None:
+def test_unknown_site_is_refused() -> None:
     """An unknown site is refused, and the error lists the known ones."""
     with pytest.raises(CitadelleError, match=r"« dc9 » inconnu \(dc1, dc2\)"):
         cross_site.sites(TWO, "dc9")

@@ -41,7 +41,7 @@ def test_delay_stays_within_jitter(period: float) -> None:
 
 @pytest.mark.parametrize("rate", [0, 5e6, 100e6])
 @pytest.mark.parametrize("period", [0.00005, 0.003, 0.2])
-def test_no_packet_overtakes(period: float, rate: float) -> None:
+def test_packets_are_never_reordered(period: float, rate: float) -> None:
     """TCP would mistake reordering for packet loss."""
     slow = line(latency=0.08, jitter=0.02, rate=rate)
     arrivals = [due for _, due in sent(slow, period, 5000) if due]
@@ -49,7 +49,7 @@ def test_no_packet_overtakes(period: float, rate: float) -> None:
     assert all(before <= after for before, after in itertools.pairwise(arrivals))
 
 
-def test_loss() -> None:
+def test_loss_matches_the_requested_rate() -> None:
     """One packet in fifty is lost, within four standard deviations."""
     lost = sum(due is None for _, due in sent(line(loss=0.02), 0.001, 20_000))
 

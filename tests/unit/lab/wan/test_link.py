@@ -20,7 +20,7 @@ from citadelle.lab.wan.link import Link, parse
         (("40ms", "40ms", "", ""), Link(40, 40)),
     ],
 )
-def test_understood(options: tuple[str, str, str, str], link: Link) -> None:
+def test_link_options_are_parsed(options: tuple[str, str, str, str], link: Link) -> None:
     """The options take the units of tc, and accept a decimal comma."""
     assert parse(*options) == link
 
@@ -43,7 +43,7 @@ def test_understood(options: tuple[str, str, str, str], link: Link) -> None:
         (("nanms", "", "", ""), "illisible"),
     ],
 )
-def test_refused(options: tuple[str, str, str, str], reason: str) -> None:
+def test_invalid_link_options_are_refused(options: tuple[str, str, str, str], reason: str) -> None:
     with pytest.raises(CitadelleError, match=reason):
         parse(*options)
 
@@ -61,7 +61,7 @@ def test_every_problem_at_once() -> None:
 
 
 @pytest.mark.parametrize("link", [Link(40, 10, 1, 100e6), Link(0.5), Link(0, 0, 99.9, 1e10)])
-def test_words_read_back(link: Link) -> None:
+def test_printed_link_parses_back(link: Link) -> None:
     """The printed description of a link parses back to the same link."""
     words = dict(part.split("=") for part in str(link).split())
 
@@ -72,7 +72,7 @@ def test_words_read_back(link: Link) -> None:
     ("flags", "order"),
     [({}, Action.SHOW), ({"cut": True}, Action.CUT), ({"off": True}, Action.OFF)],
 )
-def test_orders(flags: dict[str, bool], order: Action) -> None:
+def test_flags_select_the_action(flags: dict[str, bool], order: Action) -> None:
     """Without any option, the command only shows the state."""
     options = {"cut": False, "off": False} | flags
     assert emulation.parse_options("", "", "", "", site="", **options) == order
@@ -82,7 +82,7 @@ def test_orders(flags: dict[str, bool], order: Action) -> None:
     ("latency", "cut", "off", "site"),
     [("40ms", True, False, ""), ("40ms", False, True, ""), ("", True, True, ""), ("", 0, 0, "dc2")],
 )
-def test_contradictions(latency: str, cut: bool, off: bool, site: str) -> None:
+def test_contradictory_options_are_refused(latency: str, cut: bool, off: bool, site: str) -> None:
     """Contradictory options are refused."""
     with pytest.raises(CitadelleError):
         emulation.parse_options(latency, "", "", "", cut=cut, off=off, site=site)

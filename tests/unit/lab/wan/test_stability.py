@@ -19,7 +19,7 @@ CALM = StabilityResult(
 )
 
 
-def test_calm() -> None:
+def test_stable_run_has_no_problem() -> None:
     """A run passes with one primary, one timeline, no election and a streaming remote replica."""
     assert CALM.problems() == []
 
@@ -44,7 +44,7 @@ SAMPLE = CALM.samples[0]
         ({"samples": ()}, "primaires : "),
     ],
 )
-def test_not_held(changes: dict[str, object], problem: str) -> None:
+def test_instability_is_reported(changes: dict[str, object], problem: str) -> None:
     found = dataclasses.replace(CALM, **changes)  # type: ignore[arg-type]  # fields of Steady
     assert any(problem in line for line in found.problems())
 

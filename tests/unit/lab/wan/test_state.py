@@ -32,7 +32,7 @@ def test_read_back_from_the_comment(placed: Impairment) -> None:
     assert Impairment.read(f"table inet other {{\n}}\n{text}") == placed
 
 
-def test_nothing_of_ours() -> None:
+def test_foreign_table_is_ignored() -> None:
     """Another table's comment is not taken for ours."""
     other = namespace.table("inet other", [], [], str(SLOW))
     assert Impairment.read(other) is None
@@ -45,18 +45,18 @@ def test_longest_comment_fits() -> None:
     assert len(str(worst)) < LONGEST
 
 
-def test_whole() -> None:
+def test_complete_impairment_has_no_problem() -> None:
     """An impairment that is in place on every expected node has no problem."""
     assert state(SLOW).problems() == []
     assert state(Impairment(CUT)).problems() == []
 
 
-def test_nothing_in_place() -> None:
+def test_absent_impairment_is_not_a_problem() -> None:
     """The absence of any impairment is not a problem."""
     assert LinkState(TWO, dict.fromkeys(NODES), frozenset()).problems() == []
 
 
-def test_recreated_machine() -> None:
+def test_recreated_node_is_reported() -> None:
     """A recreated node has lost its rules."""
     assert state(SLOW, "pg3").problems() == ["pg3 : rien (recréé ou redémarré depuis)"]
 
@@ -68,7 +68,7 @@ def test_cut_is_expected_at_one_end() -> None:
     ]
 
 
-def test_stopped_machine() -> None:
+def test_stopped_node_is_reported() -> None:
     found = state(SLOW)
     seen = {node: placed for node, placed in found.seen.items() if node != "pg3"}
 
@@ -97,7 +97,7 @@ def test_interrupted_between_two_commands() -> None:
     assert [problem.partition(" :")[0] for problem in problems] == ["pg3"]
 
 
-def test_says_which_tool() -> None:
+def test_title_names_the_emulation_tool() -> None:
     """An operator who compares figures must know whether netem or the delay line was used."""
     assert "netem" in Impairment(NETEM, "", "loss=1%").title(TWO).partition("noyau n'a")[0]
     assert "NFQUEUE" in SLOW.title(TWO)

@@ -46,7 +46,7 @@ def test_missing_witness_is_found(tmp_path: Path, network: str) -> None:
 
 
 @pytest.mark.parametrize("words", [PROXY_V2 + b"rien", CANARY, data() + CANARY])
-def test_half_a_witness_is_no_witness(tmp_path: Path, words: bytes) -> None:
+def test_witness_must_trigger_every_detector(tmp_path: Path, words: bytes) -> None:
     """A stream is the witness only if it triggers all four detectors; otherwise it is a fault."""
     frames = wire_lab.correct() | {"pool": []}
     server = pcaps.neighbour(TOPOLOGY, "pool", 100)

@@ -39,7 +39,7 @@ def test_basic_authentication_is_found() -> None:
         assert CANARIES.labels(b"Authorization: Basic " + header) == {"autre"}
 
 
-def test_noise_holds_nothing() -> None:
+def test_random_bytes_match_no_canary() -> None:
     """Ciphertext gives no false alarm."""
     assert CANARIES.labels(os.urandom(1 << 20)) == set()
 

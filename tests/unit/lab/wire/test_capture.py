@@ -106,7 +106,7 @@ def test_lost_packets_are_refused(
         run(Taps(said={network: said}))
 
 
-def test_last_words_are_awaited(
+def test_capture_without_its_end_marker_is_refused(
     run: Callable[[Taps], dict[str, Path]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kernel delivers packets late, so a file is complete only once it has the end marker."""

@@ -245,7 +245,9 @@ TALKS = {
 
 
 @pytest.mark.parametrize(("up", "down", "talked"), TALKS.values(), ids=TALKS)
-def test_who_talked(tmp_path: Path, up: bytes, down: bytes, talked: bool) -> None:
+def test_conversation_needs_data_in_both_directions(
+    tmp_path: Path, up: bytes, down: bytes, talked: bool
+) -> None:
     """Only application data in both directions counts as a conversation."""
     t = talk(*ETCD).open().up(HELLO[0]).down(GREETING).up(up).down(down).close()
     found = last(judged(tmp_path, {"dcs": t.frames}), "dcs")
@@ -285,7 +287,7 @@ def test_connection_without_session_is_listed(tmp_path: Path, t: Talk, kind: Kin
     assert (found.kind, found.problems) == (kind, ())
 
 
-def test_alerts_are_told(tmp_path: Path) -> None:
+def test_alerts_are_reported_by_name(tmp_path: Path) -> None:
     """Alerts are reported by their names in the RFC."""
     found = last(judged(tmp_path, {"dcs": _unfinished().frames}), "dcs")
 

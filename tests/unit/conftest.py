@@ -46,7 +46,7 @@ def write_golden(pytestconfig: pytest.Config) -> bool:
 
 
 @pytest.fixture(scope="session")
-def ready(tmp_path_factory: pytest.TempPathFactory) -> Cluster:
+def certified_cluster(tmp_path_factory: pytest.TempPathFactory) -> Cluster:
     """Return a shared cluster with its ``.env`` and valid certificates. Do not modify it."""
     cluster = factory.cluster(Home(tmp_path_factory.mktemp("ready")))
     write_env(cluster.home.path)
@@ -62,7 +62,7 @@ def trap(tmp_path: Path) -> Trap:
 
 
 @pytest.fixture
-def heard() -> Iterator[None]:
+def default_signals() -> Iterator[None]:
     """Restore the default signal handlers, since `nohup` and background jobs ignore some."""
     handlers: dict[signal.Signals, Any] = {
         signal.SIGINT: signal.default_int_handler,

@@ -16,7 +16,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file, migration
 from tasks import namespace
 from tests.operator import change_env, invoke
-from tests.unit.observe.test_status import replica, seen
+from tests.unit.observe.test_status import replica, status_with
 
 RELEASES = {
     path.stem: yaml.safe_load(path.read_text(encoding="utf-8"))
@@ -60,7 +60,7 @@ def keys(value, prefix=""):
 
 @every_release
 def test_released_status_keys_still_exist(release):
-    status = replace(seen(replica()), etcd=[Member("etcd1", True, True)])
+    status = replace(status_with(replica()), etcd=[Member("etcd1", True, True)])
 
     assert {*release["status"]} - {*keys(status.as_json())} == set()
 

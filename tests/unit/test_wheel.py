@@ -39,7 +39,7 @@ main()
 """
 
 
-def state(folder):
+def modification_times(folder):
     """Return the modification time of everything below a folder."""
     return {path: path.stat().st_mtime_ns for path in folder.rglob("*")}
 
@@ -58,14 +58,14 @@ def docker(tmp_path_factory):
 def installed(tmp_path_factory, docker):
     """Install the wheel, and check afterwards that no test wrote into the installation."""
     found = wheel.install(tmp_path_factory.mktemp("wheel"))
-    before = state(found.path)
+    before = modification_times(found.path)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", f"{docker.parent}:/usr/bin:/bin")
         patch.setenv("DOCKER_HOST", f"unix://{docker}.sock")
         patch.setenv("COLUMNS", "200")
         patch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
         yield found
-    assert state(found.path) == before
+    assert modification_times(found.path) == before
 
 
 @pytest.fixture(scope="module")

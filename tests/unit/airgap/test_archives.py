@@ -20,7 +20,7 @@ LAYERS = {BASE: b"du fond" * 100, TOP: b"du dessus" * 100}
 IMAGES = {"base:1": [BASE], "role:1": [BASE, TOP]}
 
 
-def saved(
+def write_archive(
     path: Path, order: list[str], mtime: int, owner: str, stored: Callable[[bytes], bytes] = bytes
 ) -> Path:
     """Write an archive as an old engine does, with a shared layer stored once and linked to.
@@ -56,7 +56,7 @@ def saved(
 
 def rewritten(folder: Path, *, order: list[str], mtime: int, owner: str) -> bytes:
     """Return the rewritten archive."""
-    archives.rewrite_images(saved(folder / "brut", order, mtime, owner), folder / "net")
+    archives.rewrite_images(write_archive(folder / "brut", order, mtime, owner), folder / "net")
     return (folder / "net").read_bytes()
 
 
@@ -71,7 +71,7 @@ def test_same_images_give_the_same_bytes(tmp_path: Path) -> None:
 def test_compressed_layers_give_the_same_bytes(tmp_path: Path) -> None:
     """The containerd image store may save layers compressed."""
     plain = rewritten(tmp_path, order=[*IMAGES], mtime=1, owner="base:1")
-    compressed = saved(tmp_path / "brut", [*IMAGES], 1, "base:1", gzip.compress)
+    compressed = write_archive(tmp_path / "brut", [*IMAGES], 1, "base:1", gzip.compress)
     archives.rewrite_images(compressed, tmp_path / "net")
 
     assert (tmp_path / "net").read_bytes() == plain
@@ -80,7 +80,7 @@ def test_compressed_layers_give_the_same_bytes(tmp_path: Path) -> None:
 @pytest.mark.parametrize("start", [b"\x28\xb5\x2f\xfd", b"\x1f\x8b"], ids=["zstd", "broken gzip"])
 def test_unreadable_layer_is_refused(tmp_path: Path, start: bytes) -> None:
     """Such a layer could not be scanned for secrets."""
-    saved(tmp_path / "brut", [*IMAGES], 1, "base:1", lambda layer: start + layer)
+    write_archive(tmp_path / "brut", [*IMAGES], 1, "base:1", lambda layer: start + layer)
 
     with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
         archives.rewrite_images(tmp_path / "brut", tmp_path / "net")
@@ -89,7 +89,7 @@ def test_unreadable_layer_is_refused(tmp_path: Path, start: bytes) -> None:
 def test_images_are_identified_by_their_configuration(tmp_path: Path) -> None:
     """airgap-install can find this digest in the archive, whichever engines are used."""
     found = archives.rewrite_images(
-        saved(tmp_path / "brut", [*IMAGES], 1, "base:1"), tmp_path / "net"
+        write_archive(tmp_path / "brut", [*IMAGES], 1, "base:1"), tmp_path / "net"
     )
     with tarfile.open(tmp_path / "net") as archive:
         digest = hashlib.sha256(archive.extractfile("role.json").read()).hexdigest()
@@ -130,7 +130,7 @@ def test_other_archive_is_refused(tmp_path: Path) -> None:
 
 def test_link_elsewhere_is_refused(tmp_path: Path) -> None:
     """A link may only point to another layer of the same archive."""
-    saved(tmp_path / "brut", ["base:1", "role:1"], 1, "absente/..:1")
+    write_archive(tmp_path / "brut", ["base:1", "role:1"], 1, "absente/..:1")
 
     with pytest.raises(CitadelleError, match="Archive d'images incomprise"):
         archives.rewrite_images(tmp_path / "brut", tmp_path / "net")

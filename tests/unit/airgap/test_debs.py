@@ -13,7 +13,7 @@ SCRIPT = (ROOT / "scripts" / "install_local_tools.sh").read_text(encoding="utf-8
 BOOTSTRAP = (ROOT / "bootstrap").read_text(encoding="utf-8")
 
 
-def asked() -> set[str]:
+def engine_packages() -> set[str]:
     """Return the Debian packages that the script may install to get an engine."""
     plan = SCRIPT.partition("plan_engine_apt() {")[2].partition("\n}")[0]
     return set(re.findall(r"PACKAGES\+=\(([\w.-]+)\)", plan)) - {"docker-compose-v2"}  # Ubuntu only
@@ -21,12 +21,12 @@ def asked() -> set[str]:
 
 def test_debian_13_has_all_that_the_script_asks_for() -> None:
     """A missing package would make the offline machine need a network."""
-    assert asked() <= set(debs.WANTED["trixie"])
+    assert engine_packages() <= set(debs.WANTED["trixie"])
 
 
 def test_debian_12_lacks_only_the_client_and_compose_packages() -> None:
     """Debian 12 has no separate client package, and Compose v2 is bundled separately."""
-    assert asked() - set(debs.WANTED["bookworm"]) == {"docker-cli", debs.COMPOSE[1]}
+    assert engine_packages() - set(debs.WANTED["bookworm"]) == {"docker-cli", debs.COMPOSE[1]}
 
 
 @pytest.mark.parametrize("suite", debs.WANTED)

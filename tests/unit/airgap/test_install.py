@@ -23,13 +23,13 @@ def target(tmp_path: Path) -> Path:
     return tmp_path / "opt" / "citadelle"
 
 
-def log(docker: Path) -> str:
+def docker_log(docker: Path) -> str:
     """Return what `docker` was asked."""
     path = Path(f"{docker}.log")
     return path.read_text() if path.is_file() else ""
 
 
-def project(target: Path) -> dict[str, bytes]:
+def installed_files(target: Path) -> dict[str, bytes]:
     """Return the installed files, without the installer's own metadata."""
     return {
         path.relative_to(target).as_posix(): path.read_bytes()
@@ -45,7 +45,7 @@ def test_project_is_installed_with_its_modes_and_wheels(
     done = bundle.install(target, docker=docker)
 
     assert done.returncode == 0, done.stderr
-    found = project(target)
+    found = installed_files(target)
     assert {name: found[name] for name in bundles.PROJECT} == bundles.PROJECT
     assert (target / "bootstrap").stat().st_mode & 0o777 == 0o755
     assert (target / "tasks.py").stat().st_mode & 0o777 == 0o644
@@ -59,8 +59,8 @@ def test_images_that_are_there_are_not_loaded(bundle: Bundle, target: Path, dock
     """This keeps a second installation fast."""
     bundle.install(target, docker=docker)
 
-    assert "image inspect citadelle-airgap/pod:0123456789ab" in log(docker)
-    assert "load" not in log(docker)
+    assert "image inspect citadelle-airgap/pod:0123456789ab" in docker_log(docker)
+    assert "load" not in docker_log(docker)
 
 
 def test_another_image_than_signed(bundle: Bundle, target: Path, docker: Path) -> None:
@@ -69,8 +69,8 @@ def test_another_image_than_signed(bundle: Bundle, target: Path, docker: Path) -
     done = bundle.install(target, docker=docker)
 
     assert done.returncode == 2
-    assert "load\n" in log(docker)
-    assert "image rm citadelle-airgap/pod:0123456789ab" in log(docker)
+    assert "load\n" in docker_log(docker)
+    assert "image rm citadelle-airgap/pod:0123456789ab" in docker_log(docker)
     assert "autres que celles signées : citadelle-airgap/pod" in done.stderr
 
 
@@ -94,7 +94,7 @@ def test_tampered_bundle_is_refused(bundle: Bundle, target: Path, docker: Path, 
     assert name in done.stderr
     assert "rien n'est installé" in done.stderr
     assert not target.parent.exists()
-    assert log(docker) == ""
+    assert docker_log(docker) == ""
 
 
 def test_wrong_fingerprint_is_refused(
@@ -106,7 +106,7 @@ def test_wrong_fingerprint_is_refused(
 
     assert done.returncode == 1
     assert not target.parent.exists()
-    assert log(docker) == ""
+    assert docker_log(docker) == ""
 
 
 def test_change_after_verification_is_refused(bundle: Bundle) -> None:
@@ -131,7 +131,7 @@ def test_images_changed_after_verification(
 
     with pytest.raises(program["InstallError"], match=r"images\.tar : .*changé depuis"):
         program["load_images"](verified, tmp_path)
-    assert "load" not in log(docker)
+    assert "load" not in docker_log(docker)
 
 
 def test_verified_image_ids_are_recorded(bundle: Bundle, target: Path, docker: Path) -> None:
@@ -160,7 +160,7 @@ def test_foreign_checkout_is_not_overwritten(bundle: Bundle, target: Path, docke
 
     assert done.returncode == 2
     assert "contient autre chose" in done.stderr
-    assert project(target) == {"tasks.py": b"mine\n"}
+    assert installed_files(target) == {"tasks.py": b"mine\n"}
 
 
 def test_destination_inside_the_bundle_is_refused(bundle: Bundle, docker: Path) -> None:
@@ -181,7 +181,7 @@ NEWER = {
 
 
 @pytest.fixture
-def updated(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> Bundle:
+def newer_bundle(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> Bundle:
     """Install a bundle, make local changes to the installation, and return a newer bundle."""
     bundle.install(target, docker=docker)
     for name in (".env", "build/pki/ca.key", "dist/rpms/a.rpm"):
@@ -196,13 +196,13 @@ def updated(bundle: Bundle, target: Path, docker: Path, tmp_path: Path) -> Bundl
 
 
 def test_update_replaces_only_the_project_files(
-    updated: Bundle, target: Path, docker: Path
+    newer_bundle: Bundle, target: Path, docker: Path
 ) -> None:
     """An update removes the project's obsolete files and keeps the operator's."""
-    done = updated.install(target, docker=docker)
+    done = newer_bundle.install(target, docker=docker)
 
     assert done.returncode == 0, done.stderr
-    found = project(target)
+    found = installed_files(target)
     assert found["bootstrap"] == b"#!/bin/bash\n"
     assert found["scripts/new"] == b"new\n"
     assert "docs/page.md" not in found
@@ -210,9 +210,11 @@ def test_update_replaces_only_the_project_files(
     assert "wheels/other-2.0-py3-none-any.whl" in found
 
 
-def test_update_keeps_what_was_changed_here(updated: Bundle, target: Path, docker: Path) -> None:
+def test_update_keeps_what_was_changed_here(
+    newer_bundle: Bundle, target: Path, docker: Path
+) -> None:
     """Only the locally modified file is backed up."""
-    done = updated.install(target, docker=docker)
+    done = newer_bundle.install(target, docker=docker)
 
     assert "tasks.py avait été modifié ici" in done.stdout
     aside = target / "build" / "avant-bundle"
@@ -221,27 +223,27 @@ def test_update_keeps_what_was_changed_here(updated: Bundle, target: Path, docke
 
 
 def test_interrupted_update_is_completed_by_a_second_run(
-    updated: Bundle, target: Path, docker: Path
+    newer_bundle: Bundle, target: Path, docker: Path
 ) -> None:
     """A second run completes it, and does not mistake files not yet updated for local edits."""
     (target / "scripts/new").mkdir(parents=True)
-    assert updated.install(target, docker=docker).returncode == 2
-    found = project(target)
+    assert newer_bundle.install(target, docker=docker).returncode == 2
+    found = installed_files(target)
     assert (found["bootstrap"], found["zones.md"]) == (NEWER["bootstrap"], b"a\n")
     (target / "scripts/new").rmdir()
-    done = updated.install(target, docker=docker)
+    done = newer_bundle.install(target, docker=docker)
 
     assert done.returncode == 0
     assert "zones.md" not in done.stdout
-    found = project(target)
+    found = installed_files(target)
     assert {name: found[name] for name in NEWER} == NEWER
 
 
 def test_older_bundle_needs_an_explicit_option(
-    updated: Bundle, bundle: Bundle, target: Path, docker: Path
+    newer_bundle: Bundle, bundle: Bundle, target: Path, docker: Path
 ) -> None:
     """An old bundle still has a valid signature, so a downgrade needs an explicit option."""
-    updated.install(target, docker=docker)
+    newer_bundle.install(target, docker=docker)
     done = bundle.install(target, docker=docker)
 
     assert done.returncode == 2
@@ -252,17 +254,17 @@ def test_older_bundle_needs_an_explicit_option(
 
 
 def test_partial_bundle_keeps_the_omitted_parts(
-    updated: Bundle, target: Path, docker: Path
+    newer_bundle: Bundle, target: Path, docker: Path
 ) -> None:
     """The parts that a bundle omits are left as they were installed."""
     for folder in ("repository", "wheels"):
-        shutil.rmtree(updated.folder / folder)
-    updated.sign()
-    before = project(target)
-    done = updated.install(target, docker=docker)
+        shutil.rmtree(newer_bundle.folder / folder)
+    newer_bundle.sign()
+    before = installed_files(target)
+    done = newer_bundle.install(target, docker=docker)
 
     assert done.returncode == 0, done.stderr
-    assert project(target) == before
+    assert installed_files(target) == before
 
 
 def test_first_installation_refuses_a_partial_bundle(

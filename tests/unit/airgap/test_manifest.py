@@ -36,7 +36,7 @@ def bundle(tmp_path: Path) -> Path:
     return folder
 
 
-def written(bundle: Path, signer: Signer, *wanted: str) -> dict[str, Any]:
+def write_manifest(bundle: Path, signer: Signer, *wanted: str) -> dict[str, Any]:
     """Write the manifest and return it."""
     manifest.write(bundle, ORIGIN, signer, wanted)
     found: dict[str, Any] = json.loads((bundle / manifest.NAME).read_text())
@@ -45,13 +45,13 @@ def written(bundle: Path, signer: Signer, *wanted: str) -> dict[str, Any]:
 
 def test_every_file_is_there(bundle: Path, signer: Signer) -> None:
     """Files are sorted by path; the manifest and its signature are not listed."""
-    paths = [row["path"] for row in written(bundle, signer)["files"]]
+    paths = [row["path"] for row in write_manifest(bundle, signer)["files"]]
 
     assert paths == sorted([*FILES, manifest.PUBLIC])
 
 
 def test_file_entry_has_size_digest_and_mode(bundle: Path, signer: Signer) -> None:
-    (row,) = (r for r in written(bundle, signer)["files"] if r["path"] == "airgap-verify")
+    (row,) = (r for r in write_manifest(bundle, signer)["files"] if r["path"] == "airgap-verify")
 
     assert row["size"] == 1
     assert row["sha256"] == hashlib.sha256(b"v").hexdigest()
@@ -60,7 +60,7 @@ def test_file_entry_has_size_digest_and_mode(bundle: Path, signer: Signer) -> No
 
 def test_parts_count_their_files_and_bytes(bundle: Path, signer: Signer) -> None:
     """Licences count in the SBOM part, and a requested part is listed even when empty."""
-    parts = written(bundle, signer, "images", "rpms", "sbom")["parts"]
+    parts = write_manifest(bundle, signer, "images", "rpms", "sbom")["parts"]
 
     assert parts["images"] == {"files": 1, "bytes": 2}
     assert parts["sbom"] == {"files": 1, "bytes": 3}
@@ -70,14 +70,14 @@ def test_parts_count_their_files_and_bytes(bundle: Path, signer: Signer) -> None
 
 def test_timestamp_is_in_utc(bundle: Path, signer: Signer) -> None:
     """The manifest's timestamp is written in UTC."""
-    assert written(bundle, signer)["created"] == "2026-01-02T03:04:05Z"
+    assert write_manifest(bundle, signer)["created"] == "2026-01-02T03:04:05Z"
 
 
 def test_second_writing_is_the_same(bundle: Path, signer: Signer) -> None:
     """Neither the first manifest nor its signature is listed in the second."""
-    written(bundle, signer)
+    write_manifest(bundle, signer)
     first = [(bundle / name).read_bytes() for name in (manifest.NAME, manifest.SIGNATURE)]
-    written(bundle, signer)
+    write_manifest(bundle, signer)
 
     assert first == [(bundle / name).read_bytes() for name in (manifest.NAME, manifest.SIGNATURE)]
 
@@ -87,7 +87,7 @@ def test_link_is_refused(bundle: Path, signer: Signer) -> None:
     (bundle / "lien").symlink_to("/etc/passwd")
 
     with pytest.raises(CitadelleError, match="ni fichier ordinaire"):
-        written(bundle, signer)
+        write_manifest(bundle, signer)
 
 
 def test_empty_folder_is_refused(bundle: Path, signer: Signer) -> None:
@@ -95,7 +95,7 @@ def test_empty_folder_is_refused(bundle: Path, signer: Signer) -> None:
     (bundle / "vide").mkdir()
 
     with pytest.raises(CitadelleError, match="ni fichier ordinaire"):
-        written(bundle, signer)
+        write_manifest(bundle, signer)
 
 
 def test_source_date_epoch_sets_the_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -33,7 +33,7 @@ def signer(key: Path) -> Signer:
     return minisign.load_or_create(key)[0]
 
 
-def minisign_says(folder: Path, signature: str, content: bytes, public: str) -> int:
+def minisign_exit_code(folder: Path, signature: str, content: bytes, public: str) -> int:
     """Return the exit code of the real program on three files."""
     (folder / "m").write_bytes(content)
     (folder / "m.minisig").write_text(signature)
@@ -47,7 +47,7 @@ def test_minisign_accepts_our_signature(signer: Signer, tmp_path: Path) -> None:
     """The recipient may verify the bundle with minisign instead of our script."""
     signature = signer.sign(CONTENT, COMMENT)
 
-    assert minisign_says(tmp_path, signature, CONTENT, signer.public_file()) == 0
+    assert minisign_exit_code(tmp_path, signature, CONTENT, signer.public_file()) == 0
 
 
 @needs_minisign
@@ -64,7 +64,7 @@ def test_minisign_refuses_a_changed_content_comment_or_key(
     else:
         public = minisign.load_or_create(tmp_path / "other.key")[0].public_file()
 
-    assert minisign_says(tmp_path, signature, content, public) != 0
+    assert minisign_exit_code(tmp_path, signature, content, public) != 0
 
 
 def test_key_is_drawn_once(key: Path) -> None:

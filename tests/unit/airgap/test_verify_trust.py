@@ -19,7 +19,7 @@ Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture
-def stranger() -> Signer:
+def untrusted_signer() -> Signer:
     """Return a signer whose key is not trusted."""
     return Signer(Ed25519PrivateKey.generate())
 
@@ -42,8 +42,10 @@ def test_key_from_the_bundle(bundle: Bundle, capsys: Capture) -> None:
     assert "ne prouve rien" in capsys.readouterr().err
 
 
-def test_wrong_fingerprint_is_refused(bundle: Bundle, stranger: Signer, capsys: Capture) -> None:
-    assert bundle.verify("--empreinte", stranger.fingerprint) == 1
+def test_wrong_fingerprint_is_refused(
+    bundle: Bundle, untrusted_signer: Signer, capsys: Capture
+) -> None:
+    assert bundle.verify("--empreinte", untrusted_signer.fingerprint) == 1
     assert "citadelle.pub : clé d'un autre" in capsys.readouterr().err
 
 
@@ -76,10 +78,10 @@ def test_only_oui_confirms_the_fingerprint(
 
 
 def test_signature_by_another_key_is_refused(
-    bundle: Bundle, stranger: Signer, capsys: Capture
+    bundle: Bundle, untrusted_signer: Signer, capsys: Capture
 ) -> None:
     """The bundle ships the trusted public key, but another key signed its manifest."""
-    Bundle(bundle.folder, stranger).sign()
+    Bundle(bundle.folder, untrusted_signer).sign()
     (bundle.folder / manifest.PUBLIC).write_text(bundle.signer.public_file())
 
     assert bundle.verify() == 1
@@ -87,10 +89,10 @@ def test_signature_by_another_key_is_refused(
 
 
 def test_signed_by_another_under_our_identifier(
-    bundle: Bundle, stranger: Signer, capsys: Capture
+    bundle: Bundle, untrusted_signer: Signer, capsys: Capture
 ) -> None:
     """Anyone can write our key ID into a signature file."""
-    Bundle(bundle.folder, stranger).sign()
+    Bundle(bundle.folder, untrusted_signer).sign()
     path = bundle.folder / manifest.SIGNATURE
     path.write_text(_with_identifier(path.read_text(), bundle.signer.sign(b"", "")))
     (bundle.folder / manifest.PUBLIC).write_text(bundle.signer.public_file())

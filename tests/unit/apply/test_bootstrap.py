@@ -16,7 +16,7 @@ from tests.unit import factory
 
 
 @pytest.fixture
-def done(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def recorded_steps(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Mock the steps, and return the list in which they are recorded."""
     found: list[str] = []
     monkeypatch.setattr(bootstrap, "_running", lambda _: set())
@@ -42,31 +42,33 @@ def refuse(*_: object) -> None:
     raise CitadelleError("refusé")
 
 
-def test_validated_then_remembered_then_delivered(ready: Cluster, done: list[str]) -> None:
+def test_validated_then_remembered_then_delivered(
+    certified_cluster: Cluster, recorded_steps: list[str]
+) -> None:
     """A change to etcd is recorded at once, in case power is lost before the delivery."""
-    bootstrap.install(ready, Steps())
-    bootstrap.install_postgres(ready, Steps())
+    bootstrap.install(certified_cluster, Steps())
+    bootstrap.install_postgres(certified_cluster, Steps())
 
-    assert done == ["HAProxy", "etcd", "mémoire", "livraison", "Patroni", "livraison"]
+    assert recorded_steps == ["HAProxy", "etcd", "mémoire", "livraison", "Patroni", "livraison"]
 
 
 def test_what_haproxy_refuses_is_delivered_to_nobody(
-    ready: Cluster, done: list[str], monkeypatch: pytest.MonkeyPatch
+    certified_cluster: Cluster, recorded_steps: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A container that restarts by itself would read the invalid file."""
     monkeypatch.setattr(validate, "proxies", refuse)
     with pytest.raises(CitadelleError, match="refusé"):
-        bootstrap.install(ready, Steps())
+        bootstrap.install(certified_cluster, Steps())
 
-    assert done == []
+    assert recorded_steps == []
 
 
 def test_what_patroni_refuses_is_not_delivered(
-    ready: Cluster, done: list[str], monkeypatch: pytest.MonkeyPatch
+    certified_cluster: Cluster, recorded_steps: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PostgreSQL would fail to restart with that configuration."""
     monkeypatch.setattr(validate, "patroni", refuse)
     with pytest.raises(CitadelleError, match="refusé"):
-        bootstrap.install_postgres(ready, Steps())
+        bootstrap.install_postgres(certified_cluster, Steps())
 
-    assert done == []
+    assert recorded_steps == []

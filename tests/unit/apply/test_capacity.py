@@ -50,24 +50,26 @@ def running(home, most=GIB, slot=2 * GIB):
         ({"PG_SETTINGS": "max_wal_size=200GB"}, "de pg1, pg2, pg3 peut .* /engine"),
     ],
 )
-def test_wal_that_cannot_fit_is_refused(ready, change, why):
+def test_wal_that_cannot_fit_is_refused(certified_cluster, change, why):
     """The free space of a disk must hold the WAL of all the nodes on that disk."""
     with pytest.raises(CitadelleError, match=why):
-        wal_room.check(factory.cluster(ready.home, **change), running(ready.home))
+        wal_room.check(
+            factory.cluster(certified_cluster.home, **change), running(certified_cluster.home)
+        )
 
 
-def test_wal_already_there_counts_as_room(ready):
+def test_wal_already_there_counts_as_room(certified_cluster):
     """These limits fill the disk exactly."""
-    cluster = factory.cluster(ready.home, PG_SETTINGS="max_wal_size=48GB", **OWN)
+    cluster = factory.cluster(certified_cluster.home, PG_SETTINGS="max_wal_size=48GB", **OWN)
 
-    assert wal_room.check(cluster, running(ready.home)) == []
+    assert wal_room.check(cluster, running(certified_cluster.home)) == []
 
 
 @pytest.mark.parametrize("slot", [100 * GIB, 200 * GIB, -1], ids=["same", "lower", "unlimited"])
-def test_values_in_force_are_a_warning_until_the_wal_moves(ready, slot):
+def test_values_in_force_are_a_warning_until_the_wal_moves(certified_cluster, slot):
     """Such a cluster can still be changed and upgraded."""
-    cluster = factory.cluster(ready.home, PG_SETTINGS=LARGE, **OWN)
-    seen = running(ready.home, 16 * GIB, slot)
+    cluster = factory.cluster(certified_cluster.home, PG_SETTINGS=LARGE, **OWN)
+    seen = running(certified_cluster.home, 16 * GIB, slot)
 
     (warning,) = wal_room.check(cluster, seen)
     assert "invoke tune" in warning
@@ -75,10 +77,13 @@ def test_values_in_force_are_a_warning_until_the_wal_moves(ready, slot):
         wal_room.check(cluster, replace(seen, moves=(Move("wal-pg1", "", "/srv/wal"),)))
 
 
-def test_stopped_cluster_starts_but_a_new_one_does_not(ready, monkeypatch):
+def test_stopped_cluster_starts_but_a_new_one_does_not(certified_cluster, monkeypatch):
     """Only its volumes distinguish a stopped cluster from a new one."""
-    cluster, volumes = factory.cluster(ready.home, PG_SETTINGS=LARGE, **OWN), {"data-pg2": ""}
-    seen = replace(running(ready.home), servers={}, containers={})
+    cluster, volumes = (
+        factory.cluster(certified_cluster.home, PG_SETTINGS=LARGE, **OWN),
+        {"data-pg2": ""},
+    )
+    seen = replace(running(certified_cluster.home), servers={}, containers={})
     monkeypatch.setattr(disk_volumes.Store, "locations", lambda _: volumes)
 
     assert len(wal_room.check(cluster, seen)) == 1
@@ -87,16 +92,16 @@ def test_stopped_cluster_starts_but_a_new_one_does_not(ready, monkeypatch):
         wal_room.check(cluster, seen)
 
 
-def test_only_the_containers_over_the_engines_limit_are_refused(ready, monkeypatch):
+def test_only_the_containers_over_the_engines_limit_are_refused(certified_cluster, monkeypatch):
     """With 2,038 connections HAProxy fits in 20,000 open files, and the gateway does not."""
     monkeypatch.setattr(prune_guard, "pod_image", lambda *_: "pod")
     monkeypatch.setattr(
         engine_limits, "granted", lambda _, limit=20000: limit if limit <= 20000 else 0
     )
-    goal = wanted(ready.home, PG_MAX_CONNECTIONS="2038", PG_MEMORY_MB="16384")
+    goal = wanted(certified_cluster.home, PG_MAX_CONNECTIONS="2038", PG_MEMORY_MB="16384")
 
     with pytest.raises(CitadelleError, match=r"^pg1-gw, pg2-gw, pg3-gw : ") as refusal:
-        engine_limits.check(goal, Model(wanted(ready.home)).observe())
+        engine_limits.check(goal, Model(wanted(certified_cluster.home)).observe())
     assert "haproxy" not in str(refusal.value)
     assert "Baissez PG_MAX_CONNECTIONS" in str(refusal.value)
     assert "LimitNOFILE=" in str(refusal.value)

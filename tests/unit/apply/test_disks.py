@@ -39,9 +39,9 @@ def test_bad_disks_are_refused_with_their_line(changes, why):
         factory.topology(**changes)
 
 
-def test_containers_mount_what_the_audit_expects(ready):
+def test_containers_mount_what_the_audit_expects(certified_cluster):
     """This includes the mounts for WAL and disk metrics; every mounted volume is declared."""
-    cluster = factory.cluster(ready.home, **DISKS)
+    cluster = factory.cluster(certified_cluster.home, **DISKS)
     found = yaml.safe_load(compose.file(cluster.topology, delivery.digests(cluster)))
     for row in expected_containers(cluster.topology):
         mounts = [mount.split(":") for mount in found["services"][row.name]["volumes"]]
@@ -50,12 +50,15 @@ def test_containers_mount_what_the_audit_expects(ready):
     assert len(found["services"]["pg1-metrics"]["volumes"]) == 3 + 3
 
 
-def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(ready):
+def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(certified_cluster):
     """The move causes no outage, and the plan names the old and the new location."""
-    cluster, model = factory.cluster(ready.home, **DISKS), Model(wanted(ready.home))
+    cluster, model = (
+        factory.cluster(certified_cluster.home, **DISKS),
+        Model(wanted(certified_cluster.home)),
+    )
     places = dict.fromkeys(delivery.volumes(factory.topology()), "")
     moves = tuple(disk_checks.moves(cluster, cluster.topology.machines[0], places))
-    actions = plan(wanted(ready.home, **DISKS), replace(model.observe(), moves=moves))
+    actions = plan(wanted(certified_cluster.home, **DISKS), replace(model.observe(), moves=moves))
 
     assert [(action.kind, action.target) for action in actions] == [
         (Kind.REPLACE, "etcd2"),
@@ -67,7 +70,7 @@ def test_nodes_move_one_by_one_and_the_primary_after_a_switchover(ready):
     assert Change("wal-pg1", "avec les données", "/srv/b") in actions[2].changes
 
 
-def test_images_without_python_are_upgraded_first(ready, monkeypatch):
+def test_images_without_python_are_upgraded_first(certified_cluster, monkeypatch):
     """An earlier release's images cannot inspect a disk, so the error says to upgrade first."""
 
     def docker(*argv, **_):
@@ -78,4 +81,4 @@ def test_images_without_python_are_upgraded_first(ready, monkeypatch):
     monkeypatch.setattr(engine.api, "list_objects", lambda *_: [])
     monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="à niveau sans « disks »"):
-        disk_checks.check(factory.cluster(ready.home, **DISKS))
+        disk_checks.check(factory.cluster(certified_cluster.home, **DISKS))

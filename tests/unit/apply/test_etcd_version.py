@@ -17,7 +17,7 @@ CLUSTER = factory.cluster()
 
 
 @pytest.fixture
-def world(monkeypatch):
+def fake_engine(monkeypatch):
     """Return a fake engine with a running quorum of 3.6, and no bundle."""
     fake = Mock(version="3.6.0", image="3.6.14", stored="", bundle={})
     fake.members = {node: engine.Container(node) for node in CLUSTER.etcd}
@@ -46,8 +46,8 @@ def refusal():
 
 
 @pytest.mark.parametrize("image", ["3.6.0", "3.6.14", "3.7.1"])
-def test_same_or_next_minor_version_is_accepted(world, image):
-    world.image = image
+def test_same_or_next_minor_version_is_accepted(fake_engine, image):
+    fake_engine.image = image
 
     assert refusal() is None
 
@@ -56,32 +56,32 @@ def test_same_or_next_minor_version_is_accepted(world, image):
 @pytest.mark.parametrize(
     ("image", "advice"), [("3.5.30", "3.6 ou 3.7"), ("3.8.0", "3.7"), ("3.10.0", "3.7")]
 )
-def test_other_version_is_refused(world, image, advice, stopped):
-    world.image = image
+def test_other_version_is_refused(fake_engine, image, advice, stopped):
+    fake_engine.image = image
     if stopped:
-        world.members, world.stored = {}, "clusterVersion3.6.0\nclusterVersion3.5.0\n"
+        fake_engine.members, fake_engine.stored = {}, "clusterVersion3.6.0\nclusterVersion3.5.0\n"
 
     assert f"qui a etcd {advice}," in refusal()
 
 
 @pytest.mark.parametrize("version", ["", "not_decided", "3.0.0"])
-def test_new_or_reset_quorum_takes_any_version(world, version):
-    world.version, world.image = version, "3.9.0"
+def test_new_or_reset_quorum_takes_any_version(fake_engine, version):
+    fake_engine.version, fake_engine.image = version, "3.9.0"
 
     assert refusal() is None
 
 
-def test_refused_bundle_is_not_adopted(world):
-    world.bundle, world.image = {"etcd": "citadelle-airgap/etcd:1"}, "3.8.0"
+def test_refused_bundle_is_not_adopted(fake_engine):
+    fake_engine.bundle, fake_engine.image = {"etcd": "citadelle-airgap/etcd:1"}, "3.8.0"
 
     assert "ne saute pas" in refusal()
-    world.builder.build.assert_not_called()
+    fake_engine.builder.build.assert_not_called()
 
 
-def test_update_refuses_before_it_builds(world):
+def test_update_refuses_before_it_builds(fake_engine):
     changes = {Update("etcd-server", "3.6.14-1", "1:3.8.0+dfsg-1", False): ["etcd"]}
 
     with pytest.raises(CitadelleError, match="ne saute pas"):
         update.run(OperationContext(CLUSTER), update.AvailableUpdates(changes, True, False))
-    world.builder.renew.assert_not_called()
-    world.executor.run.assert_not_called()
+    fake_engine.builder.renew.assert_not_called()
+    fake_engine.executor.run.assert_not_called()

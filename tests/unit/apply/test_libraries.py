@@ -132,11 +132,11 @@ def test_internal_roles_are_never_banned():
     assert {s.replicator_user, "labo"} < {*tuning.local(s)[tuning.NEVER_BANNED].split(",")}
 
 
-def test_node_without_the_library_is_not_done(ready):
+def test_node_without_the_library_is_not_done(certified_cluster):
     """The check reads the libraries that PostgreSQL has loaded, not its files."""
     usual = "pg_stat_statements,pgaudit,announce"
     server = Server({}, {parameters.LIBRARIES: Setting(usual, usual, needs_restart=True)})
-    same = wanted(ready.home)
+    same = wanted(certified_cluster.home)
     other = replace(same, topology=factory.topology(PG_PRELOAD="auto_explain"))
 
     assert parameters.restarted(same, server) == ()

@@ -42,9 +42,11 @@ def steps(actions):
     return [f"{a.kind} {a.target}" for a in actions if a.kind is not Kind.DELIVER]
 
 
-def planned(ready, **variables):
+def planned(certified_cluster, **variables):
     """Return the plan from the usual cluster to one with these variables."""
-    return plan(wanted(ready.home, **variables), Model(wanted(ready.home)).observe())
+    return plan(
+        wanted(certified_cluster.home, **variables), Model(wanted(certified_cluster.home)).observe()
+    )
 
 
 @pytest.mark.parametrize(
@@ -70,9 +72,11 @@ def planned(ready, **variables):
     ids=str,
 )
 @pytest.mark.lengthy
-def test_each_change_gets_the_least_disruptive_plan(ready, variables, expected):
+def test_each_change_gets_the_least_disruptive_plan(certified_cluster, variables, expected):
     """Each change gets the least disruptive plan; None means that it only reloads."""
-    found = [step for step in steps(planned(ready, **variables)) if "backup1" not in step]
+    found = [
+        step for step in steps(planned(certified_cluster, **variables)) if "backup1" not in step
+    ]
 
     if expected is None:
         assert {step.split()[0] for step in found} == {"reload"}
@@ -80,24 +84,26 @@ def test_each_change_gets_the_least_disruptive_plan(ready, variables, expected):
         assert found == expected
 
 
-def test_plan_shows_old_and_new_values(ready):
+def test_plan_shows_old_and_new_values(certified_cluster):
     """The plan shows the value in force and the new one."""
-    reload = next(a for a in planned(ready, PG_SETTINGS="work_mem=9MB") if a.kind is Kind.RELOAD)
+    reload = next(
+        a for a in planned(certified_cluster, PG_SETTINGS="work_mem=9MB") if a.kind is Kind.RELOAD
+    )
 
     assert (reload.changes, reload.effect) == ((Change("work_mem", "4MB", "9MB"),), "rien")
 
 
-def test_lowered_on_the_primary_first(ready):
+def test_lowered_on_the_primary_first(certified_cluster):
     """A switchover would only promote a standby that has the old value."""
-    found = steps(planned(ready, PG_MAX_CONNECTIONS="150"))
+    found = steps(planned(certified_cluster, PG_MAX_CONNECTIONS="150"))
 
     assert found.index("restart_primary pg1") < found.index("replace pg3")
 
 
-def test_internal_password_is_an_outage_and_stays_secret(ready):
+def test_internal_password_is_an_outage_and_stays_secret(certified_cluster):
     """The plan shows neither the password nor its digest."""
-    goal = wanted(ready.home, REPLICATOR_PASSWORD="un.autre.secret.0123456789")
-    (action,) = plan(goal, Model(wanted(ready.home)).observe())
+    goal = wanted(certified_cluster.home, REPLICATOR_PASSWORD="un.autre.secret.0123456789")
+    (action,) = plan(goal, Model(wanted(certified_cluster.home)).observe())
     text = json.dumps(action.as_json())
 
     assert action.outage
@@ -105,9 +111,9 @@ def test_internal_password_is_an_outage_and_stays_secret(ready):
     assert goal.environment["INTERNAL_SECRETS"] not in text
 
 
-def test_certificates_restart_nothing(ready, tmp_path):
+def test_certificates_restart_nothing(certified_cluster, tmp_path):
     """Monitoring is reloaded last, with the new expiry dates."""
-    shutil.copytree(ready.home.path, tmp_path, dirs_exist_ok=True)
+    shutil.copytree(certified_cluster.home.path, tmp_path, dirs_exist_ok=True)
     cluster = factory.cluster(Home(tmp_path), CERT_DAYS="100")
     model = Model(desired.of(cluster))
     pki.renew(cluster)
@@ -118,9 +124,9 @@ def test_certificates_restart_nothing(ready, tmp_path):
 
 
 @pytest.mark.parametrize(("ctime", "expected"), [(0, ["replace haproxy2"]), (10**6, [])])
-def test_file_edited_in_place(ready, ctime, expected):
+def test_file_edited_in_place(certified_cluster, ctime, expected):
     """The file is delivered again, and a container that started with the edit is replaced."""
-    goal = wanted(ready.home)
+    goal = wanted(certified_cluster.home)
     model = Model(goal)
     model.files["haproxy2"]["haproxy.cfg"] = Delivered("autre", ctime)
     actions = plan(goal, model.observe())
@@ -129,9 +135,9 @@ def test_file_edited_in_place(ready, ctime, expected):
     assert steps(actions) == expected
 
 
-def test_forced_restart_takes_leaders_after_followers(ready):
+def test_forced_restart_takes_leaders_after_followers(certified_cluster):
     """The order is etcd's followers, its leader, the remote replica, the other, the primary."""
-    goal = wanted(ready.home)
+    goal = wanted(certified_cluster.home)
     found = steps(plan(goal, Model(goal).observe(), Scope(force=True)))
 
     assert found[:7] == [
@@ -141,18 +147,18 @@ def test_forced_restart_takes_leaders_after_followers(ready):
     assert steps(plan(goal, Model(goal).observe(), Scope(True, "pg3"))) == ["restart pg3"]
 
 
-def test_interrupted_replacement_goes_on(ready):
+def test_interrupted_replacement_goes_on(certified_cluster):
     """The plan resumes although compose.env already has the new values."""
-    goal = wanted(ready.home)
+    goal = wanted(certified_cluster.home)
 
     assert steps(plan(goal, replace(Model(goal).observe(), interrupted=True))) == [
         "replace_all cluster"
     ]
 
 
-def test_new_application_password_is_no_outage(ready):
+def test_new_application_password_is_no_outage(certified_cluster):
     """Poolers refuse it until PostgreSQL has it, which must not block a rolling update."""
-    goal = wanted(ready.home)
+    goal = wanted(certified_cluster.home)
     seen = Model(goal).observe()
     refusals = dict.fromkeys(goal.topology.pgbouncer, "l'application n'entre pas")
     old = {
@@ -166,13 +172,13 @@ def test_new_application_password_is_no_outage(ready):
 
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.lengthy
-def test_any_change_converges_safely(ready, seed):
+def test_any_change_converges_safely(certified_cluster, seed):
     """A plan stops one node at a time or announces an outage, and converges if interrupted."""
     draw = random.Random(seed)  # noqa: S311  # a test's choices
     descriptions = random.Random(seed % 5)  # noqa: S311  # few: each is rendered once
     pair = [{name: descriptions.choice(values) for name, values in CHOICES.items()} for _ in "ab"]
     draw.shuffle(pair)
-    first, goal = (wanted(ready.home, **variables) for variables in pair)
+    first, goal = (wanted(certified_cluster.home, **variables) for variables in pair)
     model = Model(first, draw.choice(["pg1", "pg2"]))
 
     for cut in (True, True, False):

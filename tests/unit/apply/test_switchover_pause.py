@@ -212,7 +212,7 @@ def test_databases_in_use_wait_for_no_other(scene: Scene, monkeypatch: pytest.Mo
     assert scene.paused == set()
 
 
-@pytest.mark.usefixtures("heard")
+@pytest.mark.usefixtures("default_signals")
 def test_interrupted_pause_is_resumed(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even after two Ctrl-C, RESUME must not overtake a PAUSE that is in flight."""
     run = Console.run

@@ -9,7 +9,7 @@ from citadelle.apply.switchover import switchover
 from citadelle.clients.patroni import Patroni
 
 
-def test_read_timeout_does_not_abort_the_wait(ready, monkeypatch):
+def test_read_timeout_does_not_abort_the_wait(certified_cluster, monkeypatch):
     """A new primary may be too busy to answer, which must not abort a rolling change."""
 
     def late(*_):
@@ -17,7 +17,10 @@ def test_read_timeout_does_not_abort_the_wait(ready, monkeypatch):
 
     monkeypatch.setattr(Patroni, "request", late)
 
-    assert switchover._missing_standby(Patroni(ready), "pg1", count()) == "pg1 ne répond pas"
+    assert (
+        switchover._missing_standby(Patroni(certified_cluster), "pg1", count())
+        == "pg1 ne répond pas"
+    )
 
 
 def test_primary_is_woken_a_few_times_once_a_possible_standby_runs():

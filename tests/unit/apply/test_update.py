@@ -87,85 +87,85 @@ def update_events(scene: Scene, cluster: Cluster) -> list[str]:
     return scene.events
 
 
-def test_nothing_newer_changes_nothing(scene: Scene, ready: Cluster) -> None:
+def test_nothing_newer_changes_nothing(scene: Scene, certified_cluster: Cluster) -> None:
     """The successful check is recorded for `status` and the audit."""
-    assert not update.find_updates(ready, Steps())
-    assert update_events(scene, ready) == ["à jour", "à jour"]
+    assert not update.find_updates(certified_cluster, Steps())
+    assert update_events(scene, certified_cluster) == ["à jour", "à jour"]
 
 
 @pytest.mark.parametrize("expired", [False, True])
-def test_expired_index_is_never_up_to_date(scene, ready, capsys, expired):
+def test_expired_index_is_never_up_to_date(scene, certified_cluster, capsys, expired):
     """The index's date is shown, and an update from an expired index is still possible."""
     written, end = datetime(2026, 10, 30, tzinfo=UTC), datetime(2026, 11, 6, tzinfo=UTC)
     scene.indexes = (Index("forky", written, end, expired),)
-    update.show(update.find_updates(ready, Steps()))
+    update.show(update.find_updates(certified_cluster, Steps()))
     said = " ".join(capsys.readouterr().out.split())
 
     assert "Index forky du 30/10/2026" in said
     assert ("Images à jour" in said, "expiré depuis le 06/11" in said) == (not expired, expired)
     scene.newer, scene.events = {FIX}, []
-    assert update_events(scene, ready) == ["sain", "images", "machines", "ménage"]
+    assert update_events(scene, certified_cluster) == ["sain", "images", "machines", "ménage"]
 
 
-def test_correction_reaches_every_machine(scene: Scene, ready: Cluster) -> None:
+def test_correction_reaches_every_machine(scene: Scene, certified_cluster: Cluster) -> None:
     """The fix is reported, then built into the images, then rolled out."""
     scene.newer = {FIX}
 
-    assert update.find_updates(ready, Steps()).changes == {FIX: sorted(images.STAGES)}
-    assert update_events(scene, ready) == ["sain", "images", "machines", "ménage"]
+    assert update.find_updates(certified_cluster, Steps()).changes == {FIX: sorted(images.STAGES)}
+    assert update_events(scene, certified_cluster) == ["sain", "images", "machines", "ménage"]
 
 
-def test_bundle_is_taken_without_debian(scene: Scene, ready: Cluster) -> None:
+def test_bundle_is_taken_without_debian(scene: Scene, certified_cluster: Cluster) -> None:
     """Without a mirror, changes come from the images' package lists, with no security flag."""
     scene.ready, scene.newer = names(NEW, "citadelle-airgap"), None
-    news = update.find_updates(ready, Steps())
+    news = update.find_updates(certified_cluster, Steps())
 
     assert news == AvailableUpdates(
         {Update("curl", FIX.installed, FIX.available, None): ["etcd"]}, False, True
     )
-    assert update_events(scene, ready) == ["sain", "machines", "ménage"]
+    assert update_events(scene, certified_cluster) == ["sain", "machines", "ménage"]
 
 
-def test_unreachable_mirror_is_an_error(scene: Scene, ready: Cluster) -> None:
+def test_unreachable_mirror_is_an_error(scene: Scene, certified_cluster: Cluster) -> None:
     """Without a mirror or a bundle, the images cannot be declared up to date."""
     scene.newer = None
     with pytest.raises(CitadelleError, match="pas répondu"):
-        update.find_updates(ready, Steps())
+        update.find_updates(certified_cluster, Steps())
     assert scene.events == []
 
 
-def test_interrupted_roll_goes_on(scene: Scene, ready: Cluster) -> None:
+def test_interrupted_roll_goes_on(scene: Scene, certified_cluster: Cluster) -> None:
     """The images are already built, so they are only rolled out."""
     scene.ready = names(NEW)
 
-    assert update_events(scene, ready) == ["sain", "machines", "ménage"]
+    assert update_events(scene, certified_cluster) == ["sain", "machines", "ménage"]
 
 
-def test_changed_sources_are_built(scene: Scene, ready: Cluster) -> None:
+def test_changed_sources_are_built(scene: Scene, certified_cluster: Cluster) -> None:
     """`git pull` has changed docker/: there is no image for these files yet."""
     scene.ready = {}
 
-    assert update_events(scene, ready) == ["sain", "images", "machines", "ménage"]
+    assert update_events(scene, certified_cluster) == ["sain", "images", "machines", "ménage"]
 
 
-def test_changed_lock_is_told(scene: Scene, ready: Cluster) -> None:
+def test_changed_lock_is_told(scene: Scene, certified_cluster: Cluster) -> None:
     """Patroni does not come from Debian."""
     scene.ready, scene.held = {}, {OLD: [PATRONI]}
-    (row,) = update.find_updates(ready, Steps()).changes
+    (row,) = update.find_updates(certified_cluster, Steps()).changes
 
     assert (row.name, row.installed, row.security) == ("patroni", PATRONI.version, None)
     assert f"\npatroni=={row.available} " in images.LOCK.read_text()
 
 
-def test_stopped_cluster_stays_so(scene: Scene, ready: Cluster) -> None:
+def test_stopped_cluster_stays_so(scene: Scene, certified_cluster: Cluster) -> None:
     """The images are only built, for the next `up`."""
     scene.running, scene.newer = {}, {FIX}
 
-    assert update_events(scene, ready) == ["images"]
+    assert update_events(scene, certified_cluster) == ["images"]
 
 
 def test_sick_cluster_is_not_touched(
-    scene: Scene, ready: Cluster, monkeypatch: pytest.MonkeyPatch
+    scene: Scene, certified_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Health is checked before minutes are spent on building images."""
 
@@ -175,12 +175,12 @@ def test_sick_cluster_is_not_touched(
     scene.newer = {FIX}
     monkeypatch.setattr(executor, "require_rolling", refuse)
     with pytest.raises(CitadelleError, match="pas sain"):
-        update_events(scene, ready)
+        update_events(scene, certified_cluster)
     assert scene.events == []
 
 
 def test_only_unused_images_of_this_cluster_go(
-    ready: Cluster, monkeypatch: pytest.MonkeyPatch
+    certified_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Current and running images stay; an old image is removed with its copy from a bundle."""
     asked: list[tuple[str, ...]] = []
@@ -194,7 +194,7 @@ def test_only_unused_images_of_this_cluster_go(
     monkeypatch.setattr(engine.api, "list_objects", lambda *_, **__: rows)
     monkeypatch.setattr(engine.containers, "everything", lambda _: [user])
     monkeypatch.setattr(engine.cli, "docker", lambda *argv: asked.append(argv))
-    removed = update.remove_old(ready)
+    removed = update.remove_old(certified_cluster)
 
     assert removed == ["citadelle/etcd:vieux", "bundle de citadelle/etcd:vieux"]
     assert [argv[2:] for argv in asked if argv[:2] == ("image", "rm")] == [tuple(removed)]
@@ -202,7 +202,7 @@ def test_only_unused_images_of_this_cluster_go(
 
 @pytest.mark.parametrize(("kept", "gone"), [("aaa", "pareil"), ("bbb", "pareil vieux")])
 def test_image_of_the_keeper_stays(
-    ready: Cluster, monkeypatch: pytest.MonkeyPatch, kept: str, gone: str
+    certified_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, kept: str, gone: str
 ) -> None:
     """The engine would refuse to remove it; an extra tag of the current image can be removed."""
     tags = {"courant": "bbb", "pareil": "bbb", "vieux": "aaa"}
@@ -215,4 +215,4 @@ def test_image_of_the_keeper_stays(
     monkeypatch.setattr(engine, "names", lambda *_, **__: [*pods])
     monkeypatch.setattr(engine.cli, "docker", lambda *_: "")
 
-    assert [*map(images.tag_of, update.remove_old(ready))] == gone.split()
+    assert [*map(images.tag_of, update.remove_old(certified_cluster))] == gone.split()

@@ -21,7 +21,11 @@ from citadelle.model.cluster import Cluster
     [(False, "17", ""), (True, "17", "ETCD_ROOT_PASSWORD"), (False, "18", "PostgreSQL 18 sert")],
 )
 def test_cluster_that_another_operator_changed(
-    ready: Cluster, monkeypatch: pytest.MonkeyPatch, refuses: bool, major: str, said: str
+    certified_cluster: Cluster,
+    monkeypatch: pytest.MonkeyPatch,
+    refuses: bool,
+    major: str,
+    said: str,
 ) -> None:
     """The refusal comes before anything is delivered from the outdated .env."""
     container = engine.Container("pg1-net", status="running")
@@ -31,10 +35,12 @@ def test_cluster_that_another_operator_changed(
     monkeypatch.setattr(Patroni, "major", lambda *_: major)
 
     with pytest.raises(CitadelleError, match=said) if said else nullcontext():
-        applied.refuse_older(ready)
+        applied.refuse_older(certified_cluster)
 
 
-def test_images_that_run_are_not_made_anew(ready: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_images_that_run_are_not_made_anew(
+    certified_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Images that another workstation built are fetched, except those of earlier versions."""
     made, old = (f"citadelle/{stage}:{tag}" for stage, tag in (("pod", "a"), ("pod", "old")))
     container = engine.Container("pg1-net", image=made)
@@ -44,6 +50,6 @@ def test_images_that_run_are_not_made_anew(ready: Cluster, monkeypatch: pytest.M
     monkeypatch.setattr(shipping, "contents", lambda *_: {})
     taken: list[object] = []
     monkeypatch.setattr(shipping, "fetch", lambda names, *_: taken.extend(names))
-    image_build.fetch_running(ready, Steps())
+    image_build.fetch_running(certified_cluster, Steps())
 
     assert taken == [made, "citadelle/tools:a"]

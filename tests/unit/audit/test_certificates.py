@@ -22,14 +22,14 @@ def failing(home: Home, **variables: str) -> set[str]:
 
 
 @pytest.fixture
-def home(ready: Cluster, tmp_path: Path) -> Home:
+def home(certified_cluster: Cluster, tmp_path: Path) -> Home:
     """Return a copy of a valid home, which the test may damage."""
-    shutil.copytree(ready.home.path, tmp_path / "home")
+    shutil.copytree(certified_cluster.home.path, tmp_path / "home")
     return Home(tmp_path / "home")
 
 
-def test_good_home_passes(ready: Cluster) -> None:
-    assert failing(ready.home) == set()
+def test_good_home_passes(certified_cluster: Cluster) -> None:
+    assert failing(certified_cluster.home) == set()
 
 
 @pytest.mark.parametrize(
@@ -48,6 +48,6 @@ def test_spoiled_home_is_seen(home: Home, spoil: Callable[[Home], None], control
     assert control in failing(home)
 
 
-def test_longer_validity_than_asked_is_seen(ready: Cluster) -> None:
+def test_longer_validity_than_asked_is_seen(certified_cluster: Cluster) -> None:
     """CERT_DAYS was lowered, but the certificates were not renewed."""
-    assert failing(ready.home, CERT_DAYS="10", CERT_RENEW_DAYS="3") == {"CE-03"}
+    assert failing(certified_cluster.home, CERT_DAYS="10", CERT_RENEW_DAYS="3") == {"CE-03"}

@@ -46,7 +46,7 @@ ATTACHED = {"IPAddress": "192.0.2.8"}
 every_container = pytest.mark.parametrize("name", ROWS)
 
 
-def sound(row: Expected) -> Json:
+def compliant_container(row: Expected) -> Json:
     """Return the engine's description of a compliant container."""
     name = TOPOLOGY.settings.cluster_name
     ports = {f"{p}/tcp": [{"HostIp": h, "HostPort": str(at)}] for p, h, at in row.ports}
@@ -119,7 +119,7 @@ def faults_of(row: Expected, found: Json) -> list[str]:
 
 @every_container
 def test_sound_container_is_silent(name: str) -> None:
-    assert faults_of(ROWS[name], sound(ROWS[name])) == []
+    assert faults_of(ROWS[name], compliant_container(ROWS[name])) == []
 
 
 def test_every_container_of_the_topology_has_its_row() -> None:
@@ -197,7 +197,7 @@ DOCTORED: dict[str, tuple[str, Any, str]] = {
 def test_doctored_container_is_reported(path: str, value: object, words: str) -> None:
     """haproxy1 is used because it has networks, ports and a tmpfs."""
     row = ROWS["haproxy1"]
-    found = copy.deepcopy(sound(row))
+    found = copy.deepcopy(compliant_container(row))
     section, _, key = path.rpartition(".")
     (found[section] if section else found)[key] = value
 
@@ -207,7 +207,7 @@ def test_doctored_container_is_reported(path: str, value: object, words: str) ->
 @every_container
 def test_own_volumes_named_as_binds_are_silent(name: str) -> None:
     """That is how Compose 2.40 asks the engine for them."""
-    found = sound(ROWS[name])
+    found = compliant_container(ROWS[name])
     found["HostConfig"]["Binds"] = [
         f"{volume}:{place}:ro" for volume, place, _ in ROWS[name].mounts
     ]
@@ -218,7 +218,7 @@ def test_own_volumes_named_as_binds_are_silent(name: str) -> None:
 def test_conf_volume_must_be_read_only() -> None:
     """An intruder could persist by rewriting the component's configuration."""
     row = ROWS["pg1"]
-    found = sound(row)
+    found = compliant_container(row)
     for mount in found["Mounts"]:
         mount["RW"] = True
 
@@ -228,7 +228,7 @@ def test_conf_volume_must_be_read_only() -> None:
 @pytest.mark.parametrize("name", [row.name for row in ROWS.values() if row.pod])
 def test_pod_shares_its_own_network_only(name: str) -> None:
     """Sharing another pod's network gives its loopback, where the superuser may log in."""
-    found = sound(ROWS[name])
+    found = compliant_container(ROWS[name])
     found["HostConfig"]["NetworkMode"] = "container:ailleurs"
 
     assert any("container:ailleurs" in fault for fault in faults_of(ROWS[name], found))
@@ -236,7 +236,7 @@ def test_pod_shares_its_own_network_only(name: str) -> None:
 
 def test_variable_s_value_is_not_shown() -> None:
     """What was put into the environment by mistake must not reach the report."""
-    found = sound(ROWS["pg1"])
+    found = compliant_container(ROWS["pg1"])
     found["Config"] |= {"Env": ["JETON=valeur-secrete"], "Labels": None}
 
     assert "valeur-secrete" not in "".join(confinement.unexpected_metadata(security.parse(found)))
@@ -244,7 +244,7 @@ def test_variable_s_value_is_not_shown() -> None:
 
 def test_network_modes_name_containers() -> None:
     """The engine reports container IDs, which change whenever a container is recreated."""
-    holder, joined = sound(ROWS["pg1-net"]), sound(ROWS["pg1"])
+    holder, joined = compliant_container(ROWS["pg1-net"]), compliant_container(ROWS["pg1"])
     joined["HostConfig"]["NetworkMode"] = f"container:{holder['Id']}"
 
     found = confinement.by_name(TOPOLOGY, [security.parse(holder), security.parse(joined)])
@@ -287,7 +287,9 @@ def test_images_left_behind_are_reported(
     """A vulnerability that Debian has fixed may stay unpatched for a month at most."""
     day = freshness.today() - timedelta(days=days)
     monkeypatch.setattr(
-        confinement, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))}
+        confinement,
+        "inspected",
+        lambda _: {"pg1": security.parse(compliant_container(ROWS["pg1"]))},
     )
     monkeypatch.setattr(freshness, "as_of", lambda *_: day)
     monkeypatch.setattr(freshness, "indexes_of", lambda *_: [])
@@ -298,7 +300,9 @@ def test_images_left_behind_are_reported(
 def test_images_of_unknown_age_are_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
     """The image may have been removed while its container runs."""
     monkeypatch.setattr(
-        confinement, "inspected", lambda _: {"pg1": security.parse(sound(ROWS["pg1"]))}
+        confinement,
+        "inspected",
+        lambda _: {"pg1": security.parse(compliant_container(ROWS["pg1"]))},
     )
     monkeypatch.setattr(freshness, "as_of", lambda *_: None)
     with pytest.raises(CitadelleError, match="inconnue"):

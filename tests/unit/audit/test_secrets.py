@@ -22,12 +22,12 @@ VALUE = CLUSTER.settings.secrets()[NAME].reveal().encode()
 
 
 @pytest.fixture
-def cluster(ready: Cluster) -> Cluster:
+def cluster(certified_cluster: Cluster) -> Cluster:
     """Return a cluster that is not running; each test fakes what the control reads."""
-    return fresh(ready)
+    return fresh(certified_cluster)
 
 
-def printing(monkeypatch: pytest.MonkeyPatch, path: Path, content: bytes) -> None:
+def set_docker_output(monkeypatch: pytest.MonkeyPatch, path: Path, content: bytes) -> None:
     """Make every streamed docker command print this content."""
     path.write_bytes(content)
     monkeypatch.setattr(engine.cli, "command", lambda *_: ["cat", str(path)])
@@ -38,7 +38,7 @@ def test_secret_in_a_log_turns_red(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster, leak: bytes
 ) -> None:
     """The finding names the variable and the place, but not the value."""
-    printing(monkeypatch, tmp_path / "log", b"LOG: connecting with " + leak + b"\n")
+    set_docker_output(monkeypatch, tmp_path / "log", b"LOG: connecting with " + leak + b"\n")
     finding = secrets._logs(cluster)
     assert (finding.ok, f"{NAME} trouvé dans docker logs" in finding.seen) == (False, True)
     assert VALUE.decode() not in str(finding)
@@ -48,14 +48,14 @@ def test_empty_logs_turn_red(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster
 ) -> None:
     """A control that read nothing must not pass."""
-    printing(monkeypatch, tmp_path / "log", b"")
+    set_docker_output(monkeypatch, tmp_path / "log", b"")
     assert "rien n'a été lu" in secrets._logs(cluster).seen
 
 
 def test_clean_log_is_green(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster
 ) -> None:
-    printing(monkeypatch, tmp_path / "log", b"LOG: database system is ready\n")
+    set_docker_output(monkeypatch, tmp_path / "log", b"LOG: database system is ready\n")
     assert secrets._logs(cluster).ok
 
 
@@ -98,9 +98,9 @@ def test_secret_in_a_report_turns_red(
     assert secrets._reports(cluster).seen == f"{NAME} trouvé dans reports/junit.xml"
 
 
-def test_own_keys_and_env_are_not_reports(ready: Cluster, cluster: Cluster) -> None:
+def test_own_keys_and_env_are_not_reports(certified_cluster: Cluster, cluster: Cluster) -> None:
     """These files are meant to hold secrets, and have mode 0600."""
-    names = {path.name for path in secrets.generated_files(cluster, ready.home.path)}
+    names = {path.name for path in secrets.generated_files(cluster, certified_cluster.home.path)}
     assert {name for name in names if name == ".env" or name.endswith(".key")} == set()
 
 

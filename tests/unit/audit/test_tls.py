@@ -52,7 +52,7 @@ def _context(home: Home, *, mutual: bool = True, name: str = "etcd1") -> ssl.SSL
     return found
 
 
-def _speaking(context: ssl.SSLContext) -> Answer:
+def _tls_handler(context: ssl.SSLContext) -> Answer:
     def answer(raw: socket.socket) -> None:
         with context.wrap_socket(raw, server_side=True) as session:
             session.recv(1)
@@ -60,7 +60,7 @@ def _speaking(context: ssl.SSLContext) -> Answer:
     return answer
 
 
-def _in_clear(raw: socket.socket) -> None:
+def _clear_text_handler(raw: socket.socket) -> None:
     raw.recv(1024)
     raw.sendall(HELLO)
 
@@ -100,39 +100,46 @@ def failing(monkeypatch: pytest.MonkeyPatch, home: Home, answer: Answer) -> set[
         return {c.identifier for c in live if not c.check(cluster).ok}
 
 
-def test_honest_door_passes(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
-    assert failing(monkeypatch, ready.home, _speaking(_context(ready.home))) == set()
+def test_honest_door_passes(monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster) -> None:
+    assert (
+        failing(monkeypatch, certified_cluster.home, _tls_handler(_context(certified_cluster.home)))
+        == set()
+    )
 
 
-def test_older_tls_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
-    context = _context(ready.home)
+def test_older_tls_is_seen(monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster) -> None:
+    context = _context(certified_cluster.home)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-02"}
+    assert failing(monkeypatch, certified_cluster.home, _tls_handler(context)) == {"TL-02"}
 
 
 def test_missing_client_verification_is_seen(
-    monkeypatch: pytest.MonkeyPatch, ready: Cluster
+    monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster
 ) -> None:
     """With `verify none`, a client gets in with any certificate or with none."""
-    context = _context(ready.home, mutual=False)
-    assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-03", "TL-04"}
+    context = _context(certified_cluster.home, mutual=False)
+    assert failing(monkeypatch, certified_cluster.home, _tls_handler(context)) == {"TL-03", "TL-04"}
 
 
 def test_another_certificate_is_seen(
-    monkeypatch: pytest.MonkeyPatch, ready: Cluster, tmp_path_factory: pytest.TempPathFactory
+    monkeypatch: pytest.MonkeyPatch,
+    certified_cluster: Cluster,
+    tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     """A certificate missing from the inventory comes from an old delivery or an intruder."""
-    context = _context(ready.home)
+    context = _context(certified_cluster.home)
     monkeypatch.setattr(tls, "certificates", lambda *_: iter(()))
-    assert failing(monkeypatch, ready.home, _speaking(context)) == {"TL-05"}
+    assert failing(monkeypatch, certified_cluster.home, _tls_handler(context)) == {"TL-05"}
 
 
-def test_clear_text_listener_is_seen(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
+def test_clear_text_listener_is_seen(
+    monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster
+) -> None:
     """A metrics port or a proxy without TLS would answer in this way."""
-    with _listening(_in_clear) as port:
+    with _listening(_clear_text_handler) as port:
         entrance = set_only_listener(monkeypatch, port)
         (control,) = [c for c in tls.CONTROLS if c.identifier == "TL-06"]
-        finding = control.check(fresh(ready))
+        finding = control.check(fresh(certified_cluster))
     assert finding.seen == f"{entrance} : réponse en clair"
 
 
@@ -229,7 +236,7 @@ def test_kernel_s_addresses_are_read(row: str, place: tuple[str, int]) -> None:
 
 @pytest.mark.parametrize(("lost", "pods"), [("no such rule", []), ("tcp dport 8008 ", list(PG))])
 def test_listener_without_a_connection_limit_is_reported(
-    monkeypatch: pytest.MonkeyPatch, ready: Cluster, lost: str, pods: list[str]
+    monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster, lost: str, pods: list[str]
 ) -> None:
     """The control reads the kernel's rules, which may differ from the delivered file."""
     readers = {container.name: container for container in CONTAINERS}
@@ -240,7 +247,7 @@ def test_listener_without_a_connection_limit_is_reported(
 
     monkeypatch.setattr(tls, "inside", rules)
     (bounded,) = [control for control in tls.CONTROLS if control.identifier == "TL-08"]
-    said = bounded.check(ready)
+    said = bounded.check(certified_cluster)
 
     assert said.ok is not bool(pods)
     assert re.findall(r"^(\w+)-net : port 8008 ", said.seen, re.MULTILINE) == pods
@@ -254,13 +261,13 @@ def test_listener_without_a_connection_limit_is_reported(
         ("ECDHE-RSA-AES128-GCM-SHA256", "TLS 1.2 refusé"),
     ],
 )
-def test_chosen_tls_1_2(monkeypatch, ready, suites, fault):
+def test_chosen_tls_1_2(monkeypatch, certified_cluster, suites, fault):
     """An application listener may accept TLS 1.2 with strong suites, which TL-10 checks."""
-    context = _context(ready.home, mutual=False)
+    context = _context(certified_cluster.home, mutual=False)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_ciphers(suites)
-    cluster = factory.cluster(ready.home, CLIENT_TLS_MIN="1.2")
-    with _listening(_speaking(context)) as port:
+    cluster = factory.cluster(certified_cluster.home, CLIENT_TLS_MIN="1.2")
+    with _listening(_tls_handler(context)) as port:
         entrance = TlsEndpoint(
             replace(CLIENTS, service="rw"), ListenAddress("etcd1", "127.0.0.1", port)
         )

@@ -40,10 +40,12 @@ OWNERS = volume_files.key_owners(CLUSTER)
 
 
 @pytest.fixture(scope="module")
-def found(ready: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Delivered:
+def delivered_volumes(
+    certified_cluster: Cluster, tmp_path_factory: pytest.TempPathFactory
+) -> Delivered:
     """Return what the audit reads when each volume holds what `invoke up` delivers."""
     archive = tmp_path_factory.mktemp("volumes") / "volumes.tar"
-    made = io.BytesIO(delivery.tar(ready, READERS))
+    made = io.BytesIO(delivery.tar(certified_cluster, READERS))
     with tarfile.open(fileobj=made) as source, tarfile.open(archive, "w") as target:
         for member in source:
             content = source.extractfile(member)
@@ -51,18 +53,25 @@ def found(ready: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Delivered
             target.addfile(member, content)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(volume_files, "_reader", lambda *_: ["cat", str(archive)])
-        return volume_files.delivered(fresh(ready))
+        return volume_files.delivered(fresh(certified_cluster))
 
 
-def listed(reader: Container, cluster: Cluster) -> set[str]:
+def expected_paths(reader: Container, cluster: Cluster) -> set[str]:
     """Return the paths that a reader's volume must hold."""
     return {*delivery.files(cluster, reader)}
 
 
 @every_reader
-def test_delivered_files_are_in_order(found: Delivered, ready: Cluster, reader: Container) -> None:
+def test_delivered_files_are_in_order(
+    delivered_volumes: Delivered, certified_cluster: Cluster, reader: Container
+) -> None:
     assert (
-        list(volume_files.metadata_faults(reader, found[reader.name], listed(reader, ready))) == []
+        list(
+            volume_files.metadata_faults(
+                reader, delivered_volumes[reader.name], expected_paths(reader, certified_cluster)
+            )
+        )
+        == []
     )
 
 
@@ -86,28 +95,30 @@ def test_file_out_of_order_is_reported(change: dict[str, object], words: str) ->
 
 
 @every_reader
-def test_secrets_are_delivered_to_their_holders(found: Delivered, reader: Container) -> None:
+def test_secrets_are_delivered_to_their_holders(
+    delivered_volumes: Delivered, reader: Container
+) -> None:
     """Each role's rendered files hold exactly the secrets that the credentials table lists."""
-    assert list(volume_files.secret_faults(reader, found[reader.name], CANARIES)) == []
+    assert list(volume_files.secret_faults(reader, delivered_volumes[reader.name], CANARIES)) == []
 
 
-def test_secret_at_the_wrong_place_is_reported(found: Delivered) -> None:
+def test_secret_at_the_wrong_place_is_reported(delivered_volumes: Delivered) -> None:
     """PostgreSQL needs only the verifier of an application's password."""
     value = CLUSTER.settings.app_password.reveal()
     extra = replace(FILE, path="oubli", content=value.encode())
-    faults = list(volume_files.secret_faults(PG1, [*found["pg1"], extra], CANARIES))
+    faults = list(volume_files.secret_faults(PG1, [*delivered_volumes["pg1"], extra], CANARIES))
     assert faults == ["APP_PASSWORD en clair dans pg1:oubli"]
 
 
 @every_reader
 def test_delivered_contents_are_the_repository_s(
-    found: Delivered, ready: Cluster, reader: Container
+    delivered_volumes: Delivered, certified_cluster: Cluster, reader: Container
 ) -> None:
-    expected = delivery.files(ready, reader)
-    assert list(volume_files.content_faults(reader, found[reader.name], expected)) == []
+    expected = delivery.files(certified_cluster, reader)
+    assert list(volume_files.content_faults(reader, delivered_volumes[reader.name], expected)) == []
 
 
-def contents(
+def content_faults(
     monkeypatch: pytest.MonkeyPatch, home: Home, volumes: Delivered, *pending: str
 ) -> list[str]:
     """Return SE-12's faults for these volumes; ``pending`` containers run with older files."""
@@ -119,9 +130,9 @@ def contents(
 
 
 def test_delivered_volumes_pass(
-    monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster
+    monkeypatch: pytest.MonkeyPatch, delivered_volumes: Delivered, certified_cluster: Cluster
 ) -> None:
-    assert contents(monkeypatch, ready.home, found) == []
+    assert content_faults(monkeypatch, certified_cluster.home, delivered_volumes) == []
 
 
 @pytest.mark.parametrize(
@@ -138,77 +149,105 @@ def test_delivered_volumes_pass(
     ],
 )
 def test_file_changed_in_its_volume_is_seen(
-    monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster, name: str, path: str
+    monkeypatch: pytest.MonkeyPatch,
+    delivered_volumes: Delivered,
+    certified_cluster: Cluster,
+    name: str,
+    path: str,
 ) -> None:
     """One edit could add a « trust » line, or a filter rule that accepts everything."""
-    changed = [replace(f, content=b"x" + f.content) if f.path == path else f for f in found[name]]
-    volumes = {**found, name: tuple(changed)}
+    changed = [
+        replace(f, content=b"x" + f.content) if f.path == path else f
+        for f in delivered_volumes[name]
+    ]
+    volumes = {**delivered_volumes, name: tuple(changed)}
 
-    assert contents(monkeypatch, ready.home, volumes) == [
+    assert content_faults(monkeypatch, certified_cluster.home, volumes) == [
         f"{name}:{path} : autre contenu que celui du dépôt et de .env"
     ]
 
 
 def test_file_that_misses_is_seen(
-    monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster
+    monkeypatch: pytest.MonkeyPatch, delivered_volumes: Delivered, certified_cluster: Cluster
 ) -> None:
     """A control that read nothing must not pass."""
-    said = contents(monkeypatch, ready.home, {**found, "etcd1-net": ()})
+    said = content_faults(
+        monkeypatch, certified_cluster.home, {**delivered_volumes, "etcd1-net": ()}
+    )
 
     assert said == ["etcd1-net:nftables.conf : manque"]
 
 
 def test_container_made_for_other_files_is_seen(
-    monkeypatch: pytest.MonkeyPatch, found: Delivered, ready: Cluster
+    monkeypatch: pytest.MonkeyPatch, delivered_volumes: Delivered, certified_cluster: Cluster
 ) -> None:
     """PgBouncer and the packet filter read files at startup, so delivery is not enough."""
-    said = contents(monkeypatch, ready.home, found, "pgbouncer2")
+    said = content_faults(monkeypatch, certified_cluster.home, delivered_volumes, "pgbouncer2")
 
     assert said == ["pgbouncer2 : démarré avec d'autres fichiers (« invoke up »)"]
 
 
-def test_absent_secret_is_reported(found: Delivered) -> None:
+def test_absent_secret_is_reported(delivered_volumes: Delivered) -> None:
     """The credentials table would otherwise be wrong about who holds the secret."""
-    kept = [file for file in found["pg1"] if file.path != "patroni.yml"]
+    kept = [file for file in delivered_volumes["pg1"] if file.path != "patroni.yml"]
     faults = list(volume_files.secret_faults(PG1, kept, CANARIES))
     assert "POSTGRES_PASSWORD absent des fichiers de pg1, qui devraient l'avoir" in faults
 
 
-def test_keys_are_with_their_owners(found: Delivered, ready: Cluster) -> None:
-    assert list(volume_files.key_faults(found, volume_files.keys_of(ready.home), OWNERS)) == []
+def test_keys_are_with_their_owners(
+    delivered_volumes: Delivered, certified_cluster: Cluster
+) -> None:
+    assert (
+        list(
+            volume_files.key_faults(
+                delivered_volumes, volume_files.keys_of(certified_cluster.home), OWNERS
+            )
+        )
+        == []
+    )
 
 
-def with_key(found: Delivered, home: Home, pem: bytes) -> list[str]:
+def extra_key_faults(delivered_volumes: Delivered, home: Home, pem: bytes) -> list[str]:
     """Return the faults reported when haproxy1's volume holds an extra key."""
     extra = replace(FILE, path="tls/oubli.key", content=b"\n" + pem)
-    volumes = {**found, "haproxy1": (*found["haproxy1"], extra)}
+    volumes = {**delivered_volumes, "haproxy1": (*delivered_volumes["haproxy1"], extra)}
     return list(volume_files.key_faults(volumes, volume_files.keys_of(home), OWNERS))
 
 
 @pytest.mark.parametrize("key", ["server/ca", "tunnel/pg1", "rest/operator"])
-def test_key_of_another_is_reported(found: Delivered, ready: Cluster, key: str) -> None:
+def test_key_of_another_is_reported(
+    delivered_volumes: Delivered, certified_cluster: Cluster, key: str
+) -> None:
     """A CA's key lets its holder impersonate anyone, and a node's key that node."""
-    pem = (ready.home.pki / f"{key}.key").read_bytes()
-    assert with_key(found, ready.home, pem) == [f"clé {key} dans haproxy1:tls/oubli.key"]
+    pem = (certified_cluster.home.pki / f"{key}.key").read_bytes()
+    assert extra_key_faults(delivered_volumes, certified_cluster.home, pem) == [
+        f"clé {key} dans haproxy1:tls/oubli.key"
+    ]
 
 
-def test_unknown_key_is_reported(found: Delivered, ready: Cluster) -> None:
+def test_unknown_key_is_reported(delivered_volumes: Delivered, certified_cluster: Cluster) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
-    assert with_key(found, ready.home, pem) == ["clé inconnue dans haproxy1:tls/oubli.key"]
+    assert extra_key_faults(delivered_volumes, certified_cluster.home, pem) == [
+        "clé inconnue dans haproxy1:tls/oubli.key"
+    ]
 
 
-def test_broken_key_is_reported(found: Delivered, ready: Cluster) -> None:
+def test_broken_key_is_reported(delivered_volumes: Delivered, certified_cluster: Cluster) -> None:
     """A PEM block that cannot be parsed must not be skipped."""
     marker = b"PRIVATE" + b" KEY"  # split, so that secret scanners do not flag this file
     pem = b"-----BEGIN %b-----\nAAAA\n-----END %b-----\n" % (marker, marker)
-    assert with_key(found, ready.home, pem) == ["clé inconnue dans haproxy1:tls/oubli.key"]
+    assert extra_key_faults(delivered_volumes, certified_cluster.home, pem) == [
+        "clé inconnue dans haproxy1:tls/oubli.key"
+    ]
 
 
-def test_missing_key_is_reported(found: Delivered, ready: Cluster) -> None:
+def test_missing_key_is_reported(delivered_volumes: Delivered, certified_cluster: Cluster) -> None:
     """A volume without its keys was not read, or not delivered."""
-    volumes = {**found, "etcd1": ()}
-    faults = list(volume_files.key_faults(volumes, volume_files.keys_of(ready.home), OWNERS))
+    volumes = {**delivered_volumes, "etcd1": ()}
+    faults = list(
+        volume_files.key_faults(volumes, volume_files.keys_of(certified_cluster.home), OWNERS)
+    )
     assert faults == [
         "clé dcs-client/etcd1 absente de etcd1",
         "clé dcs-peer/etcd1 absente de etcd1",
@@ -219,24 +258,26 @@ VOLUME = delivery.volume(CLUSTER.topology, "conf-pg1")
 
 
 def test_reader_sees_volumes_and_nothing_else(
-    monkeypatch: pytest.MonkeyPatch, ready: Cluster
+    monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster
 ) -> None:
     """The reader runs as root, so it gets no network and only read-only mounts."""
     monkeypatch.setattr(
         "citadelle.clients.engine.names", lambda *_argv, **_labels: ["citadelle_conf-pg1"]
     )
     monkeypatch.setattr(engine.cli, "command", lambda *argv: list(argv))
-    argv = volume_files._reader(fresh(ready), [VOLUME], "tar", "-c")
+    argv = volume_files._reader(fresh(certified_cluster), [VOLUME], "tar", "-c")
     hard = {"--network=none", "--read-only", "--cap-drop=ALL", "--cap-add=DAC_READ_SEARCH"}
     mounts = [word for word in argv if word.startswith(("--mount", "--volume"))]
     assert (hard - {*argv}, [mount.endswith(":ro,nocopy") for mount in mounts]) == (set(), [True])
 
 
-def test_missing_volume_is_not_made(monkeypatch: pytest.MonkeyPatch, ready: Cluster) -> None:
+def test_missing_volume_is_not_made(
+    monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster
+) -> None:
     """`docker run` would create an empty volume, which would pass the audit."""
     monkeypatch.setattr("citadelle.clients.engine.names", lambda *_argv, **_labels: [])
     with pytest.raises(CitadelleError, match="Volumes absents : citadelle_conf-pg1"):
-        volume_files._reader(fresh(ready), [VOLUME], "tar")
+        volume_files._reader(fresh(certified_cluster), [VOLUME], "tar")
 
 
 # --- The table of credentials -----------------------------------------------------------------

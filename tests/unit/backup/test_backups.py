@@ -112,7 +112,7 @@ def test_good_repository_is_silent() -> None:
 
 @pytest.mark.parametrize(("wanted", "refused"), [(40, False), (50, True), (None, False)])
 def test_moment_whose_wal_still_waits(
-    ready: Cluster, monkeypatch: pytest.MonkeyPatch, wanted: float | None, refused: bool
+    certified_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, wanted: float | None, refused: bool
 ) -> None:
     """When archiving lags, the restore would silently return older data."""
     waiting, late = at(46).timestamp(), Mock(side_effect=CitadelleError("toujours pas"))
@@ -123,4 +123,4 @@ def test_moment_whose_wal_still_waits(
 
     with pytest.raises(CitadelleError, match="n'a pas tout") if refused else nullcontext():
         # PostgreSQL switches segments a minute after the first write into one.
-        target.archive_pending_wal(ready, moment)
+        target.archive_pending_wal(certified_cluster, moment)

@@ -20,7 +20,7 @@ PHRASE = "quatre mots pris au hasard"
 
 
 @pytest.fixture
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def fake_encryption(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replace the passphrase encryption, which deliberately takes a second."""
     monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, phrase: phrase.encode() + data)
 
@@ -70,7 +70,7 @@ def test_gives_back_what_was_put_in(home: Home, tmp_path: Path) -> None:
     assert (there.pki / "server" / "ca.key").read_text() == "de ca.key"
 
 
-@pytest.mark.usefixtures("quick")
+@pytest.mark.usefixtures("fake_encryption")
 def test_keeps_the_key_of_the_package_mirror(home: Home, tmp_path: Path) -> None:
     """No image can be built without that key. Other armored files are left out."""
     for name in ("pgdg-2027.asc", "signature.asc"):
@@ -93,7 +93,7 @@ def test_vault_opens_with_age_alone(home: Home, tmp_path: Path) -> None:
         assert ".env" in archive.getnames()
 
 
-@pytest.mark.usefixtures("quick")
+@pytest.mark.usefixtures("fake_encryption")
 class TestRefused:
     """A refused export or import writes nothing."""
 
@@ -142,7 +142,7 @@ class TestRefused:
             vault.restore(Home(tmp_path / "là"), PHRASE, source)
 
 
-@pytest.mark.usefixtures("quick")
+@pytest.mark.usefixtures("fake_encryption")
 def test_advice_names_what_the_last_vault_lacks(home: Home) -> None:
     """The vault is first absent, then complete, then out of date."""
     assert "Aucun coffre" in str(vault.advice(home))
@@ -152,7 +152,7 @@ def test_advice_names_what_the_last_vault_lacks(home: Home) -> None:
     assert "build/pki/server/ca.key" in str(vault.advice(home))
 
 
-@pytest.mark.usefixtures("quick")
+@pytest.mark.usefixtures("fake_encryption")
 def test_interrupted_import_goes_on(home: Home) -> None:
     """Existing files are accepted if they are identical to those in the vault."""
     source = exported_vault(home)

@@ -10,7 +10,7 @@ import pytest
 from citadelle.base import signals
 
 
-@pytest.mark.usefixtures("heard")
+@pytest.mark.usefixtures("default_signals")
 @pytest.mark.parametrize("number", signals.TERMINATION_SIGNALS, ids=lambda number: number.name)
 def test_termination_signal_raises_keyboard_interrupt(number: signal.Signals) -> None:
     """By default, SIGTERM and SIGHUP end Python without running `finally` blocks."""

@@ -96,7 +96,7 @@ def test_located_name_is_a_plain_string_in_json() -> None:
     assert json.dumps({PG1: f"{PG1}-gw"}) == '{"c-pg1": "c-pg1-gw"}'
 
 
-@pytest.mark.usefixtures("heard")
+@pytest.mark.usefixtures("default_signals")
 def test_interruption_lets_docker_end_what_it_began(tmp_path: Path) -> None:
     """Killing the client would leave Compose running alongside the next command."""
     (tmp_path / "docker").write_text(COMPOSE)

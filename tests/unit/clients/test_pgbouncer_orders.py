@@ -29,7 +29,7 @@ SHOWN = message(b"C", b"SHOW\0") + READY
 
 
 @pytest.fixture
-def ends() -> Iterator[Ends]:
+def console_and_peer() -> Iterator[Ends]:
     """Yield a console, and PgBouncer's end of its connection."""
     here, there = socket.socketpair()
     here.settimeout(0.2)
@@ -37,9 +37,9 @@ def ends() -> Iterator[Ends]:
         yield console, there
 
 
-def test_pause_that_waits_holds_back_no_other(ends: Ends) -> None:
+def test_pause_that_waits_holds_back_no_other(console_and_peer: Ends) -> None:
     """All the commands are sent before PgBouncer has answered any of them."""
-    console, pooler = ends
+    console, pooler = console_and_peer
     pooler.sendall(SHOWN)
 
     assert console.run("PAUSE", ["app", "Base-1"]) == []
@@ -47,34 +47,34 @@ def test_pause_that_waits_holds_back_no_other(ends: Ends) -> None:
     assert pooler.recv(PKT_BUF) == b"".join(message(b"Q", one) for one in sent)
 
 
-def test_pgbouncer_error_is_returned(ends: Ends) -> None:
+def test_pgbouncer_error_is_returned(console_and_peer: Ends) -> None:
     """PgBouncer's error is returned, even after a late answer to a PAUSE."""
-    console, pooler = ends
+    console, pooler = console_and_peer
     refusal = message(b"E", b"SERROR\0C08P01\0Mno such database: app\0\0")
     pooler.sendall(message(b"C", b"PAUSE\0") + READY + refusal + READY + SHOWN)
 
     assert console.run("RESUME", ["app"]) == ["no such database: app"]
 
 
-def test_silence_has_a_limit(ends: Ends) -> None:
+def test_silence_has_a_limit(console_and_peer: Ends) -> None:
     """The connection is closed, so that a late answer is not taken for the next command's."""
-    console, _ = ends
+    console, _ = console_and_peer
     with pytest.raises(CitadelleError, match="timed out"):
         console.run("PAUSE", ["app"])
     with pytest.raises(CitadelleError, match="Bad file descriptor"):
         console.run("RESUME", ["app"])
 
 
-def test_closed_console_is_told(ends: Ends) -> None:
-    console, pooler = ends
+def test_closed_console_is_told(console_and_peer: Ends) -> None:
+    console, pooler = console_and_peer
     pooler.shutdown(socket.SHUT_WR)
     with pytest.raises(CitadelleError, match="ne répond plus : connexion fermée"):
         console.run("PAUSE", ["app"])
 
 
-def test_batches_fit_the_buffer_of_pgbouncer(ends: Ends) -> None:
+def test_batches_fit_the_buffer_of_pgbouncer(console_and_peer: Ends) -> None:
     """The test uses the longest possible names, full of quotes that must be doubled."""
-    console, pooler = ends
+    console, pooler = console_and_peer
     names = [str(number).ljust(63, '"') for number in range(500)]
     found = [*batches(names)]
 
@@ -85,9 +85,9 @@ def test_batches_fit_the_buffer_of_pgbouncer(ends: Ends) -> None:
         assert len(pooler.recv(2 * PKT_BUF)) < PKT_BUF
 
 
-def test_password_is_never_sent_in_clear(ends: Ends) -> None:
+def test_password_is_never_sent_in_clear(console_and_peer: Ends) -> None:
     """Only SCRAM is accepted."""
-    console, pooler = ends
+    console, pooler = console_and_peer
     pooler.sendall(message(b"R", (3).to_bytes(4)))
     with pytest.raises(ConnectionError, match="autre que SCRAM"):
         console.log_in("admin", "secret")

@@ -43,7 +43,7 @@ def target():
         server.shutdown()
 
 
-def sent(machine, target, data):
+def send_through_relay(machine, target, data):
     """Send bytes through the relay, and return the stream of the answer."""
     with socket.socket(socket.AF_UNIX) as client:
         client.settimeout(60)
@@ -58,10 +58,10 @@ def test_bytes_arrive_whole_beside_a_client_that_does_not_read(machine, target):
 
     def echoed(size):
         data = random.Random(size).randbytes(size)  # noqa: S311  # seeded
-        with sent(machine, target, data) as answer:
+        with send_through_relay(machine, target, data) as answer:
             return answer.read() == data
 
-    with sent(machine, target, bytes(BEYOND_WINDOW)), ThreadPoolExecutor(4) as pool:
+    with send_through_relay(machine, target, bytes(BEYOND_WINDOW)), ThreadPoolExecutor(4) as pool:
         assert all(pool.map(echoed, (0, 1, relay.FRAME_BYTES, 300_001, BEYOND_WINDOW)))
 
     wait_until(lambda: str(left) if (left := tunnel._links[machine].channels) else None, "Fin", 60)
@@ -69,7 +69,7 @@ def test_bytes_arrive_whole_beside_a_client_that_does_not_read(machine, target):
 
 def test_client_is_disconnected_when_the_target_is_down(machine, tmp_path):
     """When the target is not listening, the client is disconnected instead of left waiting."""
-    with sent(machine, str(tmp_path / "absent"), b"") as answer:
+    with send_through_relay(machine, str(tmp_path / "absent"), b"") as answer:
         assert answer.read() == b""
 
 
@@ -80,5 +80,5 @@ def test_session_is_opened_again(machine, target):
     link.sink.flush()
     wait_until(lambda: "ouverte" if link.alive else None, "Session", 60, poll=0.01)
 
-    with sent(machine, target, b"encore") as answer:
+    with send_through_relay(machine, target, b"encore") as answer:
         assert answer.read() == b"encore"

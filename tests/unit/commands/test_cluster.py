@@ -19,7 +19,7 @@ from tests.unit import factory
 TOPOLOGY = factory.topology()
 
 
-@pytest.mark.usefixtures("heard")
+@pytest.mark.usefixtures("default_signals")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_end_of_the_session_is_an_interruption(number: signal.Signals) -> None:
     """If an SSH session drops during `roll`, the command must still clean up."""
@@ -93,18 +93,20 @@ def docker_calls(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
 
 @pytest.mark.parametrize("node", ["pg1-net", "pgbouncer1-net", "pg1-gw", "pg9"])
 def test_restart_takes_machines_only(
-    ready: Cluster, docker_calls: list[tuple[str, ...]], node: str
+    certified_cluster: Cluster, docker_calls: list[tuple[str, ...]], node: str
 ) -> None:
     """Restarting a pause container would leave its pod in a dead network namespace."""
     with pytest.raises(CitadelleError, match=f"Nœud inconnu : {node}"):
-        bootstrap.restart(ready, node)
+        bootstrap.restart(certified_cluster, node)
 
     assert docker_calls == []
 
 
-def test_restart_leaves_the_network(ready: Cluster, docker_calls: list[tuple[str, ...]]) -> None:
+def test_restart_leaves_the_network(
+    certified_cluster: Cluster, docker_calls: list[tuple[str, ...]]
+) -> None:
     """PostgreSQL, its gateway and its sidecars restart, but not the pause container."""
-    bootstrap.restart(ready, "pg1")
+    bootstrap.restart(certified_cluster, "pg1")
 
     names = [f"citadelle-pg1{part}" for part in ("", "-gw", "-log", "-agent", "-metrics")]
     assert docker_calls == [("restart", "--time=60", *names)]

@@ -17,11 +17,11 @@ KEY = f"--recipient={pyrage.x25519.Identity.generate().to_public()}"
 
 
 @pytest.fixture
-def removed(ready, tmp_path, monkeypatch):
+def removed(certified_cluster, tmp_path, monkeypatch):
     """The copies that the command removes."""
     found = []
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(dumps, "current_cluster", lambda: ready)
+    monkeypatch.setattr(dumps, "current_cluster", lambda: certified_cluster)
     monkeypatch.setattr(dumps, "cluster_lock", nullcontext)
     monkeypatch.setattr(Copy, "remove", lambda copy: found.append((copy.name, copy.network)))
     return found

@@ -18,7 +18,7 @@ from tests.unit.env_files import write_env
 
 
 @dataclass(frozen=True)
-class Ended:
+class CommandResult:
     """How a command ended, as the operator's shell sees it."""
 
     returncode: int
@@ -26,7 +26,7 @@ class Ended:
     stderr: str
 
 
-Invoke = Callable[..., Ended]
+Invoke = Callable[..., CommandResult]
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def invoke(
     for name in ("sh", "flock", "mkdir", "rmdir", "rm", "cat", "id"):
         (programs / name).symlink_to(shutil.which(name))
 
-    def run(home: Path, *argv: str) -> Ended:
+    def run(home: Path, *argv: str) -> CommandResult:
         monkeypatch.setenv("PATH", str(programs))
         monkeypatch.setenv("CITADELLE_HOME", str(home))
         program = InvokeProgram(namespace=tasks.namespace)
@@ -49,7 +49,7 @@ def invoke(
             program.run(["invoke", *argv])
         except SystemExit as ended:
             code = int(ended.code or 0)
-        return Ended(code, *capsys.readouterr())
+        return CommandResult(code, *capsys.readouterr())
 
     return run
 
@@ -63,8 +63,10 @@ def test_up_without_certificates_says_how_to_issue_them(invoke: Invoke, tmp_path
     assert "erreur : certificats absents : lancez « invoke certs »" in found.stderr
 
 
-def test_up_without_engine_says_how_to_install_it(invoke: Invoke, ready: Cluster) -> None:
-    found = invoke(ready.home.path, "up")
+def test_up_without_engine_says_how_to_install_it(
+    invoke: Invoke, certified_cluster: Cluster
+) -> None:
+    found = invoke(certified_cluster.home.path, "up")
 
     assert found.returncode == 2
     assert "docker introuvable : lancez « ./bootstrap »" in found.stderr
@@ -108,8 +110,8 @@ def test_task_without_certificates_refuses(invoke: Invoke, tmp_path: Path, task:
 
 
 @pytest.mark.parametrize("task", ["build", "status", "restart --node=pg1", "destroy --yes"])
-def test_task_without_engine_refuses(invoke: Invoke, ready: Cluster, task: str) -> None:
-    found = invoke(ready.home.path, *task.split())
+def test_task_without_engine_refuses(invoke: Invoke, certified_cluster: Cluster, task: str) -> None:
+    found = invoke(certified_cluster.home.path, *task.split())
 
     assert found.returncode == 2
     assert "docker introuvable : lancez « ./bootstrap »" in found.stderr
@@ -136,26 +138,26 @@ def test_non_numeric_value_is_refused(
 
 
 def test_up_announces_the_end_of_certificates(
-    invoke: Invoke, ready: Cluster, tmp_path: Path
+    invoke: Invoke, certified_cluster: Cluster, tmp_path: Path
 ) -> None:
     """The warning appears within CERT_RENEW_DAYS of the expiry, even if `up` then fails."""
     write_env(tmp_path, CERT_DAYS="397", CERT_RENEW_DAYS="200")
-    (tmp_path / "build").symlink_to(ready.home.build)
+    (tmp_path / "build").symlink_to(certified_cluster.home.build)
     found = invoke(tmp_path, "up")
 
     assert "certificats à renouveler, le premier expire le" in found.stdout
 
 
 def test_certificates_are_readable_at_80_columns(
-    invoke: Invoke, ready: Cluster, monkeypatch: pytest.MonkeyPatch
+    invoke: Invoke, certified_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No line is longer, and no name, date or number is cut or broken."""
     monkeypatch.setattr(console, "_width", 80)  # Rich has read COLUMNS at import
-    lines = invoke(ready.home.path, "certs.list").stdout.splitlines()
+    lines = invoke(certified_cluster.home.path, "certs.list").stdout.splitlines()
     words = {word.rstrip(",") for line in lines for word in line.split()}
 
     assert max(map(len, lines)) <= 80
-    for row in pki.rows(ready):
+    for row in pki.rows(certified_cluster):
         whole = {row.plane, row.name, f"{row.expiry:%d/%m/%Y}", str(row.days_left), *row.sans}
         assert whole <= words
 
@@ -186,9 +188,9 @@ def test_mistyped_command_line_is_explained_in_french(
 
 
 @pytest.mark.parametrize("task", ["sh", "logs"])
-def test_unknown_container_is_named(invoke: Invoke, ready: Cluster, task: str) -> None:
+def test_unknown_container_is_named(invoke: Invoke, certified_cluster: Cluster, task: str) -> None:
     """The message lists the known containers, whereas docker's would be in English."""
-    found = invoke(ready.home.path, task, "--node=inconnu")
+    found = invoke(certified_cluster.home.path, task, "--node=inconnu")
 
     assert found.returncode == 2
     assert "erreur : Conteneur inconnu : inconnu. Connus : etcd1" in found.stderr

@@ -16,7 +16,7 @@ from tasks import namespace
 
 
 @pytest.fixture(autouse=True)
-def _invoke_again():
+def _restore_program_name():
     yield
     program.set_name(program.INVOKE, ())
 

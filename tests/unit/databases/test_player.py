@@ -26,7 +26,7 @@ def serve(listener):
 
     A query fails with the SQLSTATE that follows "fails_". A COPY does not count the row "lost".
     """
-    link, heard, rows = listener.accept()[0], [], b""
+    link, received, rows = listener.accept()[0], [], b""
 
     def send(kind, data):
         link.sendall(kind + struct.pack("!I", len(data) + 4) + data)
@@ -43,7 +43,7 @@ def serve(listener):
             if kind == b"d":
                 rows += data
                 continue
-            heard.append((data[:-1] or rows).decode())
+            received.append((data[:-1] or rows).decode())
             if kind == b"c":
                 done(b"C", b"COPY %d\0" % (rows.count(b"\n") - rows.count(b"lost")))
             elif code := re.search(rb"fails_(\w{5})\b(?! NOT VALID)", data):
@@ -53,7 +53,7 @@ def serve(listener):
                 send(b"G", bytes(3))
             else:
                 done(b"C", b"OK\0")
-    return heard
+    return received
 
 
 def steps(text, roles=ROLES):
@@ -73,33 +73,33 @@ def play(text, cut=None, **options):
         listener.bind(f"{folder}/.s.PGSQL.1")
         listener.listen()
         listener.settimeout(60)
-        heard = pool.submit(serve, listener)
+        received = pool.submit(serve, listener)
         given = f"host={folder} port=1 user=u\n".encode() + frames.partition(cut or b"\0")[0]
         # The tests judge the player by what it prints; a cut input makes it fail on purpose.
         done = subprocess.run(
             [sys.executable, player.__file__], input=given, capture_output=True, check=False
         )
     ends = [run._hear(json.loads(line)) for line in done.stdout.splitlines()]
-    return run, any(ends), heard.result()
+    return run, any(ends), received.result()
 
 
 def test_a_load_ends_with_a_commit_that_waits():
     """The earlier commits are asynchronous."""
-    run, ended, heard = play("COPY t FROM stdin;\na\nb\n\\.\n")
+    run, ended, received = play("COPY t FROM stdin;\na\nb\n\\.\n")
 
     assert (run.rows, run.failures, ended) == (2, [], True)
-    assert heard[:2] == ["COPY t FROM stdin;", "a\nb\n"]
-    assert heard[-1].startswith("SET ROLE NONE; SET synchronous_commit = on;")
+    assert received[:2] == ["COPY t FROM stdin;", "a\nb\n"]
+    assert received[-1].startswith("SET ROLE NONE; SET synchronous_commit = on;")
 
 
 def test_the_rows_of_a_refused_copy_go_to_the_file_and_never_run(tmp_path):
     """With psql, they would be read as SQL."""
     copy = "COPY fails_42P01 FROM stdin;\nDROP TABLE t;\n\\.\n"
     text = f"SET search_path = s;\nSELECT 1;\n{copy}SELECT 2;"
-    run, _, heard = play(text, skip=True)
+    run, _, received = play(text, skip=True)
     left_out.write(path := tmp_path / "x.sql", steps(text), run.failures, "dpi")
 
-    assert heard[2:4] == ["COPY fails_42P01 FROM stdin;", "SELECT 2;"]
+    assert received[2:4] == ["COPY fails_42P01 FROM stdin;", "SELECT 2;"]
     assert path.read_text().endswith(f"= s;\n\n-- COPY fails_42P01 FROM stdin : refused\n{copy}")
 
 
@@ -114,26 +114,26 @@ def test_the_rows_of_a_refused_copy_go_to_the_file_and_never_run(tmp_path):
 )
 def test_lost_rows_stop_the_load(text, skip):
     """Only rows that are themselves at fault can be skipped."""
-    run, _, heard = play(f"{text}SELECT 2;", skip=skip)
+    run, _, received = play(f"{text}SELECT 2;", skip=skip)
 
     assert [one.stopped for one in run.failures] == [True]
-    assert "SELECT 2;" not in heard
+    assert "SELECT 2;" not in received
 
 
 def test_an_input_that_is_cut_completes_nothing():
     """The command that feeds the player may be killed."""
-    _, ended, heard = play("COPY t FROM stdin;\na\n\\.\n", cut=b"e 1 0 0 \n")
+    _, ended, received = play("COPY t FROM stdin;\na\n\\.\n", cut=b"e 1 0 0 \n")
 
-    assert (ended, heard) == (False, ["COPY t FROM stdin;"])
+    assert (ended, received) == (False, ["COPY t FROM stdin;"])
 
 
 @pytest.mark.parametrize("skip", [False, True])
 def test_a_violated_key_arrives_not_valid_only_on_request(skip):
     """The load goes on in both cases."""
-    run, _, heard = play(KEY, skip=skip)
+    run, _, received = play(KEY, skip=skip)
 
     assert [(one.unvalidated, one.stopped) for one in run.failures] == [(skip, False)]
-    assert any("NOT VALID" in one for one in heard) == skip
+    assert any("NOT VALID" in one for one in received) == skip
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ def survey(text):
     return Survey.of(items(text), script=True)
 
 
-def sent(text, encoding="utf-8"):
+def sent_bytes(text, encoding="utf-8"):
     """Return the bytes that a script becomes."""
     own = survey(text).own_collations
     rewriter = Rewriter(ROLES, set(), {}, script=True, own_collations=own)
@@ -42,7 +42,7 @@ def sent(text, encoding="utf-8"):
 )
 def test_what_only_looks_like_a_locale_is_sent_unchanged(text):
     """So is a statement that does not parse."""
-    assert sent(text) == text.encode()
+    assert sent_bytes(text) == text.encode()
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_what_only_looks_like_a_locale_is_sent_unchanged(text):
 )
 def test_a_locale_that_the_image_lacks_is_replaced_and_reported(text):
     """Even in a tree too deep to be parsed."""
-    assert sent(text.format('"de_DE.utf8"')) == text.format('"de-DE-x-icu"').encode()
+    assert sent_bytes(text.format('"de_DE.utf8"')) == text.format('"de-DE-x-icu"').encode()
     assert survey(text.format('"de_DE.utf8"')).collations == {"de_DE.utf8"}
 
 
@@ -67,7 +67,7 @@ def test_a_deep_expression_does_not_crash_the_parser(depth):
     """Its policy still gets its role."""
     text = "CREATE POLICY p ON t TO {} USING (" + "a||" * depth + "b);"
 
-    assert sent(text.format("avant")) == text.format('"dpi"').encode()
+    assert sent_bytes(text.format("avant")) == text.format('"dpi"').encode()
 
 
 @pytest.mark.parametrize("encoding", ["LATIN9", "SQL_ASCII"])
@@ -76,7 +76,7 @@ def test_a_role_is_found_after_any_bytes(encoding):
     head = f"SET client_encoding = '{encoding}';\nSET standard_conforming_strings = off;\n"
     text = head + "CREATE POLICY \"é€\" ON œ TO {} USING (a = 'l\\'é');"
 
-    assert sent(text.format("avant"), "latin9") == text.format('"dpi"').encode("latin9")
+    assert sent_bytes(text.format("avant"), "latin9") == text.format('"dpi"').encode("latin9")
 
 
 def test_settings_keep_their_values():
@@ -111,12 +111,15 @@ def test_an_initialisation_script_may_create_its_role_before_it_connects():
     """Nor does quoted text count as a command of psql."""
     head = "CREATE USER app;\nCREATE DATABASE app;\n\\echo 'use \\q' \"C:\\if\"\n\\c app\n"
 
-    assert sent(f"{head}CREATE LANGUAGE plpgsql;") == b"CREATE USER app;\nRESET ALL;\nRESET ROLE;"
+    assert (
+        sent_bytes(f"{head}CREATE LANGUAGE plpgsql;")
+        == b"CREATE USER app;\nRESET ALL;\nRESET ROLE;"
+    )
 
 
 def test_a_script_ends_where_psql_quits():
     """What follows is not played."""
-    assert sent("SELECT 1;\n\\q\nDELETE FROM t;") == b"SELECT 1;"
+    assert sent_bytes("SELECT 1;\n\\q\nDELETE FROM t;") == b"SELECT 1;"
 
 
 @pytest.mark.parametrize(

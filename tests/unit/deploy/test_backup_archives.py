@@ -17,7 +17,7 @@ HISTORIES = {
 
 
 @pytest.fixture(autouse=True)
-def empty(monkeypatch, tmp_path):
+def empty_archive(monkeypatch, tmp_path):
     """Start each test with an empty archive."""
     monkeypatch.setattr(stanzas, "ROOT", tmp_path)
     monkeypatch.setattr(archives, "HISTORIES", tmp_path / "histories.json")
@@ -43,7 +43,7 @@ def gaps(offsets=None):
 
 
 @pytest.fixture
-def archive(empty):
+def archive(empty_archive):
     """Archive segments 1 to 6, then a restore to 3, the loss of 5 and a failover."""
     files = [*((1, n) for n in range(1, 7)), (2, None), (2, 3), (2, 4), (3, None), (3, 6)]
     for at, file in enumerate(files, 100):

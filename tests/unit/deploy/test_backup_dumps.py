@@ -94,12 +94,12 @@ def site(tmp_path, monkeypatch):
     return found
 
 
-def kept(database="dpi", key="period"):
+def archive_values(database="dpi", key="period"):
     """Return one field of each archive of a database."""
     return [one[key] for one in dump_keeper.report()["archives"] if one["database"] == database]
 
 
-def shown():
+def repository_state():
     """Return the repository's state as the operator's commands read it."""
     return repository.read({"backups": [], "gaps": [], "archived": None} | dump_keeper.report())
 
@@ -120,10 +120,14 @@ def test_three_years_of_retention(site):
         "2030-04": "2029-01 2030-01 2030-02 2030-03 2030-04",
     }.items():
         site.until(month)
-        assert (kept(), kept("mensuelle"), alerts()) == (expected.split(), [month], (0, 0))
+        assert (archive_values(), archive_values("mensuelle"), alerts()) == (
+            expected.split(),
+            [month],
+            (0, 0),
+        )
 
-    assert kept("annuelle") == ["2028-01", "2029-01", "2030-01"]
-    assert kept(key="expires")[:3] == ["2031-01-01", "2032-01-01", "2030-05-01"]
+    assert archive_values("annuelle") == ["2028-01", "2029-01", "2030-01"]
+    assert archive_values(key="expires")[:3] == ["2031-01-01", "2032-01-01", "2030-05-01"]
     assert not any(dump_orders.RESULTS.iterdir())
 
 
@@ -131,17 +135,20 @@ def test_missed_month_is_made_up(site):
     """It has its first instant while that is restorable, and else its first remaining backup."""
     site.on("2027-05-20")
 
-    assert kept(key="instant")[1:] == ["2027-04-23T00:00:00+00:00", "2027-04-30T22:00:00+00:00"]
+    assert archive_values(key="instant")[1:] == [
+        "2027-04-23T00:00:00+00:00",
+        "2027-04-30T22:00:00+00:00",
+    ]
 
 
 def test_lost_month_raises_the_alert_for_a_week(site):
     """It stays listed afterwards."""
     site.on("2027-06-10")
-    assert (kept(), alerts()) == (["2027-03", "2027-05", "2027-06"], (1, 0))
+    assert (archive_values(), alerts()) == (["2027-03", "2027-05", "2027-06"], (1, 0))
     site.on("2027-06-18")
 
     assert alerts() == (0, 0)
-    assert "2027-04 de « dpi » manque" in next(dump_archives.notes(shown()))
+    assert "2027-04 de « dpi » manque" in next(dump_archives.notes(repository_state()))
 
 
 def test_failure_expires_nothing_and_blocks_no_other_database(site):
@@ -152,12 +159,16 @@ def test_failure_expires_nothing_and_blocks_no_other_database(site):
     site.on("2027-07-01")
     assert alerts() == (0, 0)
     site.on("2027-07-04")
-    assert (kept()[1], kept("labo"), alerts()) == ("2027-04", ["2027-07"], (1, 0))
-    assert "page  abîmée" in next(dump_archives.warnings(shown()))
+    assert (archive_values()[1], archive_values("labo"), alerts()) == (
+        "2027-04",
+        ["2027-07"],
+        (1, 0),
+    )
+    assert "page  abîmée" in next(dump_archives.warnings(repository_state()))
 
     site.failing = set()
     site.on("2027-07-05")
-    assert (kept()[1:], alerts()) == (["2027-05", "2027-06", "2027-07"], (0, 0))
+    assert (archive_values()[1:], alerts()) == (["2027-05", "2027-06", "2027-07"], (0, 0))
 
 
 def test_undeclared_database_keeps_its_last_rule(site):
@@ -166,9 +177,9 @@ def test_undeclared_database_keeps_its_last_rule(site):
     site.databases = {}
     dump_keeper.MISSING.unlink()
     site.until("2027-08")
-    assert (kept(), alerts()) == (["2027-03", "2027-06"], (0, 0))
+    assert (archive_values(), alerts()) == (["2027-03", "2027-06"], (0, 0))
     site.until("2029-01")
-    assert (kept(), dump_store.rules()) == ([], {})
+    assert (archive_values(), dump_store.rules()) == ([], {})
 
 
 def test_changed_rule_deletes_only_after_a_week(site):
@@ -176,13 +187,13 @@ def test_changed_rule_deletes_only_after_a_week(site):
     site.until("2027-10")
     site.databases["dpi"] = (12, 2)
     site.on("2027-10-02")
-    assert shown().missing_archives == ()
+    assert repository_state().missing_archives == ()
     site.databases["dpi"] = (0, 0)
     site.on("2027-10-03")
     site.on("2027-10-09")
-    assert len(kept()) == 4
+    assert len(archive_values()) == 4
     site.on("2027-10-11")
-    assert kept() == []
+    assert archive_values() == []
 
 
 def test_wrong_clock_or_unreadable_rule_deletes_nothing(site):
@@ -192,7 +203,7 @@ def test_wrong_clock_or_unreadable_rule_deletes_nothing(site):
     next(dump_store.STORE.glob("regles/*")).write_text('{"dpi": {"monthly": 0}}')
     site.on("2040-01-01")
 
-    assert kept(key="expires") == [None]
+    assert archive_values(key="expires") == [None]
 
 
 def test_backup_taken_under_a_wrong_clock_deletes_nothing(site):
@@ -201,7 +212,7 @@ def test_backup_taken_under_a_wrong_clock_deletes_nothing(site):
 
     dump_keeper.Pass(backups, ahead, PARIS).run()
 
-    assert kept() == ["2027-03"]
+    assert archive_values() == ["2027-03"]
 
 
 def test_awkward_names_get_distinct_plain_folders(site):
@@ -211,9 +222,9 @@ def test_awkward_names_get_distinct_plain_folders(site):
     site.on("2027-03-17")
     site.on("2027-03-18")
     with console.capture() as table:
-        console.print(dump_archives.as_table(shown(), CLUSTER.settings))
+        console.print(dump_archives.as_table(repository_state(), CLUSTER.settings))
 
-    assert [kept(name) for name in names] == [["2027-03"]] * len(names)
+    assert [archive_values(name) for name in names] == [["2027-03"]] * len(names)
     assert len({one.key.lower() for one in dump_store.listed()}) == 1 + len(names)
     assert "[/red]" in table.get()
 
@@ -234,7 +245,7 @@ def test_damaged_archive_is_reported_kept_and_made_again(site, name, damage):
     site.on("2027-03-17")
 
     assert (len(dump_store.listed()), alerts()) == (2, (0, 1))
-    assert folder.name in next(dump_archives.warnings(shown()))
+    assert folder.name in next(dump_archives.warnings(repository_state()))
 
 
 @pytest.fixture
@@ -249,9 +260,9 @@ def result(site):
 def refusal(site):
     """Return why the keeper takes nothing."""
     site.keep()
-    assert kept() == ["2027-03"]
+    assert archive_values() == ["2027-03"]
     assert not dump_store.STORE.with_suffix(".tmp").exists()
-    return shown().missing_archives[0]["error"]
+    return repository_state().missing_archives[0]["error"]
 
 
 def link(path):

@@ -19,7 +19,7 @@ NOW = datetime(2026, 12, 17, 15, 30, tzinfo=PARIS)
 SCHEDULE = ["full 6 02:00", "diff * 02:00"]
 
 
-def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]:
+def december_backup(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]:
     """Return a backup of December."""
     start = datetime(2026, 12, day, hour, 1, tzinfo=PARIS).timestamp()
     return {
@@ -37,13 +37,13 @@ def taken(kind: str, day: int, hour: int = 2, first: int = 10) -> dict[str, Any]
     [
         # The very first backup is left to the operator's command.
         ([], None),
-        ([taken("full", 13), taken("diff", 17)], None),
-        ([taken("full", 13), taken("diff", 16)], "diff"),
+        ([december_backup("full", 13), december_backup("diff", 17)], None),
+        ([december_backup("full", 13), december_backup("diff", 16)], "diff"),
         # Sunday's full backup was missed, and a differential one does not replace it.
-        ([taken("full", 6), taken("diff", 17)], "full"),
-        ([taken("full", 17)], None),
+        ([december_backup("full", 6), december_backup("diff", 17)], "full"),
+        ([december_backup("full", 17)], None),
         # A manual backup counts only if it is at least as complete as the scheduled one.
-        ([taken("full", 13), taken("incr", 17, 9)], "diff"),
+        ([december_backup("full", 13), december_backup("incr", 17, 9)], "diff"),
     ],
 )
 def test_missed_backup_is_due(backups: list[dict[str, Any]], expected: str | None) -> None:
@@ -69,7 +69,7 @@ def test_gap_is_closed_by_a_backup(
     following: int, hours: int, version: str, expected: str | None
 ) -> None:
     """WAL cannot be replayed across a gap, so later writes need a new backup."""
-    backup = taken("full", 17)
+    backup = december_backup("full", 17)
     gap = {"next": following, "until": backup["start"] + 3600 * hours}
     known = {"backups": [backup], "gaps": [gap], "since": 0, "stanza": "main", "version": version}
 
@@ -89,7 +89,10 @@ def test_measures_say_what_is_late(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
     """The backup was due thirteen and a half hours ago."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
     monkeypatch.setattr(keeper, "integrity_metrics", lambda _: ())
-    rows = [taken("full", 13) | {"stop": 100}, taken("diff", 16) | {"stop": 200}]
+    rows = [
+        december_backup("full", 13) | {"stop": 100},
+        december_backup("diff", 16) | {"stop": 200},
+    ]
     drill = {"date": 250.0, "problems": ["page abîmée"]}
     known = {"backups": rows, "archived": 300.5, "since": 50.5, "drill": drill}
     keeper.measure(known, SCHEDULE, NOW, busy=False)
@@ -111,7 +114,7 @@ def test_overdue_time_counts_from_the_first_missed_backup(
     """The delay counts from the first missed backup. Without WAL, there is no archive metric."""
     monkeypatch.setattr(keeper, "MEASURES", tmp_path / "measures.prom")
     monkeypatch.setattr(keeper, "integrity_metrics", lambda _: ())
-    rows = [taken("full", 13) | {"stop": 100}]
+    rows = [december_backup("full", 13) | {"stop": 100}]
     known = {"backups": rows, "archived": None, "since": 50.5, "drill": None}
     keeper.measure(known, SCHEDULE, NOW, busy=False)
 

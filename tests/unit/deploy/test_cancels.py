@@ -88,10 +88,10 @@ def test_pgbouncer_waits_for_every_server(monkeypatch: pytest.MonkeyPatch) -> No
 
 @pytest.mark.parametrize(("name", "told"), [("pg1", True), ("pg2", False)])
 def test_key_is_for_the_server_that_proves_its_name(
-    ready: Cluster, capsys: pytest.CaptureFixture[str], name: str, told: bool
+    certified_cluster: Cluster, capsys: pytest.CaptureFixture[str], name: str, told: bool
 ) -> None:
     """Neither the load balancer nor an impostor in its place may see the cancel key."""
-    plane = ready.home.pki / "server"
+    plane = certified_cluster.home.pki / "server"
     client = ssl.create_default_context(cafile=str(plane / "ca.crt"))
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(plane / "pg1.crt", plane / "pg1.key")

@@ -21,13 +21,13 @@ every_reader = pytest.mark.parametrize("reader", READERS, ids=lambda c: c.name)
 
 
 @pytest.fixture(scope="module")
-def members(ready: Cluster) -> list[tarfile.TarInfo]:
+def members(certified_cluster: Cluster) -> list[tarfile.TarInfo]:
     """Return the members of the delivered archive."""
-    with tarfile.open(fileobj=io.BytesIO(delivery.tar(ready, READERS))) as archive:
+    with tarfile.open(fileobj=io.BytesIO(delivery.tar(certified_cluster, READERS))) as archive:
         return archive.getmembers()
 
 
-def own(members: list[tarfile.TarInfo], reader: Container) -> list[tarfile.TarInfo]:
+def members_of(members: list[tarfile.TarInfo], reader: Container) -> list[tarfile.TarInfo]:
     """Return the members that go to one container."""
     return [m for m in members if m.name.split("/")[0] == reader.name]
 
@@ -53,13 +53,13 @@ def test_digest_changes_with_anything(other: dict[str, bytes]) -> None:
     assert delivery.digest(other) != delivery.digest(CONTENT)
 
 
-def test_pg_hba_alone_replaces_no_container(ready: Cluster) -> None:
+def test_pg_hba_alone_replaces_no_container(certified_cluster: Cluster) -> None:
     """A running PostgreSQL can reload this file."""
     line = "hostssl app rapports 192.0.2.0/24 scram-sha-256"
-    other = factory.cluster(ready.home, PG_HBA_EXTRA=line)
+    other = factory.cluster(certified_cluster.home, PG_HBA_EXTRA=line)
 
-    assert delivery.digests(other) == delivery.digests(ready)
-    assert delivery.tar(other, READERS) != delivery.tar(ready, READERS)
+    assert delivery.digests(other) == delivery.digests(certified_cluster)
+    assert delivery.tar(other, READERS) != delivery.tar(certified_cluster, READERS)
 
 
 @every_reader
@@ -67,7 +67,7 @@ def test_files_are_read_only_by_their_account(
     members: list[tarfile.TarInfo], reader: Container
 ) -> None:
     """They hold keys and passwords, which even their owner must not change."""
-    modes = {(m.isdir(), m.mode) for m in own(members, reader)}
+    modes = {(m.isdir(), m.mode) for m in members_of(members, reader)}
 
     assert modes == {(True, 0o500), (False, 0o400)}
 
@@ -79,7 +79,7 @@ def test_files_belong_to_the_role_s_account(
     """Root owns the files of containers that start as root, such as a gateway."""
     owner = 0 if reader.role in (Role.GATEWAY, Role.HOLDER, Role.GUARD) else UID[reader.role]
 
-    assert {(m.uid, m.gid) for m in own(members, reader)} == {(owner, owner)}
+    assert {(m.uid, m.gid) for m in members_of(members, reader)} == {(owner, owner)}
 
 
 def test_archive_is_for_readers_only(members: list[tarfile.TarInfo]) -> None:
@@ -88,15 +88,19 @@ def test_archive_is_for_readers_only(members: list[tarfile.TarInfo]) -> None:
     assert [m.name for m in members if ".." in m.name or m.name.startswith("/")] == []
 
 
-def test_no_authority_s_key_is_delivered(ready: Cluster) -> None:
+def test_no_authority_s_key_is_delivered(certified_cluster: Cluster) -> None:
     """Whoever held such a key could issue any certificate of its plane."""
-    archive = delivery.tar(ready, READERS)
+    archive = delivery.tar(certified_cluster, READERS)
 
-    assert [p for p in ready.home.pki.glob("*/ca.key") if p.read_bytes() in archive] == []
+    assert [
+        p for p in certified_cluster.home.pki.glob("*/ca.key") if p.read_bytes() in archive
+    ] == []
 
 
 @every_reader
-def test_container_gets_its_own_certificates_only(ready: Cluster, reader: Container) -> None:
+def test_container_gets_its_own_certificates_only(
+    certified_cluster: Cluster, reader: Container
+) -> None:
     """It also gets its peers' authorities. HAProxy takes certificate and key in one file."""
     pem = reader.role in (Role.GATEWAY, Role.HAPROXY)
     expected = {f"tls/ca-{plane}.crt" for plane in TRUSTED[reader.role]}
@@ -104,18 +108,18 @@ def test_container_gets_its_own_certificates_only(ready: Cluster, reader: Contai
         if certificate.container == reader.name:
             suffixes = ("pem",) if pem else ("crt", "key")
             expected |= {f"tls/{certificate.file}.{suffix}" for suffix in suffixes}
-    found = delivery.files(ready, reader)
+    found = delivery.files(certified_cluster, reader)
 
     assert {path for path in found if path.startswith("tls/")} == expected
 
 
-def test_pem_is_certificate_then_key(ready: Cluster) -> None:
+def test_pem_is_certificate_then_key(certified_cluster: Cluster) -> None:
     """HAProxy expects this order."""
-    tunnel = ready.home.pki / "tunnel"
+    tunnel = certified_cluster.home.pki / "tunnel"
     reader = next(c for c in READERS if c.name == "haproxy1")
     expected = b"".join((tunnel / f"haproxy1.{end}").read_bytes() for end in ("crt", "key"))
 
-    assert delivery.files(ready, reader)["tls/tunnel-client.pem"] == expected
+    assert delivery.files(certified_cluster, reader)["tls/tunnel-client.pem"] == expected
 
 
 def test_selinux_label_is_not_delivered() -> None:

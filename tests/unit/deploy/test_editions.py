@@ -97,7 +97,7 @@ def test_latest_complete_edition_is_chosen(
 
 
 def test_new_images_are_in_force_at_the_end(
-    edition: Path, monkeypatch: pytest.MonkeyPatch, ready: Cluster
+    edition: Path, monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster
 ) -> None:
     """Each image is built with a new edition, which bypasses the builder's cache."""
     built: list[str] = []
@@ -106,7 +106,7 @@ def test_new_images_are_in_force_at_the_end(
     monkeypatch.setattr(images, "known", lambda *_: set())
     monkeypatch.setattr(indexes, "read", lambda _: [])
     monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: built.append(" ".join(argv) + " "))
-    image_build.renew(ready, Steps())
+    image_build.renew(certified_cluster, Steps())
     new = edition.read_text()
 
     assert new > LATER
@@ -115,7 +115,7 @@ def test_new_images_are_in_force_at_the_end(
 
 
 def test_failed_build_changes_nothing(
-    edition: Path, monkeypatch: pytest.MonkeyPatch, ready: Cluster
+    edition: Path, monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster
 ) -> None:
     """The current edition stays in force until every new image is built."""
     set_edition(edition, EARLIER)
@@ -132,7 +132,7 @@ def test_failed_build_changes_nothing(
     monkeypatch.setattr(images, "known", lambda *_: set())
     monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="miroir"):
-        image_build.renew(ready, Steps())
+        image_build.renew(certified_cluster, Steps())
 
     assert edition.read_text() == EARLIER
     assert not any(one.endswith(EARLIER) for one in built)

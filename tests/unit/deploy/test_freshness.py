@@ -85,7 +85,7 @@ def index(suite: str, month: int, *, expired: bool = True) -> indexes.Index:
     return indexes.Index(suite, first, eighth, expired)
 
 
-def labelled(monkeypatch, *seen):
+def set_image_indexes(monkeypatch, *seen):
     """Have every image built from these indexes."""
     labels = {"indexes": indexes.dump(seen)}
     monkeypatch.setattr(engine.images, "get", lambda name: engine.images.Image(name, labels))
@@ -94,7 +94,7 @@ def labelled(monkeypatch, *seen):
 @pytest.mark.parametrize("suite", ["trixie-security", "trixie-pgdg"])
 def test_stale_mirror_does_not_make_images_younger(home, monkeypatch, suite):
     """Neither a build nor a check can give a date later than the mirror's index."""
-    labelled(monkeypatch, index(suite, 9))
+    set_image_indexes(monkeypatch, index(suite, 9))
     assert freshness.as_of(home, {"récente"}) == date(2026, 9, 1)
 
     freshness.confirm_up_to_date(home, ["récente"], [index(suite, 10)])
@@ -104,7 +104,7 @@ def test_stale_mirror_does_not_make_images_younger(home, monkeypatch, suite):
 
 def test_index_newer_than_cached_layers_is_ignored(home, monkeypatch):
     """The mirror was updated after the builder cached these packages."""
-    labelled(monkeypatch, index("forky", 10), index("trixie-security", 12, expired=False))
+    set_image_indexes(monkeypatch, index("forky", 10), index("trixie-security", 12, expired=False))
 
     assert freshness.indexes_of(home, {"ancienne"}) == [index("forky", 10)]
 

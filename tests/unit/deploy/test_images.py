@@ -128,7 +128,7 @@ def test_base_image_is_not_built_on_a_noexec_mount(
 
 
 @pytest.fixture
-def built(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def added_tags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Simulate an engine that has one image of a bundle, and return the tags that it is given."""
     told: list[str] = []
     image = images.bundle_name("pod")
@@ -155,22 +155,22 @@ def adopt(**identifiers: str) -> None:
     image_build._adopt(factory.cluster(), Steps())
 
 
-def test_verified_image_of_a_bundle_is_taken(built: list[str]) -> None:
+def test_verified_image_of_a_bundle_is_taken(added_tags: list[str]) -> None:
     """The image is tagged with this cluster's name."""
     adopt(pod="sha256:1")
 
-    assert built == [f"--tag={images.name(TOPOLOGY, 'pod')}"]
+    assert added_tags == [f"--tag={images.name(TOPOLOGY, 'pod')}"]
 
 
-def test_image_that_only_has_the_name_is_left(built: list[str]) -> None:
+def test_image_that_only_has_the_name_is_left(added_tags: list[str]) -> None:
     """It may come from an unverified bundle, or from an interrupted installation."""
     adopt(etcd="sha256:1")
 
-    assert built == []
+    assert added_tags == []
 
 
-def test_another_image_than_the_verified_one_is_refused(built: list[str]) -> None:
+def test_another_image_than_the_verified_one_is_refused(added_tags: list[str]) -> None:
     """The name was given to another image after the verification."""
     with pytest.raises(CitadelleError, match="n'est plus celle que airgap-install a vérifiée"):
         adopt(pod="sha256:2")
-    assert built == []
+    assert added_tags == []

@@ -84,12 +84,12 @@ class FakeCollector:
 
 @pytest.fixture
 def collector(
-    ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    certified_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[FakeCollector]:
     """Yield a collector whose sender has not started yet."""
     monkeypatch.setattr(keeper, "RETRY_SECONDS", 0.01)
     monkeypatch.setattr(keeper, "IDLE_SECONDS", 0.01)
-    found = FakeCollector(ready.home, tmp_path)
+    found = FakeCollector(certified_cluster.home, tmp_path)
     yield found
     found.close()
 

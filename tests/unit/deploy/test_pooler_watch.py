@@ -43,7 +43,7 @@ class Pooler:
 
 
 @pytest.fixture
-def watched(monkeypatch):
+def watch_pooler(monkeypatch):
     """Watch a pooler for one session, and return it."""
 
     def watch(*states, audited="ddl,role"):
@@ -58,21 +58,21 @@ def watched(monkeypatch):
     return watch
 
 
-def test_switchover_causes_no_reconnect(watched):
+def test_switchover_causes_no_reconnect(watch_pooler):
     """A RECONNECT among the logins that follow RESUME could have clients refused."""
-    assert watched(SERVING, PAUSED, RESUMED, SERVING).reconnected == []
+    assert watch_pooler(SERVING, PAUSED, RESUMED, SERVING).reconnected == []
 
 
-def test_unused_entry_forgets_its_settings_once(watched):
+def test_unused_entry_forgets_its_settings_once(watch_pooler):
     """Nothing is read while no connection to the primary is open."""
-    pooler = watched(SERVING, UNUSED)
+    pooler = watch_pooler(SERVING, UNUSED)
 
     assert (pooler.reconnected, pooler.reads) == (['"app"'], 1)
 
 
-def test_unchanged_catalog_is_read_once_when_reads_are_audited(watched):
+def test_unchanged_catalog_is_read_once_when_reads_are_audited(watch_pooler):
     """The catalog is read again only when its counters have moved."""
-    assert watched(SERVING, audited="ddl,role,read,function").reads == 1
+    assert watch_pooler(SERVING, audited="ddl,role,read,function").reads == 1
 
 
 def test_many_entries_cost_only_those_with_a_pool():

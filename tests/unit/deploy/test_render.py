@@ -118,8 +118,8 @@ def test_haproxy_never_reads_its_password() -> None:
 
 
 @pytest.mark.parametrize("reader", READERS.values(), ids=lambda c: c.name)
-def test_what_is_shown_hides_every_secret(ready: Cluster, reader: Container) -> None:
+def test_what_is_shown_hides_every_secret(certified_cluster: Cluster, reader: Container) -> None:
     """``invoke render`` may be copied into a ticket."""
-    text = show.rendered(ready, reader.name, "")
+    text = show.rendered(certified_cluster, reader.name, "")
 
     assert [n for n, s in CLUSTER.settings.secrets().items() if s.reveal() in text] == []

@@ -30,7 +30,7 @@ def text(name: str, file: str, topology: Topology) -> str:
     return render.files(topology, READERS[name], "0123456789abcdef")[file]
 
 
-def reads(balancer: str, **variables: str) -> dict[str, bool]:
+def read_backup_flags(balancer: str, **variables: str) -> dict[str, bool]:
     """Return whether each server of the read backend is only a backup."""
     found = text(balancer, "haproxy.cfg", factory.topology(**variables))
     backend = found.partition("\nbackend ro\n")[2].partition("\nlisten ")[0]
@@ -53,7 +53,7 @@ def test_reads_prefer_the_own_datacentre(
     balancer: str, variables: dict[str, str], backups: set[str]
 ) -> None:
     """Remote servers are used only when no local one is left."""
-    found = reads(balancer, **variables)
+    found = read_backup_flags(balancer, **variables)
 
     assert {name for name, backup in found.items() if backup} == backups
     assert len(found) == 3

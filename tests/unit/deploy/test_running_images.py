@@ -18,9 +18,9 @@ RUNNING = engine.Container("citadelle-pg1-net", image="citadelle/pod:ancien")
 
 
 @pytest.fixture
-def cluster(ready: Cluster, tmp_path: Path) -> Cluster:
+def cluster(certified_cluster: Cluster, tmp_path: Path) -> Cluster:
     """Return a cluster that another workstation started."""
-    return factory.cluster(Home(shutil.copytree(ready.home.path, tmp_path / "home")))
+    return factory.cluster(Home(shutil.copytree(certified_cluster.home.path, tmp_path / "home")))
 
 
 def test_new_workstation_uses_the_running_images(

@@ -36,7 +36,7 @@ WRITTEN: dict[str, Callable[[bytes], bytes]] = {
 every_form = pytest.mark.parametrize("write", WRITTEN.values(), ids=WRITTEN)
 
 
-def found(content: bytes) -> tuple[Hit, ...]:
+def hits_in(content: bytes) -> tuple[Hit, ...]:
     """Return what the search finds in one place."""
     return secret_scan.search([("ici", [content])], CANARIES).hits
 
@@ -45,7 +45,7 @@ def found(content: bytes) -> tuple[Hit, ...]:
 @SECRETS
 def test_planted_secret_is_found(write: Callable[[bytes], bytes], name: str) -> None:
     secret = CLUSTER.settings.secrets()[name].reveal().encode()
-    assert found(b"avant " + write(secret) + b" apres") == (Hit(name, "ici"),)
+    assert hits_in(b"avant " + write(secret) + b" apres") == (Hit(name, "ici"),)
 
 
 @pytest.mark.parametrize("odd", [b"a/b+c&d e%f=g?h", b"\xc3\xa9t\xc3\xa9 1234567890"])
@@ -59,7 +59,7 @@ def test_secret_of_odd_letters_is_found(write: Callable[[bytes], bytes], odd: by
 def test_nothing_is_found_where_nothing_is() -> None:
     """Neither noise nor the beginning of a secret is a match."""
     noise = bytes(range(256)) * 4096 + VALUE[:-1] + b"\n" + base64.b64encode(VALUE)[:12]
-    assert found(noise) == ()
+    assert hits_in(noise) == ()
 
 
 def test_secret_across_two_blocks_is_found() -> None:
@@ -86,14 +86,14 @@ def test_places_are_told_apart() -> None:
 
 def test_hit_shows_the_variable_only() -> None:
     """Reports and test failures are read by others."""
-    assert VALUE.decode() not in repr(found(VALUE))
+    assert VALUE.decode() not in repr(hits_in(VALUE))
 
 
 def test_search_that_misses_its_witness_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     """A grep that finds nothing must not pass for a clean cluster."""
     monkeypatch.setattr("citadelle.deploy.secret_scan.shutil.which", lambda _: "/bin/true")
     with pytest.raises(CitadelleError, match=r"témoin|grep s'est arrêté"):
-        found(VALUE * 99999)
+        hits_in(VALUE * 99999)
 
 
 def tar(members: dict[str, bytes]) -> bytes:
@@ -136,15 +136,15 @@ def test_unreadable_layer_is_not_clean(content: bytes) -> None:
 
 
 @pytest.mark.parametrize("spread", [b"\n", b"", b"\\n"], ids=["lines", "one line", "JSON"])
-def test_authority_s_key_is_found(ready: Cluster, spread: bytes) -> None:
+def test_authority_s_key_is_found(certified_cluster: Cluster, spread: bytes) -> None:
     """The key may be a file, a single line in a variable, or a JSON string."""
-    lines = (ready.home.pki / "server" / "ca.key").read_bytes().splitlines()
-    needles = secret_scan.of_keys(ready.home)
+    lines = (certified_cluster.home.pki / "server" / "ca.key").read_bytes().splitlines()
+    needles = secret_scan.of_keys(certified_cluster.home)
     hits = secret_scan.search([("ici", [spread.join(lines)])], needles).hits
     assert hits == (Hit("clé server/ca", "ici"),)
 
 
-def test_certificates_are_no_keys(ready: Cluster) -> None:
+def test_certificates_are_no_keys(certified_cluster: Cluster) -> None:
     """Certificates are delivered everywhere, and contain the public half of a key."""
-    content = [(p.name, [p.read_bytes()]) for p in ready.home.pki.glob("*/*.crt")]
-    assert secret_scan.search(content, secret_scan.of_keys(ready.home)).hits == ()
+    content = [(p.name, [p.read_bytes()]) for p in certified_cluster.home.pki.glob("*/*.crt")]
+    assert secret_scan.search(content, secret_scan.of_keys(certified_cluster.home)).hits == ()

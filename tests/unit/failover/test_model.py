@@ -111,12 +111,12 @@ def steps_to_a_lost_write(takeover: Takeover) -> list[str]:
                 continue
             before[found] = state, what
             if found.promoted and found.promoted not in found.complete:
-                return _story(before, found)
+                return _trace(before, found)
             queue.append(found)
     return []
 
 
-def _story(before: dict[State, tuple[State, str] | None], end: State) -> list[str]:
+def _trace(before: dict[State, tuple[State, str] | None], end: State) -> list[str]:
     told = []
     while step := before[end]:
         end, what = step

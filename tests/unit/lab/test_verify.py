@@ -141,7 +141,13 @@ def test_stage_with_a_cluster_of_its_own_needs_no_other():
 
 def test_output_ends_with_failures_then_counts_tests_only(monkeypatch, reports, capsys):
     """A stage without tests adds nothing to the counts, whether it passes or fails."""
-    play(monkeypatch, Nox({"unit": 1, "types": 1}, unit=failing("a[/b]")), "lint", "types", "unit")
+    play(
+        monkeypatch,
+        Nox({"unit": 1, "types": 1}, unit=failed_junit("a[/b]")),
+        "lint",
+        "types",
+        "unit",
+    )
 
     assert capsys.readouterr().out.splitlines()[-5:] == [
         "✘ c.a[/b]",
@@ -217,7 +223,7 @@ def test_unknown_stage_is_refused(monkeypatch: pytest.MonkeyPatch, reports: Path
     assert nox.ran == []
 
 
-def failing(name: str) -> str:
+def failed_junit(name: str) -> str:
     """Return the JUnit of a suite with one failed test of this name."""
     case = f'<testcase classname="c" name="{name}"><failure>pourquoi {name}</failure></testcase>'
     suite = '<testsuite name="pytest" tests="1" failures="1" errors="0" skipped="0">'
@@ -227,8 +233,10 @@ def failing(name: str) -> str:
 def test_failures_of_this_run_only(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
     """Reports left by an earlier run must not appear on the page."""
     for name in ("chaos", "lint", "cluster", "autre"):
-        (reports / "junit" / f"{name}.xml").write_text(failing(f"ancien_{name}"), encoding="utf-8")
-    play(monkeypatch, Nox({"unit": 1}, unit=failing("nouveau")), "lint", "unit")
+        (reports / "junit" / f"{name}.xml").write_text(
+            failed_junit(f"ancien_{name}"), encoding="utf-8"
+        )
+    play(monkeypatch, Nox({"unit": 1}, unit=failed_junit("nouveau")), "lint", "unit")
     page = (reports / "verify.html").read_text(encoding="utf-8")
 
     assert "pourquoi nouveau" in page
@@ -236,7 +244,7 @@ def test_failures_of_this_run_only(monkeypatch: pytest.MonkeyPatch, reports: Pat
 
 
 @pytest.fixture
-def apart(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def fake_sandbox(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Simulate a sandbox cluster that starts at once."""
     place = Home(tmp_path / "apart")
     monkeypatch.setattr(runner, "_running", lambda _place: False)
@@ -257,7 +265,7 @@ def refuse(*_: object) -> None:
     raise CitadelleError("réseau encore occupé")
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_cluster_that_cannot_be_removed(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
     """The verification fails, but the report still has the results of the stages."""
     monkeypatch.setattr(sandbox, "remove", refuse)
@@ -272,7 +280,7 @@ def test_cluster_that_cannot_be_removed(monkeypatch: pytest.MonkeyPatch, reports
     ]
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_cluster_that_does_not_come_up(monkeypatch: pytest.MonkeyPatch, reports: Path) -> None:
     """None of the stages that need the cluster runs."""
     monkeypatch.setattr(bootstrap, "up", refuse)
@@ -283,7 +291,7 @@ def test_cluster_that_does_not_come_up(monkeypatch: pytest.MonkeyPatch, reports:
     assert nox.ran == []
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_sandbox_cluster_has_its_own_report_row(
     monkeypatch: pytest.MonkeyPatch, reports: Path
 ) -> None:
@@ -313,7 +321,7 @@ def test_resume_runs_what_has_not_passed_on_this_tree(monkeypatch, reports, sour
     assert ran("--resume", "--complet") == ["lint", "unit"]
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
     """Every stage that would use the cluster has already passed."""
     play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
@@ -322,7 +330,7 @@ def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
     assert play(monkeypatch, Nox(), "etcd", "--resume") == 0
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
     """The earlier pass was on a sandbox."""
     play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
@@ -332,7 +340,7 @@ def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
     assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume") == 1
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 @pytest.mark.parametrize("stage", ["lint", "etcd"])
 def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports, sources, stage):
     """The result is valid for neither version of the sources."""
@@ -350,7 +358,7 @@ def test_pass_on_sources_that_changed_meanwhile_is_not_kept(monkeypatch, reports
     assert nox.ran == [stage, stage]
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_pass_on_a_cluster_made_from_earlier_sources_is_not_kept(monkeypatch, reports, sources):
     """The edit comes during the first stage; the second starts after it, on the same cluster."""
     nox = Nox(etcd=junit(tests=3), haproxy=junit(tests=3))
@@ -366,7 +374,7 @@ def test_pass_on_a_cluster_made_from_earlier_sources_is_not_kept(monkeypatch, re
     assert nox.ran == ["etcd", "haproxy"] * 2
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_interruption_does_not_keep_passes_on_edited_sources(monkeypatch, reports, sources):
     """The edit is undone before the run resumes."""
     nox, before = Nox(etcd=junit(tests=3)), sources.digests["tasks.py"]
@@ -395,7 +403,7 @@ def test_deleted_helper_selects_the_modules_that_still_import_it():
     )
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_resume_starts_with_the_failed_module_and_skips_the_passed(monkeypatch, reports, sources):
     """Editing two modules and the changelog keeps the other passes, which are still counted."""
     failed, edited = "tests/etcd/test_rights.py", "tests/etcd/test_login.py"
@@ -409,7 +417,7 @@ def test_resume_starts_with_the_failed_module_and_skips_the_passed(monkeypatch, 
     assert json.loads((reports / "verify.json").read_text())[1]["passed"] == len(nox.modules)
 
 
-@pytest.mark.usefixtures("apart")
+@pytest.mark.usefixtures("fake_sandbox")
 def test_stage_that_fails_outside_its_modules_runs_again(monkeypatch, reports):
     """Their passes must not add up to a pass of the stage."""
     play(monkeypatch, first := Nox({"etcd": 3}, etcd=junit(tests=6)), "etcd")

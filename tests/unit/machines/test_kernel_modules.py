@@ -54,7 +54,7 @@ NOT_KEYWORDS = re.compile(
 )
 
 
-def needed(rules):
+def needed_modules(rules):
     """Return the modules that a ruleset needs. A word that is in neither table is an error."""
     words = {*re.findall(r"\b[a-z][\w-]*", NOT_KEYWORDS.sub(" ", rules))}
     unknown = words - {*KEYWORDS, *OTHER_WORDS.split()}
@@ -89,7 +89,7 @@ def every_ruleset():
 
 def test_boot_list_has_the_modules_of_every_filter():
     """Under RHEL 9's SELinux policy, a pod cannot have a missing module loaded."""
-    modules = {module for rules in every_ruleset() for module in needed(rules)}
+    modules = {module for rules in every_ruleset() for module in needed_modules(rules)}
 
     assert {"nft_counter", "nft_fib_ipv4", "nft_fib_inet", "nft_numgen"} <= modules
     assert modules <= {*AT_BOOT}
@@ -97,7 +97,9 @@ def test_boot_list_has_the_modules_of_every_filter():
 
 def test_check_requires_the_modules_of_the_default_filters():
     """`machines.prepare` also loads every module that `machines.check` requires."""
-    modules = {module for rules in rendered(factory.CLUSTER.topology) for module in needed(rules)}
+    modules = {
+        module for rules in rendered(factory.CLUSTER.topology) for module in needed_modules(rules)
+    }
 
     assert modules <= {*REQUIRED} <= {*AT_BOOT}
 
@@ -105,7 +107,7 @@ def test_check_requires_the_modules_of_the_default_filters():
 def test_new_keyword_is_noticed():
     """Otherwise a new kind of rule could need a module that no list has."""
     with pytest.raises(AssertionError, match="synproxy"):
-        needed("tcp dport 5432 synproxy")
+        needed_modules("tcp dport 5432 synproxy")
 
 
 @pytest.mark.parametrize(

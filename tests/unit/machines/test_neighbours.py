@@ -25,13 +25,13 @@ from tests.several import SEVERAL
 from tests.unit import factory
 
 
-def several(**variables):
+def three_servers(**variables):
     """Return a cluster on three servers."""
     settings = env_file.parse(factory.env(**variables))
     return Cluster(validated_topology(settings, inventory.parse(SEVERAL)), factory.NOWHERE)
 
 
-OURS = several()
+OURS = three_servers()
 SRV1, SRV2, SRV3 = MACHINES = OURS.topology.machines
 PRIMARY, REPLICA = '{"role": "primary"}', '{"role": "replica"}'
 
@@ -113,7 +113,7 @@ def test_advised_ports_are_valid_and_end_every_collision(servers):
     values = advised(OURS)
 
     assert len(values) == len(dict(values)) == 18
-    assert port_collisions.refusals(several(**dict(values))) == []
+    assert port_collisions.refusals(three_servers(**dict(values))) == []
 
 
 def test_advised_port_is_free_on_every_server_and_in_env(servers):
@@ -121,7 +121,7 @@ def test_advised_port_is_free_on_every_server_and_in_env(servers):
     servers.add(SRV3, "haproxy1", [5532], status="exited")
     servers.listening = [5632]
 
-    assert advised(several(GATEWAY_PORT="5732")) == {("PG_PORT", "5832")}
+    assert advised(three_servers(GATEWAY_PORT="5732")) == {("PG_PORT", "5832")}
 
 
 @pytest.mark.parametrize(("address", "collides"), [("127.0.0.1", False), ("", True)])
@@ -166,7 +166,7 @@ def test_check_names_the_neighbour_and_does_not_probe_its_port(servers, monkeypa
 def test_virtual_addresses_need_distinct_router_ids(servers, monkeypatch, address, refused):
     servers.add(SRV3, "haproxy1-vip", labels={"address": address}, status="exited")
     monkeypatch.setattr(vip.ssh, "run", lambda *_: "")
-    found = " ".join(vip.refusals(several(VIRTUAL_ADDRESS="198.18.0.50/23")))
+    found = " ".join(vip.refusals(three_servers(VIRTUAL_ADDRESS="198.18.0.50/23")))
 
     assert (f"« autre » a {address} sur srv3" in found) == refused
 

@@ -27,9 +27,11 @@ TOPOLOGY = factory.topology()
 
 
 @pytest.fixture
-def stopped_home(ready: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
+def stopped_home(
+    certified_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Home:
     """Return the home of a stopped cluster that has data."""
-    home = Home(shutil.copytree(ready.home.path, tmp_path / "home"))
+    home = Home(shutil.copytree(certified_cluster.home.path, tmp_path / "home"))
     monkeypatch.setattr("citadelle.deploy.images.tag", lambda *_, **__: "etiquette")
     compose.write(factory.cluster(home))
     monkeypatch.setattr(pki, "require", lambda *_: None)

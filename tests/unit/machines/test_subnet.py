@@ -30,7 +30,7 @@ def _empty_engine(monkeypatch):
     monkeypatch.setattr(subnet, "owned", lambda *_: [])
 
 
-def found(*routes: str, cluster: Cluster = factory.CLUSTER, **facts: list[str]):
+def overlaps_with(*routes: str, cluster: Cluster = factory.CLUSTER, **facts: list[str]):
     """Return the overlaps of a cluster's first machine, which has these routes."""
     machine = cluster.topology.machines[0]
     return subnet.overlaps(cluster, {machine: {"route": [*USUAL, *routes], **facts}})
@@ -51,11 +51,11 @@ def found(*routes: str, cluster: Cluster = factory.CLUSTER, **facts: list[str]):
 )
 def test_route_is_refused_with_a_range_that_passes(routes, named, proposed):
     """The proposal avoids every route, not only the one that SUBNET overlaps."""
-    (overlap,) = found(*routes)
+    (overlap,) = overlaps_with(*routes)
 
     assert overlap.refused
     assert f"recouvre {named} : écrivez par exemple SUBNET={proposed} " in overlap.message
-    assert found(*routes, cluster=factory.cluster(SUBNET=proposed)) == []
+    assert overlaps_with(*routes, cluster=factory.cluster(SUBNET=proposed)) == []
 
 
 @pytest.mark.parametrize(
@@ -72,12 +72,12 @@ def test_route_is_refused_with_a_range_that_passes(routes, named, proposed):
 )
 def test_harmless_routes_are_accepted(routes):
     """Default routes, reserved ranges and the cluster's own bridges are accepted."""
-    assert found(*routes) == []
+    assert overlaps_with(*routes) == []
 
 
 def test_reservation_is_advised_when_no_range_is_free():
     """The operator is told to have a range reserved."""
-    (overlap,) = found(WIDE, "172.16.0.0/12 dev eth1 ", "192.168.0.0/16 dev eth1 ")
+    (overlap,) = overlaps_with(WIDE, "172.16.0.0/12 dev eth1 ", "192.168.0.0/16 dev eth1 ")
 
     assert "faites réserver une plage" in overlap.message
 
@@ -94,7 +94,7 @@ def test_reservation_is_advised_when_no_range_is_free():
 )
 def test_needed_address_inside_the_subnet_is_refused(settings, facts, named):
     """An address inside SUBNET is refused, even if only the default route leads to it."""
-    (overlap,) = found(cluster=factory.cluster(**settings), **facts)
+    (overlap,) = overlaps_with(cluster=factory.cluster(**settings), **facts)
 
     assert (overlap.refused, named in overlap.message) == (True, True)
 
@@ -102,7 +102,7 @@ def test_needed_address_inside_the_subnet_is_refused(settings, facts, named):
 def test_machine_inside_the_subnet_is_reported():
     """A machine of another site is reached by the default route."""
     machines = inventory.parse(SEVERAL.replace("198.18.0.13", "10.209.64.13"))
-    (overlap,) = found(
+    (overlap,) = overlaps_with(
         cluster=Cluster(Topology(factory.CLUSTER.settings, machines), factory.NOWHERE)
     )
 
@@ -113,7 +113,9 @@ def test_server_on_this_machine():
     """Such a server is reached at a bridge's address, which is in SUBNET on purpose."""
     bridge = str(factory.CLUSTER.topology.gateway_address("out"))
 
-    assert found(cluster=factory.cluster(SYSLOG_ADDRESS=bridge), client=["2001:db8::1"]) == []
+    assert (
+        overlaps_with(cluster=factory.cluster(SYSLOG_ADDRESS=bridge), client=["2001:db8::1"]) == []
+    )
 
 
 @pytest.mark.parametrize(("applied", "refused"), [("10.209.64.0/22", False), ("10.9.0.0/22", True)])
@@ -141,7 +143,7 @@ def test_network_of_the_engine(monkeypatch):
     ]
     monkeypatch.setattr(engine.networks, "everything", lambda *_: networks)
     monkeypatch.setattr(subnet, "owned", lambda *_: ["citadelle_data-pg1"])
-    (overlap,) = found("10.209.64.0/24 dev docker0 ")
+    (overlap,) = overlaps_with("10.209.64.0/24 dev docker0 ")
 
     assert overlap.refused
     assert "recouvre le réseau Docker bridge (10.209.64.0/24) : " in overlap.message

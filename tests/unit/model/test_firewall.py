@@ -13,7 +13,7 @@ from tests.unit import factory
 
 
 @pytest.fixture(scope="module")
-def several() -> Topology:
+def three_machines() -> Topology:
     """Return a topology of three machines in two datacentres."""
     return validated_topology(env_file.parse(factory.env()), inventory.parse(SEVERAL))
 
@@ -26,10 +26,10 @@ def test_laboratory_is_open_to_applications_only() -> None:
     assert {entrance.port for entrance in found} == {e.port for e in factory.topology().endpoints}
 
 
-def test_internal_port_admits_only_the_machines_that_use_it(several: Topology) -> None:
+def test_internal_port_admits_only_the_machines_that_use_it(three_machines: Topology) -> None:
     """An internal port admits only the other machines whose nodes use it."""
-    s = several.settings
-    found = {e.port: e for e in open_ports(several) if e.machine.name == "srv1"}
+    s = three_machines.settings
+    found = {e.port: e for e in open_ports(three_machines) if e.machine.name == "srv1"}
 
     for port in (s.etcd_client_port, s.etcd_peer_port, s.pg_port, s.patroni_rest_port):
         assert [machine.name for machine in found.pop(port).sources] == ["srv2", "srv3"]
@@ -39,9 +39,9 @@ def test_internal_port_admits_only_the_machines_that_use_it(several: Topology) -
     for port in (s.gateway_port, s.backup_agent_port, *measures):
         assert [machine.name for machine in found.pop(port).sources] == ["srv3"]
     assert {entrance.sources for entrance in found.values()} == {()}  # applications
-    assert {e.port for e in several.endpoints if several.machine(e.node).name == "srv1"} == set(
-        found
-    )
+    assert {
+        e.port for e in three_machines.endpoints if three_machines.machine(e.node).name == "srv1"
+    } == set(found)
 
 
 def test_collector_admits_each_postgresql_machine() -> None:

@@ -20,13 +20,13 @@ PG1 = next(container for container in CONTAINERS if container.name == "pg1")
 BASE = "postgresql.base.conf"
 
 
-def base(chosen: str) -> list[str]:
+def reloaded_lines(chosen: str) -> list[str]:
     """Return the lines of the file that PostgreSQL reloads, without its comments."""
     text = render.files(factory.topology(PG_SETTINGS=chosen), PG1, "")[BASE]
     return [line for line in text.splitlines() if line and not line.startswith("#")]
 
 
-def everything(chosen: str) -> dict[tuple[str, str], object]:
+def rendered_files(chosen: str) -> dict[tuple[str, str], object]:
     """Return all that is rendered, by container and file."""
     topology = factory.topology(PG_SETTINGS=chosen)
     found: dict[tuple[str, str], object] = {
@@ -132,7 +132,9 @@ def test_what_a_release_took_is_still_taken() -> None:
 
 def test_each_setting_has_one_line() -> None:
     """The operator's value replaces ours, and cannot escape from its quotes."""
-    lines = base("max_slot_wal_keep_size=64GB; DateStyle=iso; app.a='l''été \\'; wal_level=logical")
+    lines = reloaded_lines(
+        "max_slot_wal_keep_size=64GB; DateStyle=iso; app.a='l''été \\'; wal_level=logical"
+    )
     names = [line.partition(" ")[0] for line in lines]
 
     assert all(re.fullmatch(r"[a-z_.]+ = '([^'\\]|''|\\\\)*'", line) for line in lines)
@@ -146,7 +148,7 @@ def test_each_setting_has_one_line() -> None:
 )
 def test_reloaded_setting_changes_one_file(chosen: str) -> None:
     """No container is replaced for it."""
-    before, after = everything(""), everything(chosen)
+    before, after = rendered_files(""), rendered_files(chosen)
 
     assert {key[1] for key in before if before[key] != after[key]} == {BASE}
 

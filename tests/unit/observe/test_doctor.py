@@ -11,7 +11,7 @@ from citadelle.model.drift import Drift, Effect
 from citadelle.observe import doctor
 from citadelle.observe.doctor import Urgency
 from citadelle.observe.doctor_facts import Facts
-from tests.unit.observe.test_status import seen
+from tests.unit.observe.test_status import status_with
 
 # These are the figures of a healthy, idle server.
 QUIET: Facts = {
@@ -132,7 +132,7 @@ def test_idle_transactions_that_hinder_nobody_are_not_named():
 def test_runtime_drift_is_told_once(effect):
     """`status` reports the same drift, which the doctor must not list twice."""
     drift = Drift("haproxy", "haproxy1", "serveur ro/pg3", "drain", "ready", effect)
-    found = doctor.advise(replace(seen(), runtime_drift=[drift]), QUIET)
+    found = doctor.advise(replace(status_with(), runtime_drift=[drift]), QUIET)
 
     assert sum("ro/pg3" in advice.seen for advice in found) == 1
 
@@ -140,7 +140,7 @@ def test_runtime_drift_is_told_once(effect):
 def test_most_urgent_first() -> None:
     """What keeps the cluster from being healthy comes before what can wait."""
     later = QUIET | {"reads": [{"cached": 10**7, "read": 10**8}]}
-    found = doctor.advise(seen(), later)
+    found = doctor.advise(status_with(), later)
 
     assert [advice.urgency for advice in found] == sorted(advice.urgency for advice in found)
     assert found[0].urgency == Urgency.NOW

@@ -13,7 +13,7 @@ from tests.unit.factory import CLUSTER
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     """Poll without sleeping, and give errors no grace period."""
     monkeypatch.setattr(progress, "POLL_SECONDS", 0)
     monkeypatch.setattr(progress, "ERROR_GRACE_SECONDS", 0)

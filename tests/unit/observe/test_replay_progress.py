@@ -11,7 +11,7 @@ from citadelle.observe import node_progress
 REPLAY = "5 postgres: c: startup recovering 0000000100000000{:08}"
 
 
-def waited(monkeypatch, processes):
+def wait_end_time(monkeypatch, processes):
     """Return when a wait of 90 s ends, for a node that is healthy after an hour."""
     slept = []
     clock = SimpleNamespace(monotonic=lambda: len(slept), sleep=slept.append)
@@ -31,7 +31,7 @@ def waited(monkeypatch, processes):
 )
 def test_slow_node_is_waited_for(monkeypatch, line):
     """The node takes forty times the deadline, but keeps making progress."""
-    assert waited(monkeypatch, line.format) == 3600
+    assert wait_end_time(monkeypatch, line.format) == 3600
 
 
 @pytest.mark.parametrize(
@@ -47,4 +47,4 @@ def test_slow_node_is_waited_for(monkeypatch, line):
 def test_node_that_does_not_advance_is_given_up(monkeypatch, processes):
     """A state message that keeps changing does not count as progress."""
     with pytest.raises(CitadelleError, match="pg1 arrêté"):
-        waited(monkeypatch, processes)
+        wait_end_time(monkeypatch, processes)

@@ -20,7 +20,7 @@ def sockets(monkeypatch):
     return fake_proxies.install(monkeypatch)
 
 
-def changed():
+def proxy_drift():
     """Return the drift of every proxy."""
     return drift.runtime(TOPOLOGY, proxies.names(TOPOLOGY)).drift
 
@@ -35,7 +35,7 @@ def test_untouched_proxies_refuse_nothing():
     """A standby is down in the write backend, and that is no drift."""
     routes.require_open(TOPOLOGY)
 
-    assert (changed(), refusals("pg2"), routes.closed_to(TOPOLOGY, "pg1")) == ([], [], [])
+    assert (proxy_drift(), refusals("pg2"), routes.closed_to(TOPOLOGY, "pg1")) == ([], [], [])
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_inherited_state_is_undone_where_it_was_set(sockets):
         ("haproxy1", "rw/pg1"): INHERITED_MAINT,
     }
 
-    assert [one.undo for one in changed()] == ["set server check_rw/pg1 state ready"]
+    assert [one.undo for one in proxy_drift()] == ["set server check_rw/pg1 state ready"]
     assert len(routes.closed_to(TOPOLOGY, "pg1")) == 1
 
 
@@ -74,7 +74,7 @@ def test_one_drained_replica_closes_nothing(sockets):
     """The other one serves the reads, before a switchover and after."""
     sockets.set_everywhere("ro/pg3", DRAIN)
 
-    assert [one.effect for one in changed()] == [Effect.NARROWS] * len(HAPROXY)
+    assert [one.effect for one in proxy_drift()] == [Effect.NARROWS] * len(HAPROXY)
     assert (refusals("pg2"), refusals("pg3")) == ([], [])
 
 
@@ -82,7 +82,7 @@ def test_last_replica_closes_the_reads(sockets):
     """The former primary would serve them again, unless it is drained too."""
     sockets.servers |= {("haproxy1", "ro/pg2"): DRAIN, ("haproxy1", "ro/pg3"): MAINT}
 
-    assert [one.effect for one in changed()] == [Effect.CLOSES] * 2
+    assert [one.effect for one in proxy_drift()] == [Effect.CLOSES] * 2
     assert refusals("pg2") == []
     sockets.servers["haproxy1", "ro/pg1"] = MAINT
     (refusal,) = refusals("pg2")
@@ -125,7 +125,7 @@ def test_frontend_drift_blocks_a_switchover_only_if_it_closes_writes(
 ):
     """Only a change that blocks writes prevents a switchover."""
     sockets.statistics["haproxy1"] = [row]
-    (found,) = changed()
+    (found,) = proxy_drift()
 
     assert (found.effect, found.repair) == (effect, repair)
     assert undo in found.undo

@@ -29,7 +29,7 @@ NOW = datetime.now(UTC)
 SAVED = Backup("F", "full", NOW, NOW, size=1, stored=1, first=1, last=1, error=False)
 
 
-def seen(
+def status_with(
     *members: Member, seconds: dict[str, float] | None = None, topology: Topology = TOPOLOGY
 ) -> Status:
     """Return a status with these members."""
@@ -42,7 +42,7 @@ def replica(role: str = "sync_standby", state: str = "streaming", name: str = "p
     return Member(name, role, state, 1, 0)
 
 
-def told(status_: Status) -> dict[str, Any]:
+def first_member_json(status_: Status) -> dict[str, Any]:
     """Return the JSON of the first member."""
     found: dict[str, Any] = status_.as_json()["members"][0]
     return found
@@ -64,14 +64,14 @@ def told(status_: Status) -> dict[str, Any]:
 def test_promotable_without_loss(role: str, state: str, priority: str, *, expected: bool) -> None:
     """The node must be synchronous and running, with a priority above zero."""
     topology = factory.topology(pg2={"priority": int(priority)}, REMOTE_REPLICATION="secours")
-    found = seen(replica(role, state), topology=topology)
+    found = status_with(replica(role, state), topology=topology)
 
-    assert told(found)["promotable_without_loss"] is expected
+    assert first_member_json(found)["promotable_without_loss"] is expected
 
 
 def test_stranger_is_not_promotable() -> None:
     """The member is not declared in machines.yml."""
-    assert told(seen(replica(name="pg9")))["promotable_without_loss"] is False
+    assert first_member_json(status_with(replica(name="pg9")))["promotable_without_loss"] is False
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_lag_without_primary_is_unknown() -> None:
 @pytest.mark.parametrize(("seconds", "expected"), [({"pg2": 1.25}, 1.25), ({}, None)])
 def test_lag_in_json(seconds: dict[str, float], expected: float | None) -> None:
     """An unknown lag is null."""
-    assert told(seen(replica(), seconds=seconds))["lag_seconds"] == expected
+    assert first_member_json(status_with(replica(), seconds=seconds))["lag_seconds"] == expected
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ def test_lag_in_json(seconds: dict[str, float], expected: float | None) -> None:
 )
 def test_lag_in_the_table(seconds: dict[str, float], size: int | None, expected: str) -> None:
     """The lag is shown in bytes and seconds, with a question mark when it is unknown."""
-    found = seen(Member("pg2", "sync_standby", "streaming", 1, size), seconds=seconds)
+    found = status_with(Member("pg2", "sync_standby", "streaming", 1, size), seconds=seconds)
 
     assert expected in printed(found)
 
@@ -118,14 +118,14 @@ def test_lag_in_the_table(seconds: dict[str, float], size: int | None, expected:
     ("role", "expected"), [("sync_standby", "pg2 (dc1)"), ("replica", "aucun nœud")]
 )
 def test_table_says_who_could_take_over(role: str, expected: str) -> None:
-    found = printed(seen(replica(role)))
+    found = printed(status_with(replica(role)))
 
     assert f"Promouvable sans perte en ce moment : {expected}." in found
 
 
 def test_state_is_no_markup_and_drives_no_terminal() -> None:
     """Anyone who controls etcd can write arbitrary text into a member's state."""
-    found = printed(seen(replica(state="[/x]\x1b]52;c;")))
+    found = printed(status_with(replica(state="[/x]\x1b]52;c;")))
 
     assert "[/x]" in found
     assert "\x1b" not in found
@@ -135,7 +135,7 @@ def test_json_has_the_warnings() -> None:
     """Monitoring tools read the JSON rather than the table."""
     topology = factory.topology(pgbouncer2={"datacenter": "dc1"})
 
-    assert len(seen(topology=topology).as_json()["warnings"]) == 1
+    assert len(status_with(topology=topology).as_json()["warnings"]) == 1
 
 
 def test_refused_connections_are_a_warning() -> None:
@@ -173,7 +173,7 @@ def test_states_are_told_in_french() -> None:
     assert {"pg2 : malade", "haproxy1 : arrêté", "pg3 ne réplique pas (se copie)"} <= set(
         found.problems()
     )
-    assert told(found)["state"] == "creating replica"
+    assert first_member_json(found)["state"] == "creating replica"
 
 
 @pytest.mark.parametrize("paused", [True, False])
@@ -222,7 +222,7 @@ def test_closed_access_is_unhealthy_and_blocks_no_operation(change, words):
     """One application's trouble must not keep the cluster from being maintained."""
     members = [replica("leader", "running", "pg1"), replica(), replica("replica", name="pg3")]
     etcd = [Etcd(name, healthy=True, leader=name == ETCD[0]) for name in ETCD]
-    well = replace(seen(*members), etcd=etcd)
+    well = replace(status_with(*members), etcd=etcd)
     found = replace(well, **change).require().as_json()
 
     assert (well.healthy, found["healthy"]) == (True, False)

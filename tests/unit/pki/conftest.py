@@ -35,7 +35,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Site:
 
 
 @pytest.fixture
-def lab(ready: Cluster, site: Site, tmp_path: Path) -> Lab:
+def lab(certified_cluster: Cluster, site: Site, tmp_path: Path) -> Lab:
     """Return a private copy of a cluster with valid certificates, and the site's CA."""
-    shutil.copytree(ready.home.path, tmp_path / "home")
+    shutil.copytree(certified_cluster.home.path, tmp_path / "home")
     return Lab(factory.cluster(Home(tmp_path / "home")), site)

@@ -22,7 +22,7 @@ SERVERS = [c for c in ALL if c.server]
 CLIENTS = [c for c in ALL if c.client]
 
 
-def every(*specs: CertificateSpec) -> pytest.MarkDecorator:
+def for_each_certificate(*specs: CertificateSpec) -> pytest.MarkDecorator:
     """Run a test for each of these certificates."""
     return pytest.mark.parametrize("spec", specs, ids=label)
 
@@ -54,7 +54,7 @@ def test_authority_is_named_after_cluster_and_plane(issued: Home, plane: str) ->
     assert stored(issued, plane, "ca").subject.rfc4514_string() == f"CN=Citadelle citadelle {plane}"
 
 
-@every(*SERVERS)
+@for_each_certificate(*SERVERS)
 def test_server_is_verified_under_each_of_its_names(issued: Home, spec: CertificateSpec) -> None:
     """An independent path validator accepts the chain for each DNS name and address."""
     store = v.Store([stored(issued, spec.plane, "ca")])
@@ -65,7 +65,7 @@ def test_server_is_verified_under_each_of_its_names(issued: Home, spec: Certific
         assert len(verifier.verify(stored(issued, spec.plane, spec.name), [])) == 2
 
 
-@every(*CLIENTS)
+@for_each_certificate(*CLIENTS)
 def test_client_is_verified_by_its_plane(issued: Home, spec: CertificateSpec) -> None:
     """An independent path validator accepts the chain, with or without a subject."""
     store = v.Store([stored(issued, spec.plane, "ca")])
@@ -74,7 +74,7 @@ def test_client_is_verified_by_its_plane(issued: Home, spec: CertificateSpec) ->
     assert verifier.verify(stored(issued, spec.plane, spec.name), []).chain
 
 
-@every(*CLIENTS)
+@for_each_certificate(*CLIENTS)
 def test_client_is_refused_by_every_other_plane(issued: Home, spec: CertificateSpec) -> None:
     """A stolen certificate is accepted only by the listeners of its trust domain."""
     others = v.Store([stored(issued, plane, "ca") for plane in PLANES if plane != spec.plane])
@@ -84,7 +84,7 @@ def test_client_is_refused_by_every_other_plane(issued: Home, spec: CertificateS
         verifier.verify(stored(issued, spec.plane, spec.name), [])
 
 
-@every(*ALL)
+@for_each_certificate(*ALL)
 def test_certificate_has_exactly_the_usages_of_the_inventory(
     issued: Home, spec: CertificateSpec
 ) -> None:
@@ -94,13 +94,13 @@ def test_certificate_has_exactly_the_usages_of_the_inventory(
     assert policy.usages(stored(issued, spec.plane, spec.name)) == wanted
 
 
-@every(*(c for c in ALL if c.plane.startswith("dcs-")))
+@for_each_certificate(*(c for c in ALL if c.plane.startswith("dcs-")))
 def test_dcs_certificate_has_no_subject(issued: Home, spec: CertificateSpec) -> None:
     """A client's CN would let it log in to etcd without a password."""
     assert list(stored(issued, spec.plane, spec.name).subject) == []
 
 
-@every(*ALL)
+@for_each_certificate(*ALL)
 def test_names_are_critical_only_without_subject(issued: Home, spec: CertificateSpec) -> None:
     """RFC 5280, 4.2.1.6 requires a critical SAN when the subject is empty."""
     certificate = stored(issued, spec.plane, spec.name)
@@ -109,7 +109,7 @@ def test_names_are_critical_only_without_subject(issued: Home, spec: Certificate
     assert found.critical is (spec.common_name == "")
 
 
-@every(*ALL)
+@for_each_certificate(*ALL)
 def test_certificate_names_the_key_of_its_authority(issued: Home, spec: CertificateSpec) -> None:
     """OpenSSL refuses an issuer whose key identifier differs (RFC 5280, 4.2.1.1)."""
     authority, leaf = stored(issued, spec.plane, "ca"), stored(issued, spec.plane, spec.name)
@@ -152,7 +152,7 @@ def test_serial_already_on_disk_is_not_reused(home: Home, monkeypatch: pytest.Mo
     assert stored(home, "server", "pg1").serial_number == 42
 
 
-@every(*ALL)
+@for_each_certificate(*ALL)
 def test_key_is_for_its_owner_only(issued: Home, spec: CertificateSpec) -> None:
     assert (issued.pki / spec.plane / f"{spec.name}.key").stat().st_mode & 0o777 == 0o600
 

@@ -7,13 +7,13 @@ import re
 from citadelle.model.env import env_file, private_files
 
 
-def opened(home):
+def read_secrets(home):
     """Return all that commands read from a home's secrets."""
     settings, paths = env_file.load(home.env_file), private_files.every(home)
     return settings, {path.relative_to(home.path): private_files.read(home, path) for path in paths}
 
 
-def stored(home):
+def file_contents(home):
     """Return the bytes of every file but the lock."""
     paths = (path for path in home.path.rglob("*") if path.is_file() and path != home.lock)
     return {str(path.relative_to(home.path)): path.read_bytes() for path in paths}

@@ -46,7 +46,7 @@ def carole(people):
 
 
 @pytest.fixture(scope="session")
-def model(ready, tmp_path_factory):
+def plain_template(certified_cluster, tmp_path_factory):
     """Return an unencrypted home with one secret file of each kind. Tests must not change it."""
     home = Home(tmp_path_factory.mktemp("modele"))
     env.create(home, {"ALERT_WEBHOOK_TOKEN": TOKEN, "DEBIAN_MIRROR": "http://moi:passe@miroir/d"})
@@ -54,7 +54,7 @@ def model(ready, tmp_path_factory):
     for folder in (home.pki / "server", home.mirror):
         folder.mkdir(parents=True)
     for name in ("ca.crt", "ca.key", "pg1.crt", "pg1.key"):
-        shutil.copy2(ready.home.pki / "server" / name, home.pki / "server" / name)
+        shutil.copy2(certified_cluster.home.pki / "server" / name, home.pki / "server" / name)
     (home.mirror / "rclone.conf").write_text("[serveur]\npass = celui-du-second-depot\n")
     (home.mirror / "known_hosts").write_text("public\n")
     home.rotation.write_text("ETCD_ROOT_PASSWORD=celui-d-avant-la-rotation\n")
@@ -62,22 +62,24 @@ def model(ready, tmp_path_factory):
 
 
 @pytest.fixture
-def clear(model, tmp_path, alice):
+def plain_home(plain_template, tmp_path, alice):
     """Return a copy of the unencrypted home, which the test may change."""
-    return Home(shutil.copytree(model.path, tmp_path / "site"))
+    return Home(shutil.copytree(plain_template.path, tmp_path / "site"))
 
 
 @pytest.fixture
-def home(clear, alice, bob):
+def home(plain_home, alice, bob):
     """Return that copy, encrypted for Alice and Bob."""
-    encryption.encrypt(clear, [alice.recipient, bob.recipient])
-    return clear
+    encryption.encrypt(plain_home, [alice.recipient, bob.recipient])
+    return plain_home
 
 
 @pytest.fixture(scope="session")
-def whole_model(ready, people, tmp_path_factory):
+def encrypted_template(certified_cluster, people, tmp_path_factory):
     """Return an encrypted home with every certificate. Tests must not change it."""
-    home = Home(shutil.copytree(ready.home.path, tmp_path_factory.mktemp("entier") / "site"))
+    home = Home(
+        shutil.copytree(certified_cluster.home.path, tmp_path_factory.mktemp("entier") / "site")
+    )
     with pytest.MonkeyPatch.context() as monkeypatch:
         people[0].acts(monkeypatch)
         encryption.encrypt(home, [one.recipient for one in people[:2]])
@@ -85,6 +87,6 @@ def whole_model(ready, people, tmp_path_factory):
 
 
 @pytest.fixture
-def whole(whole_model, tmp_path, alice):
-    """Return the cluster of a copy of ``whole_model``."""
-    return Cluster.load(Home(shutil.copytree(whole_model.path, tmp_path / "entier")))
+def encrypted_cluster(encrypted_template, tmp_path, alice):
+    """Return the cluster of a copy of ``encrypted_template``."""
+    return Cluster.load(Home(shutil.copytree(encrypted_template.path, tmp_path / "entier")))

@@ -30,7 +30,7 @@ def rotate(home):
     return s
 
 
-@pytest.mark.parametrize("kind", ["clear", "home"])
+@pytest.mark.parametrize("kind", ["plain_home", "home"])
 def test_typed_first_key_comes_back_whole(request, kind):
     s = rotate(request.getfixturevalue(kind))
 
@@ -88,12 +88,12 @@ def test_new_key_is_reported_until_it_has_left_the_workstation(home, tmp_path, k
 
 @pytest.mark.parametrize(("days", "ok"), [(700, True), (740, False)])
 @pytest.mark.parametrize("rotated", [False, True])
-def test_audit_reads_the_age_of_the_repositorys_key(clear, monkeypatch, days, ok, rotated):
+def test_audit_reads_the_age_of_the_repositorys_key(plain_home, monkeypatch, days, ok, rotated):
     then = datetime.now(UTC) - timedelta(days=days)
     told = {"stanza": then.strftime(backup_keys.NAME)} if rotated else {"since": then}
     found = repository.Repository((), (), None, **told)
     monkeypatch.setattr(repository, "observe", lambda _: found)
 
-    finding = controls._key_age(Cluster.load(clear))
+    finding = controls._key_age(Cluster.load(plain_home))
 
     assert (finding.ok, f"a {days} j" in finding.seen) == (ok, True)

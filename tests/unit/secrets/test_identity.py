@@ -12,7 +12,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.model.env import encryption, identity, keyring
 from tests import operator, team
-from tests.unit.secrets._homes import opened
+from tests.unit.secrets._homes import read_secrets
 
 PHRASE = "une phrase de passe"
 
@@ -22,7 +22,7 @@ PHRASE = "une phrase de passe"
     [("-N", PHRASE, "-a", "1"), ("-t", "rsa", "-b", "2048", "-m", "PEM", "-N", PHRASE)],
     ids=["ed25519", "rsa"],
 )
-def test_ssh_key_with_a_passphrase(home, model, tmp_path, monkeypatch, options):
+def test_ssh_key_with_a_passphrase(home, plain_template, tmp_path, monkeypatch, options):
     """Its fingerprint is the one that ssh-keygen shows."""
     denis, asked = team.with_ssh_key(tmp_path, "denis", *options), []
     encryption.add(home, [identity.recipient(denis.recipient.line)])
@@ -30,7 +30,7 @@ def test_ssh_key_with_a_passphrase(home, model, tmp_path, monkeypatch, options):
     monkeypatch.setattr(identity, "_ask", lambda source: asked.append(source) or PHRASE)
     shown = subprocess.check_output(["ssh-keygen", "-lf", f"{denis.file}.pub"], text=True)
 
-    assert (opened(home), asked) == (opened(model), [str(denis.file)])
+    assert (read_secrets(home), asked) == (read_secrets(plain_template), [str(denis.file)])
     assert keyring.operator(home).fingerprint == shown.split()[1]
 
 
@@ -41,7 +41,7 @@ def test_wrong_passphrase_is_not_asked_again(home, tmp_path, monkeypatch):
     monkeypatch.setattr(identity, "_ask", lambda source: asked.append(source) or "fausse")
     for _ in range(2):
         with pytest.raises(CitadelleError, match="phrase de passe fausse"):
-            opened(home)
+            read_secrets(home)
 
     assert len(asked) == 1
 
@@ -72,13 +72,13 @@ def test_age_key_with_a_passphrase_on_a_terminal(home, alice, tmp_path):
     assert said.endswith(b"\nun-nouveau-secret-0123456789\n"), errors
 
 
-def test_identity_command_runs_once(home, model, alice, tmp_path, monkeypatch):
+def test_identity_command_runs_once(home, plain_template, alice, tmp_path, monkeypatch):
     """The command prints the key, as `pass show` would."""
     monkeypatch.delenv(identity.FILE_VARIABLE)
     command = f"sh -c 'echo >> {tmp_path}/appels; cat {alice.file}'"
     monkeypatch.setenv(identity.COMMAND_VARIABLE, command)
 
-    assert opened(home) == opened(model)
+    assert read_secrets(home) == read_secrets(plain_template)
     assert (tmp_path / "appels").read_text() == "\n"
 
 
@@ -106,7 +106,7 @@ def test_wrong_identity_is_refused_without_showing_a_key(
     monkeypatch.setenv(identity.FILE_VARIABLE, file.format(**files))
     monkeypatch.setenv(identity.COMMAND_VARIABLE, command.format(**files))
     with pytest.raises(CitadelleError, match=message) as error:
-        opened(home)
+        read_secrets(home)
 
     assert "1SECRET" not in str(error.value)
 
@@ -122,9 +122,9 @@ def test_wrong_recipient_is_refused(alice, bob):
             identity.recipient(private)
 
 
-def test_session_name_keeps_the_key(home, model, alice):
+def test_session_name_keeps_the_key(home, plain_template, alice):
     """PostgreSQL cuts an application_name at 63 bytes."""
     long = keyring.application_name(home, "exploitant:rené@" + "poste" * 20)
 
     assert (len(long.encode()), long.rpartition("/")[2]) == (63, alice.recipient.key[:16])
-    assert keyring.application_name(model, "exploitant:a@b") == "exploitant:a@b"
+    assert keyring.application_name(plain_template, "exploitant:a@b") == "exploitant:a@b"

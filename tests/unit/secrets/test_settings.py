@@ -20,70 +20,80 @@ def declare(cluster, name="api"):
     return catalog_edit.add(cluster, name, {"settings": settings})
 
 
-def value(home):
+def setting_value(home):
     """Return the key that a command would give to PostgreSQL."""
     settings = dict(Cluster.load(home).settings.catalog.database("api").settings)
     return secret_settings.revealed(settings["app.jwt_secret"])
 
 
-def test_it_reaches_a_colleague_by_git_without_being_in_clear(whole, bob, tmp_path, monkeypatch):
+def test_it_reaches_a_colleague_by_git_without_being_in_clear(
+    encrypted_cluster, bob, tmp_path, monkeypatch
+):
     """The site's .gitignore was written by 1.2.0, which did not know that folder."""
-    home = whole.home
+    home = encrypted_cluster.home
     ignored = home.path / ".gitignore"
     ignored.write_text(ignored.read_text().replace("!/build/reglages/", "# "))
-    declare(whole)
+    declare(encrypted_cluster)
     team.publish(home, tmp_path / "origin")
     bob.acts(monkeypatch)
 
-    assert value(team.clone(tmp_path / "origin", tmp_path / "bob")) == KEY
+    assert setting_value(team.clone(tmp_path / "origin", tmp_path / "bob")) == KEY
     assert team.leaks(home.path, {KEY.encode(): "clé"}) == []
     assert FILE in vault.contents(home)
     repository.refuse_foreign(home)
 
 
-def test_secret_setting_is_reencrypted_with_the_other_secrets(whole, alice, bob):
+def test_secret_setting_is_reencrypted_with_the_other_secrets(encrypted_cluster, alice, bob):
     """Through the removal of an operator, a decryption and a new encryption."""
-    home, path = declare(whole).home, whole.home.path / FILE
+    home, path = declare(encrypted_cluster).home, encrypted_cluster.home.path / FILE
     before = path.read_bytes()
     encryption.remove(home, bob.recipient.name)
-    assert (path.read_bytes() != before, value(home)) == (True, KEY)
+    assert (path.read_bytes() != before, setting_value(home)) == (True, KEY)
     encryption.decrypt(home)
     assert (path.read_text(), path.stat().st_mode & 0o777) == (f"{KEY}\n", 0o600)
     encryption.encrypt(home, [alice.recipient])
-    assert (KEY in path.read_text(), value(home)) == (False, KEY)
+    assert (KEY in path.read_text(), setting_value(home)) == (False, KEY)
 
 
-def test_a_missing_file_is_named_with_its_remedy(whole):
+def test_a_missing_file_is_named_with_its_remedy(encrypted_cluster):
     """An empty key must not reach PostgreSQL."""
-    (declare(whole).home.path / FILE).unlink()
+    (declare(encrypted_cluster).home.path / FILE).unlink()
 
     with pytest.raises(CitadelleError, match=f"ligne .*secrets.set {FILE}"):
-        Cluster.load(whole.home)
+        Cluster.load(encrypted_cluster.home)
 
 
 @pytest.mark.parametrize(
     "setting", ["app.a: {secret: ../pki/x}", "app.a: {}", "app.a: {secrets: a}", "jit: {secret: a}"]
 )
-def test_only_a_file_of_that_folder_can_be_named(whole, setting):
+def test_only_a_file_of_that_folder_can_be_named(encrypted_cluster, setting):
     """And only for an application's own setting."""
-    whole.home.secret_settings.mkdir()
-    whole.home.databases.write_text(f"databases:\n  api:\n    settings:\n      {setting}\n")
+    encrypted_cluster.home.secret_settings.mkdir()
+    encrypted_cluster.home.databases.write_text(
+        f"databases:\n  api:\n    settings:\n      {setting}\n"
+    )
 
     with pytest.raises(CitadelleError, match="ligne 4"):
-        Cluster.load(whole.home)
+        Cluster.load(encrypted_cluster.home)
 
 
-def test_two_names_never_share_a_file(whole):
+def test_two_names_never_share_a_file(encrypted_cluster):
     """Nor does a database's name lead out of the folder."""
     for name in ("a b", "a_b", "../a", "a.app"):
-        whole = declare(whole, name)
+        encrypted_cluster = declare(encrypted_cluster, name)
 
-    assert len([*whole.home.secret_settings.iterdir()]) == 4
+    assert len([*encrypted_cluster.home.secret_settings.iterdir()]) == 4
 
 
-def test_a_key_that_an_earlier_load_wrote_in_clear_still_serves(whole):
+def test_a_key_that_an_earlier_load_wrote_in_clear_still_serves(encrypted_cluster):
     """`invoke secrets` says how to move it."""
-    whole.home.databases.write_text(f"databases: {{api: {{settings: {{app.jwt_secret: {KEY}}}}}}}")
+    encrypted_cluster.home.databases.write_text(
+        f"databases: {{api: {{settings: {{app.jwt_secret: {KEY}}}}}}}"
+    )
 
-    [warning] = encryption.clear_settings(whole.home)
-    assert (value(whole.home), "app.jwt_secret" in warning, KEY in warning) == (KEY, True, False)
+    [warning] = encryption.clear_settings(encrypted_cluster.home)
+    assert (setting_value(encrypted_cluster.home), "app.jwt_secret" in warning, KEY in warning) == (
+        KEY,
+        True,
+        False,
+    )

@@ -26,47 +26,54 @@ from citadelle.pki.ca_rotation import Stage
 from tasks import namespace
 from tests import team
 from tests.authority import Site
-from tests.unit.secrets._homes import edit, opened, stored
+from tests.unit.secrets._homes import edit, file_contents, read_secrets
 from tests.unit.site_lab import Lab
 
 PHRASE = "quatre mots pris au hasard"
 
 
-def test_containers_get_the_same_files(whole, ready):
+def test_containers_get_the_same_files(encrypted_cluster, certified_cluster):
     """Encrypting therefore restarts nothing, and the audit searches for the same keys."""
-    for container in ready.topology.consumers:
-        assert delivery.files(whole, container) == delivery.files(ready, container)
+    for container in certified_cluster.topology.consumers:
+        assert delivery.files(encrypted_cluster, container) == delivery.files(
+            certified_cluster, container
+        )
 
-    assert volume_files.keys_of(whole.home) == volume_files.keys_of(ready.home)
-    assert (pki.ensure(whole), pki.problems(whole, 15)) == ([], [])
-    https.context(whole.home, "rest")
+    assert volume_files.keys_of(encrypted_cluster.home) == volume_files.keys_of(
+        certified_cluster.home
+    )
+    assert (pki.ensure(encrypted_cluster), pki.problems(encrypted_cluster, 15)) == ([], [])
+    https.context(encrypted_cluster.home, "rest")
 
 
 @pytest.mark.lengthy
-def test_rotations_write_nothing_in_clear(whole, monkeypatch):
+def test_rotations_write_nothing_in_clear(encrypted_cluster, monkeypatch):
     """The handover of the CA is interrupted between the new key and its certificate."""
-    home, before = whole.home, secret_scan.of_cluster(whole)
+    home, before = encrypted_cluster.home, secret_scan.of_cluster(encrypted_cluster)
     monkeypatch.setattr(rotation, "_apply", lambda *_: None)
-    old, new = rotation._renewed(whole, None)
+    old, new = rotation._renewed(encrypted_cluster, None)
     ca_rotation.announce(new, "rest")
     coming = store.read(home, "rest", "next")
     private_files.write(home, home.pki / "rest" / "ca.key", store.key_pem(coming.key))
     ca_rotation.finish(new, "rest")
 
-    assert (old.settings, operations.needs_full_replacement(new)) == (whole.settings, True)
+    assert (old.settings, operations.needs_full_replacement(new)) == (
+        encrypted_cluster.settings,
+        True,
+    )
     assert new.settings.etcd_root_password != old.settings.etcd_root_password
     assert ca_rotation.stage(home, "rest") is Stage.ISSUING
     assert team.leaks(home.path, before | secret_scan.of_cluster(new)) == []
 
 
 @pytest.mark.lengthy
-def test_site_signs_encrypted_keys(whole, tmp_path):
+def test_site_signs_encrypted_keys(encrypted_cluster, tmp_path):
     """The import tries a TLS handshake with each key."""
-    Lab(whole, Site(tmp_path / "autorite")).adopt(leaves=True)
+    Lab(encrypted_cluster, Site(tmp_path / "autorite")).adopt(leaves=True)
 
-    assert [*whole.home.pki.glob("site-server/*.key")]
-    assert pki.problems(whole, 0) == []
-    assert team.leaks(whole.home.path, secret_scan.of_cluster(whole)) == []
+    assert [*encrypted_cluster.home.pki.glob("site-server/*.key")]
+    assert pki.problems(encrypted_cluster, 0) == []
+    assert team.leaks(encrypted_cluster.home.path, secret_scan.of_cluster(encrypted_cluster)) == []
 
 
 def test_bundles_are_signed_with_an_encrypted_key(home, tmp_path, monkeypatch):
@@ -82,17 +89,17 @@ def test_bundles_are_signed_with_an_encrypted_key(home, tmp_path, monkeypatch):
     assert minisign.load(home.signing_key).fingerprint == first.fingerprint
 
 
-def test_vault_outlives_every_identity(home, model, tmp_path, monkeypatch):
+def test_vault_outlives_every_identity(home, plain_template, tmp_path, monkeypatch):
     """A known operator gets the same bytes; a new one is added; nobody gets a secret in clear."""
     monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, _: data)
     monkeypatch.setattr(pyrage.passphrase, "decrypt", lambda data, _: data)
     file, same, new = tmp_path / "coffre.age", Home(tmp_path / "a"), Home(tmp_path / "b")
-    for one in (home, Home(shutil.copytree(model.path, tmp_path / "modele"))):
+    for one in (home, Home(shutil.copytree(plain_template.path, tmp_path / "modele"))):
         one.rotation.unlink()  # no vault holds it
-    expected = opened(one)
+    expected = read_secrets(one)
     vault.export(home, PHRASE, file)
     vault.restore(same, PHRASE, file)
-    assert (stored(same), vault.advice(same)) == (stored(home), None)
+    assert (file_contents(same), vault.advice(same)) == (file_contents(home), None)
     edit(home, "BACKUP_KEY", lambda value: value[:-8])
     with pytest.raises(CitadelleError, match="BACKUP_KEY"):
         vault.export(home, PHRASE, file)
@@ -105,18 +112,18 @@ def test_vault_outlives_every_identity(home, model, tmp_path, monkeypatch):
     carole.acts(monkeypatch)
     vault.restore(new, PHRASE, file)
     vault.restore(new, PHRASE, file)
-    assert (opened(new), keyring.operator(new)) == (expected, carole.recipient)
+    assert (read_secrets(new), keyring.operator(new)) == (expected, carole.recipient)
     assert keyring.operator(new).name == carole.recipient.name != ""
     assert team.leaks(new.path, secret_scan.of_settings(expected[0])) == []
 
 
-def test_audit_reads_the_encryption(home, model):
+def test_audit_reads_the_encryption(home, plain_template):
     """LI-11 reports an unencrypted home, and both controls report a key left unencrypted."""
     checks = {one.identifier: one.check for one in CONTROLS}
-    assert "19 secrets et clés en clair" in checks["LI-11"](Cluster.load(model)).seen
+    assert "19 secrets et clés en clair" in checks["LI-11"](Cluster.load(plain_template)).seen
     cluster = Cluster.load(home)
     assert [checks[name](cluster).ok for name in ("LI-11", "CE-04")] == [True, True]
-    shutil.copy(model.pki / "server" / "ca.key", home.pki / "server")
+    shutil.copy(plain_template.pki / "server" / "ca.key", home.pki / "server")
 
     for found in (checks["LI-11"](cluster), checks["CE-04"](cluster)):
         assert (found.ok, found.seen) == (False, "build/pki/server/ca.key : en clair")
@@ -142,9 +149,11 @@ def test_timer_has_its_own_identity(home, alice, carole, tmp_path):
     assert lines in service.read_text()
 
 
-def test_secrets_commands_run_and_only_show_prints_a_secret(clear, alice, bob, monkeypatch, capfd):
+def test_secrets_commands_run_and_only_show_prints_a_secret(
+    plain_home, alice, bob, monkeypatch, capfd
+):
     """The home is encrypted then decrypted, and only `show` prints a secret."""
-    monkeypatch.setenv("CITADELLE_HOME", str(clear.path))
+    monkeypatch.setenv("CITADELLE_HOME", str(plain_home.path))
     monkeypatch.setattr("citadelle.base.program.set_name", lambda *_: None)
 
     def run(*argv, code=0):
@@ -156,13 +165,13 @@ def test_secrets_commands_run_and_only_show_prints_a_secret(clear, alice, bob, m
             assert code == 0
         return "".join(capfd.readouterr())
 
-    before = env_file.load(clear.env_file)
-    team.git(clear.path, "init", "-q")
-    team.commit(clear)
+    before = env_file.load(plain_home.env_file)
+    team.git(plain_home.path, "init", "-q")
+    team.commit(plain_home)
     said = run("secrets.encrypt", "--recipient", alice.recipient.line)
     assert "git a déjà gardé .env" in said
     assert "DEBIAN_MIRROR reste en clair" in said
-    shutil.rmtree(clear.path / ".git")
+    shutil.rmtree(plain_home.path / ".git")
     said += run("secrets.add", "--recipient", f"{bob.file}.pub", "secrets", "env")
     listed = json.loads(run("secrets.list", "--json"))
     said += run("secrets.set", "APP_PASSWORD", "--random")
@@ -170,7 +179,7 @@ def test_secrets_commands_run_and_only_show_prints_a_secret(clear, alice, bob, m
     removal = run("secrets.remove", "--recipient", "bob")
     shown = run("secrets.show", "APP_PASSWORD")
     said += run("secrets.decrypt")
-    after = env_file.load(clear.env_file)
+    after = env_file.load(plain_home.env_file)
 
     assert ([one["name"] for one in listed["recipients"]], listed["exposed"]) == (
         ["alice", "bob"],
@@ -179,7 +188,7 @@ def test_secrets_commands_run_and_only_show_prints_a_secret(clear, alice, bob, m
     assert shown == f"{after.app_password.reveal()}\n" != f"{before.app_password.reveal()}\n"
     assert after.backup_key == before.backup_key
     assert "invoke rotate --departure" in removal
-    left = str([*departure.needs_people(Cluster.load(clear))])
+    left = str([*departure.needs_people(Cluster.load(plain_home))])
     unlisted = {name for name in (*after.secrets(), "rclone.conf") if name not in left}
     assert unlisted == {*rotation.PASSWORDS, *departure.TEAM_PASSWORDS, "BACKUP_KEY"}
     assert [n for n, one in after.secrets().items() if one.reveal() in said + removal] == []

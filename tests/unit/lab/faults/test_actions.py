@@ -94,7 +94,7 @@ def quorum(monkeypatch: pytest.MonkeyPatch) -> type[Quorum]:
     return Quorum
 
 
-def lost(node: str) -> Any:  # noqa: ANN401  # a Field
+def lost_member_context(node: str) -> Any:  # noqa: ANN401  # a Field
     """Return a context on which one member lost its data."""
     context = chaos_lab.context()
     context.wiped = {node}
@@ -104,7 +104,7 @@ def lost(node: str) -> Any:  # noqa: ANN401  # a Field
 def test_a_member_with_data_is_not_replaced(engine: chaos_lab.Engine, quorum: type[Quorum]) -> None:
     """Undoing the fault twice, or after a crash, must not wipe the member again."""
     engine.said = {etcd_member.WAL: "0000000000000000-0000000000000000.wal"}
-    etcd.rejoin(lost("etcd2"))
+    etcd.rejoin(lost_member_context("etcd2"))
 
     assert quorum.calls == []
 
@@ -115,7 +115,7 @@ def test_a_learner_with_data_is_taken_in_anew(
     """A rejoin that stopped before the promotion leaves a member that cannot vote."""
     monkeypatch.setattr(quorum, "learners", 1)
     engine.said = {etcd_member.WAL: "0000000000000000-0000000000000000.wal"}
-    etcd.rejoin(lost("etcd2"))
+    etcd.rejoin(lost_member_context("etcd2"))
 
     assert quorum.calls[-1] == ("/cluster/member/promote", {"ID": "23"})
 
@@ -125,14 +125,14 @@ def test_members_are_asked_of_the_others(
     engine: chaos_lab.Engine, quorum: type[Quorum], node: str
 ) -> None:
     """A learner would answer « rpc not supported for learner »."""
-    etcd.rejoin(lost(node))
+    etcd.rejoin(lost_member_context(node))
 
     assert quorum.asked == [tuple(other for other in ETCD if other != node)]
 
 
 def test_no_password_on_a_command_line(engine: chaos_lab.Engine, quorum: type[Quorum]) -> None:
     """Root's password is only in the body of a request."""
-    etcd.rejoin(lost("etcd2"))
+    etcd.rejoin(lost_member_context("etcd2"))
     secret = CLUSTER.settings.etcd_root_password.reveal()
 
     assert not any(secret in word for argv in engine.commands for word in argv)

@@ -118,24 +118,24 @@ def test_a_server_keeps_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def places(ready: Cluster) -> dict[str, ProbeTarget]:
+def probe_targets(certified_cluster: Cluster) -> dict[str, ProbeTarget]:
     """Return the probe targets of the default cluster, by name."""
-    return {place.name: place for place in probes.probe_targets(ready)}
+    return {place.name: place for place in probes.probe_targets(certified_cluster)}
 
 
 @pytest.mark.parametrize("node", PG)
-def test_each_postgresql_is_asked_itself(node: str, places: dict[str, ProbeTarget]) -> None:
+def test_each_postgresql_is_asked_itself(node: str, probe_targets: dict[str, ProbeTarget]) -> None:
     """The probe bypasses HAProxy, and still verifies the server's name."""
-    found = places[node].parameters
+    found = probe_targets[node].parameters
 
     assert found["hostaddr"] == str(CLUSTER.topology.address(node, "pg"))
     assert (found["host"], found["sslmode"]) == (node, "verify-full")
 
 
 @pytest.mark.parametrize("node", HAPROXY)
-def test_each_load_balancer_is_asked(node: str, places: dict[str, ProbeTarget]) -> None:
+def test_each_load_balancer_is_asked(node: str, probe_targets: dict[str, ProbeTarget]) -> None:
     """With a list of hosts, libpq would hide a load balancer that does not answer."""
-    found = places[node].parameters
+    found = probe_targets[node].parameters
 
     assert (found["host"], found["port"]) == (
         CLUSTER.topology.endpoint("rw", node).host,

@@ -39,7 +39,7 @@ def blocks() -> int:
 
 
 @pytest.fixture(scope="module")
-def pushed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Recorder, Ledger, int]:
+def recorded_run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Recorder, Ledger, int]:
     """Record all the samples, and measure how many blocks were added after the warm-up."""
     clock = Clock()
     recorder = Recorder(clock=clock)
@@ -50,15 +50,15 @@ def pushed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Recorder, Ledger, 
     return recorder, ledger, blocks() - before
 
 
-def test_objects_do_not_accumulate(pushed: tuple[Recorder, Ledger, int]) -> None:
-    _, _, grown = pushed
+def test_objects_do_not_accumulate(recorded_run: tuple[Recorder, Ledger, int]) -> None:
+    _, _, grown = recorded_run
 
     assert grown < BLOCKS
 
 
-def test_a_second_costs_forty_bytes(pushed: tuple[Recorder, Ledger, int]) -> None:
+def test_a_second_costs_forty_bytes(recorded_run: tuple[Recorder, Ledger, int]) -> None:
     """Only the per-second statistics grow with time, by 144 kB an hour."""
-    recorder, _, _ = pushed
+    recorder, _, _ = recorded_run
     recorder.finish(recorder.clock())
     closed = recorder._closed
 
@@ -66,9 +66,11 @@ def test_a_second_costs_forty_bytes(pushed: tuple[Recorder, Ledger, int]) -> Non
     assert recorder.total.count == SAMPLES
 
 
-def test_every_sample_is_compared_in_flat_memory(pushed: tuple[Recorder, Ledger, int]) -> None:
+def test_every_sample_is_compared_in_flat_memory(
+    recorded_run: tuple[Recorder, Ledger, int],
+) -> None:
     """Both sides are streams; one row of each is in memory."""
-    _, ledger, _ = pushed
+    _, ledger, _ = recorded_run
     ledger.close()
     size = sum(path.stat().st_size for path in ledger.directory.iterdir())
     each = SAMPLES // CLIENTS

@@ -34,7 +34,7 @@ def seconds(count: int = 10, silent: tuple[int, ...] = ()) -> tuple[Second, ...]
     )
 
 
-def full(**changes: Any) -> Result:  # noqa: ANN401  # passed on
+def result_with_fault(**changes: Any) -> Result:  # noqa: ANN401  # passed on
     """Return the result of a run during which a fault occurred."""
     values: dict[str, Any] = {
         "seconds": seconds(silent=(4, 5)),
@@ -72,25 +72,25 @@ def svg(found: Result) -> ElementTree.Element:
 )
 def test_text_is_escaped(changes: dict[str, Any]) -> None:
     """An error message comes from a server, and the browser must not run it."""
-    text = page(full(**changes))
+    text = page(result_with_fault(**changes))
 
     assert "<script" not in text
     assert "&lt;script&gt;" in text
 
 
 def test_page_needs_no_network() -> None:
-    assert re.findall(r"https?://|<script|<link|<img|@import", page(full())) == []
+    assert re.findall(r"https?://|<script|<link|<img|@import", page(result_with_fault())) == []
 
 
 @pytest.mark.parametrize("changes", [{}, {"seconds": (), "marks": (), "longest_gap": None}])
 def test_chart_is_well_formed(changes: dict[str, Any]) -> None:
     """The chart has its three panels even when there is no data."""
-    assert len([g for g in svg(full(**changes)) if g.tag == "g"]) == 4
+    assert len([g for g in svg(result_with_fault(**changes)) if g.tag == "g"]) == 4
 
 
 def test_marks_are_vertical_lines() -> None:
     """Each mark has one line in each panel, at its position on the time axis."""
-    lines = [e for e in svg(full()).iter("line") if e.get("class") == "mark"]
+    lines = [e for e in svg(result_with_fault()).iter("line") if e.get("class") == "mark"]
     places = sorted({float(e.get("x1", 0)) for e in lines})
     width = chart.WIDTH - chart.LEFT - chart.RIGHT
 
@@ -101,7 +101,7 @@ def test_marks_are_vertical_lines() -> None:
 
 def test_outage_breaks_the_latency_line() -> None:
     """A continuous line would suggest that requests were answered during the outage."""
-    drawn = chart.timeline(full())
+    drawn = chart.timeline(result_with_fault())
 
     assert [len(line.stretches) for line in drawn.panels[2].lines] == [2, 2, 2]
     assert [len(line.stretches) for line in drawn.panels[0].lines] == [1]
@@ -109,7 +109,11 @@ def test_outage_breaks_the_latency_line() -> None:
 
 def test_cut_second_is_not_drawn_as_an_outage() -> None:
     """The last partial second is left out, because its rate would look too low."""
-    line = chart.timeline(full(seconds=seconds(11), duration_seconds=10.4)).panels[0].lines[0]
+    line = (
+        chart.timeline(result_with_fault(seconds=seconds(11), duration_seconds=10.4))
+        .panels[0]
+        .lines[0]
+    )
 
     assert len(line.stretches[0].split()) == 10
 
@@ -118,7 +122,7 @@ def test_long_run_is_drawn_in_bounded_detail() -> None:
     """A whole day fits in the chart, and a single slow second still shows."""
     day = list(seconds(86_400))
     day[50_000] = Second(50_000, 1, 0, 2.0, 20.0, 9000.0)
-    drawn = chart.timeline(full(seconds=tuple(day), duration_seconds=86_400.0))
+    drawn = chart.timeline(result_with_fault(seconds=tuple(day), duration_seconds=86_400.0))
     _, _, maximum = drawn.panels[2].lines
     points = maximum.stretches[0].split()
     heights = [float(point.split(",")[1]) for point in points]
@@ -129,7 +133,7 @@ def test_long_run_is_drawn_in_bounded_detail() -> None:
 
 def test_json_is_strict(tmp_path: Path) -> None:
     """The JSON reads back unchanged, and includes the thresholds and the verdict."""
-    found = full(plan=LoadPlan(fail_on={"gap": 1.0}))
+    found = result_with_fault(plan=LoadPlan(fail_on={"gap": 1.0}))
     stress_report.write(found, TOPOLOGY, tmp_path)
     read = json.loads((tmp_path / "stress.json").read_text(encoding="utf-8"))
 
@@ -141,12 +145,12 @@ def test_json_is_strict(tmp_path: Path) -> None:
 
 def test_writer_has_its_name() -> None:
     """The reader sees pg2, not an address."""
-    assert "<td>pg2<td" in page(full())
+    assert "<td>pg2<td" in page(result_with_fault())
 
 
 def test_problem_is_on_the_page() -> None:
     """A failed run does not look like a good one."""
-    text = page(full(verdict=Verdict(lost=2, lost_examples=((0, 5), (1, 7)))))
+    text = page(result_with_fault(verdict=Verdict(lost=2, lost_examples=((0, 5), (1, 7)))))
 
     assert "✘ écritures perdues : 2" in text
     assert "0, 5 ; 1, 7" in text
@@ -155,7 +159,7 @@ def test_problem_is_on_the_page() -> None:
 
 def test_table_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
     """An operator without a browser gets the figures, the errors and the problems."""
-    stress_report.show(full(plan=LoadPlan(fail_on={"errors": 0})))
+    stress_report.show(result_with_fault(plan=LoadPlan(fail_on={"errors": 0})))
     shown = capsys.readouterr().out
 
     assert "2,5 s (à 4,0 s)" in shown
@@ -165,7 +169,9 @@ def test_table_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_markup_in_a_message_is_not_run(capsys: pytest.CaptureFixture[str]) -> None:
     """Rich would take brackets for a style, and fail on an unknown one."""
-    stress_report.show(full(errors=(ErrorClass("requête", "57", 1, "[/red][bold]", 0.0),)))
+    stress_report.show(
+        result_with_fault(errors=(ErrorClass("requête", "57", 1, "[/red][bold]", 0.0),))
+    )
 
     assert "[/red][bold]" in capsys.readouterr().out
 
@@ -187,6 +193,6 @@ def test_live_line_before_anything() -> None:
 def test_gap_is_shaded() -> None:
     width = chart.WIDTH - chart.LEFT - chart.RIGHT
 
-    assert chart.timeline(full(longest_gap=Gap(4.0, 2.0))).gap == pytest.approx(
+    assert chart.timeline(result_with_fault(longest_gap=Gap(4.0, 2.0))).gap == pytest.approx(
         (chart.LEFT + width * 0.4, width * 0.2), abs=0.2
     )

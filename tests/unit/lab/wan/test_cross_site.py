@@ -26,7 +26,7 @@ THREE = factory.topology(
 )
 
 
-def ends(topology: Topology, site: str = "") -> dict[str, set[str]]:
+def peers_by_node(topology: Topology, site: str = "") -> dict[str, set[str]]:
     """Return the peers of each machine at the chosen end."""
     found = cross_site.one_end(topology, cross_site.sites(topology, site))
     return {c.node: set(c.peers) for c in found}
@@ -34,7 +34,7 @@ def ends(topology: Topology, site: str = "") -> dict[str, set[str]]:
 
 def test_the_remote_alone_is_cut() -> None:
     """By default, the cut applies to the nodes outside the preferred datacentre."""
-    assert set(ends(TWO)) == set(REMOTE)
+    assert set(peers_by_node(TWO)) == set(REMOTE)
 
 
 def test_both_ends_slow_down() -> None:
@@ -54,19 +54,19 @@ def test_each_pair_of_machines_once_in_each_direction() -> None:
 
 
 def test_same_site_is_untouched() -> None:
-    for node, peers in ends(TWO).items():
+    for node, peers in peers_by_node(TWO).items():
         assert not any(TWO.datacenter(peer) == TWO.datacenter(node) for peer in peers)
 
 
 def test_peers_are_only_nodes_on_a_shared_network() -> None:
     """No flow leads from etcd to a pooler."""
-    assert ends(TWO)["etcd3"] == {"etcd1", "etcd2", "pg1", "pg2"}
-    assert ends(TWO)["pgbouncer2"] == {"haproxy1", "pgbouncer1"}
+    assert peers_by_node(TWO)["etcd3"] == {"etcd1", "etcd2", "pg1", "pg2"}
+    assert peers_by_node(TWO)["pgbouncer2"] == {"haproxy1", "pgbouncer1"}
 
 
 def test_one_site_of_three() -> None:
     """The witness stays reachable for the preferred datacentre."""
-    found = ends(THREE, "dc2")
+    found = peers_by_node(THREE, "dc2")
 
     assert set(found) == {"etcd2", "pg3", "haproxy2", "pgbouncer2", "backup1", "watch1"}
     assert {"etcd1", "etcd3"} <= found["etcd2"]

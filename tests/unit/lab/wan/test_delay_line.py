@@ -22,7 +22,7 @@ def line(**options: float) -> Any:  # noqa: ANN401  # a class of a file loaded b
     return delay_line.Line(**{"latency": 0.0, **options}, draw=random.Random(SEED).random)  # noqa: S311  # no secret
 
 
-def sent(line_: Any, period: float, count: int) -> list[tuple[float, float | None]]:  # noqa: ANN401
+def send_packets(line_: Any, period: float, count: int) -> list[tuple[float, float | None]]:  # noqa: ANN401
     """Send packets at a regular pace; return when each left and arrives."""
     times = [number * period for number in range(count)]
     return [(now, line_.due(now, SIZE)) for now in times]
@@ -31,7 +31,11 @@ def sent(line_: Any, period: float, count: int) -> list[tuple[float, float | Non
 @pytest.mark.parametrize("period", [0.0001, 0.003, 0.2, 5.0])
 def test_delay_stays_within_jitter(period: float) -> None:
     count = int(max(2000, 20 / period))
-    delays = [due - now for now, due in sent(line(latency=0.04, jitter=0.01), period, count) if due]
+    delays = [
+        due - now
+        for now, due in send_packets(line(latency=0.04, jitter=0.01), period, count)
+        if due
+    ]
 
     assert len(delays) == count
     assert 0.03 <= min(delays) < 0.032
@@ -44,21 +48,21 @@ def test_delay_stays_within_jitter(period: float) -> None:
 def test_packets_are_never_reordered(period: float, rate: float) -> None:
     """TCP would mistake reordering for packet loss."""
     slow = line(latency=0.08, jitter=0.02, rate=rate)
-    arrivals = [due for _, due in sent(slow, period, 5000) if due]
+    arrivals = [due for _, due in send_packets(slow, period, 5000) if due]
 
     assert all(before <= after for before, after in itertools.pairwise(arrivals))
 
 
 def test_loss_matches_the_requested_rate() -> None:
     """One packet in fifty is lost, within four standard deviations."""
-    lost = sum(due is None for _, due in sent(line(loss=0.02), 0.001, 20_000))
+    lost = sum(due is None for _, due in send_packets(line(loss=0.02), 0.001, 20_000))
 
     assert abs(lost - 400) < 4 * (20_000 * 0.02 * 0.98) ** 0.5
 
 
 def test_rate_bounds_what_arrives() -> None:
     """Twice as much is sent as the line carries."""
-    arrivals = [due for _, due in sent(line(rate=100e6), 0.00006, 50_000) if due]
+    arrivals = [due for _, due in send_packets(line(rate=100e6), 0.00006, 50_000) if due]
     carried = 8 * SIZE * (len(arrivals) - 1) / (arrivals[-1] - arrivals[0])
 
     assert carried == pytest.approx(100e6, rel=0.01)
@@ -66,7 +70,7 @@ def test_rate_bounds_what_arrives() -> None:
 
 def test_what_waits_for_its_turn_is_bounded() -> None:
     """Excess packets are dropped, so that memory stays bounded."""
-    flood = sent(line(rate=1e6), 0.0, 1000)
+    flood = send_packets(line(rate=1e6), 0.0, 1000)
     waits = [due for _, due in flood if due]
 
     assert max(waits) <= delay_line.BUFFER_SECONDS + 8 * SIZE / 1e6

@@ -112,14 +112,14 @@ def test_capture_without_its_end_marker_is_refused(
     """The kernel delivers packets late, so a file is complete only once it has the end marker."""
     monkeypatch.setattr(capture, "STOP_SECONDS", 0.01)
     taps = Taps()
-    monkeypatch.setattr(taps, "open", _without_last(taps))
+    monkeypatch.setattr(taps, "open", _without_end_marker(taps))
 
     with pytest.raises(CitadelleError, match="Derniers mots"):
         run(taps)
     assert len(taps.stopped) == len(NETWORKS)
 
 
-def _without_last(taps: Taps) -> Callable[[Cluster, str, Path], Tap]:
+def _without_end_marker(taps: Taps) -> Callable[[Cluster, str, Path], Tap]:
     opened = taps.open
 
     def open_(cluster: Cluster, network: str, directory: Path) -> Tap:

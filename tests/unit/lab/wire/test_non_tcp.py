@@ -16,7 +16,7 @@ A, B = (pcaps.address(TOPOLOGY, node, NETWORK) for node in ("haproxy1", "pgbounc
 OUTSIDE = "192.0.2.1"
 
 
-def seen(*frames: bytes) -> list[NonTcpTraffic]:
+def count_frames(*frames: bytes) -> list[NonTcpTraffic]:
     """Return what these frames are counted as."""
     around = NonTcpCounter(TOPOLOGY, NETWORK, Canaries({"le secret": b"valeur-secrete"}))
     for frame in frames:
@@ -28,7 +28,7 @@ def seen(*frames: bytes) -> list[NonTcpTraffic]:
 
 def problem(frame: bytes) -> str:
     """Return what is wrong with one frame."""
-    (row,) = seen(frame)
+    (row,) = count_frames(frame)
     return row.problem
 
 
@@ -61,14 +61,14 @@ def problem(frame: bytes) -> str:
 )
 def test_neighbourhood_is_listed(frame: bytes, protocol: str) -> None:
     """Networks need this local traffic, so it is counted without being a fault."""
-    (row,) = seen(frame)
+    (row,) = count_frames(frame)
 
     assert (row.network, row.protocol, row.packets, row.problem) == (NETWORK, protocol, 1, "")
 
 
 def test_packets_are_counted_together() -> None:
     """The report has one row for each protocol."""
-    (row,) = seen(pcaps.udp(A, B, 53, b"un"), pcaps.udp(A, B, 53, b"deux"))
+    (row,) = count_frames(pcaps.udp(A, B, 53, b"un"), pcaps.udp(A, B, 53, b"deux"))
 
     assert (row.packets, row.size) == (2, 28 + 2 + 28 + 4)
 

@@ -71,9 +71,11 @@ def _handshake(
     ("version", "name"),
     [(ssl.TLSVersion.TLSv1_3, "TLS 1.3"), (ssl.TLSVersion.TLSv1_2, "TLS 1.2")],
 )
-def test_real_tls_is_read(ready: Cluster, version: ssl.TLSVersion, name: str, late: bool) -> None:
+def test_real_tls_is_read(
+    certified_cluster: Cluster, version: ssl.TLSVersion, name: str, late: bool
+) -> None:
     """OpenSSL produces these bytes, with the project's certificates."""
-    up, down = _exchange(ready.home, version)
+    up, down = _exchange(certified_cluster.home, version)
     asked, answered = walk(tls.CLIENT_HELLO, up, late), walk(tls.SERVER_HELLO, down, late)
 
     assert (asked.broken, answered.broken) == ("", "")
@@ -120,9 +122,11 @@ def _mutual_tls_request(home: Home, plane: str, name: str) -> tuple[RecordParser
     [("rest", "operator", True), ("dcs-client", "operator", False)],
     ids=["accepté", "renvoyé"],
 )
-def test_real_refusal_is_no_answer(ready: Cluster, plane: str, name: str, answers: bool) -> None:
+def test_real_refusal_is_no_answer(
+    certified_cluster: Cluster, plane: str, name: str, answers: bool
+) -> None:
     """Encrypted handshake messages and alerts must not be counted as application data."""
-    asked, answered = _mutual_tls_request(ready.home, plane, name)
+    asked, answered = _mutual_tls_request(certified_cluster.home, plane, name)
 
     assert (asked.broken, answered.broken) == ("", "")
     assert asked.data_records == 1

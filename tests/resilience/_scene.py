@@ -38,6 +38,15 @@ class Scene(FaultContext):
         with connect.connection(self.cluster, "rw") as rw:
             rw.execute(sql)
 
+    def frozen_table_file(self):
+        """Freeze the test table, and return its file.
+
+        The ANALYZE that follows a promotion would otherwise set hint bits, and the page image that
+        it logs would repair a replica's damaged page.
+        """
+        self.write("VACUUM (FREEZE, ANALYZE) kept")
+        return self.sql(self.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
+
     @contextmanager
     def savepoints(self):
         """Keep a transaction open that has more subtransactions than a snapshot holds."""

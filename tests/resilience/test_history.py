@@ -208,7 +208,7 @@ def test_site_lost_then_the_other_restarted(scene, batch):
 def test_damaged_page_met_by_a_backup(scene):
     """The page is damaged on the node that backups read from."""
     node, topology = scene.remote, scene.cluster.topology
-    path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
+    path = scene.frozen_table_file()
     assert cluster_checks.replication_problems(scene.cluster) == []
     scene.sql(node, "CHECKPOINT")
     damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"

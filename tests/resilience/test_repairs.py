@@ -137,7 +137,7 @@ def test_forced_promotion_of_a_closed_replica(scene):
 def test_damaged_page_on_the_standby(scene):
     """A query finds the damage, which is then reported until the node is rebuilt."""
     node, read = scene.standby, "SELECT n FROM public.kept"
-    path = scene.sql(scene.primary, "CHECKPOINT; SELECT pg_relation_filepath('public.kept')")
+    path = scene.frozen_table_file()
     assert cluster_checks.replication_problems(scene.cluster) == []
     containers.stop(scene, node)
     damage = f"echo abîmé | dd of={data_volumes.PGDATA}/{path} bs=1 seek=4000 conv=notrunc"

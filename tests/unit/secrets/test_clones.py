@@ -98,7 +98,7 @@ def test_conflict_names_its_line(cloned_home, home, tmp_path, name):
                 file.write(f"{number}\n")
         team.commit(clone)
     team.push(home)
-    team.git(cloned_home.path, "pull", "-q", check=False)
+    team.git(cloned_home.path, "pull", "-q", check=False)  # it ends in a conflict
     line = (cloned_home.path / name).read_text().split("\n").index("<<<<<<< HEAD") + 1
     for command in (Cluster.load, encryption.decrypt, lambda home: encryption.encrypt(home, [])):
         with pytest.raises(CitadelleError, match=f"{name} : ligne {line} : conflit de fusion"):

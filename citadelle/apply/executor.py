@@ -263,7 +263,7 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
         compose.write(cluster)  # another workstation applied these files
     operation.drift = plan.observed.drift
     refused = access.application_refusal(cluster.settings, plan.observed.refusals)
-    trouble = refused or health.application_trouble
+    trouble = refused or (health.application_trouble.reason if health.application_trouble else "")
     with steps.step(readiness.probe_title(trouble)), ThreadPoolExecutor() as pool:
         # Collations are only checked once every PostgreSQL node has the same libraries.
         mixed = any(action.target in cluster.pg for action in left)

@@ -94,7 +94,8 @@ def wait_endpoints(cluster: Cluster, trouble: str = "") -> None:
         except (psycopg.Error, CitadelleError) as error:
             if leader := Patroni(cluster).leader():
                 closed.extend(routes.closed_to(cluster.topology, leader))
-                if not trouble and (trouble := probe.application_trouble(cluster, leader)):
+                if not trouble and (own := probe.application_trouble(cluster, leader)):
+                    trouble = own.reason
                     return missing()
             return None if closed else str(error).strip().splitlines()[0]
         return None

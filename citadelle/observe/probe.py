@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
@@ -27,24 +28,35 @@ GENERAL = re.compile(
 )
 
 
-def application_trouble(cluster: Cluster, leader: str) -> str:
-    """Return why APP_USER cannot serve as a probe of the cluster; empty if nothing shows that."""
+@dataclass(frozen=True)
+class Trouble:
+    """A reason, in French, why APP_USER cannot serve as a probe of the cluster."""
+
+    reason: str
+    # Whether PostgreSQL refuses the login, although the database is not closed.
+    login_refused: bool = False
+
+
+def application_trouble(cluster: Cluster, leader: str) -> Trouble | None:
+    """Return the application's own trouble, or None if nothing shows any."""
     topology, s = cluster.topology, cluster.settings
     with suppress(CitadelleError):  # a primary that does not answer is the cluster's trouble
         output = postgres.run_sql(topology, leader, access.query(s), seconds=QUERY_SECONDS)
         if reason := access.application_refusal(s, access.parse(s, output)):
-            return reason
+            return Trouble(reason)
         if not accounts.has_declared_password(topology, leader, QUERY_SECONDS):
-            return f"PostgreSQL a pour {s.app_user} un autre mot de passe que celui de .env"
+            reason = f"PostgreSQL a pour {s.app_user} un autre mot de passe que celui de .env"
+            return Trouble(reason, login_refused=True)
     entries = {f"base {entry(s.app_database, suffix)}" for suffix in ENTRIES}
     for one in drift.runtime(topology, topology.pgbouncer).drift:
         if one.attribute in entries:
-            return f"{one.title} : {one.found}"
+            return Trouble(f"{one.title} : {one.found}")
     for service in ("rw", "ro") if s.pooling != "strict" else ():
         error = connect.attempt(cluster, service)
         if error and error.from_server and not GENERAL.search(error.text):
-            return printable(f"PostgreSQL refuse {s.app_user} dans « {s.app_database} » : {error}")
-    return ""
+            reason = f"PostgreSQL refuse {s.app_user} dans « {s.app_database} » : {error}"
+            return Trouble(printable(reason), login_refused=True)
+    return None
 
 
 def closed_entries(cluster: Cluster, leader: str, paused: Collection[str]) -> list[str]:

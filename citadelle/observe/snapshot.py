@@ -21,6 +21,7 @@ from citadelle.model.validation import inventory_rules
 from citadelle.observe import diagnosis, drift, translate
 from citadelle.observe.operations import Operation
 from citadelle.observe.operations.maintenance_state import Maintenance
+from citadelle.observe.probe import Trouble
 
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
 # Adding a replica solves this problem, so some operations tolerate it.
@@ -46,7 +47,7 @@ class Status:
     # The running poolers that accept no application, each with the reason.
     refusals: dict[str, str] = field(default_factory=dict)
     # Why the poolers refuse APP_USER, if the cause is that application's own.
-    application_trouble: str = ""
+    application_trouble: Trouble | None = None
     # The declared databases that refuse logins or writes; None if the primary did not say.
     closed_databases: Mapping[str, access.Refusal] | None = field(default_factory=dict)
     # The endpoints by which a client does not get in, although the cluster has no other problem.
@@ -171,8 +172,8 @@ class Status:
                 f"relancez, puis voyez « invoke logs --node {self.leader} »"
             )
         # The catalog does not show every cause; nor is a database closed on purpose a problem.
-        if self.application_trouble.startswith("PostgreSQL") and not found:
-            found.append(f"{self.application_trouble} (« invoke plan »)")
+        if (trouble := self.application_trouble) and trouble.login_refused and not found:
+            found.append(f"{trouble.reason} (« invoke plan »)")
         closing = (one for one in self.runtime_drift if one.effect is Effect.CLOSES)
         return found + ([f"{one} : {one.remedy}" for one in closing] or self.closed_entries)
 

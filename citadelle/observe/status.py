@@ -54,7 +54,7 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
         _refusals(cluster, [p for p in cluster.pgbouncer if states[p] == "healthy"], leader)
     )
     logins = {pooler for pooler, reason in refusals.items() if not reason.startswith(CLOSED)}
-    trouble = probe.application_trouble(cluster, leader) if logins and leader else ""
+    trouble = probe.application_trouble(cluster, leader) if logins and leader else None
     return Status(
         maintenance=state,
         topology=cluster.topology,

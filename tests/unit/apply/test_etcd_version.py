@@ -1,5 +1,6 @@
 """Test that etcd moves up one minor version at a time, however its new image arrives."""
 
+from contextlib import nullcontext
 from unittest.mock import Mock
 
 import pytest
@@ -76,6 +77,21 @@ def test_refused_bundle_is_not_adopted(fake_engine):
 
     assert "ne saute pas" in refusal()
     fake_engine.builder.build.assert_not_called()
+
+
+@pytest.mark.parametrize(("found", "runs"), [("sha256:verified", True), ("sha256:other", False)])
+def test_only_the_verified_image_of_a_bundle_is_run(fake_engine, monkeypatch, found, runs):
+    """The image is run by its ID, because its tag could move after the check."""
+    tag, started = "citadelle-airgap/etcd:1", []
+    fake_engine.bundle = {"etcd": tag}
+    monkeypatch.setattr(etcd_version.images, "verified_ids", lambda: {tag: "sha256:verified"})
+    monkeypatch.setattr(engine.images, "get", lambda _: Mock(id=found))
+    monkeypatch.setattr(etcd_version, "Confined", lambda one: started.append(one) or fake_engine)
+
+    with nullcontext() if runs else pytest.raises(CitadelleError, match="n'est plus celle"):
+        etcd_version.check_bundle(CLUSTER)
+
+    assert started == ([found] if runs else [])
 
 
 def test_update_refuses_before_it_builds(fake_engine):

@@ -1,0 +1,37 @@
+"""Test that the audit fails on a backup key that is more than two years old."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from citadelle.audit.controls import backups
+from citadelle.backup import repository
+from citadelle.model.parsing import backup_keys
+from tests.unit import factory
+
+
+@pytest.mark.parametrize(
+    ("repository_days", "key_days", "ok", "said"),
+    [
+        (730, None, True, "730 j au moins"),
+        (731, None, False, "731 j au moins : « invoke rotate --backup-key »"),
+        (2000, 730, True, "730 j"),
+        (1, 731, False, "731 j : « invoke rotate --backup-key »"),
+    ],
+)
+def test_key_age_comes_from_its_date_or_from_the_repository(
+    monkeypatch, repository_days, key_days, ok, said
+):
+    now = datetime.now(UTC)
+    stanza = f"{now - timedelta(key_days):{backup_keys.NAME}}" if key_days else backup_keys.FIRST
+    found = repository.Repository(
+        (), (), now, since=now - timedelta(repository_days), stanza=stanza
+    )
+    monkeypatch.setattr(repository, "observe", lambda _: found)
+    monkeypatch.setattr(backups.keys, "warnings", lambda *_: ())
+    (control,) = [one for one in backups.CONTROLS if one.identifier == "SA-04"]
+
+    finding = control.check(factory.cluster())
+
+    assert finding.ok is ok
+    assert said in finding.seen

@@ -96,7 +96,10 @@ def _inserted(content: str, title: str, entries: Entries) -> str:
         at, indent = key.start_mark.line + 1, 2
         lines[at - 1] = lines[at - 1].replace(" {}", "", 1).replace(" []", "", 1)
     if getattr(section, "flow_style", False) and section and section.value:
-        raise CitadelleError(BY_HAND.format(f"ajoutez « {name} »"))
+        raise CitadelleError(
+            f"Dans {FILE}, « {title} » est écrit entre accolades ou crochets, et cette commande ne "
+            f"sait pas y ajouter « {name} » : écrivez une entrée par ligne, puis relancez."
+        )
     lines[at:at] = [" " * indent + line for line in _dumped(given).splitlines()]
     after = catalog_file.parse(content := "\n".join(lines) + "\n")
     if replace(after, **{title: getattr(after, title)[: -len(entries)]}) != before:

@@ -188,6 +188,16 @@ def test_added_then_removed_leaves_every_line(tmp_path, text):
     assert {*text.replace("databases: {}", "").strip().splitlines()} <= {*left.splitlines()}
 
 
+def test_flow_style_is_refused_with_advice_that_also_suits_a_clone(tmp_path):
+    """Adding the entry by hand would not help, since `db.clone` refuses a declared name."""
+    home, text = Home(tmp_path), "databases: {une: {}}"
+    home.databases.write_text(text, encoding="utf-8")
+
+    with pytest.raises(CitadelleError, match="une entrée par ligne, puis relancez"):
+        catalog_edit.add(factory.cluster(home, databases=text), "copie", {})
+    assert home.databases.read_text(encoding="utf-8") == text
+
+
 def test_database_that_a_role_names_stays_in_the_file(tmp_path):
     """The file would not be valid without it."""
     home = Home(tmp_path)

@@ -9,7 +9,7 @@ from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
 from tests.operator import change_env
 
-FILE = "databases: {mesures: {extensions: [pg_cron, pg_partman, timescaledb]}}"
+FILE = "databases:\n  mesures: {extensions: [pg_cron, pg_partman, timescaledb]}\n"
 SECONDS = 90
 
 
@@ -79,6 +79,30 @@ def test_job_makes_partitions_on_the_next_primary_too(site, owner):
     extends(40)
     site.task("switchover")
     extends(80)
+
+
+def test_restored_database_has_its_chunks_and_runs_its_jobs(site, owner):
+    owner("CREATE TABLE passages (at timestamptz)")
+    owner("SELECT cron.schedule('passages', '2 seconds', 'INSERT INTO passages VALUES (now())')")
+    site.task("backup")
+    queries = (
+        "TABLE pouls ORDER BY at",
+        "SELECT show_chunks('pouls')::text ORDER BY 1",
+        "SELECT parent_table, partition_interval FROM part_config",
+        "SELECT jobname, schedule, command, username, active FROM cron.job ORDER BY 1",
+    )
+    before, moment = [*map(owner, queries)], site.sql("SELECT clock_timestamp();")
+    owner("TRUNCATE pouls; SELECT cron.unschedule('passages')")
+
+    said = site.task("restore", "--base=mesures", f"--to={moment}", "--yes")
+    kept = site.sql("SELECT datname FROM pg_database WHERE datname ~ '^mesures_avant_';")
+    site.task("db.drop", kept, "--yes")
+
+    assert " : 0 différence" in said
+    assert [*map(owner, queries)] == before
+    owner("TRUNCATE passages; INSERT INTO pouls VALUES (now() + interval '9 days')")
+    assert owner("SELECT count(*) FROM show_chunks('pouls')") == [(6,)]
+    wait_until(lambda: None if owner("TABLE passages") else "aucun", "Tâche", SECONDS)
 
 
 @pytest.mark.usefixtures("owner")

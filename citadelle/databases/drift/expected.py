@@ -120,9 +120,21 @@ class Expected:
         profiles = {*self.specs.get((ROLE, group), {}).get("member_of", ())}
         uses = [(base, owns) for role, base, owns in self.live.uses if role == group]
         # A clone keeps the role's privileges, but its objects stay in one database.
-        homes = {base for base, owns in uses if owns} or {base for base, _ in uses}
+        homes, granted = {base for base, owns in uses if owns}, {base for base, _ in uses}
+        if not homes and granted & owned:
+            # Its privileges elsewhere serve only an account that may connect there.
+            granted = {base for base in granted - owned if self._admits(base, owner)}
+        homes = homes or granted
         own = bool(owned) and homes & self.databases <= owned
         return own and group not in self.opens and profiles <= inside
+
+    def _admits(self, database: str, role: str) -> bool:
+        """Tell whether a role or one of its members may enter a database without owning it."""
+
+        def may(member: str, privilege: str) -> bool:
+            return (Fact(Topic.DATABASE_GRANT, member, database, privilege), YES) in self.tolerated
+
+        return any(may(one, "CONNECT") and not may(one, "CREATE") for one in self._members(role))
 
     def _grant(self, role: str, database: str, profile: Profile, *, required: bool) -> None:
         for privilege in PRIVILEGES[profile]:

@@ -19,9 +19,10 @@ from citadelle.observe import status
 from tests.busy._operations import client_report, operation, shown, starts, succeed
 from tests.operator import change_env
 
-pytestmark = [pytest.mark.disruptive, pytest.mark.essential]
+pytestmark = pytest.mark.disruptive
 
 
+@pytest.mark.essential
 def test_failover(under_load):
     """The primary is killed just after a write burst, while transactions and a report run."""
     (kill,) = named("pod-tue")
@@ -78,6 +79,7 @@ def test_rolling_change(mixed, under_load):
     assert planner.make(Cluster.load(cluster.home)).actions == []
 
 
+@pytest.mark.essential
 def test_point_in_time_restore(mixed):
     """The in-place restore replays the WAL and the timelines that the tests above produced."""
     cluster = mixed.cluster
@@ -104,6 +106,7 @@ def test_point_in_time_restore(mixed):
     assert planner.make(Cluster.load(cluster.home)).actions == []
 
 
+@pytest.mark.essential
 def test_site_lost_then_back(mixed):
     """`dr.promote` loses no more than it announced; `dr.failback` loses nothing."""
     cluster = Cluster.load(mixed.cluster.home)

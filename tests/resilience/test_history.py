@@ -56,8 +56,6 @@ def make_stray_timeline(scene):
     return int(segment[:8], 16)
 
 
-@pytest.mark.essential
-@pytest.mark.ci
 def test_trial_promotion(scene, monkeypatch):
     """The repository alone reveals the stray timeline, and the next failover skips its number."""
     monkeypatch.setattr("citadelle.backup.restore_source.Source.leader", lambda _: 0)
@@ -95,11 +93,7 @@ def test_repair_beside_a_stray_timeline(scene):
 
 
 @pytest.mark.parametrize(
-    "holder",
-    [
-        pytest.param("former primary", marks=[pytest.mark.essential, pytest.mark.ci]),
-        pytest.param("standbys", marks=pytest.mark.slow),
-    ],
+    "holder", ["former primary", pytest.param("standbys", marks=pytest.mark.slow)]
 )
 def test_failover_while_the_repository_is_away(scene, holder):
     """Either holder alone keeps the unarchived WAL, despite checkpoints that would recycle it."""

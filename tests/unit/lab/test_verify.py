@@ -533,7 +533,7 @@ QUICK = [*selection.SHORT]
         (["tests/backup/test_s3.py"], ["backup (s3)"]),
         (
             ["tests/backup/test_s3.py", "citadelle/backup/vault.py"],
-            ["backup", "lifecycle (backup_key)"],
+            ["chaos (history)", "backup", "lifecycle (backup_key)"],
         ),
         (["tests/resilience/test_roll.py"], ["chaos (roll)"]),
         (["tests/machines/test_flows.py"], ["machines"]),

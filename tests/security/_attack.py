@@ -100,11 +100,14 @@ class Flood:
             reader, writer = await asyncio.open_connection(target["host"], target["port"])
         except OSError:
             return
-        inode = os.fstat(writer.get_extra_info("socket").fileno()).st_ino
+        inode = str(os.fstat(writer.get_extra_info("socket").fileno()).st_ino)
+        # If the listener cuts the TLS handshake, the idle time counts from the first bytes. On a
+        # busy machine, they are sent seconds after the kernel has opened the connection.
+        self.silent[inode] = time.monotonic()
         try:
             async with asyncio.timeout_at(self.deadline):
                 await speak(self.mode, target, reader, writer)
-                self.silent[str(inode)] = time.monotonic()
+                self.silent[inode] = time.monotonic()
                 while await reader.read(4096):
                     continue
         except (OSError, TimeoutError, asyncio.IncompleteReadError):

@@ -27,8 +27,9 @@ SCRIPT = Path(__file__).with_name("_attack.py")
 # The attack modes and their durations in seconds. Listeners close these two at once, and the
 # attacker reconnects immediately.
 BRIEF = {"inintelligible": 8, "annulation": 8}
-# The other modes keep their connections for longer than any listener's timeout (10 s).
-MODES = {"muet": 17, "tls-inachevé": 17, "sans-mot-de-passe": 20} | BRIEF
+# The other modes keep their connections for longer than any listener's timeout (10 s). The last
+# one also needs time for its TLS handshakes, or a listener without a timeout would go unnoticed.
+MODES = {"muet": 17, "tls-inachevé": 17, "sans-mot-de-passe": 30} | BRIEF
 # This mode tries wrong passwords on the administration page, over this many connections.
 GUESSING, GUESSERS = "mauvais-mot-de-passe", 8
 SECONDS = MODES | {GUESSING: 7}

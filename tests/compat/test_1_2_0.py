@@ -1,7 +1,6 @@
 """Test the upgrade from 1.2.0: encrypted secrets, their vault, closed databases and kept logs."""
 
 import json
-import subprocess
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -10,15 +9,14 @@ import pytest
 
 from citadelle import pki
 from citadelle.base.progress import wait_until
-from citadelle.base.workspace import ROOT, Home, version
+from citadelle.base.workspace import Home, version
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret
 from tests import team
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.operator import change_env
 
-RELEASE, VERSION = "a7af30de", "1.2.0"
-NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
+RELEASE = "a7af30de"
 FILE = """
 databases:
   DPI-Prod: {owner: dpi, connection_limit: 50, reuse_sessions: oui}
@@ -78,16 +76,6 @@ def before(old, new):
     return found
 
 
-def test_changed_product_has_a_new_version():
-    """Only version numbers are compared before a cluster is changed."""
-    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
-    changed = subprocess.check_output(
-        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
-    )
-
-    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
-
-
 def test_no_outage_and_nothing_left(new, before):
     """Databases and roles that are declared closed do not count as drift."""
     plan = json.loads(new.invoke("plan", "--json"))
@@ -133,7 +121,6 @@ def test_old_backup_restores(new, before):
     assert restore_table(new, before.moment) == before.rows
 
 
-@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     """It refuses even with --force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

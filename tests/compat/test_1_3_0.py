@@ -1,0 +1,150 @@
+"""Test the upgrade from 1.3.0: archives, a rotated backup key, masked dumps and secret settings."""
+
+import json
+import subprocess
+from types import SimpleNamespace
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.base.workspace import ROOT, version
+from citadelle.clients.patroni import Patroni
+from citadelle.databases.dump.source import Source
+from citadelle.model.cluster import Cluster
+from tests import team
+from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+
+RELEASE, VERSION = "bcedd44f", "1.3.0"
+NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
+FILE = """
+databases:
+  DPI-Prod:
+    owner: dpi
+    settings:
+      app.jwt_secret: {secret: api-jwt}
+"""
+ARCHIVES = """\
+    archives: {{monthly: 2, yearly: 10}}
+archive_recipients: [{}]
+"""
+MASK = "public.patients: {n: substitute, nom: substitute}\n"
+SETTING = "la clé d'un essai"
+ARCHIVE_SECONDS = 300
+
+pytestmark = pytest.mark.disruptive
+
+
+def archives(checkout):
+    return json.loads(checkout.invoke("backup.list", "--json"))["archives"]
+
+
+def masked_dump(checkout, reader, name):
+    """Write a pseudonymised dump for the reader's key, and return its path."""
+    mask, dump = checkout.home.path / "masque.yml", checkout.home.path / f"{name}.dump.age"
+    mask.write_text(MASK)
+    options = (f"--recipient={reader.recipient.line}", f"--mask={mask}", f"--to={dump}")
+    checkout.invoke("db.dump", "DPI-Prod", *options)
+    return dump
+
+
+def loaded_rows(checkout, reader, dump, database):
+    """Load an encrypted dump as a new database; return the count and checksum of its rows."""
+    checkout.invoke("db.load", str(dump), f"--base={database}", f"--identity={reader.file}")
+    cluster = Cluster.load(checkout.home)
+    primary = Source.node(cluster.topology, Patroni(cluster).require_leader(), database)
+    count, checksum = primary.ask(f"SET search_path = public; {READ};").split("|")
+    return int(count), checksum
+
+
+@pytest.fixture(scope="module")
+def reader(tmp_path_factory):
+    """The person whose key opens the archives and the dumps."""
+    alice = team.with_age_key(tmp_path_factory.mktemp("keys"), "alice")
+    alice.file.chmod(0o600)
+    return alice
+
+
+@pytest.fixture(scope="module")
+def described(described):
+    described.home.databases.write_text(FILE)
+    described.invoke("secrets.set", "build/reglages/api-jwt", stdin=f"{SETTING}\n")
+    return described
+
+
+@pytest.fixture(scope="module")
+def before(old, new, reader):
+    """Store data with the release, upgrade the cluster, and return what was stored."""
+    home = old.home
+    found = SimpleNamespace(owner=account(old, "dpi"))
+    sql(home, WRITE, **found.owner)
+    sql(home, WRITE)
+    # The rule comes after the rows, so that the first archive has them.
+    home.databases.write_text(FILE + ARCHIVES.format(reader.recipient.line))
+    old.invoke("up")
+    found.dump = masked_dump(old, reader, "avant")
+    old.invoke("backup")
+    wait_until(lambda: None if archives(old) else "aucune", "Archive", ARCHIVE_SECONDS)
+    found.rows, found.moments = sql(home, READ), {"previous": now(home)}
+    old.invoke("rotate", "--backup-key")
+    found.moments["current"] = now(home)
+    # From here on, only the repository has the rule.
+    home.databases.write_text(FILE)
+    old.invoke("up")
+    found.archives, found.secrets = archives(old), secrets(home)
+    found.said = new.invoke("certs", "up")
+    return found
+
+
+def test_changed_product_has_a_new_version():
+    """Only version numbers are compared before a cluster is changed."""
+    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
+    changed = subprocess.check_output(
+        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
+    )
+
+    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
+
+
+def test_no_outage_and_nothing_left(new, before):
+    plan = json.loads(new.invoke("plan", "--json"))
+
+    assert "Coupure du service" not in before.said
+    assert (plan["actions"], plan["drift"]) == ([], [])
+    assert json.loads(new.invoke("status", "--json"))["healthy"]
+
+
+def test_secrets_and_secret_setting_are_kept(new, before):
+    assert before.secrets.items() <= secrets(new.home).items()
+    assert new.home.databases.read_text() == FILE
+    assert sql(new.home, "SHOW app.jwt_secret", **before.owner) == (SETTING,)
+
+
+@pytest.mark.parametrize("key", ["previous", "current"])
+def test_backup_under_each_key_restores(new, before, key):
+    assert restore_table(new, before.moments[key]) == before.rows
+
+
+def test_archive_keeps_its_expiry_date_and_loads(new, before, reader, tmp_path):
+    """A backup is taken first, because archives expire after a backup."""
+    new.invoke("backup")
+    new.invoke("backup.export", f"--to={tmp_path}")
+    (stored,), (listed,) = before.archives, archives(new)
+    (dump,) = tmp_path.rglob("base.dump.age")
+
+    assert stored["expires"] > stored["instant"]
+    assert stored.items() <= listed.items()
+    assert loaded_rows(new, reader, dump, "archive") == before.rows
+
+
+def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, before, reader):
+    count, checksum = loaded_rows(new, reader, before.dump, "avant")
+
+    assert count == before.rows[0]
+    assert checksum != before.rows[1]
+    assert loaded_rows(new, reader, masked_dump(new, reader, "apres"), "apres") == (count, checksum)
+
+
+@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
+def test_release_refuses_the_upgraded_cluster(old, before):
+    """It refuses even with --force."""
+    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

@@ -3,11 +3,12 @@
 #   EDITION   when `invoke update` last took Debian's packages anew
 #   UID_*     the account of each role, from citadelle/model/topology/roles.py
 #   ETCD_MINIMUM, PGBACKREST_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM   the oldest ones to install
+#   TESTING_MIRROR   a dated copy of Debian testing, if .env names one
 #   PG_MAJOR  the major version of the cluster's data
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names
 # and a build context holding wheels/ (Patroni, built for this Python; hashes in
 # wheels/requirements.txt). Written without BuildKit-only syntax: an old engine builds it too.
-# Each folder of docker/ is a Python package: an image takes it whole, then runs `register`.
+# An image takes each Python package of docker/ whole, then runs `register`.
 ARG BASE
 FROM ${BASE} AS base
 # No line uses EDITION, but a new value invalidates the build cache, so apt installs current
@@ -87,19 +88,16 @@ COPY vip /usr/local/lib/citadelle/vip
 RUN register
 ENTRYPOINT ["/usr/local/sbin/start"]
 
-# The packages in forky.pref come from forky, because trixie's are too old. A mirror may lag, so the
-# date of forky's Release file is not checked, but its signature is. The minimum versions refuse a
-# mirror that is too far behind or that replays an old state.
+# The packages in forky.pref come from forky, because trixie's are too old. The minimum versions refuse
+# a mirror that is too far behind or that replays an old state.
 FROM base AS forky
-COPY forky.pref /etc/apt/preferences.d/forky.pref
-RUN apt-get update \
- && uri="$(apt-get indextargets --format '$(REPO_URI)' 'Codename: trixie' 'Created-By: Packages' | head -n 1)" \
- && echo "deb [check-valid-until=no signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${uri} forky main" \
-      > /etc/apt/sources.list.d/forky.list \
- && rm -rf /var/lib/apt/lists/*
+ARG TESTING_MIRROR
+COPY apt/forky.pref /etc/apt/preferences.d/
+COPY apt/add-testing apt/install-from-testing /usr/local/sbin/
+RUN add-testing "${TESTING_MIRROR}"
 
-# With PG_PACKAGES=pgdg, the stages of PgBouncer and PostgreSQL start from this one instead, and lose
-# their `-t` option (citadelle/deploy/images/package_source.py, which also writes pgdg.list and
+# With PG_PACKAGES=pgdg, the stages of PgBouncer and PostgreSQL start from this one instead, and use
+# plain apt (citadelle/deploy/images/package_source.py, which also writes pgdg.list and
 # pgdg.asc). No key is downloaded: unless .env names one, it is the one that Debian ships.
 FROM base AS pgdg
 COPY pgdg.asc /etc/apt/keyrings/
@@ -110,7 +108,7 @@ RUN apt-get update && apt-get install -y ca-certificates \
       && cp common/usr/share/postgresql-common/pgdg/apt.postgresql.org.asc /etc/apt/keyrings/pgdg.asc; \
     fi \
  && rm -rf /var/lib/apt/lists/* /tmp/*
-COPY pgdg.pref /etc/apt/preferences.d/
+COPY apt/pgdg.pref /etc/apt/preferences.d/
 COPY pgdg.list /etc/apt/sources.list.d/
 
 # trixie's etcd 3.5.16 lacks security fixes.
@@ -119,7 +117,8 @@ ARG UID_ETCD
 ARG ETCD_MINIMUM
 RUN groupadd -g ${UID_ETCD} etcd && useradd -r -u ${UID_ETCD} -g etcd -d /var/lib/citadelle etcd \
  && apt-get update \
- && apt-get satisfy -y "etcd-server (>= ${ETCD_MINIMUM}), etcd-client (>= ${ETCD_MINIMUM}), curl" \
+ && apt-get install -y curl \
+ && install-from-testing "etcd-server (>= ${ETCD_MINIMUM})" "etcd-client (>= ${ETCD_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* /usr/bin/etcdutl \
  && install -d -m 0700 -o etcd -g etcd /var/lib/citadelle/etcd
 COPY log/capture /usr/local/bin/
@@ -145,7 +144,8 @@ ARG PGBOUNCER_MINIMUM
 RUN groupadd -g ${UID_PGBOUNCER} pgbouncer \
  && useradd -r -u ${UID_PGBOUNCER} -g pgbouncer -d /var/lib/citadelle pgbouncer \
  && apt-get update \
- && apt-get satisfy -y "pgbouncer (>= ${PGBOUNCER_MINIMUM}), postgresql-client-17, python3" \
+ && apt-get install -y postgresql-client-17 python3 \
+ && install-from-testing "pgbouncer (>= ${PGBOUNCER_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* \
  # The mode of the tmpfs there after a restart: runc then takes that of what it covers.
  && install -d -m 0700 -o pgbouncer -g pgbouncer /run/pgbouncer
@@ -181,7 +181,7 @@ FROM forky AS extension
 ARG PG_MAJOR
 RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev && cd /tmp \
  && for major in 17 ${PG_MAJOR}; do \
-      apt-get -o APT::Sandbox::User=root -t forky download postgresql-server-dev-${major} \
+      apt-get -o APT::Sandbox::User=root -t 'forky*' download postgresql-server-dev-${major} \
       && dpkg-deb -x postgresql-server-dev-${major}_*.deb / || exit; \
     done \
  && rm -rf /var/lib/apt/lists/*
@@ -206,7 +206,7 @@ RUN groupadd -g ${UID_PG} postgres \
  && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
  && apt-get update && apt-get install -y postgresql-17 postgresql-17-pgaudit python3 curl zstd \
       postgresql-17-hypopg postgresql-17-pgvector age \
- && apt-get satisfy -y -t forky "pgbackrest (>= ${PGBACKREST_MINIMUM})" \
+ && install-from-testing "pgbackrest (>= ${PGBACKREST_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/pgdata /var/log/citadelle
 # A later major version stands beside 17, which opens the data and the backups of before `invoke
@@ -214,8 +214,8 @@ RUN groupadd -g ${UID_PG} postgres \
 ARG PG_MAJOR
 ARG POSTGRESQL_MINIMUM
 RUN if [ ${PG_MAJOR} = 18 ]; then apt-get update \
-      && apt-get satisfy -y -t forky "postgresql-18 (>= ${POSTGRESQL_MINIMUM})" \
-      && apt-get install -y -t forky postgresql-18-pgaudit postgresql-18-hypopg postgresql-18-pgvector \
+      && apt-get satisfy -y -t 'forky*' "postgresql-18 (>= ${POSTGRESQL_MINIMUM})" \
+      && apt-get install -y -t 'forky*' postgresql-18-pgaudit postgresql-18-hypopg postgresql-18-pgvector \
       && rm -rf /var/lib/apt/lists/*; \
     fi
 # These are the additional extensions of .env, for each major version in the image.
@@ -223,7 +223,7 @@ ARG PG_EXTENSIONS
 RUN [ -z "${PG_EXTENSIONS}" ] || { apt-get update \
       && for name in ${PG_EXTENSIONS}; do \
            apt-get install -y postgresql-17-$name || exit; \
-           [ ${PG_MAJOR} = 17 ] || apt-get install -y -t forky postgresql-${PG_MAJOR}-$name || exit; \
+           [ ${PG_MAJOR} = 17 ] || apt-get install -y -t 'forky*' postgresql-${PG_MAJOR}-$name || exit; \
          done \
       && rm -rf /var/lib/apt/lists/*; }
 # Imported databases may use these libc locales (citadelle/model/parsing/locales.py). They are compiled
@@ -293,6 +293,7 @@ FROM pg AS tools
 ARG UID_TOOLS
 USER root
 COPY --from=etcd /usr/bin/etcdctl /usr/local/bin/etcdctl
+COPY --from=etcd /opt/testing /opt/testing
 COPY tools/citadelle-etcdctl /usr/local/bin/citadelle-etcdctl
 RUN groupadd -g ${UID_TOOLS} tools && useradd -r -u ${UID_TOOLS} -g tools -d /tmp tools \
  && apt-get update && apt-get install -y jq openssl tcpdump socat iproute2 nmap rsyslog-openssl \

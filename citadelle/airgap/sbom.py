@@ -138,7 +138,7 @@ def inspect_image(image: str, name: str, identifier: str) -> Image:
     system = _system(*inside.run("sh", "-c", '. /etc/os-release; echo "$ID $VERSION_ID"').split())
     texts = image_licence_texts(inside.command("sh", "-c"))
     # Patroni's wheels are described from their own metadata, which includes their licences.
-    found = [package for package in packages.installed(image) if package.kind == "deb"]
+    found = [package for package in packages.installed(image) if package.from_apt]
     return Image(name, identifier, system, tuple(_package(p, system, texts) for p in found), texts)
 
 

@@ -100,7 +100,10 @@ def _offer(best: Mapping[str, str], held: PackagesByImage, *, alone: bool) -> Of
     asked: dict[str, list[Package]] = {}
     for image in best.values():
         judge = "pgbouncer" if any(one.from_pgdg for one in held[image]) else "etcd"
-        asked.setdefault(best[judge], []).extend(held[image])
+        for one in held[image]:
+            asked.setdefault(best["etcd" if one.kind == packages.PRIVATE else judge], []).append(
+                one
+            )
     try:
         offers = [packages.find_updates(judge, found) for judge, found in asked.items()]
     except CitadelleError:
@@ -131,9 +134,9 @@ def changes(
             version = following.get((one.kind, one.name), one.version)
             if one.kind == "pypi":
                 version = locked.get(canonicalize_name(one.name), version)
-            offer = offered.get((one.name, version)) or Update(one.name, "", version, None)
+            offer = offered.get((one.label, version)) or Update(one.name, "", version, None)
             if offer.available != one.version:
-                row = Update(one.name, one.version, offer.available, offer.security)
+                row = Update(one.label, one.version, offer.available, offer.security)
                 found.setdefault(row, []).append(_stage(image))
     return found
 

@@ -27,6 +27,10 @@ def missing_fixes(cluster: Cluster) -> str | None:
     else:
         origin = str(index)
         way = "Faites mettre ce miroir à jour" if index.expired else "Attendez sa publication"
+    if suite == indexes.TESTING:
+        way += (
+            ", ou donnez une copie datée de testing qui a ces corrections (DEBIAN_TESTING_MIRROR)"
+        )
     if s.pg_packages == "debian":
         way += ", ou prenez le dépôt de PostgreSQL (PG_PACKAGES=pgdg, puis « invoke up »)"
     return f"{reason}. Cette version vient de l'index {origin}. {way}"

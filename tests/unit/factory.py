@@ -26,6 +26,7 @@ VALUES = {
     "CLUSTER_NAME": "citadelle",
     "BASE_IMAGE": "registre.test/debian@sha256:" + "0" * 64,
     "DEBIAN_MIRROR": "",
+    "DEBIAN_TESTING_MIRROR": "",
     "PG_PACKAGES": "debian",
     "PGDG_MIRROR": "",
     "PGDG_KEY": "",

@@ -87,7 +87,8 @@ def _require_step(current: Series, new: Series) -> None:
         rule, way = "ne saute pas de version mineure", step
     raise CitadelleError(
         f"Le cluster a etcd {old}, et les nouvelles images auraient etcd {wanted} : etcd {rule}. "
-        f"Aucun nœud n'a été touché. Prenez d'abord un bundle ou un miroir qui a etcd {way}, puis "
+        f"Aucun nœud n'a été touché. Prenez d'abord un bundle ou un miroir qui a etcd {way}, "
+        "comme une copie datée de Debian testing (DEBIAN_TESTING_MIRROR), puis "
         "relancez la commande. À défaut, refaites etcd à neuf, avec une coupure : suivez "
         "« Changer de version d'etcd » dans docs/mises-a-jour.md."
     )

@@ -61,9 +61,10 @@ def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
 
 
 def _origin(s: Settings) -> str:
-    """Return what the images are made from: the base, and PGDG's mirror if it is chosen."""
+    """Return what the images are made from: the base, and the chosen package sources."""
     pgdg = f" pgdg {s.pgdg_mirror} {s.pgdg_key}" if s.pg_packages == "pgdg" else ""
-    return s.base_image + pgdg
+    testing = f" testing {s.debian_testing_mirror}" if s.debian_testing_mirror else ""
+    return s.base_image + pgdg + testing
 
 
 def _tag(base: str, edition: str | None) -> str:

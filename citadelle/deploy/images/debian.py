@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import shutil
+import ssl
 import subprocess
 import tempfile
 from pathlib import Path
@@ -25,6 +27,23 @@ DOCUMENTS = (
     "path-exclude=/usr/share/doc/*",
     "path-include=/usr/share/doc/*/copyright",
 )
+# The label that names the image to which the site's mirrors were added.
+ORIGIN_LABEL = "base-origin"
+# Where Debian and RHEL keep the certificate authorities that the machine trusts.
+AUTHORITIES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+# The instructions that install each file. Debian's image has no certificate authority.
+_INSTRUCTIONS = {
+    "sources.list": """
+COPY sources.list /etc/apt/
+RUN rm -f /etc/apt/sources.list.d/debian.sources
+""",
+    "authorities.crt": f"""
+COPY authorities.crt /etc/apt/
+RUN if [ -f {AUTHORITIES[0]} ]; then cat {AUTHORITIES[0]} >> /etc/apt/authorities.crt; fi \\
+ && echo 'Acquire::https::CaInfo "/etc/apt/authorities.crt";' > /etc/apt/apt.conf.d/authorities
+""",
+}
 
 
 def base_image(settings: Settings) -> str:
@@ -35,7 +54,7 @@ def base_image(settings: Settings) -> str:
     """
     if _present(settings.base_image) or _pulled(settings.base_image):
         _warn_if_unpinned(settings.base_image)
-        return settings.base_image
+        return _with_mirrors(settings)
     lines = sources(settings)
     recipe = hashlib.sha256("\n".join([*lines, *DOCUMENTS]).encode()).hexdigest()[:12]
     image = f"citadelle-base:{SUITE}-{recipe}"
@@ -45,9 +64,54 @@ def base_image(settings: Settings) -> str:
     return image
 
 
+def _with_mirrors(settings: Settings) -> str:
+    """Return BASE_IMAGE, or an image derived from it whose apt can use the mirrors of .env."""
+    base, contents = settings.base_image, _apt_files(settings)
+    if not contents:
+        return base
+    contents["Dockerfile"] = f"FROM {base}" + "".join(_INSTRUCTIONS[name] for name in contents)
+    recipe = "".join([engine.images.get(base).id, *contents.values()])
+    image = f"citadelle-base:{SUITE}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}"
+    if not _present(image):
+        with tempfile.TemporaryDirectory() as scratch:
+            for name, text in contents.items():
+                Path(scratch, name).write_text(text, encoding="utf-8")
+                Path(scratch, name).chmod(0o644)
+            engine.images.build(Path(scratch), image, labels={ORIGIN_LABEL: identity(base)})
+    return image
+
+
+def _apt_files(settings: Settings) -> dict[str, str]:
+    """Return the files that apt needs for the mirrors of .env, by name."""
+    listing = "".join(f"{line}\n" for line in sources(settings)) if settings.debian_mirror else ""
+    if "@" in listing:
+        console.print(
+            "  [yellow]![/] DEBIAN_MIRROR ne sert pas à cette construction, car son mot de passe "
+            "resterait dans les images : les paquets viennent des dépôts de BASE_IMAGE. Donnez "
+            "un miroir sans compte, ou un proxy (http_proxy).",
+            soft_wrap=True,
+        )
+        listing = ""
+    found = {"sources.list": listing} if listing else {}
+    if "https://" in listing + settings.debian_testing_mirror:
+        found["authorities.crt"] = _authorities()
+    return found
+
+
+def _authorities() -> str:
+    """Return the certificates that this machine trusts, and nothing else that their file holds."""
+    for name in (ssl.get_default_verify_paths().cafile, *AUTHORITIES):
+        if name and Path(name).is_file():
+            text = Path(name).read_text(encoding="utf-8", errors="replace")
+            return "".join(f"{one}\n" for one in _CERTIFICATE.findall(text))
+    return ""
+
+
 def identity(image: str) -> str:
     """Return an image as ``name@sha256:...``: its registry's digest, or else the engine's own."""
     found = engine.images.get(image)
+    if origin := found.labels.get(ORIGIN_LABEL):
+        return origin
     return next(iter(found.registry_digests), f"{image}@{found.id}")
 
 
@@ -88,7 +152,9 @@ def sources(settings: Settings, suite: str = SUITE, options: str = "") -> list[s
     own = _mirrors()
     if settings.debian_mirror:
         base = settings.debian_mirror.rstrip("/")
-        security = own.get("Debian-Security", f"{base}-security/")
+        security = own.get("Debian-Security", "")
+        if not security.startswith("http"):  # a container cannot read this machine's files
+            security = f"{base}-security/"
         own = {"Debian": base, "Debian-Security": security}
     if "Debian" not in own:
         raise CitadelleError(

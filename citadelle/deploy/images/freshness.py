@@ -27,7 +27,8 @@ TESTED_RANGES = {
 }
 UNTESTED_ADVICE = (
     "Prenez une version de Citadelle qui l'a testé (« git pull », pip ou bundle), ou éprouvez-le "
-    "hors production, dans un clone : « ./bootstrap nox -s verify -- --complet »."
+    "hors production, dans un clone : « ./bootstrap nox -s verify -- --complet ». "
+    "DEBIAN_TESTING_MIRROR ramène Debian testing aux versions testées (docs/mises-a-jour.md)."
 )
 
 
@@ -76,7 +77,7 @@ def _fixed(image: str) -> date | None:
 
 def _at_most(day: date, seen: Iterable[Index]) -> date:
     """Return the day, or the date of an expired index that should have brought security fixes."""
-    late = (one for one in seen if one.expired and one.suite != indexes.TESTING)
+    late = (one for one in seen if one.expired and not one.suite.startswith(indexes.TESTING))
     return min([day, *(one.date.date() for one in late)])
 
 

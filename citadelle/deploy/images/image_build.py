@@ -9,7 +9,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from graphlib import TopologicalSorter
@@ -23,7 +23,15 @@ from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Bind, Confined, Mount, Tmpfs, owned
 from citadelle.deploy import containers, images
-from citadelle.deploy.images import debian, freshness, indexes, package_source, packages, shipping
+from citadelle.deploy.images import (
+    debian,
+    freshness,
+    indexes,
+    package_source,
+    packages,
+    shipping,
+    testing,
+)
 from citadelle.deploy.images.package_source import PackageSource
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
@@ -175,12 +183,32 @@ def _make(
                 # Build this stage once into the cache, so the images that need it share its layers.
                 _build(stage, source, arguments)
 
-        with steps.step(f"Images : {', '.join(stages)}"):
+        title = f"Images : {', '.join(stages)}"
+        with _failure_explained(cluster, source, arguments), steps.step(title):
             for stage in _concurrently(make, _graph(stages, source)):
                 if stage in stages:
                     console.print(f"    Image {stage} prête")
     for warning in indexes.expiry_warnings(indexes.oldest(seen)):
         console.print(f"  [yellow]![/] {plain(warning)}", soft_wrap=True)
+
+
+@contextmanager
+def _failure_explained(
+    cluster: Cluster, source: PackageSource, arguments: dict[str, str]
+) -> Iterator[None]:
+    """Add to the error of a failed build what Debian testing lacks, if it lacks anything."""
+    try:
+        yield
+    except CitadelleError as error:
+        image, cause = images.name(cluster.topology, indexes.TESTING), None
+        # This stage only needs Debian 13, so testing is not the cause if it fails too.
+        with suppress(CitadelleError):
+            _build(indexes.TESTING, source, arguments, image, _labels(cluster))
+            cause = testing.explain(cluster.settings, image)
+            engine.images.remove(image)
+        if cause:
+            raise CitadelleError(f"{error}\n\n{cause}") from None
+        raise
 
 
 def _label_indexes(image: str) -> list[indexes.Index]:
@@ -275,6 +303,7 @@ def _warn_other_source(cluster: Cluster) -> None:
 def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
     s = topology.settings
     own = {"PG_MAJOR": s.pg_major, "PG_EXTENSIONS": " ".join(s.pg_extensions)}
+    own["TESTING_MIRROR"] = s.debian_testing_mirror
     if minimum := MAJORS[s.pg_major].minimum:
         own["POSTGRESQL_MINIMUM"] = minimum
     return {**images.ARGUMENTS, **own, "BASE": base, "EDITION": edition}

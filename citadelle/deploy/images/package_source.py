@@ -19,6 +19,7 @@ PGDG_URL = "https://apt.postgresql.org/pub/repos/apt"
 _PUBLIC_KEY = b"-----BEGIN PGP PUBLIC KEY BLOCK-----"
 # etcd, which PGDG does not have, stays on Debian testing.
 _FROM_TESTING = re.compile(r"^FROM forky AS (?=pgbouncer$|extension$|postgresql$)", re.MULTILINE)
+_INSTALL = re.compile(r'install-from-testing(?= "pg)')
 _EDITION = "\nARG EDITION\n"
 _ACCEPT_EXPIRED = (
     "RUN echo 'Acquire::Check-Valid-Until \"false\";' > /etc/apt/apt.conf.d/citadelle-expired\n"
@@ -39,7 +40,8 @@ class PackageSource:
     def recipe(self, dockerfile: str) -> str:
         """Return the Dockerfile for these repositories."""
         if self.pgdg:
-            dockerfile = _FROM_TESTING.sub("FROM pgdg AS ", dockerfile).replace(" -t forky", "")
+            dockerfile = _FROM_TESTING.sub("FROM pgdg AS ", dockerfile)
+            dockerfile = _INSTALL.sub("apt-get satisfy -y", dockerfile).replace(" -t 'forky*'", "")
         if self.expired:
             dockerfile = dockerfile.replace(_EDITION, _EDITION + _ACCEPT_EXPIRED)
         return dockerfile

@@ -7,7 +7,7 @@ import io
 import re
 import tarfile
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import astuple, dataclass
 from pathlib import Path, PurePosixPath
@@ -22,24 +22,39 @@ from citadelle.deploy import images
 from citadelle.deploy.images import indexes
 from citadelle.deploy.images.indexes import NOBODY, Index
 
+# The kind of a library from Debian testing that a single program loads
+# (docker/apt/install-from-testing). The image may also have Debian 13's package of that name.
+PRIVATE = "deb-testing"
 # Lists each Debian package with its source package, which Debian's advisories name (dpkg-query(1)),
-# then the Python projects of the role.
+# then the private libraries of testing's programs, and the Python projects of the role.
 _READ = r"""
 set -e
-format='deb\t${Package}\t${Version}\t${Architecture}\t${source:Package}\t${source:Version}\n'
-dpkg-query --show --showformat="$format"
+format='\t${Package}\t${Version}\t${Architecture}\t${source:Package}\t${source:Version}\n'
+dpkg-query --show --showformat="deb$format"
+for folder in /opt/testing/*; do
+  [ ! -d "$folder" ] || dpkg-query --admindir="$folder" --show --showformat="deb-testing$format"
+done
 find /opt -maxdepth 5 -name '*.dist-info' -printf 'pypi\t%f\n'
 """
 # This pin priority identifies a security fix, and prefers it to a later point release.
 _SECURITY = 991
-# Runs apt against the given dpkg status files, not the image's own.
+_PRIVATE_SUFFIX, _PRIVATE_HEADING = f"/{indexes.TESTING}", "Private libraries"
+# Runs apt against the given dpkg status files, not the image's own. The first pin that matches an
+# archive counts, so testing's security archive has the priority of testing.
 _ASK = rf"""{indexes.APT}
-mkdir /tmp/held && tar --extract --directory=/tmp/held
-printf 'Package: *\nPin: release l=Debian-Security\nPin-Priority: {_SECURITY}\n' > /tmp/preferences
+mkdir -p /tmp/held/deb /tmp/held/{PRIVATE} && tar --extract --directory=/tmp/held
 apt-get update --error-on=any >&2
-for held in /tmp/held/*; do
-  sed -n 's/^Package: //p' "$held" | xargs apt-cache --option=Dir::State::Status="$held" policy
-done
+ask() {{
+  kind=$1 testing_priority=$2
+  printf 'Package: *\nPin: release %s\nPin-Priority: %s\n\n' \
+    'n={indexes.TESTING}*' $testing_priority l=Debian-Security {_SECURITY} > /tmp/preferences
+  for held in $(find /tmp/held/$kind -type f); do
+    sed -n 's/^Package: //p' "$held" | xargs apt-cache --option=Dir::State::Status="$held" policy
+  done
+}}
+ask deb -1
+echo {_PRIVATE_HEADING}
+ask {PRIVATE} {_SECURITY + 1}
 {indexes.PRINT}"""
 _POLICY = re.compile(r"^(\S+):\n  Installed: (\S+)\n  Candidate: (\S+)\n((?: .*\n)*)", re.MULTILINE)
 _MIRROR_SECONDS = 300
@@ -52,7 +67,7 @@ TIMESCALEDB = re.compile(r"(/usr/lib/postgresql/\d+/lib)/timescaledb-(\d+(?:\.\d
 
 @dataclass(frozen=True, order=True)
 class Package:
-    """An installed package; ``kind`` is the type of its package URL: ``deb`` or ``pypi``."""
+    """An installed package; ``kind`` is ``deb``, ``pypi`` or `PRIVATE`."""
 
     kind: str
     name: str
@@ -60,6 +75,16 @@ class Package:
     architecture: str = ""
     source: str = ""
     source_version: str = ""
+
+    @property
+    def from_apt(self) -> bool:
+        """Whether it is a Debian package, and not a Python project."""
+        return self.kind != "pypi"
+
+    @property
+    def label(self) -> str:
+        """Its name, in a form that tells a private library from the system's."""
+        return self.name + _PRIVATE_SUFFIX if self.kind == PRIVATE else self.name
 
     @property
     def from_pgdg(self) -> bool:
@@ -88,7 +113,7 @@ class Offer:
 def installed(image: str) -> list[Package]:
     """Return the packages of an image, read in a container without a network."""
     output = Confined(image, user=NOBODY).run("sh", "-c", _READ)
-    return sorted(_package(*line.split("\t")) for line in output.splitlines())
+    return sorted({_package(*line.split("\t")) for line in output.splitlines()})
 
 
 def installed_in(images: Iterable[str]) -> dict[str, list[Package]]:
@@ -135,31 +160,45 @@ def find_updates(judge: str, held: Iterable[Package]) -> Offer:
             "Les dépôts n'ont pas répondu : rien ne dit si les images sont à jour. Sans "
             f"Internet, installez un bundle plus récent (docs/airgap.md).\n{error}"
         ) from None
+    system, _, private = output.partition(_PRIVATE_HEADING)
     updates = frozenset(
-        Update(name, old, new, f" {new} {_SECURITY}\n" in versions)
-        for name, old, new, versions in _POLICY.findall(output)
+        Update(name + suffix, old, new, _is_security_fix(new, versions))
+        for text, suffix in ((system, ""), (private, _PRIVATE_SUFFIX))
+        for name, old, new, versions in _POLICY.findall(text)
         if new != old
     )
     return Offer(updates, tuple(indexes.parse(output)))
 
 
+def _is_security_fix(version: str, table: str) -> bool:
+    """Tell whether a security archive has this version, from the table of `apt-cache policy`."""
+    in_testing = rf" {re.escape(version)} \d+\n( {{7}}.*\n)* {{7}}.* {indexes.TESTING}-security/"
+    return f" {version} {_SECURITY}\n" in table or bool(re.search(in_testing, table))
+
+
 def _status_files(held: Iterable[Package]) -> bytes:
-    """Return a tar of dpkg status files, as many as needed to list each version of a package.
+    """Return a tar of dpkg status files, in one folder for each kind of package."""
+    buffer, distinct = io.BytesIO(), sorted({*held})
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for kind in ("deb", PRIVATE):
+            for number, text in enumerate(_statuses(one for one in distinct if one.kind == kind)):
+                info = tarfile.TarInfo(f"{kind}/{number}")
+                info.size = len(text)
+                archive.addfile(info, io.BytesIO(text))
+    return buffer.getvalue()
+
+
+def _statuses(held: Iterable[Package]) -> Iterator[bytes]:
+    """Yield as many dpkg status files as needed to list each version of a package.
 
     Dependencies are left out, because the images need not be consistent with each other.
     """
     versions: dict[str, list[Package]] = {}
-    for package in sorted({one for one in held if one.kind == "deb"}):
+    for package in held:
         versions.setdefault(package.name, []).append(package)
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as archive:
-        for number in range(max(map(len, versions.values()), default=0)):
-            chosen = (found[min(number, len(found) - 1)] for found in versions.values())
-            text = "\n".join(map(_paragraph, chosen)).encode()
-            info = tarfile.TarInfo(str(number))
-            info.size = len(text)
-            archive.addfile(info, io.BytesIO(text))
-    return buffer.getvalue()
+    for number in range(max(map(len, versions.values()), default=0)):
+        chosen = (found[min(number, len(found) - 1)] for found in versions.values())
+        yield "\n".join(map(_paragraph, chosen)).encode()
 
 
 def _paragraph(package: Package) -> str:

@@ -49,7 +49,9 @@ TABLE = {
     "citadelle/apply/maintenance/*": "machines",
     "config/keepalived/*": "machines",
     "docker/vip/*": "machines",
-    "citadelle/deploy/images/*": "e2e:update airgap_rpms airgap",
+    "citadelle/deploy/images/*": "e2e:update lifecycle:next_year airgap_rpms airgap",
+    "docker/apt/*": "e2e:update lifecycle:next_year current:upgrade",
+    "config/paquets-verifies.json": "",
     # Commands of one subject.
     "citadelle/commands/airgap.py": "airgap_rpms airgap",
     "citadelle/commands/backups.py": "backup",

@@ -41,6 +41,7 @@ class Settings:
     cluster_name: str = variables.cluster()
     base_image: str = variables.image()
     debian_mirror: str = variables.text()
+    debian_testing_mirror: str = variables.repository()
     pg_packages: str = variables.choice("debian", "pgdg")
     pgdg_mirror: str = variables.repository()
     pgdg_key: str = variables.text()

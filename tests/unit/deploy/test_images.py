@@ -54,10 +54,10 @@ def test_a_source_changes_the_tag(sources: Path) -> None:
 def test_testing_s_packages_are_never_older_than_they_were() -> None:
     """The expiry of testing's index is not checked, so a mirror could replay an old one."""
     recipe = (images.SOURCES / "Dockerfile").read_text()
-    pins = (images.SOURCES / "forky.pref").read_text()
+    pins = (images.SOURCES / "apt" / "forky.pref").read_text()
     packages = re.findall(r"^Package: ([^*\n]+)$", pins, re.MULTILINE)[0].split()
 
-    assert "check-valid-until=no" in recipe
+    assert "check-valid-until=no" in (images.SOURCES / "apt" / "add-testing").read_text()
     assert packages
     # pgBackRest's own package says which version of that library it needs.
     assert {*packages} - {"libxml2-16"} == {*re.findall(r"([\w-]+) \(>= \${\w+_MINIMUM}\)", recipe)}

@@ -1,5 +1,6 @@
 """Test the choice of PGDG, the dates of package indexes, and the verdict on a version."""
 
+import json
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
 from unittest.mock import Mock
@@ -12,7 +13,15 @@ from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import images
-from citadelle.deploy.images import freshness, image_build, indexes, package_source
+from citadelle.deploy.images import (
+    debian,
+    freshness,
+    image_build,
+    indexes,
+    package_source,
+    packages,
+    testing,
+)
 from citadelle.deploy.images.package_source import PackageSource
 from citadelle.model.validation import inventory_rules
 from tests.unit import factory
@@ -27,6 +36,7 @@ def test_only_etcd_stays_on_testing():
     code = (line for stage in ("pg", "pgbouncer") for line in recipe.only(stage).splitlines())
 
     assert [line for line in code if "forky" in line and not line.startswith("#")] == []
+    assert "install-from-testing" not in recipe.only("pg") + recipe.only("pgbouncer")
     assert recipe.needs("etcd") == {"forky"}
     assert PackageSource().recipe(DOCKERFILE) == DOCKERFILE
 
@@ -120,3 +130,39 @@ def test_new_cluster_is_told_what_upgrade_refuses(monkeypatch, capsys, version, 
     words = (version, "forky du 30/10/2020, expiré", "miroir à jour", "PG_PACKAGES=pgdg")
 
     assert [word in said for word in words] == [told] * len(words)
+
+
+@pytest.mark.parametrize(
+    ("mirror", "files"),
+    [
+        ("", []),
+        ("http://miroir.test/debian", ["sources.list"]),
+        ("https://miroir.test/debian", ["sources.list", "authorities.crt"]),
+        ("https://moi:sesame@miroir.test/debian", []),
+    ],
+)
+def test_present_base_image_gets_the_mirror_but_never_its_password(capsys, mirror, files):
+    """Debian's image has no certificate authority, and a bundle would carry the password."""
+    assert [*debian._apt_files(factory.topology(DEBIAN_MIRROR=mirror).settings)] == files
+    said = capsys.readouterr().out
+    assert ("DEBIAN_MIRROR ne sert pas" in said) is ("@" in mirror)
+    assert "sesame" not in said
+
+
+@pytest.mark.parametrize(("etcd", "blamed"), [("3.5.16-4", True), ("3.5.31-1", False)])
+def test_testing_is_blamed_for_a_failed_build_only_if_it_lacks_a_package(monkeypatch, etcd, blamed):
+    versions = {"etcd-server": etcd, "etcd-client": etcd, "pgbouncer": "9.0", "pgbackrest": "9.0"}
+    updates = {packages.Update(f"{name}/forky", "0", one, None) for name, one in versions.items()}
+    monkeypatch.setattr(packages, "find_updates", lambda *_: packages.Offer(updates))
+    said = testing.explain(factory.topology().settings, "image") or ""
+
+    assert (etcd in said, "DEBIAN_TESTING_MIRROR" in said) == (blamed, blamed)
+    assert "pgdg" not in said  # PGDG has no etcd
+
+
+def test_recorded_versions_are_within_the_tested_ranges():
+    lines = json.loads(testing.VERIFIED.read_bytes())["packages"]
+    held = [packages.Package("deb", *line.split()) for line in lines]
+
+    assert {one.name for one in held} >= freshness.TESTED_RANGES.keys()
+    assert freshness.untested_warnings(held) == []

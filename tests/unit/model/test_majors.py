@@ -14,7 +14,7 @@ def matches_in(pattern, path):
 
 @pytest.mark.parametrize(
     ("path", "expected"),
-    [("docker/Dockerfile", {*MAJORS}), ("docker/forky.pref", {*MAJORS} - {DEBIAN})],
+    [("docker/Dockerfile", {*MAJORS}), ("docker/apt/forky.pref", {*MAJORS} - {DEBIAN})],
 )
 def test_images_install_each_version(path, expected):
     assert matches_in(r"postgresql-(\d+)", path) == expected

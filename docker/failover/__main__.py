@@ -8,7 +8,7 @@ from pathlib import Path
 
 import yaml
 
-from failover.agent import Succession
+from failover.agent import FailoverAgent
 from failover.others import FAILURES, Etcd, Nodes
 
 CONFIGURATION = Path("/etc/citadelle/patroni.yml")
@@ -16,17 +16,17 @@ CONFIGURATION = Path("/etc/citadelle/patroni.yml")
 
 def main() -> None:
     """Poll the primary for ever."""
-    # Patroni's own format: one log for both.
+    # The agent shares Patroni's log, so it uses the same format.
     logging.basicConfig(format="%(asctime)s %(levelname)s: %(message)s", level=logging.INFO)
     settings = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))
     prefix = f"{settings['namespace']}{settings['scope']}/"
     etcd, nodes = Etcd(settings["etcd3"]), Nodes(settings)
-    succession = Succession(settings["name"], prefix, etcd.call, nodes.ask)
+    agent = FailoverAgent(settings["name"], prefix, etcd.call, nodes.ask)
     while True:
         try:
-            pause = succession.turn()
+            pause = agent.turn()
         except FAILURES as error:
-            pause = succession.without_etcd(error)
+            pause = agent.without_etcd(error)
         time.sleep(pause)
 
 

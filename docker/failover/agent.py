@@ -18,17 +18,19 @@ from failover.others import (
 )
 
 # These are the polling intervals while the primary serves, and while this node is no candidate.
-REST_SECONDS = 0.5
+POLL_SECONDS = 0.5
 IDLE_SECONDS = 2.0
 # This is the polling interval while the primary does not serve.
-DOUBT_SECONDS = 0.1
+FAST_POLL_SECONDS = 0.1
 # A lease may be renewed this much later than Patroni's loop_wait, on a busy machine or a slow link.
 LATE_SECONDS = 1
-# Our own node is well if its probe, one every two seconds, passed within this.
+# This node is healthy if its probe, which runs every two seconds, has passed within this time.
 PROBE_SECONDS = 5
+# A candidate waits this much longer for each synchronous standby that has a higher priority.
+HEAD_START_SECONDS = 1
 
 
-class Succession:
+class FailoverAgent:
     """One node's failover agent, which times the primary's silence."""
 
     def __init__(
@@ -36,118 +38,147 @@ class Succession:
     ) -> None:
         self.name, self.prefix, self.call, self.ask = name, prefix, call, ask
         self.keys = Keys(prefix, [])
-        self.served = ""  # the last primary that was seen to serve
-        self.silent = self.gone = 0.0  # seconds without service; of those, the last without anybody
-        self.said = ""
+        self.last_seen_serving = ""  # the name of a primary
+        # The primary has failed every check for this long.
+        self.failing_seconds = 0.0
+        # Neither its Patroni nor its PostgreSQL has listened for this long.
+        self.gone_seconds = 0.0
+        self.last_message = ""
         # This key tells `invoke status` which primary is being watched.
-        self.sign = LeasedKey(call, f"{prefix}succession/{name}")
+        self.status_key = LeasedKey(call, f"{prefix}succession/{name}")
 
     def turn(self) -> float:
         """Check the primary once; return the seconds until the next check."""
-        if not self.silent:
-            self._look()
-        primary, patience = self.keys.primary, self.keys.patience
-        if self.name not in self.keys.heirs or not patience:
-            self._say("ne surveille personne")
+        if not self.failing_seconds:
+            self._refresh()
+        primary, timeout = self.keys.primary, self.keys.timeout
+        if self.name not in self.keys.sync_standbys or not timeout:
+            self._log_once("ne surveille personne")
             return IDLE_SECONDS
         started = time.monotonic()
-        why = self._stalled() or self.ask(primary, "/primary")
-        if not why:
-            self._serves(primary)
-            return REST_SECONDS
+        failure = self._stall_reason() or self.ask(primary, "/primary")
+        if not failure:
+            self._record_success(primary)
+            return POLL_SECONDS
         # The time is capped, so that a freeze of this process does not count as the primary's
         # silence.
-        spent = min(time.monotonic() - started, ANSWER_SECONDS) + DOUBT_SECONDS
-        self.silent += spent
-        self.gone = self.gone + spent if why == GONE else 0.0
-        if self._late() >= 0:
-            self._judge(f"{primary} : {why}, {self._duration()}", silent=why == SILENT)
-        return DOUBT_SECONDS
+        elapsed = min(time.monotonic() - started, ANSWER_SECONDS) + FAST_POLL_SECONDS
+        self.failing_seconds += elapsed
+        if failure == GONE:
+            self.gone_seconds += elapsed
+        else:
+            self.gone_seconds = 0.0
+        if self._seconds_past_timeout() >= 0:
+            evidence = f"{primary} : {failure}, {self._failure_duration()}"
+            self._attempt_failover(evidence, silent=failure == SILENT)
+        return FAST_POLL_SECONDS
 
     def without_etcd(self, error: Exception) -> float:
         """Say that nothing can be decided; return the seconds until the next try."""
-        self._say("etcd ne répond pas, rien ne peut être décidé", str(error))
-        return REST_SECONDS
+        self._log_once("etcd ne répond pas, rien ne peut être décidé", str(error))
+        return POLL_SECONDS
 
-    def _look(self, *, certain: bool = False) -> None:
-        self.keys = read(self.call, self.prefix, certain=certain)
+    def _refresh(self, *, linearizable: bool = False) -> None:
+        self.keys = read(self.call, self.prefix, linearizable=linearizable)
 
-    def _stalled(self) -> str:
+    def _stall_reason(self) -> str:
         """Return why the primary is stalled; empty if our probe fails too, as on shared storage."""
         return self.keys.stalled if touched_within(PROBE_PASSED, PROBE_SECONDS) else ""
 
-    def _late(self) -> float:
-        """Return the seconds of silence beyond the timeout, which is halved for GONE."""
-        patience = self.keys.patience
-        return max(self.silent - patience, self.gone - patience / 2)
+    def _seconds_past_timeout(self) -> float:
+        """Return how long ago the first of the two timeouts expired; negative if neither has."""
+        return max(
+            self.failing_seconds - self.keys.timeout,
+            self.gone_seconds - self.keys.gone_timeout,
+        )
 
-    def _duration(self) -> str:
-        return f"{self.silent:.1f} s".replace(".", ",")
+    def _failure_duration(self) -> str:
+        return f"{self.failing_seconds:.1f} s".replace(".", ",")
 
-    def _serves(self, primary: str) -> None:
-        if self.silent >= self.keys.patience / 2:
-            self.said = ""
-        self._say(f"surveille {primary}", f"muet {self._duration()}" if self.silent else "")
-        self.served, self.silent, self.gone = primary, 0.0, 0.0
-        self.sign.keep(primary)
+    def _reset_timers(self) -> None:
+        self.failing_seconds = 0.0
+        self.gone_seconds = 0.0
 
-    def _judge(self, evidence: str, *, silent: bool) -> None:
+    def _record_success(self, primary: str) -> None:
+        """Record that the primary has passed a check."""
+        if self.failing_seconds >= self.keys.timeout / 2:
+            # A failure this long is worth logging, even if the message repeats the last one.
+            self.last_message = ""
+        evidence = f"muet {self._failure_duration()}" if self.failing_seconds else ""
+        self._log_once(f"surveille {primary}", evidence)
+        self.last_seen_serving = primary
+        self._reset_timers()
+        self.status_key.keep(primary)
+
+    def _attempt_failover(self, evidence: str, *, silent: bool) -> None:
         """Take the leader lock, or log what prevents it; ``evidence`` is for the log."""
         primary = self.keys.primary
-        self._look(certain=True)
-        if self.keys.primary == primary and self.name in self.keys.heirs:
-            age = None
-            if self.gone < self.keys.patience / 2 and not self._stalled():
-                age = self._lease_age()
-                evidence += f", bail renouvelé il y a plus de {age} s"
-            if obstacle := next(self._obstacles(age, silent=silent), ""):
-                self._say(obstacle, evidence)
-                return
-            self.call("/kv/txn", self.keys.takeover(self.name))
-            # Read the keys again rather than rely on the reply, which may have been lost.
-            self._look()
-            taken = self.keys.primary == self.name
-            self._say("verrou pris" if taken else "le verrou ou /sync vient de changer", evidence)
-        self.silent = self.gone = 0.0
+        self._refresh(linearizable=True)
+        if self.keys.primary != primary or self.name not in self.keys.sync_standbys:
+            # The roles have changed since the failure began.
+            self._reset_timers()
+            return
+        lease_age = None
+        if self.gone_seconds < self.keys.gone_timeout and not self._stall_reason():
+            lease_age = self._lease_age()
+            evidence += f", bail renouvelé il y a plus de {lease_age} s"
+        obstacle = next(self._obstacles(lease_age, silent=silent), "")
+        if obstacle:
+            # The timers keep running, so the next failed check tries again.
+            self._log_once(obstacle, evidence)
+            return
+        self.call("/kv/txn", self.keys.takeover(self.name))
+        # Read the keys again rather than rely on the reply, which may have been lost.
+        self._refresh()
+        if self.keys.primary == self.name:
+            self._log_once("verrou pris", evidence)
+        else:
+            self._log_once("le verrou ou /sync vient de changer", evidence)
+        self._reset_timers()
 
-    def _obstacles(self, age: int | None, *, silent: bool) -> Iterator[str]:
+    def _obstacles(self, lease_age: int | None, *, silent: bool) -> Iterator[str]:
         """Yield, in French, the reasons not to take the lock; the remote check comes last.
 
-        ``age`` is the age of the leader's lease. It is None when nothing is left to renew the
-        lease, or when the primary itself reports that it is stalled.
+        ``lease_age`` is None when nothing is left to renew the leader's lease, or when the primary
+        itself reports that it is stalled.
         """
-        keys, mine = self.keys, self.keys.priority(self.name)
+        keys = self.keys
+        own_priority = keys.priority(self.name)
         config = keys.json("config")
         if config.get("pause"):
             yield "Patroni est en pause (maintenance)"
-        if self.served != keys.primary and not keys.stalled:
+        if self.last_seen_serving != keys.primary and not keys.stalled:
             yield "jamais vu servir d'ici, son bail décide"
         if f"members/{self.name}" not in keys.rows:
             yield f"le Patroni de {self.name} n'est plus dans etcd"
-        if not mine:
+        if own_priority == 0:
             yield f"{self.name} n'est jamais promu (priorité 0)"
-        if self._late() < sum(keys.priority(name) > mine for name in keys.heirs):
+        preferred = [name for name in keys.sync_standbys if keys.priority(name) > own_priority]
+        if self._seconds_past_timeout() < HEAD_START_SECONDS * len(preferred):
             yield "un réplica synchrone préféré passe d'abord"
-        if age is not None:
-            yield from self._alive(age, silent=silent)
+        if lease_age is not None:
+            yield from self._liveness_evidence(lease_age, silent=silent)
         if why := self.ask(self.name, "/replica"):
             yield f"{self.name} ne peut pas prendre sa place ({why})"
 
-    def _alive(self, age: int, *, silent: bool) -> Iterator[str]:
+    def _liveness_evidence(self, lease_age: int, *, silent: bool) -> Iterator[str]:
         """Yield the reasons to believe that the primary is alive, given its lease's age."""
         keys = self.keys
-        if age < int(keys.json("config")["loop_wait"]) + LATE_SECONDS:
+        renewal_interval = int(keys.json("config")["loop_wait"])
+        if lease_age < renewal_interval + LATE_SECONDS:
             yield "lien coupé entre nous, ou Patroni est à l'œuvre"
-        if silent and age < keys.long_patience and touched_within(WAL_RECEIVED, keys.patience):
+        may_be_overloaded = silent and lease_age < keys.overload_timeout
+        if may_be_overloaded and touched_within(WAL_RECEIVED, keys.timeout):
             yield "son WAL arrive encore : peut-être seulement surchargé"
 
     def _lease_age(self) -> int:
-        """Return since when, at least, the primary has not renewed its lease (whole seconds)."""
-        found = self.call("/lease/timetolive", {"ID": self.keys.rows["leader"]["lease"]})
-        return int(found.get("grantedTTL", 0)) - int(found["TTL"]) - 1
+        """Return a lower bound, in whole seconds, of the time since the lease was renewed."""
+        lease = self.call("/lease/timetolive", {"ID": self.keys.rows["leader"]["lease"]})
+        # etcd rounds the remaining time down, so the difference may be up to one second too high.
+        return int(lease.get("grantedTTL", 0)) - int(lease["TTL"]) - 1
 
-    def _say(self, text: str, evidence: str = "") -> None:
+    def _log_once(self, text: str, evidence: str = "") -> None:
         """Log a message unless it repeats the last one; details that vary go in ``evidence``."""
-        if text != self.said:
+        if text != self.last_message:
             logging.info("succession : %s%s", f"{evidence} ; " if evidence else "", text)
-        self.said = text
+        self.last_message = text

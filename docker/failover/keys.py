@@ -29,12 +29,12 @@ class Keys:
         return found
 
     def below(self, folder: str) -> dict[str, dict[str, Any]]:
-        """Return the values of the keys that begin so, by the rest of their names."""
+        """Return the values of the keys under a prefix, by the rest of their names."""
         names = (name for name in self.rows if name.startswith(folder))
         return {name.removeprefix(folder): self.json(name) for name in names}
 
     def key(self, name: str) -> str:
-        """Return a key as etcd takes it."""
+        """Return a key's full name, encoded for etcd."""
         return encoded(f"{self.prefix}{name}")
 
     def unchanged(self, *names: str) -> list[dict[str, Any]]:
@@ -51,7 +51,7 @@ class Keys:
         return self.text("leader")
 
     @property
-    def heirs(self) -> list[str]:
+    def sync_standbys(self) -> list[str]:
         """The failover candidates: standbys that every commit waits for (none with a quorum)."""
         sync = self.json("sync")
         if sync.get("leader") != self.primary or sync.get("quorum"):
@@ -59,18 +59,23 @@ class Keys:
         return [name for name in (sync.get("sync_standby") or "").split(",") if name]
 
     @property
-    def patience(self) -> float:
+    def timeout(self) -> float:
         """The seconds of silence allowed to a primary (SUCCESSION_SECONDS); 0 means no limit."""
         return float(self.json("config").get("succession_seconds", 0))
 
     @property
-    def long_patience(self) -> float:
+    def gone_timeout(self) -> float:
+        """The shorter timeout for a primary on which neither Patroni nor PostgreSQL listens."""
+        return self.timeout / 2
+
+    @property
+    def overload_timeout(self) -> float:
         """The timeout for a primary that may only be overloaded; it matches HAProxy's `fall`."""
-        return 5 * max(self.patience, 2)
+        return 5 * max(self.timeout, 2)
 
     @property
     def stalled(self) -> str:
-        """Why the primary serves nobody, by its own monitor; empty unless that says so."""
+        """The stall that the primary's own monitor reports; empty if it reports none."""
         return str(self.json(f"health/{self.primary}").get("stalled", ""))
 
     def priority(self, node: str) -> int:
@@ -96,14 +101,15 @@ class Keys:
         }
 
 
-def read(call: Callable[..., Any], prefix: str, *, certain: bool = False) -> Keys:
-    """Read Patroni's keys: one member's local view, or with ``certain`` a linearizable read.
+def read(call: Callable[..., Any], prefix: str, *, linearizable: bool = False) -> Keys:
+    """Read Patroni's keys, by default from one member's local view.
 
     A linearizable read waits for an etcd leader and retries every half second. A transaction does
     not: a member that has not yet noticed its leader's death forwards it there (etcd 3.5).
     """
+    # etcd selects a prefix as the range that ends at the prefix with its last byte incremented.
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-    body = {"key": encoded(prefix), "range_end": encoded(end), "serializable": not certain}
+    body = {"key": encoded(prefix), "range_end": encoded(end), "serializable": not linearizable}
     return Keys(prefix, call("/kv/range", body).get("kvs", []))
 
 
@@ -112,18 +118,26 @@ class LeasedKey:
 
     def __init__(self, call: Callable[..., Any], key: str) -> None:
         self.call, self.key = call, encoded(key)
-        self.lease, self.value, self.renewal = "", "", 0.0
+        self.lease, self.value, self.renew_at = "", "", 0.0
 
     def keep(self, value: str) -> None:
-        """Write it when it has changed or expired; renew it when that is due."""
-        if value == self.value and time.monotonic() < self.renewal:
+        """Write the key if it has changed or expired, and renew its lease when that is due."""
+        if value == self.value and time.monotonic() < self.renew_at:
             return
-        kept = self.lease and self.call("/lease/keepalive", {"ID": self.lease})["result"].get("TTL")
-        if not kept or value != self.value:
+        renewed = self._renew()
+        if not renewed or value != self.value:
             lease = self.call("/lease/grant", {"TTL": LEASE_SECONDS})["ID"]
             self.call("/kv/put", {"key": self.key, "value": encoded(value), "lease": lease})
             self.lease = lease
-        self.value, self.renewal = value, time.monotonic() + LEASE_SECONDS / 3
+        self.value = value
+        self.renew_at = time.monotonic() + LEASE_SECONDS / 3
+
+    def _renew(self) -> bool:
+        """Renew the lease; return False if there is none yet, or if it has expired."""
+        if not self.lease:
+            return False
+        answer = self.call("/lease/keepalive", {"ID": self.lease})
+        return bool(answer["result"].get("TTL"))
 
 
 def encoded(text: str) -> str:

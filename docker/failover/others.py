@@ -18,8 +18,8 @@ from typing import Any
 # (config/etcd), a member holds a request until there is a leader, so no retry is needed.
 ANSWER_SECONDS = 0.5
 ETCD_SECONDS = 3.0
-# A member forgets a token that it was not shown for 300 s (etcd 3.5, simpleTokenTTLDefault); one
-# as old as this is replaced, so that any member knows ours when another dies.
+# A member forgets a token that it has not seen for 300 s (etcd 3.5, simpleTokenTTLDefault). The
+# token is replaced sooner, so that the other members still accept it when the one in use fails.
 TOKEN_SECONDS = 240.0
 
 OK = http.client.OK
@@ -61,7 +61,7 @@ class Etcd:
 
     def call(self, path: str, body: Mapping[str, object]) -> dict[str, Any]:
         """Return the first member's answer; raise one of FAILURES when none has any."""
-        for left in reversed(range(len(self.hosts))):
+        for attempt in range(1, len(self.hosts) + 1):
             try:
                 if time.monotonic() > self.expires:
                     self.token = ""
@@ -71,7 +71,7 @@ class Etcd:
             except FAILURES:
                 self.connection = None
                 self.hosts.rotate(-1)
-                if not left:
+                if attempt == len(self.hosts):
                     raise
         raise AssertionError("no etcd member in patroni.yml")
 
@@ -97,20 +97,22 @@ class Etcd:
         return answer
 
 
+def _port(address: str) -> int:
+    return int(address.rpartition(":")[2])
+
+
 class Nodes:
     """A client for the health checks of the PostgreSQL pods."""
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
-        self.rest, self.postgres = (
-            int(settings[part]["connect_address"].rpartition(":")[2])
-            for part in ("restapi", "postgresql")
-        )
+        self.rest_port = _port(settings["restapi"]["connect_address"])
+        self.postgres_port = _port(settings["postgresql"]["connect_address"])
         self.files = [settings["ctl"][name] for name in ("cacert", "certfile", "keyfile")]
 
     def ask(self, node: str, path: str) -> str:
         """Return why a node does not serve as asked, in French; empty when it does."""
         connection = http.client.HTTPSConnection(
-            node, self.rest, timeout=ANSWER_SECONDS, context=tls(*self.files)
+            node, self.rest_port, timeout=ANSWER_SECONDS, context=tls(*self.files)
         )
         try:
             connection.request("GET", path)
@@ -122,12 +124,12 @@ class Nodes:
             return SILENT
         finally:
             connection.close()
-        return GONE if self._closed(node) else "Patroni n'y tourne plus"
+        return GONE if self._postgres_port_closed(node) else "Patroni n'y tourne plus"
 
-    def _closed(self, node: str) -> bool:
-        """Tell whether nothing listens where PostgreSQL should: then it takes no write either."""
+    def _postgres_port_closed(self, node: str) -> bool:
+        """Tell whether PostgreSQL's port refuses connections, in which case it takes no write."""
         try:
-            socket.create_connection((node, self.postgres), timeout=ANSWER_SECONDS).close()
+            socket.create_connection((node, self.postgres_port), timeout=ANSWER_SECONDS).close()
         except ConnectionRefusedError:
             return True
         except OSError:

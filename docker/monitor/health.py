@@ -38,7 +38,7 @@ class Health:
     def turn(self) -> float:
         """Read etcd and publish the health; return the seconds until the next update."""
         self.keys = read(self.call, self.node.prefix)
-        self.readers.synchronous = self.node.name in self.keys.heirs
+        self.readers.synchronous = self.node.name in self.keys.sync_standbys
         now = {
             "stalled": self._stalled(),
             "checksum_failures": self.probe.checksum_failures,
@@ -73,7 +73,7 @@ class Health:
             self._failing = 0.0
         # Time is counted in iterations, so a freeze of the whole pod does not count.
         self._failing += PERIOD_SECONDS
-        patience = self.keys.long_patience * (1 if running else STOPPING) + PROBE_SECONDS
+        patience = self.keys.overload_timeout * (1 if running else STOPPING) + PROBE_SECONDS
         return self._said.get("stalled") or (self.probe.step if self._failing >= patience else "")
 
     def _metrics(self, own: dict[str, Any]) -> str:

@@ -74,7 +74,7 @@ class History:
         archived = repository.archived()
         names = archived.names()
         # The lock is checked after the listing: if it is still ours, no successor was listed.
-        if (keys := read(self.call, self.node.prefix, certain=True)).primary != self.node.name:
+        if (keys := read(self.call, self.node.prefix, linearizable=True)).primary != self.node.name:
             return
         with self.node.connect() as connection:
             own = int(connection.execute(TIMELINE).fetchall()[0]["timeline"], 16)

@@ -57,7 +57,9 @@ class Repair:
                 self.doing = self.doing or "recherche du WAL manquant"
             # A failover candidate never reads the archive: its promotion would wait for the
             # repository.
-            self.replica.fetch(timeline if self.doing and self.name not in keys.heirs else 0)
+            self.replica.fetch(
+                timeline if self.doing and self.name not in keys.sync_standbys else 0
+            )
             if self._stuck >= STUCK_SECONDS:
                 self._stuck = 0.0
                 self.blocked = self._next_step(keys.primary)
@@ -93,7 +95,7 @@ class Repair:
             return "une nouvelle copie n'y a rien changé"
         if obstacle := self.replica.obstacle(primary):
             return obstacle
-        keys = read(self.call, self.prefix, certain=True)
+        keys = read(self.call, self.prefix, linearizable=True)
         if keys.primary != primary or not self._timeline(keys):
             return ""
         if step == RESTART:
@@ -113,7 +115,7 @@ class Repair:
         if reason := self._reason_to_keep_data(keys):
             return reason
         # Reading the source may have taken hours.
-        now = read(self.call, self.prefix, certain=True)
+        now = read(self.call, self.prefix, linearizable=True)
         if not (self.replica.broken() and self._timeline(now)):
             return "le cluster a changé pendant la lecture du primaire"
         if _copying(now) or not self._claim(keys, [*made, time.time()]):
@@ -125,7 +127,7 @@ class Repair:
         """Return why the data must be kept, such as no evidence of damage or no sound source."""
         if not self.replica.broken():
             return "rien ne montre que ses données sont en cause (voir son journal)"
-        if self.name in keys.heirs:
+        if self.name in keys.sync_standbys:
             self.replica.resign()
             return "il est encore le réplica synchrone"
         if keys.json(f"health/{keys.primary}").get("checksum_failures"):

@@ -8,7 +8,7 @@ from io import StringIO
 
 import pytest
 from dotenv import dotenv_values
-from failover.agent import LATE_SECONDS, REST_SECONDS
+from failover.agent import LATE_SECONDS, POLL_SECONDS
 from failover.others import ANSWER_SECONDS
 
 from citadelle.base.workspace import ROOT
@@ -93,12 +93,12 @@ ELECTION = seconds("election-timeout", "etcd")
 # These are the shortest and longest detection times, keyed by the page's text after the colon.
 DETECTION = {
     "Patroni constate la panne à son prochain cycle": (0.0, LOOP),
-    "plus rien n'écoute sur le primaire": (SILENCE / 2, SILENCE / 2 + REST_SECONDS),
+    "plus rien n'écoute sur le primaire": (SILENCE / 2, SILENCE / 2 + POLL_SECONDS),
     # The lease was renewed up to one loop before the failure, and is overdue one second after the
     # next loop.
     "le primaire ne répond plus, et son bail est en retard": (
         SILENCE,
-        max(SILENCE + REST_SECONDS, LOOP + LATE_SECONDS),
+        max(SILENCE + POLL_SECONDS, LOOP + LATE_SECONDS),
     ),
     # An etcd member waits one to two election timeouts, by which time SILENCE has elapsed.
     "etcd doit d'abord élire un leader": (ELECTION, 2 * ELECTION),

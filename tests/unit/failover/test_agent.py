@@ -7,7 +7,7 @@ import logging
 import time
 
 import pytest
-from failover.agent import DOUBT_SECONDS, REST_SECONDS, Succession
+from failover.agent import FAST_POLL_SECONDS, POLL_SECONDS, FailoverAgent
 from failover.others import GONE, PROBE_PASSED, WAL_RECEIVED
 
 from tests.unit.failover_lab import CONFIG, PREFIX, SYNC, Etcd
@@ -24,8 +24,8 @@ class Lab:
     def __init__(self, **keys: object) -> None:
         self.etcd = Etcd(**keys)
         self.states = {"pg1": "", "pg2": ""}
-        self.succession = Succession("pg2", PREFIX, self.etcd.call, self.ask)
-        self.succession.turn()
+        self.agent = FailoverAgent("pg2", PREFIX, self.etcd.call, self.ask)
+        self.agent.turn()
 
     def ask(self, node: str, _path: str) -> str:
         """Return a node's current state."""
@@ -34,8 +34,8 @@ class Lab:
     def suffer(self, state: str, seconds: float) -> None:
         """Put the primary in this state, and run the agent for that many simulated seconds."""
         self.states["pg1"] = state
-        for _ in range(round(seconds / DOUBT_SECONDS)):
-            self.succession.turn()
+        for _ in range(round(seconds / FAST_POLL_SECONDS)):
+            self.agent.turn()
 
     @property
     def holder(self) -> str:
@@ -50,20 +50,20 @@ def log(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
     return caplog
 
 
-@pytest.mark.parametrize(("state", "patience"), [(MUTE, 2.0), (DEMOTED, 2.0), (GONE, 1.0)])
+@pytest.mark.parametrize(("state", "timeout"), [(MUTE, 2.0), (DEMOTED, 2.0), (GONE, 1.0)])
 def test_standby_takes_the_lock_after_its_delay(
-    log: pytest.LogCaptureFixture, state: str, patience: float
+    log: pytest.LogCaptureFixture, state: str, timeout: float
 ) -> None:
     """The agent waits for its delay, halved if nothing listens, and logs its evidence."""
     lab = Lab()
-    lab.suffer(state, patience - 2 * DOUBT_SECONDS)
+    lab.suffer(state, timeout - 2 * FAST_POLL_SECONDS)
     assert lab.holder == "pg1"
-    lab.suffer(state, 3 * DOUBT_SECONDS)
+    lab.suffer(state, 3 * FAST_POLL_SECONDS)
 
     assert lab.holder == "pg2"
     evidence = "" if state == GONE else ", bail renouvelé il y a plus de 4 s"
     assert log.messages[1:] == [
-        f"succession : pg1 : {state}, {patience:.0f},0 s{evidence} ; verrou pris",
+        f"succession : pg1 : {state}, {timeout:.0f},0 s{evidence} ; verrou pris",
         "succession : ne surveille personne",
     ]
 
@@ -112,7 +112,7 @@ def test_primary_that_serves_again(log: pytest.LogCaptureFixture) -> None:
     lab = Lab()
     for _ in range(10):
         lab.suffer(MUTE, 1.5)
-        lab.suffer("", DOUBT_SECONDS)
+        lab.suffer("", FAST_POLL_SECONDS)
 
     assert lab.holder == "pg1"
     assert log.messages[1:] == ["succession : muet 1,5 s ; surveille pg1"] * 10
@@ -123,7 +123,7 @@ def test_standby_freeze_does_not_count_against_the_primary(monkeypatch: pytest.M
     lab = Lab()
     hours = itertools.count(step=3600.0)
     monkeypatch.setattr(time, "monotonic", lambda: next(hours))
-    lab.suffer(GONE, DOUBT_SECONDS)
+    lab.suffer(GONE, FAST_POLL_SECONDS)
 
     assert lab.holder == "pg1"
 
@@ -142,7 +142,7 @@ def test_preferred_standby_goes_first(log: pytest.LogCaptureFixture) -> None:
 def test_primary_never_seen_is_left() -> None:
     """After a power cut, the standby may be back first."""
     lab = Lab()
-    lab.succession.served = ""
+    lab.agent.last_seen_serving = ""
     lab.suffer(GONE, 30)
 
     assert lab.holder == "pg1"
@@ -178,7 +178,7 @@ def test_what_changed_meanwhile_is_left(log: pytest.LogCaptureFixture, name: str
         lab.etcd.put(name, lab.etcd.value(name))  # our own node is asked last
         return ""
 
-    lab.succession.ask = ask
+    lab.agent.ask = ask
     lab.suffer(GONE, 1)
 
     assert lab.holder == "pg1"
@@ -197,9 +197,9 @@ def test_little_is_asked_at_rest() -> None:
     """While the primary is healthy, each turn makes one request to etcd."""
     lab = Lab()
     lab.etcd.paths.clear()
-    pauses = [lab.succession.turn() for _ in range(5)]
+    pauses = [lab.agent.turn() for _ in range(5)]
 
-    assert pauses == [REST_SECONDS] * 5
+    assert pauses == [POLL_SECONDS] * 5
     assert lab.etcd.paths == ["/kv/range"] * 5
 
 

@@ -25,15 +25,18 @@ RETRY_SECONDS = 1.0
 
 
 def _repeat(turn: Callable[[], float], ended: threading.Event) -> None:
-    said = ""
+    """Run a job for ever; of consecutive failures, only the first is logged."""
+    failing = False
     try:
         while True:
             try:
-                pause, said = turn(), ""
+                pause = turn()
+                failing = False
             except FAILURES as error:  # of etcd or Patroni
-                if not said:
+                if not failing:
                     logging.info("%s", error)
-                pause, said = RETRY_SECONDS, repr(error)
+                pause = RETRY_SECONDS
+                failing = True
             time.sleep(pause)
     except Exception:
         logging.exception("arrêt imprévu")
@@ -51,11 +54,17 @@ def main() -> None:
     health = Health(Etcd(etcd).call, probe, readers, repair)
     archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
     jobs = (
-        *(probe.turn, readers.turn, readers.locks.turn, health.turn, Counters(node).turn),
+        probe.turn,
+        readers.turn,
+        readers.locks.turn,
+        health.turn,
+        Counters(node).turn,
         lambda: archive.turn(health.keys),
         lambda: history.turn(health.keys),
+        lambda: repair.turn(health.keys),
+        lambda: slots.turn(node),
     )
-    for turn in (*jobs, lambda: repair.turn(health.keys), lambda: slots.turn(node)):
+    for turn in jobs:
         threading.Thread(target=_repeat, args=(turn, ended), daemon=True).start()
     ended.wait()
 

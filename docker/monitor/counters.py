@@ -49,7 +49,7 @@ class Counters:
     def __init__(self, node: Node) -> None:
         self.node = node
         self._since: object = None
-        self._tries = 0
+        self._tries_left = 0
 
     def turn(self) -> float:
         """Run one check; return the seconds until the next one."""
@@ -58,11 +58,14 @@ class Counters:
                 row = connection.execute(SINCE).fetchone()
                 names = [one["datname"] for one in connection.execute(DATABASES)]
             if row and row["since"] != self._since:
-                self._since, self._tries = row["since"], TRIES
+                self._since, self._tries_left = row["since"], TRIES
                 return SETTLE_SECONDS
-            if row and self._tries:
-                left = sum(self._analyze(name) for name in names)
-                self._tries = self._tries - 1 if left else 0
+            if row and self._tries_left:
+                unfinished = False
+                for name in names:
+                    if self._analyze(name):
+                        unfinished = True
+                self._tries_left = self._tries_left - 1 if unfinished else 0
         return PERIOD_SECONDS
 
     def _analyze(self, database: str) -> bool:

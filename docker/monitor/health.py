@@ -17,7 +17,7 @@ from monitor.repair import Repair
 
 PERIOD_SECONDS = 1.0
 # The timeout is multiplied by this during a stop or restart, whose checkpoint may be long.
-STOPPING = 30
+STOPPING_FACTOR = 30
 # Served by docker/overrides/api.py.
 METRICS = Path("/run/patroni/metrics")
 
@@ -32,15 +32,15 @@ class Health:
         self.node = probe.node
         self.keys = Keys(self.node.prefix, [])
         self._key = LeasedKey(call, f"{self.node.prefix}health/{self.node.name}")
-        self._passes, self._failing = 0, 0.0
-        self._said: dict[str, Any] = {}
+        self._passes, self._failing_seconds = 0, 0.0
+        self._published: dict[str, Any] = {}
 
     def turn(self) -> float:
         """Read etcd and publish the health; return the seconds until the next update."""
         self.keys = read(self.call, self.node.prefix)
         self.readers.synchronous = self.node.name in self.keys.sync_standbys
-        now = {
-            "stalled": self._stalled(),
+        health = {
+            "stalled": self._update_stall(),
             "checksum_failures": self.probe.checksum_failures,
             "refused": self.probe.refused,
             "locked": self.readers.locks.holder(),
@@ -48,33 +48,45 @@ class Health:
             "repair": self.repair.doing,
             "repair_blocked": self.repair.blocked,
         }
-        self._key.keep(json.dumps(now))
-        METRICS.with_suffix(".new").write_text(self._metrics(now))
+        self._key.keep(json.dumps(health))
+        METRICS.with_suffix(".new").write_text(self._metrics(health))
         METRICS.with_suffix(".new").replace(METRICS)
         for name, title in (
             ("stalled", "primaire bloqué"),
             ("repair_blocked", "pas de réparation"),
         ):
-            if now[name] and now[name] != self._said.get(name):
-                logging.warning("%s : %s", title, now[name])
-        self._said = now
+            if health[name] and health[name] != self._published.get(name):
+                logging.warning("%s : %s", title, health[name])
+        self._published = health
         return PERIOD_SECONDS
 
-    def _stalled(self) -> str:
-        """Return the step at which a primary's probe has failed too long, until it passes."""
-        passes, self._passes = self._passes, self.probe.passes
+    def _update_stall(self) -> str:
+        """Time a primary's failing probe; after the timeout, return the step at which it fails.
+
+        A stall is reported until the probe passes, even if the node has lost the leader lock.
+        """
+        previous_passes = self._passes
+        self._passes = self.probe.passes
+        probe_passed = self._passes != previous_passes
+        reported_stall: str = self._published.get("stalled", "")
         own = self.keys.json(f"members/{self.node.name}")
         running = (own.get("role"), own.get("state")) == ("primary", "running")
         leads = self.keys.primary == self.node.name and (running or self.probe.served)
-        if passes != self._passes or not (leads or self._said.get("stalled")):
-            self._failing = 0.0
+        if probe_passed or not (leads or reported_stall):
+            self._failing_seconds = 0.0
             return ""
         if self.readers.locks.holder():  # the sessions that are open still commit
-            self._failing = 0.0
+            self._failing_seconds = 0.0
         # Time is counted in iterations, so a freeze of the whole pod does not count.
-        self._failing += PERIOD_SECONDS
-        patience = self.keys.overload_timeout * (1 if running else STOPPING) + PROBE_SECONDS
-        return self._said.get("stalled") or (self.probe.step if self._failing >= patience else "")
+        self._failing_seconds += PERIOD_SECONDS
+        timeout = self.keys.overload_timeout
+        if not running:
+            timeout *= STOPPING_FACTOR
+        if reported_stall:
+            return reported_stall
+        if self._failing_seconds >= timeout + PROBE_SECONDS:
+            return self.probe.step
+        return ""
 
     def _metrics(self, own: dict[str, Any]) -> str:
         """Return the metrics. Every node reports stalls, as a stalled one may not be scraped."""

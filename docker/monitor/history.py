@@ -1,7 +1,7 @@
 """Record that the primary's timeline is the cluster's, and which timeline numbers are taken.
 
-In the repository, for restores (docker/backup/timelines.py); in etcd, for the next promotion
-(docker/overrides/promotion.py).
+Restores read the record in the repository (docker/backup/timelines.py), and the next promotion
+reads the one in etcd (docker/overrides/promotion.py).
 """
 
 from __future__ import annotations
@@ -45,36 +45,39 @@ class History:
             # A primary of an earlier release notes nothing.
             if self.node.archives and not keys.below("timelines/"):
                 names = filter(HISTORY.fullmatch, repository.archived().names())
-                self._note(keys, max((int(name[:8], 16) for name in names), default=1))
+                self._record_in_etcd(keys, max((int(name[:8], 16) for name in names), default=1))
             return PERIOD_SECONDS
         members = [int(row.get("timeline") or 0) for row in keys.below("members/").values()]
-        highest, paused = (
-            self._note(keys, max(members, default=0)),
-            keys.json("config").get("pause"),
-        )
-        seen, self._seen = self._seen, (highest, members, paused)
-        if self.node.archives and (seen != self._seen or time.monotonic() > self._due):
+        highest = self._record_in_etcd(keys, max(members, default=0))
+        paused = keys.json("config").get("pause")
+        state = (highest, members, paused)
+        changed = state != self._seen
+        self._seen = state
+        if self.node.archives and (changed or time.monotonic() > self._due):
             self._due = time.monotonic() + RETRY_SECONDS
             with suppress(psycopg.Error, OSError):  # the probe and the archiver tell of these
-                self._record(highest)
-                self._due += 0 if paused else REST_SECONDS
+                self._record_in_repository(highest)
+                if not paused:
+                    self._due += REST_SECONDS
         return PERIOD_SECONDS
 
-    def _note(self, keys: Keys, timeline: int) -> int:
+    def _record_in_etcd(self, keys: Keys, timeline: int) -> int:
         """Raise the highest number that etcd knows of, and return it."""
         name = f"timelines/{keys.text('initialize')}"
-        if timeline > (noted := int(keys.json(name).get("timeline", 0))):
+        noted = int(keys.json(name).get("timeline", 0))
+        if timeline > noted:
             put = {"key": keys.key(name), "value": encoded(json.dumps({"timeline": timeline}))}
             self.call(
                 "/kv/txn", {"compare": keys.unchanged(name), "success": [{"request_put": put}]}
             )
         return max(timeline, noted)
 
-    def _record(self, highest: int) -> None:
+    def _record_in_repository(self, highest: int) -> None:
         archived = repository.archived()
         names = archived.names()
         # The lock is checked after the listing: if it is still ours, no successor was listed.
-        if (keys := read(self.call, self.node.prefix, linearizable=True)).primary != self.node.name:
+        keys = read(self.call, self.node.prefix, linearizable=True)
+        if keys.primary != self.node.name:
             return
         with self.node.connect() as connection:
             own = int(connection.execute(TIMELINE).fetchall()[0]["timeline"], 16)
@@ -82,16 +85,20 @@ class History:
         if last.timeline > own:  # as on a lost site that has come back with its own quorum
             logging.warning("la timeline %s a succédé à celle de ce primaire", last.timeline)
             return
-        there = {int(name[:8], 16) for name in names if HISTORY.fullmatch(name)}
-        numbers = (n for n in (own, highest, last.highest, *there) if n <= own + MOST_SKIPPED)
-        self._note(keys, highest := max(numbers))
+        with_history = {int(name[:8], 16) for name in names if HISTORY.fullmatch(name)}
+        taken = (own, highest, last.highest, *with_history)
+        highest = max(number for number in taken if number <= own + MOST_SKIPPED)
+        self._record_in_etcd(keys, highest)
         if (last.timeline, last.highest) != (own, highest):
             _push_empty(Record(last.sequence + 1, own, highest).name)
             logging.info("timeline %s inscrite au dépôt ; numéros pris jusqu'à %s", own, highest)
-        _complete(own, {*range(int(archived.oldest[:8] or f"{own:X}", 16) + 1, own + 1)} - there)
+        # A restore of the oldest backup looks for the history file of every later timeline.
+        oldest = int(archived.oldest[:8], 16) if archived.oldest else own
+        needed = set(range(oldest + 1, own + 1))
+        _push_histories(own, needed - with_history)
 
 
-def _complete(own: int, missing: set[int]) -> None:
+def _push_histories(own: int, missing: set[int]) -> None:
     """Push missing history files: plain PostgreSQL stops looking at the first absent one."""
     branch = repository.local_branch(own)
     for number in sorted(missing, reverse=True):

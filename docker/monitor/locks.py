@@ -18,9 +18,12 @@ from monitor.node import PGDATA, Connection
 from monitor.probe import Probe
 
 PERIOD_SECONDS = 1.0
-# These are how late the probe must be, how long a blocked login counts as seen, and how long a
-# cancellation is reported.
-LATE_SECONDS, SEEN_SECONDS, SHOWN_SECONDS = 4, 5, 3600
+# Blocked logins are looked for once the probe has not passed for this long.
+LATE_SECONDS = 4
+# The observation of a blocked login, or of a working disk, stays valid for this long.
+SEEN_SECONDS = 5
+# A cancellation is reported for this long.
+SHOWN_SECONDS = 3600
 LOGIN_WAITS = re.compile(rb"postgres: \S+ \S+ postgres \[local\] (authentication|startup) waiting")
 # The query uses no view or regclass, which would read the locked catalogs. A session that is
 # logging in has no database yet. Only a statement's first word is read, since it holds no secret.
@@ -45,49 +48,61 @@ class Locks:
         self._names: dict[int, str] = {}
         self._connection: Connection | None = None
         self._holder = self._cancelled = ""
-        self._seen = self._written = self._relieved = -float(SHOWN_SECONDS)
+        # These times start far enough in the past to have expired.
+        self._blocked_at = self._written_at = self._cancelled_at = -float(SHOWN_SECONDS)
 
-    def _late(self) -> bool:
+    def _probe_is_late(self) -> bool:
         return time.monotonic() > self.probe.passed + LATE_SECONDS
 
     def turn(self) -> float:
         """Look for blocked logins in process titles; return the seconds until the next check."""
-        for title in Path("/proc").glob("[0-9]*/cmdline") if self._late() else ():
-            with suppress(OSError):
-                if LOGIN_WAITS.match(title.read_bytes()):
-                    self._seen = time.monotonic()
-        if time.monotonic() < self._seen + SEEN_SECONDS:  # its holder may hang on the disk
+        if self._probe_is_late():
+            for title in Path("/proc").glob("[0-9]*/cmdline"):
+                with suppress(OSError):
+                    if LOGIN_WAITS.match(title.read_bytes()):
+                        self._blocked_at = time.monotonic()
+        if time.monotonic() < self._blocked_at + SEEN_SECONDS:
+            # Test the disk, because the lock's holder may be waiting for it, which is a real stall.
             with tempfile.TemporaryFile(dir=PGDATA / "pg_wal", buffering=0) as file:
                 file.write(b"\0")
                 os.fdatasync(file.fileno())
-            self._written = time.monotonic()
+            self._written_at = time.monotonic()
         return PERIOD_SECONDS
 
     def cancel_blockers(self, connection: Connection) -> None:
         """Cancel the statements that logins wait behind."""
-        if connection is not self._connection:  # what it needs of the catalogs is then cached
+        if connection is not self._connection:
+            # Fill the new session's catalog caches now, before a lock prevents it.
             self._names = {row["oid"]: row["relname"] for row in connection.execute(CATALOGS)}
             self._connection = connection
             connection.execute(QUEUE, prepare=True)
         holder = ""
-        for row in connection.execute(QUEUE, prepare=True).fetchall() if self._late() else ():
-            self._seen = time.monotonic()
-            who, what = f"{row['command']} (pid {row['pid']})", self._names.get(row["relation"])
+        blockers = []
+        if self._probe_is_late():
+            blockers = connection.execute(QUEUE, prepare=True).fetchall()
+        for row in blockers:
+            self._blocked_at = time.monotonic()
+            who = f"{row['command']} (pid {row['pid']})"
+            what = self._names.get(row["relation"])
             if row["granted"]:
                 holder = f"{who} tient {what}"
                 continue
             connection.execute("SELECT pg_cancel_backend(%s)", [row["pid"]])
             behind = ", ".join(map(str, row["behind"]))
             self._cancelled = f"{who} attendait {what} derrière la transaction du pid {behind}"
-            self._relieved = time.monotonic()
+            self._cancelled_at = time.monotonic()
             logging.warning("ordre annulé, qui bloquait toute connexion : %s", self._cancelled)
         self._holder = holder
 
     def holder(self) -> str:
         """Return what logins wait for now, in French; empty when they do not."""
-        waits = self._late() and time.monotonic() < min(self._seen, self._written) + SEEN_SECONDS
-        return (self._holder or "un catalogue est verrouillé") if waits else ""
+        if not self._probe_is_late():
+            return ""
+        # A lock explains the late probe only if a login was blocked and the disk worked recently.
+        if time.monotonic() < min(self._blocked_at, self._written_at) + SEEN_SECONDS:
+            return self._holder or "un catalogue est verrouillé"
+        return ""
 
     def cancelled(self) -> str:
         """Return what was cancelled lately, in French."""
-        return self._cancelled if time.monotonic() < self._relieved + SHOWN_SECONDS else ""
+        return self._cancelled if time.monotonic() < self._cancelled_at + SHOWN_SECONDS else ""

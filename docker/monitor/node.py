@@ -108,11 +108,11 @@ class Node:
         """Run a base backup that is discarded, checksums verified; return its error."""
         account = dict(self._accounts["replication"])
         account |= {"user": account.pop("username"), "host": primary, "port": self._port}
-        secret = os.environ | {"PGPASSWORD": account.pop("password")}
-        way = make_conninfo(connect_timeout=ANSWER_SECONDS, keepalives_idle=60, **account)
-        argv = [*TRIAL, f"--dbname={way}"]
+        environment = os.environ | {"PGPASSWORD": account.pop("password")}
+        conninfo = make_conninfo(connect_timeout=ANSWER_SECONDS, keepalives_idle=60, **account)
+        argv = [*TRIAL, f"--dbname={conninfo}"]
         done = subprocess.run(
-            argv, env=secret, capture_output=True, text=True, errors="replace", check=False
+            argv, env=environment, capture_output=True, text=True, errors="replace", check=False
         )
         if not done.returncode or WAL_GONE.match(done.stderr):
             return ""
@@ -123,15 +123,17 @@ class Node:
         rest = self.settings["restapi"]
         port = int(rest["listen"].rpartition(":")[2])
         context = tls(*self._files)
-        way = http.client.HTTPSConnection(host, port, timeout=ANSWER_SECONDS, context=context)
-        with closing(way):
+        connection = http.client.HTTPSConnection(
+            host, port, timeout=ANSWER_SECONDS, context=context
+        )
+        with closing(connection):
             if order is None:
-                way.request("GET", path)
+                connection.request("GET", path)
             else:
                 login = "{username}:{password}".format(**rest["authentication"]).encode()
                 headers = {"Authorization": f"Basic {base64.b64encode(login).decode()}"}
-                way.request("POST", path, json.dumps(order), headers)
-            return way.getresponse().status
+                connection.request("POST", path, json.dumps(order), headers)
+            return connection.getresponse().status
 
 
 def control_data() -> dict[str, str]:

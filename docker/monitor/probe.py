@@ -61,50 +61,58 @@ class Probe:
     def turn(self) -> float:
         """Try once; return the seconds until the next try."""
         try:
-            self._try()
+            self._check()
         except (OSError, http.client.HTTPException, psycopg.Error) as error:
-            self.waits = bool(BUSY.search(str(error))) or "not yet accepting" in str(error)
-            if damage := DAMAGE.search(str(error)):
+            message = str(error)
+            saturated = bool(BUSY.search(message))
+            self.waits = saturated or "not yet accepting" in message
+            if damage := DAMAGE.search(message):
                 self._refusals += 1
                 self.refused = damage[1][:200] if self._refusals >= REFUSALS else ""
-            elif "the database system is" in str(error):  # it starts again, maybe on other data
+            elif "the database system is" in message:  # it starts again, maybe on other data
                 self.refused = ""
-            if not BUSY.search(str(error)):
+            if not saturated:  # a saturated server passes the probe
                 return PERIOD_SECONDS
-        self.refused, self._refusals, self.passed = "", 0, time.monotonic()
+        self.refused, self._refusals = "", 0
+        self.passed = time.monotonic()
         self.passes += 1
         PROBE_PASSED.touch()
         return PERIOD_SECONDS
 
-    def _try(self) -> None:
+    def _check(self) -> None:
         self.step = "PostgreSQL n'accepte plus de connexion"
         with self.node.connect(LOGIN_SECONDS) as connection:
             self.waits = False
-            last, self._last = self._last, connection.execute(STATE).fetchall()[0]
+            last = self._last
+            self._last = connection.execute(STATE).fetchall()[0]
             self.checksum_failures = self._last["checksum_failures"]
             if self._last["flushed"] == last.get("flushed"):
-                self._write(connection)
+                self._check_disk(connection)
         if not self._last["standby"]:
-            self._replicate(last)
+            self._check_walsender(last)
             self.step = "sa passerelle ne répond plus"
             self.node.ask(self.node.name, "/liveness")
         self.served = not self._last["standby"]
 
-    def _write(self, connection: Connection) -> None:
+    def _check_disk(self, connection: Connection) -> None:
         """Test the disk when no WAL was flushed lately, to tell idle from blocked."""
         self.step = "son disque n'écrit plus"
         # The file is unnamed, so no backup copies it, and stays open, so no metadata is written.
-        self._file = self._file or tempfile.TemporaryFile(dir=PGDATA)  # noqa: SIM115
+        if self._file is None:
+            self._file = tempfile.TemporaryFile(dir=PGDATA)  # noqa: SIM115  # it stays open
         os.pwrite(self._file.fileno(), b"\0", 0)
         os.fdatasync(self._file.fileno())
         if not self._last["standby"] and any(w.startswith("wal") for w in self._last["waits"]):
             self.step = "son WAL ne s'écrit plus"
             connection.execute(COMMIT)
 
-    def _replicate(self, last: DictRow) -> None:
+    def _check_walsender(self, last: DictRow) -> None:
+        """Raise TimeoutError if commits have waited too long without a reply from the standby."""
         self.step = "son walsender est bloqué"
         reply = self._last["reply"]
-        if reply is None or reply != last.get("reply") or "syncrep" not in self._last["waits"]:
+        no_new_reply = reply is not None and reply == last.get("reply")
+        commits_wait = "syncrep" in self._last["waits"]
+        if not (no_new_reply and commits_wait):
             self._replied = time.monotonic()
         if time.monotonic() > self._replied + WALSENDER_SECONDS:
             raise TimeoutError

@@ -35,42 +35,49 @@ class Repair:
         self._marks: set[str] = set()
         self._workers: set[int] = set()
         # Time is counted in iterations, so a freeze of this process does not count as a stall.
-        self._stuck = 0.0
+        self._stuck_seconds = 0.0
 
     def turn(self, keys: Keys) -> float:
         """Run one check; return the seconds until the next one."""
         if self.replica.follows() or keys.primary == self.name:
-            self._end()
-        elif not (timeline := self._timeline(keys)):
-            self._stuck = 0.0
+            self._reset()
+        elif not (timeline := self._primary_timeline(keys)):
+            self._stuck_seconds = 0.0
             self.replica.fetch(0)
         elif keys.json(f"members/{self.name}").get("state") == COPYING:
             fails = self.replica.copies_fail()
-            self._stuck, self.blocked = 0.0, "sa copie échoue (voir son journal)" if fails else ""
+            self._stuck_seconds = 0.0
+            self.blocked = "sa copie échoue (voir son journal)" if fails else ""
         else:
-            self._stuck += PERIOD_SECONDS
-            if self.replica.refuses():
-                self.replica.resign()  # replay is no progress while logins fail
-            elif self._advances():
-                self._stuck, self.blocked = 0.0, ""
-            if self._stuck >= FETCH_SECONDS:
-                self.doing = self.doing or "recherche du WAL manquant"
-            # A failover candidate never reads the archive: its promotion would wait for the
-            # repository.
-            self.replica.fetch(
-                timeline if self.doing and self.name not in keys.sync_standbys else 0
-            )
-            if self._stuck >= STUCK_SECONDS:
-                self._stuck = 0.0
-                self.blocked = self._next_step(keys.primary)
+            self._repair(keys, timeline)
         return PERIOD_SECONDS
 
-    def _end(self) -> None:
+    def _repair(self, keys: Keys, timeline: int) -> None:
+        """Count the time without progress, and take the step that is due."""
+        self._stuck_seconds += PERIOD_SECONDS
+        if self.replica.refuses():
+            self.replica.resign()  # replay is no progress while logins fail
+        elif self._record_progress():
+            self._stuck_seconds, self.blocked = 0.0, ""
+        if self._stuck_seconds >= FETCH_SECONDS and not self.doing:
+            self.doing = "recherche du WAL manquant"
+        # A failover candidate never reads the archive: its promotion would wait for the repository.
+        if self.doing and self.name not in keys.sync_standbys:
+            self.replica.fetch(timeline)
+        else:
+            self.replica.fetch(0)
+        if self._stuck_seconds >= STUCK_SECONDS:
+            self._stuck_seconds = 0.0
+            self.blocked = self._next_step(keys.primary)
+
+    def _reset(self) -> None:
         self.replica.repaired()
         self.doing = self.blocked = ""
-        self._tried, self._marks, self._workers, self._stuck = [], set(), set(), 0.0
+        self._tried = []
+        self._marks, self._workers = set(), set()
+        self._stuck_seconds = 0.0
 
-    def _timeline(self, keys: Keys) -> int:
+    def _primary_timeline(self, keys: Keys) -> int:
         """Return the timeline of another node that serves as the primary; 0 without one."""
         member = keys.json(f"members/{keys.primary}")
         serves = (member.get("role"), member.get("state")) == ("primary", "running")
@@ -79,7 +86,8 @@ class Repair:
         wanted = keys.primary != self.name and not keys.json("config").get("pause")
         return int(member.get("timeline") or 0) if serves and ready and wanted else 0
 
-    def _advances(self) -> bool:
+    def _record_progress(self) -> bool:
+        """Record the replica's activity, and return whether it shows progress."""
         marks, workers = self.replica.activity()
         new = marks - self._marks
         self._marks |= marks
@@ -96,7 +104,7 @@ class Repair:
         if obstacle := self.replica.obstacle(primary):
             return obstacle
         keys = read(self.call, self.prefix, linearizable=True)
-        if keys.primary != primary or not self._timeline(keys):
+        if keys.primary != primary or not self._primary_timeline(keys):
             return ""
         if step == RESTART:
             self.replica.kill()
@@ -108,17 +116,18 @@ class Repair:
         return ""
 
     def _copy(self, keys: Keys, step: str) -> str:
-        made = keys.json(f"copies/{self.name}").get("times", [])
-        made = [moment for moment in made if moment > time.time() - DAY_SECONDS]
-        if len(made) >= COPIES_A_DAY:
+        """Start to replace the replica's data, or return why that cannot be done."""
+        copy_times = keys.json(f"copies/{self.name}").get("times", [])
+        copy_times = [moment for moment in copy_times if moment > time.time() - DAY_SECONDS]
+        if len(copy_times) >= COPIES_A_DAY:
             return f"déjà recopié {COPIES_A_DAY} fois en 24 heures"
         if reason := self._reason_to_keep_data(keys):
             return reason
         # Reading the source may have taken hours.
         now = read(self.call, self.prefix, linearizable=True)
-        if not (self.replica.broken() and self._timeline(now)):
+        if not (self.replica.broken() and self._primary_timeline(now)):
             return "le cluster a changé pendant la lecture du primaire"
-        if _copying(now) or not self._claim(keys, [*made, time.time()]):
+        if _copying(now) or not self._take_copy_lock(keys, [*copy_times, time.time()]):
             return ANOTHER
         copied = self.replica.copy(keys.primary, delta=step == DELTA)
         return "" if copied else "Patroni refuse de le recopier"
@@ -135,21 +144,23 @@ class Repair:
         if _copying(keys):
             return ANOTHER
         error = self.replica.unreadable(keys.primary)
-        return error and f"{keys.primary} ne se laisse pas copier ({error})"
+        if error:
+            return f"{keys.primary} ne se laisse pas copier ({error})"
+        return ""
 
-    def _claim(self, keys: Keys, times: list[float]) -> bool:
+    def _take_copy_lock(self, keys: Keys, times: list[float]) -> bool:
         """Take the copy lock and count the copy, unless it is held or the roles have changed."""
         if keys.text("copying") not in ("", self.name):
             return False
         lease = self.call("/lease/grant", {"TTL": CLAIM_SECONDS})["ID"]
-        turn = {"key": keys.key("copying"), "value": encoded(self.name), "lease": lease}
+        lock = {"key": keys.key("copying"), "value": encoded(self.name), "lease": lease}
         count = {
             "key": keys.key(f"copies/{self.name}"),
             "value": encoded(json.dumps({"times": times})),
         }
         body = {
             "compare": keys.unchanged("copying", "leader", "sync"),
-            "success": [{"request_put": turn}, {"request_put": count}],
+            "success": [{"request_put": lock}, {"request_put": count}],
         }
         return bool(self.call("/kv/txn", body).get("succeeded"))
 

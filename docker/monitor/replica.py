@@ -23,7 +23,9 @@ from monitor.probe import Probe
 from monitor.readers import Readers
 
 # Read by the scripts `fetch-wal` and `delta-restore`.
-FETCH, DELTA, COPIES = (Path("/run/patroni", name) for name in ("fetch-wal", "delta", "copies"))
+FETCH = Path("/run/patroni/fetch-wal")
+DELTA = Path("/run/patroni/delta")
+COPIES = Path("/run/patroni/copies")
 FETCH_FAILED, FAILED_SECONDS = Path("/run/patroni/fetch-wal-failed"), 60
 # Read by docker/overrides/promotion.py.
 NOSYNC = Path("/run/patroni/nosync")
@@ -69,10 +71,33 @@ def _processes() -> Iterator[tuple[psutil.Process, str]]:
 def _streams() -> bool:
     """Tell, without a session, whether a walreceiver lasts and no process is frozen."""
     found = [(p.info, title) for p, title in _processes() if p.info["name"].startswith("postgres")]
-    return all(info["status"] != psutil.STATUS_STOPPED for info, _ in found) and any(
+    if any(info["status"] == psutil.STATUS_STOPPED for info, _ in found):
+        return False
+    return any(
         title.split()[2:4] in (["walreceiver"], ["walreceiver", "streaming"])
         and time.time() > info["create_time"] + STREAM_SECONDS
         for info, title in found
+    )
+
+
+def _is_startup(title: str) -> bool:
+    """Tell whether a process title is that of the startup process, which replays the WAL."""
+    return title.startswith("postgres: ") and title.split()[2:3] == ["startup"]
+
+
+def _is_long_operation(process: psutil.Process, title: str) -> bool:
+    """Tell whether a process does work that may last without showing any progress."""
+    # The title is "postgres: NAME: startup" while files are synced, then adds "recovering SEGMENT".
+    active = process.info["status"] in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
+    syncs_files = _is_startup(title) and title.endswith("startup")
+    replays = _is_startup(title) and active and "recovering" in title
+    return (
+        syncs_files
+        or replays
+        or process.info["name"] == "pg_rewind"
+        or "/postgres --single " in title  # crash recovery before a rewind
+        or "checkpointer performing shutdown" in title
+        or title.endswith("/disks.py")  # it copies the WAL to its disk
     )
 
 
@@ -133,21 +158,13 @@ class Replica:
         """Return progress markers (a new one means progress) and the PIDs of long operations."""
         marks, workers = {str(self._last.get("replayed"))}, set()
         for process, title in _processes():
-            # « postgres: NAME: startup », then « recovering SEGMENT » once files are synced.
-            startup = title.split()[2:3] == ["startup"] and title.startswith("postgres: ")
-            marks |= (
-                {title}
-                if startup or ("/pgbackrest-push " in title and "/pgdata/" in title)
-                else set()
-            )
-            status = process.info["status"]
-            active = status in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
-            works = startup and (title.endswith("startup") or (active and "recovering" in title))
-            works |= process.info["name"] == "pg_rewind" or "/postgres --single " in title
-            works |= "checkpointer performing shutdown" in title
-            works |= title.endswith("/disks.py")  # it copies the WAL to its disk
+            # These titles name the current segment, so they change as the work advances.
+            archives_before_rewind = "/pgbackrest-push " in title and "/pgdata/" in title
+            if _is_startup(title) or archives_before_rewind:
+                marks.add(title)
             lasts = time.time() > process.info["create_time"] + WORK_SECONDS
-            if works and lasts and status != psutil.STATUS_STOPPED:
+            frozen = process.info["status"] == psutil.STATUS_STOPPED
+            if _is_long_operation(process, title) and lasts and not frozen:
                 workers.add(process.pid)
         return marks, workers
 
@@ -167,6 +184,7 @@ class Replica:
 
     def copies_fail(self) -> bool:
         """Tell whether Patroni has begun its copy again and again, and none is under way."""
+        # `delta-restore` appends one byte to this file for each copy.
         if not COPIES.exists() or COPIES.stat().st_size <= MOST_COPIES:
             return False
         return all(process.info["name"] != "pg_basebackup" for process, _ in _processes())

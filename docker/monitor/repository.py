@@ -37,7 +37,8 @@ def _run(*words: str) -> str:
 
 
 def _info() -> dict[str, Any]:
-    found: dict[str, Any] = next(iter(json.loads(_run("info", "--output=json"), strict=False)), {})
+    stanzas = json.loads(_run("info", "--output=json"), strict=False)
+    found: dict[str, Any] = next(iter(stanzas), {})
     major = (PGDATA / "PG_VERSION").read_text().strip()
     if not (found.get("archive") and found["archive"][-1]["id"].startswith(f"{major}-")):
         raise OSError("le dépôt ne répond pas, ou ne connaît pas encore ce cluster")
@@ -74,14 +75,13 @@ def push(file: Path) -> None:
 def last_backup(branch: Branch) -> str:
     """Return the last backup without a damaged page that lies on a branch; empty without one."""
     found = _info()
-    usable = (
-        one["label"]
-        for one in reversed(found["backup"])
-        if one["database"] == found["archive"][-1]["database"]
-        and not one["error"]
-        and branch.holds(int(one["archive"]["stop"][:8], 16), lsn(one["lsn"]["stop"]))
-    )
-    return str(next(usable, ""))
+    for backup in reversed(found["backup"]):
+        if backup["database"] != found["archive"][-1]["database"] or backup["error"]:
+            continue
+        timeline = int(backup["archive"]["stop"][:8], 16)
+        if branch.holds(timeline, lsn(backup["lsn"]["stop"])):
+            return str(backup["label"])
+    return ""
 
 
 def local_branch(timeline: int) -> Branch:

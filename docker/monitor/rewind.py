@@ -28,6 +28,7 @@ START = re.compile(r"\(file ([0-9A-F]{24})\)")
 def common_wal_kept() -> Iterator[None]:
     """Hold a hard link to each segment meanwhile; failing that, the monitor reads the archive."""
     wal = PGDATA / "pg_wal"
+    # Hard links must be on the same file system as the WAL, which may have its own disk.
     links = (wal.resolve().parent if wal.is_symlink() else KEPT) / "rewind"
     shutil.rmtree(links, ignore_errors=True)
     with suppress(OSError):
@@ -45,11 +46,14 @@ def common_wal_kept() -> Iterator[None]:
 
 
 def _put_back(links: Path, wal: Path) -> None:
+    """Restore the deleted segments between the start of the replay and the fork."""
     try:
         first = START.findall((PGDATA / "backup_label").read_text())[0]
         branch = local_branch(int(control_data()["Min recovery ending loc's timeline"]))
         for link in sorted(links.glob("0*")):
-            common = branch.timeline_of(number(link.name)) == int(link.name[:8], 16) != branch.tip
+            timeline = int(link.name[:8], 16)
+            on_branch = branch.timeline_of(number(link.name)) == timeline
+            common = on_branch and timeline != branch.tip
             if common and link.name >= first and not (wal / link.name).exists():
                 (wal / f"archive_status/{link.name}.done").touch()
                 _unshared(link).rename(wal / link.name)

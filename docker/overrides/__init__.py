@@ -39,7 +39,11 @@ def override(
 
 def require(owner: object, *names: str) -> None:
     """Check that a module or a class has these attributes, or that a constructor names them."""
-    constructors = (vars(base).get("__init__") for base in getattr(owner, "__mro__", ()))
-    known = {n for one in constructors if inspect.isfunction(one) for n in one.__code__.co_names}
-    if gone := sorted({*names} - known - {*dir(owner)}):
+    known = set(dir(owner))
+    # Instance attributes are not on the class, so they are looked for in its constructors' code.
+    for base in getattr(owner, "__mro__", ()):
+        constructor = vars(base).get("__init__")
+        if inspect.isfunction(constructor):
+            known.update(constructor.__code__.co_names)
+    if gone := sorted(set(names) - known):
         raise MismatchError(f"{owner} has no {', '.join(gone)}")

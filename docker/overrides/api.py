@@ -20,19 +20,19 @@ _checking = ContextVar("checking", default=False)
 
 
 def _with_metrics(
-    handler: RestApiHandler, status: int, body: str, *more: object, **named: object
+    handler: RestApiHandler, status: int, body: str, *args: object, **kwargs: object
 ) -> None:
     if handler.path == "/metrics":
         with suppress(FileNotFoundError):
             body += METRICS.read_text(encoding="utf-8")
-    _write(handler, status, body, *more, **named)
+    _patroni_write_response(handler, status, body, *args, **kwargs)
 
 
-def _health_check(handler: RestApiHandler, *more: object, **named: object) -> None:
+def _health_check(handler: RestApiHandler, *args: object, **kwargs: object) -> None:
     """Flag a health check; elections and /metrics use other methods and get a fresh timeline."""
     token = _checking.set(True)
     try:
-        _get(handler, *more, **named)
+        _patroni_get(handler, *args, **kwargs)
     finally:
         _checking.reset(token)
 
@@ -40,11 +40,13 @@ def _health_check(handler: RestApiHandler, *more: object, **named: object) -> No
 def _known_timeline(server: Postgresql, leader_timeline: int | None) -> object:
     if _checking.get() and leader_timeline is None:
         return None
-    return _timeline(server, leader_timeline)
+    return _patroni_cached_timeline(server, leader_timeline)
 
 
-_write = override(
+_patroni_write_response = override(
     RestApiHandler, "write_response", "status_code body content_type headers", _with_metrics
 )
-_get = override(RestApiHandler, "do_GET", "write_status_code_only", _health_check)
-_timeline = override(Postgresql, "replica_cached_timeline", "primary_timeline", _known_timeline)
+_patroni_get = override(RestApiHandler, "do_GET", "write_status_code_only", _health_check)
+_patroni_cached_timeline = override(
+    Postgresql, "replica_cached_timeline", "primary_timeline", _known_timeline
+)

@@ -29,14 +29,15 @@ def _init_nearest(dcs: Etcd3, config: dict[str, Any], mpp: object) -> None:
     # Without « shared », as in patronictl.yml, the operator sees /config as it is.
     dcs._members, dcs._shared = config["members"], config.get("shared")
     dcs._warned = dcs._history = None
-    # The highest number that a node has used, for promotion.py.
+    # promotion.py reads this, the highest timeline number that a node has used.
     dcs.timeline_taken = 0
-    _init(dcs, config, mpp)
-    # Patroni takes any member. The first in its file lives on this machine, if one does: no
-    # other machine's death costs it the seconds in which it would be promoted.
+    _patroni_init(dcs, config, mpp)
+    # Patroni would choose any etcd member. The first in its file is on this machine, if there is
+    # one here, so the failure of another machine does not delay this node's promotion.
     dcs._client.set_base_uri(f"https://{config['hosts'][0]}")
     dcs._client.authenticate = partial(_authenticate, dcs)
-    # By etcd's last answer. Not by the token, which is gone while either thread logs in.
+    # `_request_login` updates this from etcd's answers. The token cannot be tested later, because
+    # it is also unset while either thread logs in.
     dcs._without_users = not dcs._client._token
 
 
@@ -47,18 +48,19 @@ def _authenticate(dcs: Etcd3, **options: Any) -> bool:  # noqa: ANN401  # Patron
     """
     client = dcs._client
     request = options.get("auth_request_func") or client.call_rpc
-    options["auth_request_func"] = partial(_noted, dcs, request)
+    options["auth_request_func"] = partial(_request_login, dcs, request)
     try:
-        return bool(_login(client, **options))
+        return bool(_patroni_authenticate(client, **options))
     except AuthFailed:
         delivered = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))["etcd3"]
         if delivered["password"] == client.password:
             raise
         client.password = delivered["password"]
-        return bool(_login(client, **options))
+        return bool(_patroni_authenticate(client, **options))
 
 
-def _noted(dcs: Etcd3, request: Callable[..., object], *arguments: object) -> object:
+def _request_login(dcs: Etcd3, request: Callable[..., object], *arguments: object) -> object:
+    """Send a login request, and record whether etcd has authentication enabled."""
     try:
         answer = request(*arguments)
     except AuthNotEnabled:
@@ -72,7 +74,7 @@ def _load_if_it_has_users(dcs: Etcd3, path: str) -> object:
     """Refuse an etcd without users: it has lost its data, and any node could become leader."""
     if dcs._without_users:
         dcs.retry(dcs._client.authenticate)
-    found = _load(dcs, path)
+    found = _patroni_load(dcs, path)
     if dcs._without_users:
         raise Etcd3Error("etcd a perdu ses données : « invoke up »")
     return found
@@ -80,7 +82,7 @@ def _load_if_it_has_users(dcs: Etcd3, path: str) -> object:
 
 def _from_filtered_nodes(dcs: Etcd3, nodes: dict[str, dict[str, Any]]) -> object:
     if dcs._shared and f"quarantine/{dcs._name}" in nodes:
-        # Before PostgreSQL starts: pg_rewind would erase what `invoke failover` gave up.
+        # Exit before PostgreSQL starts: pg_rewind would erase what `invoke failover` gave up.
         sys.exit(f"{dcs._name} est en quarantaine : voir « invoke status ».")
     dcs.timeline_taken = filters.taken(nodes)
     dcs._history = nodes.get("history", {}).get("value")
@@ -90,28 +92,31 @@ def _from_filtered_nodes(dcs: Etcd3, nodes: dict[str, dict[str, Any]]) -> object
             value = json.dumps(filters.member(filters.parsed(node["value"]), addresses))
             kept[dcs._MEMBERS + name] = node | {"value": value}
     if dcs._shared and (node := nodes.get(dcs._CONFIG)):
-        kept[dcs._CONFIG] = node | {"value": json.dumps(_believed(dcs, node))}
-    return _from_nodes(dcs, kept)
+        kept[dcs._CONFIG] = node | {"value": json.dumps(_filtered_config(dcs, node))}
+    return _patroni_from_nodes(dcs, kept)
 
 
 def _set_changed_history(dcs: Etcd3, value: str) -> bool:
     """Write only a change: after a skipped timeline, Patroni would write it at each round."""
-    return value == dcs._history or bool(_set_history(dcs, value))
+    if value == dcs._history:
+        return True
+    return bool(_patroni_set_history(dcs, value))
 
 
-def _believed(dcs: Etcd3, node: dict[str, Any]) -> object:
+def _filtered_config(dcs: Etcd3, node: dict[str, Any]) -> object:
+    """Return the accepted part of /config, and warn about the rest once for each revision."""
     found = filters.parsed(node["value"])
-    believed = filters.shared(found, dcs._shared | {"pause": False})
-    if found != believed and dcs._warned != node["mod_revision"]:
+    accepted = filters.shared(found, dcs._shared | {"pause": False})
+    if found != accepted and dcs._warned != node["mod_revision"]:
         dcs._warned = node["mod_revision"]
         logger.warning("etcd : /config dépasse ce que partage patroni.yml, ignoré : %r", found)
-    return believed
+    return accepted
 
 
 require(Etcd3, "_client", "_name", "_CONFIG", "_MEMBERS", "retry")
 require(PatroniEtcd3Client, "_token", "password", "call_rpc", "set_base_uri")
-_login = method(PatroniEtcd3Client, "authenticate", "retry auth_request_func")
-_init = override(Etcd3, "__init__", "config mpp", _init_nearest)
-_load = override(Etcd3, "_postgresql_cluster_loader", "path", _load_if_it_has_users)
-_from_nodes = override(Etcd3, "_cluster_from_nodes", "nodes", _from_filtered_nodes)
-_set_history = override(Etcd3, "set_history_value", "value", _set_changed_history)
+_patroni_authenticate = method(PatroniEtcd3Client, "authenticate", "retry auth_request_func")
+_patroni_init = override(Etcd3, "__init__", "config mpp", _init_nearest)
+_patroni_load = override(Etcd3, "_postgresql_cluster_loader", "path", _load_if_it_has_users)
+_patroni_from_nodes = override(Etcd3, "_cluster_from_nodes", "nodes", _from_filtered_nodes)
+_patroni_set_history = override(Etcd3, "set_history_value", "value", _set_changed_history)

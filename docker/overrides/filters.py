@@ -22,8 +22,12 @@ def shared(found: Any, ours: Any) -> Any:  # noqa: ANN401  # JSON
         return {name: shared(given[name], value) for name, value in ours.items() if name in given}
     if isinstance(ours, list):  # nothing in it is the operator's to change
         return ours
-    plain = type(found) is type(ours) and (not isinstance(found, str) or WORD.fullmatch(found))
-    return found if plain else ours
+    if type(found) is not type(ours):
+        return ours
+    # A string must be a single word, so that it cannot hold a command line or a line break.
+    if isinstance(found, str) and not WORD.fullmatch(found):
+        return ours
+    return found
 
 
 def member(found: Any, addresses: dict[str, str]) -> dict[str, Any]:  # noqa: ANN401  # JSON
@@ -42,7 +46,11 @@ def parsed(text: str) -> Any:  # noqa: ANN401  # JSON
 
 def taken(nodes: dict[str, dict[str, Any]]) -> int:
     """Return the highest timeline of a member, or that docker/monitor/history.py has noted."""
-    noted = f"timelines/{nodes.get('initialize', {}).get('value')}"
-    rows = (parsed(n["value"]) for k, n in nodes.items() if k == noted or k.startswith("members/"))
-    numbers = (row.get("timeline") for row in rows if isinstance(row, dict))
-    return max((number for number in numbers if isinstance(number, int)), default=0)
+    system_id = nodes.get("initialize", {}).get("value")
+    timelines: list[int] = []
+    for key, node in nodes.items():
+        if key == f"timelines/{system_id}" or key.startswith("members/"):
+            value = parsed(node["value"])
+            if isinstance(value, dict) and isinstance(value.get("timeline"), int):
+                timelines.append(value["timeline"])
+    return max(timelines, default=0)

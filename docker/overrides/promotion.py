@@ -27,25 +27,28 @@ def _histories(server: Postgresql) -> tuple[int, dict[int, Path]]:
     """Return the last timeline that has a history, and all the files."""
     files = Path(server.wal_dir).glob("[0-9A-F]" * 8 + ".history")
     found = {int(path.stem, 16): path for path in files}
-    return max((n for n, path in found.items() if path.stat().st_size), default=1), found
+    with_content = [number for number, path in found.items() if path.stat().st_size > 0]
+    return max(with_content, default=1), found
 
 
-def _skip_taken(loop: Ha) -> bool:
-    if not _prepare(loop):
+def _skip_taken_timelines(loop: Ha) -> bool:
+    """Before a promotion, create an empty history file for each number that is taken."""
+    if not _patroni_prepromote(loop):
         return False
     own, _ = _histories(loop.state_handler)
-    for number in range(own + 1, loop.dcs.timeline_taken + 1)[:MOST_SKIPPED]:
+    taken = range(own + 1, loop.dcs.timeline_taken + 1)
+    for number in taken[:MOST_SKIPPED]:
         Path(loop.state_handler.wal_dir, f"{number:08X}.history").touch()
     return True
 
 
-def _start_on_own_timeline(server: Postgresql, *more: object, **named: object) -> object:
+def _start_on_own_timeline(server: Postgresql, *args: object, **kwargs: object) -> object:
     """Delete an interrupted promotion's empty history files, which a standby would follow."""
     own, files = _histories(server)
     for number in files:
         if number > own:
             files[number].unlink()
-    return _start(server, *more, **named)
+    return _patroni_start(server, *args, **kwargs)
 
 
 def _healthiest_or_closed(loop: Ha) -> bool:
@@ -54,21 +57,24 @@ def _healthiest_or_closed(loop: Ha) -> bool:
     if CLOSED.exists() and server.is_starting() and order and order.candidate == server.name:
         CLOSED.unlink()
         return True
-    return bool(_healthiest(loop))
+    return bool(_patroni_is_healthiest(loop))
 
 
-def _tags_of_now(loop: Ha) -> dict[str, Any]:
-    tags = _tags(loop)
+def _effective_tags(loop: Ha) -> dict[str, Any]:
+    """Apply the marker files to Patroni's tags; NOSYNC takes precedence over SYNC."""
+    tags = _patroni_tags(loop)
     if SYNC.exists() and not tags.get("nosync"):
         tags["sync_priority"] = tags.get("sync_priority") or 1
-    return {**tags, **({"nosync": True, "sync_priority": 0} if NOSYNC.exists() else {})}
+    if NOSYNC.exists():
+        return {**tags, "nosync": True, "sync_priority": 0}
+    return dict(tags)
 
 
 require(Ha, "state_handler", "dcs", "cluster")
 require(Postgresql, "wal_dir", "is_starting", "name")
-_prepare = override(Ha, "process_sync_replication_prepromote", "", _skip_taken)
-_healthiest = override(Ha, "is_healthiest_node", "", _healthiest_or_closed)
-_tags = override(Ha, "get_effective_tags", "", _tags_of_now)
-_start = override(
+_patroni_prepromote = override(Ha, "process_sync_replication_prepromote", "", _skip_taken_timelines)
+_patroni_is_healthiest = override(Ha, "is_healthiest_node", "", _healthiest_or_closed)
+_patroni_tags = override(Ha, "get_effective_tags", "", _effective_tags)
+_patroni_start = override(
     Postgresql, "start", "timeout task block_callbacks role after_start", _start_on_own_timeline
 )

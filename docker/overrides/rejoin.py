@@ -1,9 +1,9 @@
 """Let a former primary rejoin without the repository, and keep the WAL not yet archived.
 
-Before crash recovery, Patroni 4.1 archives what waits and forgets what was archived; before
-pg_rewind it therefore archives nearly all again, and goes on when that fails. Here the marks
-survive, and only what waits goes to archive_command, which keeps it on this node
-(docker/backup/keep-wal).
+Before crash recovery, Patroni 4.1 archives the ready segments and clears archive_status. Before
+pg_rewind, it therefore archives nearly every segment again, and continues if that fails. Here the
+status files are kept, and only the ready segments go to archive_command, which keeps them on this
+node (docker/backup/keep-wal).
 """
 
 from __future__ import annotations
@@ -23,11 +23,13 @@ from overrides import override, require
 
 
 def _recover_with_marks(rewind: Rewind) -> object:
-    """Mark all as waiting meanwhile: the checkpoints would recycle what pg_rewind reads."""
+    """Mark all segments ready during crash recovery, or it would recycle what pg_rewind reads."""
     done = Path(rewind._postgresql.wal_dir).glob("archive_status/" + "[0-9A-F]" * 24 + ".done")
-    marks = [path.replace(path.with_suffix(".ready")) for path in [*done]]
+    marks = []
+    for path in list(done):  # the listing must end before its files are renamed
+        marks.append(path.replace(path.with_suffix(".ready")))
     try:
-        return _recover(rewind)
+        return _patroni_recover(rewind)
     finally:
         for path in marks:
             with suppress(FileNotFoundError):
@@ -40,13 +42,13 @@ def _execute_if_readable(rewind: Rewind, leader: Leader) -> object:
         if error := Node().unreadable(leader.name, relations=False):
             logging.error("pas de pg_rewind depuis %s : %s", leader.name, error)
             return None
-    return _execute(rewind, leader)
+    return _patroni_execute(rewind, leader)
 
 
 def _keep_then_rewind(rewind: Rewind, source: dict[str, Any]) -> object:
     with common_wal_kept():
-        _archive(rewind)
-        done = _rewind(rewind, source)
+        _patroni_archive(rewind)
+        done = _patroni_rewind(rewind, source)
     if done:
         _write_a_record(source["host"])
     return done
@@ -55,7 +57,8 @@ def _keep_then_rewind(rewind: Rewind, source: dict[str, Any]) -> object:
 def _write_a_record(primary: str) -> None:
     """Write a WAL record on the primary: a rewound node must replay to its insert position.
 
-    After a WAL switch that is past a page header, which an idle primary sends with its next record.
+    After a WAL switch, that position is past a page header, which an idle primary only sends with
+    its next record.
     """
     try:
         with Node().remote(primary, "rewind", dbname="postgres") as connection:
@@ -67,7 +70,7 @@ def _write_a_record(primary: str) -> None:
 
 require(Rewind, "_postgresql")
 override(Rewind, "cleanup_archive_status", "", lambda _: None)
-_archive = override(Rewind, "_archive_ready_wals", "", lambda _: None)
-_recover = override(Rewind, "ensure_clean_shutdown", "", _recover_with_marks)
-_execute = override(Rewind, "execute", "leader", _execute_if_readable)
-_rewind = override(Rewind, "pg_rewind", "conn_kwargs", _keep_then_rewind)
+_patroni_archive = override(Rewind, "_archive_ready_wals", "", lambda _: None)
+_patroni_recover = override(Rewind, "ensure_clean_shutdown", "", _recover_with_marks)
+_patroni_execute = override(Rewind, "execute", "leader", _execute_if_readable)
+_patroni_rewind = override(Rewind, "pg_rewind", "conn_kwargs", _keep_then_rewind)

@@ -24,8 +24,10 @@ from postgres.launch import start_detached
 
 from overrides import override, require
 
-# For the last segment, on a busy machine. Behind a backlog, Patroni's own way is the quicker.
-LAST_SEGMENT_SECONDS, BACKLOG_SEGMENTS = 2.0, 2
+# The postmaster is given this long to archive its last segment, even on a busy machine.
+LAST_SEGMENT_SECONDS = 2.0
+# With more segments than this to archive, it is quicker to let Patroni release the lock first.
+BACKLOG_SEGMENTS = 2
 # The archiver is interrupted once no segment has left for this long.
 STALLED_SECONDS = 5.0
 
@@ -36,28 +38,28 @@ def _pinned_archive_command(rewind: Rewind) -> object:
 
 def _stop_without_sleep(
     server: Postgresql,
-    *arguments: object,
+    *args: object,
     on_shutdown: Callable[[int, int], None] | None = None,
-    **named: object,
+    **kwargs: object,
 ) -> object:
     if on_shutdown is None or not (postmaster := server.is_running()):
-        return _stop(server, *arguments, on_shutdown=on_shutdown, **named)
+        return _patroni_stop(server, *args, on_shutdown=on_shutdown, **kwargs)
 
     def unless_stopped(checkpoint: int, previous: int) -> None:
-        if not _ends(
-            postmaster, 0 if _waiting(server) > BACKLOG_SEGMENTS else LAST_SEGMENT_SECONDS
-        ):
+        has_backlog = _count_ready_segments(server) > BACKLOG_SEGMENTS
+        timeout = 0 if has_backlog else LAST_SEGMENT_SECONDS
+        if not _exits_within(postmaster, timeout):
             on_shutdown(checkpoint, previous)
             _await_archiver(server, postmaster)
 
-    return _stop(server, *arguments, on_shutdown=unless_stopped, **named)
+    return _patroni_stop(server, *args, on_shutdown=unless_stopped, **kwargs)
 
 
-def _waiting(server: Postgresql) -> int:
+def _count_ready_segments(server: Postgresql) -> int:
     return len([*Path(server.wal_dir).glob("archive_status/*.ready")])
 
 
-def _ends(postmaster: psutil.Process, seconds: float) -> bool:
+def _exits_within(postmaster: psutil.Process, seconds: float) -> bool:
     try:
         postmaster.wait(seconds)
     except psutil.TimeoutExpired:
@@ -66,11 +68,14 @@ def _ends(postmaster: psutil.Process, seconds: float) -> bool:
 
 
 def _await_archiver(server: Postgresql, postmaster: psutil.Process) -> None:
-    """Wait while segments leave; then kill the pgBackRest that PostgreSQL still waits for."""
-    left = None
-    while left != (left := _waiting(server)):
-        if _ends(postmaster, STALLED_SECONDS):
+    """Wait while archiving advances; then kill the pgBackRest that PostgreSQL still waits for."""
+    previous = None
+    remaining = _count_ready_segments(server)
+    while remaining != previous:
+        if _exits_within(postmaster, STALLED_SECONDS):
             return
+        previous = remaining
+        remaining = _count_ready_segments(server)
     with suppress(psutil.NoSuchProcess):
         for process in postmaster.children(recursive=True):
             if process.name() == "pgbackrest":
@@ -79,7 +84,7 @@ def _await_archiver(server: Postgresql, postmaster: psutil.Process) -> None:
 
 override(Rewind, "get_archive_command", "", _pinned_archive_command)
 override(postgresql.postmaster, "pg_ctl_start", "cmdline env", start_detached)
-_stop = override(
+_patroni_stop = override(
     Postgresql,
     "stop",
     "mode block_callbacks checkpoint on_safepoint on_shutdown before_shutdown stop_timeout",

@@ -56,7 +56,8 @@ def info() -> dict[str, Any]:
     """
     current = stanzas.current()
     found: dict[str, Any] = {"backup": [], "db": [], "stanzas": {}, "locked": []}
-    for name in (names := sorted({*stanzas.present(), current})):
+    names = sorted({*stanzas.present(), current})
+    for name in names:
         if name > current and not stanzas.has_wal(name):
             continue  # a rotation has prepared it, and nothing was written to it
         try:
@@ -68,15 +69,19 @@ def info() -> dict[str, Any]:
             continue
         if own["db"]:
             _append(found, name, own)
-        elif names[1:] and stanzas.has_wal(name):
+        elif len(names) > 1 and stanzas.has_wal(name):
             found["locked"].append(name)
+    # A label ends with its backup's date, after the label of the full backup that it depends on.
     found["backup"].sort(key=lambda backup: backup["label"].rpartition("_")[2])
     return found
 
 
 def _append(found: dict[str, Any], name: str, own: dict[str, Any]) -> None:
+    """Add a stanza to ``found``, and renumber its versions to continue the sequence."""
     offset = 0
-    for last in found["db"][-1:]:
+    if found["db"]:
+        # A version that the previous stanza ends with keeps its number in this one.
+        last = found["db"][-1]
         shared = (one["id"] for one in own["db"] if stanzas.same_database(one, last))
         offset = last["id"] - next(shared, 0)
     for row in (*own["db"], *(backup["database"] for backup in own["backup"])):
@@ -98,7 +103,9 @@ def transferred(group: int) -> int:
 
 def processes() -> str:
     """Return pgBackRest's option for as many processes as the machine has cores."""
-    return f"--process-max={min(max(len(os.sched_getaffinity(0)), 2), MOST_PROCESSES)}"
+    cores = len(os.sched_getaffinity(0))
+    count = min(max(cores, 2), MOST_PROCESSES)
+    return f"--process-max={count}"
 
 
 def copied(command: str) -> dict[str, int]:
@@ -107,10 +114,15 @@ def copied(command: str) -> dict[str, int]:
     return {"done": found.get("szCplt", 0), "total": found.get("sz", 0)}
 
 
+def open_untrusted(path: str, flags: int) -> int:
+    """Open a file that another container writes, without following a link or waiting for a pipe."""
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
+
+
 def stored(path: Path) -> dict[str, Any]:
     """Return a JSON object that another container may have written; empty for anything else."""
     try:
-        with open(path, opener=lambda p, f: os.open(p, f | os.O_NOFOLLOW | os.O_NONBLOCK)) as file:
+        with open(path, opener=open_untrusted) as file:
             found = json.loads(file.read(STORED_LENGTH))
     except (OSError, ValueError, TypeError, RecursionError):
         return {}
@@ -125,7 +137,9 @@ def trees(
     A backup is its version, last segment and date.
     """
     segments = wal_index.ranges({stanzas.archive(name): n for name, n in offsets.items()})
-    histories, saved, records = _histories(offsets), [*backups], [*arrived(offsets, "*/*.leader")]
+    histories = _histories(offsets)
+    saved = list(backups)
+    records = list(arrived(offsets, "*/*.leader"))
     versions = {*histories, *(one.version for one in segments), *(one[0] for one in saved)}
     return {
         version: Tree(
@@ -139,23 +153,29 @@ def trees(
 
 
 def _histories(offsets: Mapping[str, int]) -> dict[int, dict[int, Timeline]]:
+    """Return the history files by version and timeline, and update their cache."""
     found: dict[int, dict[int, Timeline]] = {}
-    cached, told = stored(HISTORIES), {}
+    cached = stored(HISTORIES)
+    parsed = {}
     for version, path, at in arrived(offsets, "*/*.history"):
         if not HISTORY.fullmatch(path.name):
             continue
-        if (key := f"{path} {at}") in cached:
-            told[key] = cached[key]
+        key = f"{path} {at}"
+        if key in cached:
+            parsed[key] = cached[key]
         elif (text := history(path)) is not None:
-            chosen = RESTORED.search(text.rstrip().rpartition("\n")[2])
-            told[key] = [[*timelines.forks(text).items()], bool(chosen)]
-        ends, restored = told.get(key, ((), False))
-        of_version, timeline = found.setdefault(version, {}), int(path.stem, 16)
+            last_line = text.rstrip().rpartition("\n")[2]
+            began_with_pitr = bool(RESTORED.search(last_line))
+            parsed[key] = [list(timelines.forks(text).items()), began_with_pitr]
+        ends, restored = parsed.get(key, ((), False))
+        of_version = found.setdefault(version, {})
+        timeline = int(path.stem, 16)
+        # When several stanzas have this file, the first one with any content counts.
         if timeline not in of_version or not of_version[timeline].ends:
             of_version[timeline] = Timeline(dict(ends), at, restored)
-    if told.keys() != cached.keys():
+    if parsed.keys() != cached.keys():
         with contextlib.suppress(OSError):  # a restore only reads the repository
-            replace(HISTORIES, json.dumps(told))
+            replace(HISTORIES, json.dumps(parsed))
     return found
 
 
@@ -174,8 +194,11 @@ def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
         leader = leaders.get(version, 0)
         ours.branches[version] = branches = timelines.followed(tree, leader)
         ours.returned.extend(timelines.restores(tree, leader).values())
-        for one in tree.segments:
-            ours.segments.extend(sorted(filter(None, (b.clip(one) for b in branches)))[-1:])
+        for segments in tree.segments:
+            clipped = (branch.clip(segments) for branch in branches)
+            parts = [part for part in clipped if part is not None]
+            if parts:
+                ours.segments.append(max(parts))  # they start together, so this is the longest
     return ours
 
 
@@ -188,7 +211,7 @@ def arrived(offsets: Mapping[str, int], pattern: str) -> Iterator[tuple[int, Pat
         for path in (archive := stanzas.archive(name)).glob(pattern):
             version = wal_index.version(path.relative_to(archive).parts[0])
             with contextlib.suppress(OSError):
-                yield version and version + offset, path, path.stat().st_mtime
+                yield wal_index.shifted(version, offset), path, path.stat().st_mtime
 
 
 def read_command(path: Path) -> list[str]:
@@ -208,21 +231,28 @@ def history(path: Path) -> str | None:
 
 def place(number: int, at: float, returned: list[float], version: int) -> int:
     """Return a segment's position in an order that spans PITRs and major versions."""
-    return number + RETURN * sum(moment <= at for moment in returned) + VERSION * version
+    earlier_restores = [moment for moment in returned if moment <= at]
+    return number + RETURN * len(earlier_restores) + VERSION * version
 
 
 def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
     """Yield the breaks that stop a replay: missing segments, or a change of major version."""
-    before, since, timeline = None, 0.0, 0
-    for after, one in sorted((place(r.first, r.since, returned, r.version), r) for r in found):
-        if before is not None:
-            missing = after > before + 1 and after // RETURN == before // RETURN
-            if missing or after // VERSION != before // VERSION:
-                gap = {"last": before, "next": after, "since": since, "until": one.since}
-                first = wal_index.name(timeline, before % RETURN + 1) if missing else None
-                yield gap | {"segment": first}
-        if before is None or after + one.last - one.first >= before:
-            before, since, timeline = after + one.last - one.first, one.until, one.timeline
+    ordered = sorted((place(one.first, one.since, returned, one.version), one) for one in found)
+    # These are the position, the arrival time and the timeline of the furthest segment so far.
+    reached, since, timeline = None, 0.0, 0
+    for start, one in ordered:
+        if reached is not None:
+            gap = {"last": reached, "next": start, "since": since, "until": one.since}
+            same_numbering = start // RETURN == reached // RETURN
+            same_version = start // VERSION == reached // VERSION
+            if same_numbering and start > reached + 1:
+                first_missing = wal_index.name(timeline, reached % RETURN + 1)
+                yield gap | {"segment": first_missing}
+            elif not same_version:
+                yield gap | {"segment": None}
+        end = start + one.last - one.first
+        if reached is None or end >= reached:
+            reached, since, timeline = end, one.until, one.timeline
 
 
 def state(leader: int = 0) -> dict[str, Any]:
@@ -233,10 +263,12 @@ def state(leader: int = 0) -> dict[str, Any]:
         (one["database"]["id"], one["archive"]["stop"], one["timestamp"]["stop"])
         for one in known["backup"]
     ]
-    current, forest = known["db"][-1]["id"] if known["db"] else 0, trees(offsets, saved)
+    current = known["db"][-1]["id"] if known["db"] else 0
+    forest = trees(offsets, saved)
     branches, found, returned = followed(forest, {current: leader})
     holes = [*gaps(found, returned)]
     if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
+        # Look again once segments in transit have arrived. Later gaps are too recent to count.
         time.sleep(IN_FLIGHT_SECONDS)
         again = gaps(followed(trees(offsets, saved), {current: leader}).segments, returned)
         holes = [gap for gap in again if gap["last"] < holes[-1]["next"]]
@@ -272,7 +304,7 @@ def state(leader: int = 0) -> dict[str, Any]:
         "locked": {name: _last_arrival(name) for name in known["locked"]},
         "rotating": stanzas.having(stanzas.ROTATING),
         "expired": stanzas.expired(),
-        "copies": {kind: _copy(stored(COPIES / f"{kind}.json")) for kind in ("sftp", "s3")},
+        "copies": {kind: _copy_status(stored(COPIES / f"{kind}.json")) for kind in ("sftp", "s3")},
     }
 
 
@@ -299,7 +331,7 @@ def _damage(row: dict[str, Any], damaged: dict[str, str]) -> str:
     return damaged.get(row["label"]) or next(inherited, "")
 
 
-def _copy(told: dict[str, Any]) -> dict[str, Any]:
+def _copy_status(told: dict[str, Any]) -> dict[str, Any]:
     """Sanitise the status written by a mirror container, which talks to an outside server."""
 
     def bounded(name: str) -> float:

@@ -55,7 +55,12 @@ def updated(
     for name, (monthly, yearly) in declared.items():
         before = rules.get(name, Rule(monthly, yearly, 0, now))
         same = (before.monthly, before.yearly) == (monthly, yearly)
-        since = min(before.since or now, now) if monthly or yearly else 0
+        if not monthly and not yearly:
+            since = 0
+        elif before.since:
+            since = min(before.since, now)  # the clock may have been set back
+        else:
+            since = now
         found[name] = Rule(monthly, yearly, since, before.changed if same else now)
     return found
 
@@ -82,4 +87,6 @@ def expiry(rule: Rule, month: int, archived: Collection[int]) -> int:
     """Return the month at whose start an archive expires, given the months with a sound one."""
     january = month - month % YEAR
     is_yearly = not any(earlier in archived for earlier in range(january, month))
-    return max(month + rule.monthly, january + YEAR * rule.yearly if is_yearly else 0)
+    monthly_expiry = month + rule.monthly
+    yearly_expiry = january + YEAR * rule.yearly if is_yearly else 0
+    return max(monthly_expiry, yearly_expiry)

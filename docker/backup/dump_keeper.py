@@ -70,23 +70,35 @@ class Pass:
         """Do the pass, then write the orders, what is missing and the metrics."""
         archives = dump_store.listed()
         rules, months = self._rules(archives), _sound_months(archives)
-        before, missing, orders, awaited = stored(MISSING), {}, [], set()
+        before = stored(MISSING)
+        missing, orders = {}, []
+        # No archive of a database expires while the one of its current period is awaited.
+        awaited = set()
         for database, rule in rules.items():
             key = dump_store.key(database)
             for period in dump_calendar.missing(rule, months[key], self.now, self.zone):
                 if self.now < period.end:
                     awaited.add(key)
                 name = f"{key}.{period.name}"
-                row = {"database": database, "period": period.name, "error": "", "failed": 0}
+                row: dict[str, Any] = {
+                    "database": database,
+                    "period": period.name,
+                    "error": "",
+                    "failed": 0,
+                }
                 row |= before.get(name, {})
-                if not self._is_due(rule, period, row):
+                row |= self._lateness(rule, period, row.get("lost"))
+                # An earlier rule may have expired a lost archive, or never have asked for it.
+                predates_rule = period.start <= max(rule.changed, rule.since)
+                if predates_rule and self._is_lost(rule, period):
                     continue
                 order = self._order(name, rule, period, row)
                 try:
                     if order and dump_orders.collect(order, self._reserve(), self.zone):
                         print(f"archive {name}: stored", flush=True)
                         continue
-                    orders += [order._asdict()] if order else []
+                    if order:
+                        orders.append(order._asdict())
                 except (DumpError, OSError) as error:
                     print(f"archive {name}: {error}", flush=True)
                     row |= {"error": str(error), "failed": self.now}
@@ -115,29 +127,37 @@ class Pass:
             dump_store.record(rules)
         return rules
 
-    def _is_due(self, rule: Rule, period: Period, row: dict[str, Any]) -> bool:
-        """Tell whether a period counts as missing; its row then says if it is late or lost."""
+    def _backup_times(self, rule: Rule, period: Period) -> list[float]:
+        """Return the end times of the backups from which a period's archive can be made."""
         stops = [b["stop"] for b in self.backups if sound(b) and b["stop"] < period.end]
-        due, over = period.start, self.now >= period.end
         if period.start == rule.since:
             # The first archive waits for a backup, since the database may be as new as its rule.
-            stops = [stop for stop in stops if stop >= period.start]
-            due = min(stops, default=self.now)
-        if over and not stops:
-            row["lost"] = row.get("lost") or self.now
-            row["late"] = self.now < row["lost"] + LOST_SECONDS
-            # An earlier rule may have expired this archive, or never have asked for it.
-            return period.start > max(rule.changed, rule.since)
-        row |= {"lost": 0, "late": self.now > due + LATE_SECONDS}
-        return True
+            return [stop for stop in stops if stop >= period.start]
+        return stops
+
+    def _is_lost(self, rule: Rule, period: Period) -> bool:
+        """Tell whether a period is over and no backup leads to it."""
+        return self.now >= period.end and not self._backup_times(rule, period)
+
+    def _lateness(self, rule: Rule, period: Period, lost_since: float | None) -> dict[str, Any]:
+        """Return since when a missing archive is ``lost``, and whether it is reported ``late``."""
+        if self._is_lost(rule, period):
+            lost_since = lost_since or self.now
+            return {"lost": lost_since, "late": self.now < lost_since + LOST_SECONDS}
+        due = period.start
+        if period.start == rule.since:
+            due = min(self._backup_times(rule, period), default=self.now)
+        return {"lost": 0, "late": self.now > due + LATE_SECONDS}
 
     def _order(self, name: str, rule: Rule, period: Period, row: dict[str, Any]) -> Order | None:
         """Return the order for a missing archive, or None if it has to wait."""
         last = max((b["stop"] for b in self.backups if sound(b)), default=0)
-        pitr, failed = period.start != rule.since, row["failed"]
+        pitr = period.start != rule.since
+        failed = row["failed"]
         ready = last >= period.start or (pitr and self.now >= period.start + SETTLE_SECONDS)
-        resting = failed // RETRY_SECONDS == self.now // RETRY_SECONDS and last <= failed
-        if row["lost"] or resting or not ready:
+        same_retry_interval = failed // RETRY_SECONDS == self.now // RETRY_SECONDS
+        awaits_retry = same_retry_interval and last <= failed
+        if row["lost"] or awaits_retry or not ready:
             return None
         # Each attempt has a new name, so that an earlier attempt's result is never collected.
         attempt = hashlib.sha256(json.dumps([failed, self.recipients]).encode()).hexdigest()[:8]
@@ -173,7 +193,8 @@ def _expiries(
     archives: Sequence[Archive], rules: Mapping[str, Rule]
 ) -> Iterator[tuple[Archive, int | None]]:
     """Yield each archive with the month when it expires, or None if it has no rule."""
-    by_key, months = {dump_store.key(n): r for n, r in rules.items()}, _sound_months(archives)
+    by_key = {dump_store.key(name): rule for name, rule in rules.items()}
+    months = _sound_months(archives)
     for one in archives:
         rule = by_key.get(one.key)
         yield one, dump_calendar.expiry(rule, one.month, months[one.key]) if rule else None

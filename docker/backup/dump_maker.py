@@ -37,15 +37,19 @@ PROGRESS_BYTES = 2**30
 
 def work(user: str) -> None:
     """Erase the results that were collected, then carry out the orders of the oldest period."""
-    told, results = stored(dump_orders.ORDERS), dump_orders.RESULTS
-    orders = {row["name"]: Order(**row) for row in told.get("orders", ())}
+    request, results = stored(dump_orders.ORDERS), dump_orders.RESULTS
+    orders = {row["name"]: Order(**row) for row in request.get("orders", ())}
     for folder in [*results.glob("*")]:
-        if orders.pop(folder.name, None) is None:
+        if folder.name in orders:
+            del orders[folder.name]  # its result is waiting to be collected
+        else:
             shutil.rmtree(folder, ignore_errors=True)
     if orders:
         first = min(orders.values(), key=lambda one: (one.start, one.end))
         together = [o for o in orders.values() if (o.start, o.end) == (first.start, first.end)]
-        maker = Maker(results / "tmp", user, told["recipients"], told["citadelle"], told["reserve"])
+        maker = Maker(
+            results / "tmp", user, request["recipients"], request["citadelle"], request["reserve"]
+        )
         maker.make(together)
 
 
@@ -58,7 +62,9 @@ def targets(known: dict[str, Any], order: Order) -> Iterator[tuple[float, dict[s
     if order.pitr and order.start <= (known["archived"] or 0):
         yield order.start, {}
     inside = [b for b in known["backups"] if sound(b) and order.start <= b["stop"] < order.end]
-    for backup in (*inside[:1], *inside[1:][-1:]):
+    if len(inside) > 1:
+        inside = [inside[0], inside[-1]]
+    for backup in inside:
         yield backup["stop"], {"lsn": backup["lsn"]}
 
 

@@ -59,8 +59,8 @@ def collect(order: Order, reserve: int, zone: tzinfo) -> bool:
     if not os.path.lexists(RESULTS / order.name):
         return False
     with contextlib.suppress(FileNotFoundError), _open(order, ERROR) as file:
-        said = file.read(2 * REASON_LENGTH).decode(errors="replace")
-        raise DumpError("".join(letter if letter.isprintable() else " " for letter in said))
+        reason = file.read(2 * REASON_LENGTH).decode(errors="replace")
+        raise DumpError("".join(letter if letter.isprintable() else " " for letter in reason))
     manifest = _manifest(order)
     instant = datetime.fromisoformat(manifest["instant"]).timestamp()
     if manifest["database"] != order.database or not order.start <= instant < order.end:
@@ -102,9 +102,10 @@ def _copy(source: IO[bytes], target: Path, expected: Checksum, reserve: int) -> 
     with target.open("wb") as file:
 
         def write(block: bytes) -> None:
-            if not (file.tell() or block.startswith(AGE_HEADER)):
+            if file.tell() == 0 and not block.startswith(AGE_HEADER):
                 raise DumpError(f"{target.name} n'est pas chiffré par age")
-            if len(block) > (left := expected["size"] - file.tell()):
+            left = expected["size"] - file.tell()
+            if len(block) > left:
                 raise differs
             require_room(target.parent, left, reserve)
             file.write(block)

@@ -116,13 +116,14 @@ def verify(tell: Callable[..., None]) -> None:
         if one.manifest
         for name, wanted in files(one.manifest).items()
     }
-    total, done, told = sum(wanted["size"] for wanted in expected.values()), 0, 0.0
+    total = sum(wanted["size"] for wanted in expected.values())
+    done, reported_at = 0, 0.0
 
     def count(block: bytes) -> None:
-        nonlocal done, told
+        nonlocal done, reported_at
         done += len(block)
-        if time.monotonic() > told + 1:
-            told = time.monotonic()
+        if time.monotonic() > reported_at + 1:
+            reported_at = time.monotonic()
             tell(phase="verify", done=done, total=total)
 
     damaged = {}
@@ -167,8 +168,10 @@ def delete(archive: Archive) -> None:
 def rules() -> dict[str, Rule]:
     """Return the last rule of each database; an archive without a readable one never expires."""
     newest = max(STORE.glob(f"{RULES}/*.json"), default=None)
+    if newest is None:
+        return {}
     found = {}
-    for name, fields in (stored(newest) if newest else {}).items():
+    for name, fields in stored(newest).items():
         with contextlib.suppress(TypeError):
             rule = Rule(**fields)
             if all(isinstance(n, int) and n >= 0 for n in fields.values()):

@@ -41,6 +41,8 @@ def expected(manifest: Iterable[str]) -> Iterator[tuple[str, int]]:
             if "reference" in file or not file["size"]:
                 continue
             size = file.get("repo-size", file["size"])
+            # "bni" and "bno" are a bundle's number and the file's offset in it. "bim" marks a file
+            # that is stored as a block incremental.
             if "bni" in file:
                 yield f"bundle/{file['bni']}", file.get("bno", 0) + size
             else:
@@ -80,10 +82,13 @@ def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
     """
     tell(phase="verify")
     check()
+    names = []
     if not only_current:
         dump_store.verify(tell)
-    names = [] if only_current else [*info()["stanzas"]]
-    found = [_verify(name, tell) for name in names or [stanzas.current()]]
+        names = list(info()["stanzas"])
+    if not names:
+        names = [stanzas.current()]
+    found = [_verify(name, tell) for name in names]
     before = stored(VERIFIED) if only_current else {"date": time.time()}
     found.append(before)
     record = {
@@ -100,22 +105,23 @@ def _verify(name: str, tell: Callable[..., None]) -> dict[str, Any]:
     options = ("--output=text", "--verbose", "--log-level-console=info", processes())
     # du fails if a file expires meanwhile, but still prints the total.
     sizes = subprocess.run(["du", "-sbc", *folders], capture_output=True, check=False)
-    total, argv = int(sizes.stdout.split()[-2]), [*stanzas.command(name), *options, "verify"]
+    total = int(sizes.stdout.split()[-2])
+    argv = [*stanzas.command(name), *options, "verify"]
     with subprocess.Popen(argv, stdout=PIPE, stderr=STDOUT, process_group=0) as work:
         while True:
             try:
-                said = work.communicate(timeout=POLL_SECONDS)[0].decode(errors="replace")
+                output = work.communicate(timeout=POLL_SECONDS)[0].decode(errors="replace")
                 break
             except subprocess.TimeoutExpired:
                 tell(phase="verify", done=min(transferred(work.pid), total), total=total)
-    if work.returncode or not STATUS.search(said):
-        raise OSError(said)
-    return findings(said)
+    if work.returncode or not STATUS.search(output):
+        raise OSError(output)
+    return findings(output)
 
 
-def findings(said: str) -> dict[str, Any]:
+def findings(output: str) -> dict[str, Any]:
     """Return what the output of `pgbackrest verify` says is damaged."""
-    backups = dict.fromkeys(INVALID_BACKUP.findall(said), "pgbackrest verify la refuse")
-    wal = sorted({*INVALID_WAL.findall(said)})
-    unexplained = {*STATUS.findall(said)} != {"ok"} and not (backups or wal)
+    backups = dict.fromkeys(INVALID_BACKUP.findall(output), "pgbackrest verify la refuse")
+    wal = sorted({*INVALID_WAL.findall(output)})
+    unexplained = {*STATUS.findall(output)} != {"ok"} and not (backups or wal)
     return {"backups": backups, "wal": wal, "unexplained": unexplained}

@@ -93,14 +93,21 @@ def run(kind: str) -> None:
 
 def follow(kind: str, *, attach: bool) -> None:
     """Print the progress of a job until it ends."""
-    while not start(kind) and not (attach and status(kind).get("kind") == kind):
+    while not start(kind):
+        if attach and status(kind).get("kind") == kind:
+            break
         print(json.dumps({"phase": "queued"}), flush=True)
         time.sleep(1)  # until the other job releases the lock
     shown = None
-    while running(kind) and "error" not in (found := status(kind)):
-        if found != shown:
-            print(json.dumps(shown := found), flush=True)
+    while running(kind):
+        progress = status(kind)
+        if "error" in progress:
+            break
+        if progress != shown:
+            print(json.dumps(progress), flush=True)
+            shown = progress
         time.sleep(POLL_SECONDS)  # until the job writes its next status
+    # A job that ends by itself always writes ``error``, which is empty after a success.
     print(json.dumps({"error": "son processus a été tué"} | status(kind)), flush=True)
 
 

@@ -24,7 +24,17 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from backup import dump_keeper, integrity, jobs, retention, stanzas, take
-from backup.archives import BACKUPS, CHECKED, DRILL, MADE, PAGES, replace, state, stored
+from backup.archives import (
+    BACKUPS,
+    CHECKED,
+    DRILL,
+    MADE,
+    PAGES,
+    open_untrusted,
+    replace,
+    state,
+    stored,
+)
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
 # The metrics exporter reads this file under an account that cannot read the backups.
@@ -81,8 +91,10 @@ def due(known: dict[str, Any], schedule: list[str], now: datetime) -> str | None
     if last["stanza"] < known["stanza"]:
         return "full"  # the first one under a new key, even if `invoke rotate` was killed
     # What came after a gap can only be replayed from a backup of that time.
-    late = (g["next"] > last["first"] and g["until"] > last["start"] for g in known["gaps"])
-    return "incr" if any(late) or last["abandoned"] else None
+    gap_since_last = any(
+        gap["next"] > last["first"] and gap["until"] > last["start"] for gap in known["gaps"]
+    )
+    return "incr" if gap_since_last or last["abandoned"] else None
 
 
 def measure(known: dict[str, Any], schedule: list[str], now: datetime, *, busy: bool) -> None:
@@ -91,7 +103,8 @@ def measure(known: dict[str, Any], schedule: list[str], now: datetime, *, busy: 
     A backup that is being taken (``busy``) has a day before it is late.
     """
     late = max(((now - at).total_seconds() for _, at in missed(known, schedule, now)), default=0)
-    late = max(late - BUSY_SECONDS, 0) if busy else late
+    if busy:
+        late = max(late - BUSY_SECONDS, 0)
     stops = {backup["type"]: backup["stop"] for backup in known["backups"]}
     drill = known["drill"]
     lines = [
@@ -109,6 +122,18 @@ def measure(known: dict[str, Any], schedule: list[str], now: datetime, *, busy: 
     replace(MEASURES, "".join(f"{line}\n" for line in (*lines, *integrity_metrics(known))))
 
 
+def _count_damage(known: dict[str, Any]) -> int:
+    """Count the damaged backups and segments, and the other signs of damage."""
+    backups = known["backups"]
+    damaged_backups = [backup for backup in backups if backup["damage"]]
+    count = len(damaged_backups) + len(known["damaged_wal"])
+    if backups and backups[-1]["error"]:  # the last backup has damaged pages
+        count += 1
+    if known["unexplained"]:  # the verification failed without naming a file
+        count += 1
+    return count
+
+
 def integrity_metrics(known: dict[str, Any]) -> Iterator[str]:
     """Yield the metrics for WAL gaps, damage and off-site copies."""
     if known["lsn"]:
@@ -117,10 +142,7 @@ def integrity_metrics(known: dict[str, Any]) -> Iterator[str]:
     holes = {g["segment"]: g for g in known["gaps"] if g["segment"] and g["next"] > oldest}
     for name, gap in [*holes.items()][-MEASURED_GAPS:]:
         yield f'citadelle_archive_gap_segments{{segment="{name}"}} {gap["next"] - gap["last"] - 1}'
-    damaged = sum(bool(backup["damage"]) for backup in known["backups"])
-    damaged += any(last["error"] for last in known["backups"][-1:])
-    damaged += len(known["damaged_wal"]) + known["unexplained"]
-    yield f"citadelle_repository_damaged {damaged}"
+    yield f"citadelle_repository_damaged {_count_damage(known)}"
     for node in known["damaged_nodes"]:
         yield f'citadelle_backup_damaged_pages{{node="{node}"}} 1'
     yield f"citadelle_verify_last_timestamp_seconds {known['verified'] or known['since']:.0f}"
@@ -134,16 +156,20 @@ def integrity_metrics(known: dict[str, Any]) -> Iterator[str]:
 
 def retry_delay(failed: bool, before: int) -> int:
     """Return the delay before the next backup may start; ``before`` is the previous delay."""
-    return min(2 * before or RETRY_SECONDS, RETRY_SECONDS_AT_MOST) if failed else 0
+    if not failed:
+        return 0
+    delay = 2 * before if before else RETRY_SECONDS
+    return min(delay, RETRY_SECONDS_AT_MOST)
 
 
 def collect_drill_result() -> None:
     """Record the last drill's result, if it is valid and new."""
     known = json.loads(DRILL.read_text())["date"] if DRILL.exists() else 0
     try:
-        with open(DRILL_RESULT, opener=_untrusted) as file:
+        with open(DRILL_RESULT, opener=open_untrusted) as file:
             result = json.loads(file.read(DRILL_RESULT_LENGTH))
-        date, problems = float(result["date"]), [_text(problem) for problem in result["problems"]]
+        date = float(result["date"])
+        problems = [_text(problem) for problem in result["problems"]]
         seconds = float(result["seconds"])
     except (OSError, ValueError, TypeError, KeyError, OverflowError):
         return
@@ -156,11 +182,6 @@ def _text(word: object) -> str:
     return str(word).encode(errors="replace").decode()
 
 
-def _untrusted(path: str, flags: int) -> int:
-    """Open a file that somebody else writes: no link is followed, no pipe waited for."""
-    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
-
-
 def drilled(date: float, seconds: float, problems: list[str]) -> None:
     """Record a drill's result and how long the restored data took to accept connections."""
     replace(DRILL, json.dumps({"date": date, "seconds": seconds, "problems": problems}))
@@ -171,9 +192,11 @@ def main() -> None:
     settings = configparser.ConfigParser()
     settings.read(SCHEDULE)
     rows = dict(settings["schedule"])
-    zone, schedule = ZoneInfo(rows.pop("zone")), list(rows.values())
-    verify, copies = settings["checks"]["verify"], settings["checks"]["copies"].split()
-    started, delay, ready = False, 0, 0.0
+    zone = ZoneInfo(rows.pop("zone"))
+    schedule = list(rows.values())
+    verify = settings["checks"]["verify"]
+    copies = settings["checks"]["copies"].split()
+    started, delay, retry_at = False, 0, 0.0
     while True:
         reap()
         now, busy = datetime.now(zone), jobs.running("full")
@@ -181,14 +204,14 @@ def main() -> None:
             failure = jobs.status("full").get("error", "killed")
             print(f"backup: {failure or 'done'}", flush=True)
             delay = retry_delay(bool(failure), delay)
-            started, ready = False, time.monotonic() + delay
+            started, retry_at = False, time.monotonic() + delay
         try:
-            # Also while a backup is taken, which may last for hours.
+            # This also runs during a backup, which may last for hours.
             if known := refresh_state(copies):
                 measure(known, schedule, now, busy=busy)
                 dump_keeper.start(settings, known, now)
                 kind = due(known, schedule, now)
-                if kind and not busy and time.monotonic() >= ready:
+                if kind and not busy and time.monotonic() >= retry_at:
                     print(f"backup {kind}: due", flush=True)
                     started = jobs.start(kind)
                 if verification_due(known, verify, now) and jobs.start(jobs.VERIFY):
@@ -208,7 +231,10 @@ def reap() -> None:
 def verification_due(known: dict[str, Any], scheduled: str, now: datetime) -> bool:
     """Tell whether a scheduled time has passed since the last verification."""
     last = jobs.status(jobs.VERIFY)
-    if not scheduled or (last.get("error") and last["at"] > now.timestamp() - CHECK_SECONDS):
+    if not scheduled:
+        return False
+    failed_recently = last.get("error") and last["at"] > now.timestamp() - CHECK_SECONDS
+    if failed_recently:
         return False
     _, day, at = scheduled.split()
     since = datetime.fromtimestamp(known["verified"] or known["since"], now.tzinfo)

@@ -21,7 +21,8 @@ from backup.timelines import HISTORY, RECORD
 
 def create(name: str) -> None:
     """Create a stanza, or bring it to the cluster's version of PostgreSQL."""
-    folders, exists = (stanzas.archive(name), stanzas.backups(name)), name in stanzas.having()
+    folders = (stanzas.archive(name), stanzas.backups(name))
+    exists = name in stanzas.having()
     stanzas.link(name)
     if not exists and not any(path.is_dir() for one in folders for path in one.glob("*")):
         # A full disk leaves half of a stanza, which pgBackRest refuses. Nothing uses its keys yet.
@@ -40,7 +41,9 @@ def inherit(name: str) -> None:
     for former in [one for one in archives.info()["stanzas"] if one < name]:
         last = stanzas.info(former)["db"][-1]
         folder = stanzas.archive(former) / f"{last['version']}-{last['id']}"
-        for path in sorted(folder.glob("*.*")) if stanzas.same_database(own, last) else ():
+        if not stanzas.same_database(own, last):
+            continue
+        for path in sorted(folder.glob("*.*")):
             if HISTORY.fullmatch(path.name) or RECORD.fullmatch(path.name):
                 _copy(path, name, target / path.name)
 
@@ -51,10 +54,12 @@ def _copy(source: Path, name: str, target: Path) -> None:
         if text is None:  # it is as unreadable in its own stanza
             return
         with tempfile.TemporaryDirectory() as folder:
-            (file := Path(folder, source.name)).write_text(text)
+            file = Path(folder, source.name)
+            file.write_text(text)
             _run(*stanzas.command(name), "archive-push", str(file))
     # The date of a history file says when its timeline began.
-    os.utime(target, (source.lstat().st_mtime,) * 2, follow_symlinks=False)
+    began = source.lstat().st_mtime
+    os.utime(target, (began, began), follow_symlinks=False)
 
 
 def _run(*argv: str) -> None:

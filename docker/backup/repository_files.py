@@ -45,14 +45,17 @@ def contents() -> Iterator[Path]:
     skipped = {REPOSITORY / folder for folder in unfinished()}
     parents = (REPOSITORY / one for one in (*folders(stanzas.present()), DUMPS))
     for top in sorted({path for one in parents for path in one.glob("*")} - skipped):
-        for folder, _, names in () if top.is_symlink() else os.walk(top):
+        if top.is_symlink():
+            continue
+        for folder, _, names in os.walk(top):
             paths = (Path(folder, name) for name in sorted(names) if not name.endswith(".tmp"))
             yield from (path for path in paths if path.is_file() and not path.is_symlink())
 
 
 def main() -> None:
     """Write the stream; its header has the number of bytes that follow."""
-    (present, segment, seen), last = json.load(sys.stdin), lists()
+    present, segment, seen = json.load(sys.stdin)
+    info_files = lists()
 
     def later(path: Path) -> bool:
         """Tell whether a segment may have arrived ahead of one that is still in transit."""
@@ -69,7 +72,7 @@ def main() -> None:
     with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", pax_headers=header) as stream:
         for name in wanted:
             stream.add(REPOSITORY / name, name)
-        for name, content in last.items():
+        for name, content in info_files.items():
             member = stream.gettarinfo(REPOSITORY / name, name)
             member.size = len(content)
             stream.addfile(member, io.BytesIO(content))

@@ -50,22 +50,25 @@ def get(folder: Path, name: str, place: Path) -> int:
         code = subprocess.run(argv, stdout=sys.stderr, check=False).returncode
         if code == FOUND:
             return FOUND
-        worst = worst if code == ABSENT else code
+        if code != ABSENT:
+            worst = code
     return worst
 
 
 def with_retries(read: Callable[[], T], stanza: str) -> T:
     """Read from the repository, and raise an OSError only after retrying for a while."""
-    first = last_outage = 0.0
+    first_failure = last_outage = 0.0
     while True:
         try:
             return read()
         except OSError as error:
             now = time.monotonic()
-            first = first or now
+            if not first_failure:
+                first_failure = now
+            # FILE_SECONDS counts from the first failure, and starts again after each outage.
             if not last_outage or not _answers(stanza):
                 last_outage = time.monotonic()
-            if last_outage > first + OUTAGE_SECONDS:
+            if last_outage > first_failure + OUTAGE_SECONDS:
                 raise OutageError(f"le dépôt ne répond plus ({error})") from None
             if now > last_outage + FILE_SECONDS:
                 raise
@@ -99,7 +102,8 @@ def main(folder: Path, name: str, place: Path) -> int:
     """Return the exit code for PostgreSQL."""
     if name.endswith(".history"):
         return fetch(folder, name, place)
-    plan, failed = json.loads((folder / PLAN).read_bytes()), folder / FAILED
+    plan = json.loads((folder / PLAN).read_bytes())
+    failed = folder / FAILED
     # After a failure, PostgreSQL asks for the same segment of an older timeline: refuse it too.
     if failed.exists() and number(name) >= number(failed.read_text()):
         return ABSENT

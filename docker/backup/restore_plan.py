@@ -54,15 +54,19 @@ def plan(
     tree = archives.trees(known["stanzas"], saved)[version]
     choice = _choice(tree, target, leader if version == known.get("database") else 0, timeline)
     branch = choice.branch
+    usable = _backups_on(branch, before)
     # A timeline without a history file cannot be restored, but the earlier ones can.
-    while not (usable := _on(branch, before)) and target is not None and not branch.ends:
-        if not (earlier := tree.before(branch.tip)).timelines:
+    while not usable and target is not None and not branch.ends:
+        earlier = tree.before(branch.tip)
+        if not earlier.timelines:
             break
         branch = timelines.choose(earlier).branch
+        usable = _backups_on(branch, before)
     # A backup's end is only known to the second, so it may not be consistent within that second.
-    if target is not None and usable[1:] and 0 < target - usable[-1]["stop"] < 1:
+    if target is not None and len(usable) > 1 and 0 < target - usable[-1]["stop"] < 1:
         usable.pop()
-    found = _best(usable if fallback else usable[-1:], partial(_from, known, tree, branch, target))
+    candidates = usable if fallback else usable[-1:]
+    found = _best_plan(candidates, partial(_plan_from, known, tree, branch, target))
     if not found:
         raise RestoreError(f"aucune sauvegarde ne mène à la timeline {branch.tip}")
     # The timelines of a stanza that does not open keep their numbers.
@@ -80,7 +84,10 @@ def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Cho
 
     if timeline and timeline not in tree.timelines:
         raise RestoreError(f"pas de timeline {timeline} au dépôt, qui a {listed(tree.timelines)}")
-    found = timelines.choose_at(tree, None if timeline else target, timeline or leader)
+    if timeline:  # the operator's choice holds, whichever branch the cluster was on at the target
+        found = timelines.choose_at(tree, None, timeline)
+    else:
+        found = timelines.choose_at(tree, target, leader)
     if found.rivals:
         raise RestoreError(
             "plusieurs timelines ont continué en même temps, et rien ne dit laquelle était celle "
@@ -89,7 +96,7 @@ def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Cho
     return found
 
 
-def _on(branch: Branch, backups: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def _backups_on(branch: Branch, backups: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Return the backups of the last one's version that lie on a branch."""
     return [
         backup
@@ -99,7 +106,7 @@ def _on(branch: Branch, backups: list[dict[str, Any]]) -> list[dict[str, Any]]:
     ]
 
 
-def _best(
+def _best_plan(
     backups: list[dict[str, Any]], start: Callable[[dict[str, Any]], dict[str, Any]]
 ) -> dict[str, Any]:
     """Return the plan from the latest sound backup; else from one with damaged pages."""
@@ -110,7 +117,8 @@ def _best(
         if reason := backup["damage"] or next(lacking, None):
             skipped.append(f"la sauvegarde {backup['label']} est abîmée ({reason})")
         elif backup["error"]:
-            last_resort = last_resort or start(backup) | {"skipped": [*skipped]}
+            if not last_resort:
+                last_resort = start(backup) | {"skipped": list(skipped)}
             skipped.append(f"la sauvegarde {backup['label']} a des pages abîmées")
         else:
             try:
@@ -124,11 +132,12 @@ def _best(
     return last_resort
 
 
-def _from(
+def _plan_from(
     known: dict[str, Any], tree: Tree, branch: Branch, target: float | None, backup: dict[str, Any]
 ) -> dict[str, Any]:
     """Return the replay from one backup; RestoreError when it would not reach the target."""
-    own, consistent = int(backup["wal"][:8], 16), wal_index.number(backup["wal"])
+    own = int(backup["wal"][:8], 16)
+    consistent = wal_index.number(backup["wal"])
     archived = ((one.last, one.timeline) for one in map(branch.clip, tree.segments) if one)
     last, timeline = max([(consistent, own), *archived])
     restored = timelines.restores(tree, branch.tip).items()
@@ -185,7 +194,9 @@ def _refuse_past(
     commits = (_last_commit(known, backup, branch, one) for one in segments[:SOUGHT_SEGMENTS])
     commit = next(filter(None, commits), 0)
     reached = max(commit, backup["stop"])
-    if (commit or len(segments) <= SOUGHT_SEGMENTS) and (target is None or target > reached):
+    # If the search stopped at its limit without finding a commit, only the replay can tell.
+    conclusive = bool(commit) or len(segments) <= SOUGHT_SEGMENTS
+    if conclusive and (target is None or target > reached):
         raise RestoreError(reason, reached)
 
 
@@ -204,8 +215,8 @@ def _last_commit(
         packed = subprocess.run(get, capture_output=True, check=False).stdout
         subprocess.run(["zstd", "-dqo", wal], input=packed, capture_output=True, check=False)
         dump = [f"/usr/lib/postgresql/{backup['version']}/bin/pg_waldump", "-rTransaction", wal]
-        said = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
-    commits = COMMIT.findall(said.decode(errors="replace"))
+        output = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
+    commits = COMMIT.findall(output.decode(errors="replace"))
     return datetime.fromisoformat(f"{commits[-1]}Z").timestamp() if commits else None
 
 

@@ -24,10 +24,12 @@ def sound(backup: dict[str, Any]) -> bool:
 
 def expired(backups: Sequence[dict[str, Any]], since: float) -> int:
     """Return how many of the oldest backups no restore to a moment from ``since`` on needs."""
-    old = (
-        n for n, b in enumerate(backups) if b["type"] == "full" and b["stop"] < since and sound(b)
-    )
-    return max(old, default=0)
+    # Everything before the last sound full backup that precedes ``since`` has expired.
+    count = 0
+    for index, backup in enumerate(backups):
+        if backup["type"] == "full" and backup["stop"] < since and sound(backup):
+            count = index
+    return count
 
 
 def full() -> bool:
@@ -40,7 +42,8 @@ def expire() -> None:
     """Delete what is beyond BACKUP_KEEP; no backup may be under way."""
     settings = configparser.ConfigParser(interpolation=None)
     settings.read(stanzas.CONFIGURATION)
-    days, known = settings.getint("global", "repo1-retention-full"), state()
+    days = settings.getint("global", "repo1-retention-full")
+    known = state()
     count = expired(known["backups"], time.time() - days * DAY_SECONDS)
     old, kept = known["backups"][:count], known["backups"][count:]
     if full():
@@ -49,16 +52,26 @@ def expire() -> None:
         partial = {*repository_files.unfinished()} - {*listed}
         for folder in (*partial, *reversed(listed[:count])):
             shutil.rmtree(stanzas.ROOT / folder, ignore_errors=True)
-    for name in _unneeded(known, kept) if old else ():
-        marker = stanzas.backups(name) / stanzas.EXPIRED
-        with contextlib.suppress(FileNotFoundError):  # renaming needs no free space
-            marker.with_name("backup.info").replace(marker)
-        marker.touch()
+    if old:
+        for name in _unneeded(known, kept):
+            _mark_expired(name)
     for name in stanzas.expired():
         _erase(name)
-    # In any other stanza, pgBackRest would delete the WAL that precedes its first backup.
-    if old and (name := kept[0]["stanza"]) in (one["stanza"] for one in old):
-        _expire(name, sum((one["stanza"], one["type"]) == (name, "full") for one in kept))
+    if not old:
+        return
+    # Only the stanza that has both old and kept backups is left to pgBackRest. In any other, it
+    # would delete the WAL that precedes the first backup.
+    name = kept[0]["stanza"]
+    if any(one["stanza"] == name for one in old):
+        full_backups = [one for one in kept if one["stanza"] == name and one["type"] == "full"]
+        _expire(name, len(full_backups))
+
+
+def _mark_expired(name: str) -> None:
+    marker = stanzas.backups(name) / stanzas.EXPIRED
+    with contextlib.suppress(FileNotFoundError):  # renaming needs no free space
+        marker.with_name("backup.info").replace(marker)
+    marker.touch()
 
 
 def _unneeded(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> set[str]:
@@ -66,7 +79,8 @@ def _unneeded(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> set[str]
     # A stanza after that backup's holds its WAL, even without a backup of its own.
     needed = min([known["stanza"], *(one["stanza"] for one in kept)])
     locked = (name for name, until in known["locked"].items() if 0 < until < kept[0]["start"])
-    return {*(name for name in known["stanzas"] if name < needed), *locked} - {known["stanza"]}
+    earlier = (name for name in known["stanzas"] if name < needed)
+    return {*earlier, *locked} - {known["stanza"]}
 
 
 def _erase(name: str) -> None:
@@ -80,6 +94,7 @@ def _erase(name: str) -> None:
 
 def forget(label: str) -> None:
     """Delete one backup, and those that depend on it."""
+    # The retention count exceeds the number of backups, so that no other one expires.
     _expire(stanzas.of_backup(label), 1 + len(state()["backups"]), f"--set={label}")
 
 

@@ -62,7 +62,8 @@ def expired() -> list[str]:
 
 def of_backup(label: str) -> str:
     """Return the stanza of a backup, or the current one if its folder is gone."""
-    return next(iter(having(label)), "") or current()
+    names = having(label)
+    return names[0] if names else current()
 
 
 def configuration(name: str) -> Path:
@@ -112,7 +113,9 @@ def of_plan(plan: dict[str, Any]) -> list[str]:
 def link(name: str) -> None:
     """Make the repo1-path under which a stanza is named `main` (config/backup/place.conf.j2)."""
     backups(FIRST).mkdir(exist_ok=True)  # it keeps the state files of the whole repository
-    for folder in (archive(name), backups(name)) if name != FIRST else ():
+    if name == FIRST:
+        return
+    for folder in (archive(name), backups(name)):
         folder.mkdir(0o750, exist_ok=True)
         path = ROOT / "backup/links" / name / folder.parent.name / FIRST
         if not path.is_symlink():
@@ -124,12 +127,12 @@ def info(name: str) -> dict[str, Any]:
     """Return what pgBackRest says of a stanza: its backups and its versions of PostgreSQL."""
     if not configuration(name).exists():
         raise OtherKeyError(name)
-    said = subprocess.run(
+    done = subprocess.run(
         [*command(name), "info", "--output=json"], stdout=subprocess.PIPE, check=True
     )
     # With a wrong key, the error message quotes bytes that are not valid text.
-    told = json.loads(said.stdout.decode(errors="replace"), strict=False)
-    found: dict[str, Any] = next(iter(told), {"backup": [], "db": []})
+    rows = json.loads(done.stdout.decode(errors="replace"), strict=False)
+    found: dict[str, Any] = next(iter(rows), {"backup": [], "db": []})
     if found.get("status", {}).get("code") == UNREADABLE:
         reason = found["repo"][0]["status"]["message"]
         if not reason.startswith(GARBLED):

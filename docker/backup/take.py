@@ -59,7 +59,10 @@ def hosts() -> list[str]:
 def sources() -> Iterator[list[str]]:
     """Yield the options of each attempt: pgBackRest reads the first replica that it finds."""
     for nodes in (hosts(), hosts()[::-1]):
-        ordered = sorted(nodes, key=stored(PAGES).__contains__)
+        # The nodes on which a backup has found damaged pages come last.
+        damaged = stored(PAGES)
+        ordered = [node for node in nodes if node not in damaged]
+        ordered += [node for node in nodes if node in damaged]
         yield [f"--pg{index}-host={host}" for index, host in enumerate(ordered, 1)]
     yield ["--backup-standby=n"]
 
@@ -69,7 +72,8 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
     failure: AttemptError | None = None
     flawed: list[str] = []
     for options in sources():
-        time.sleep(RETRY_SECONDS if failure else 0)  # a failover may be under way
+        if failure:
+            time.sleep(RETRY_SECONDS)  # a failover may be under way
         if retention.full():
             retention.expire()
         integrity.check()
@@ -78,11 +82,13 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
         except AttemptError as error:
             failure = error
             continue
-        failure, taken = None, _check_new_backup(log)
+        failure = None
+        taken = _check_new_backup(log)
+        # The previous attempt's backup has damaged pages. It stays only if this one depends on it.
         for label in {*flawed} - {*taken["needs"]}:
             retention.forget(label)
         flawed = [taken["label"]]
-        if not (taken["error"] and _sound_nodes()):
+        if not _can_avoid_damage(taken):
             break
     if failure:
         raise failure
@@ -113,14 +119,20 @@ def _sound_nodes() -> set[str]:
     return {*hosts()} - stored(PAGES).keys()
 
 
+def _can_avoid_damage(taken: dict[str, Any]) -> bool:
+    """Tell whether a backup has damaged pages while some node is not known to have any."""
+    return bool(taken["error"] and _sound_nodes())
+
+
 def _kind(wanted: str) -> str:
     """Return the least kind of backup that depends on no damaged one."""
     backups = state()["backups"]
     if not backups or backups[-1]["damage"] or backups[-1]["abandoned"]:
         return "full"
-    if wanted == "full" or not (backups[-1]["error"] and _sound_nodes()):
+    if wanted == "full" or not _can_avoid_damage(backups[-1]):
         return wanted
-    return "full" if [b for b in backups if b["type"] == "full"][-1]["error"] else "diff"
+    full_backups = [one for one in backups if one["type"] == "full"]
+    return "full" if full_backups[-1]["error"] else "diff"
 
 
 def _attempt(options: list[str], tell: Callable[..., None]) -> str:
@@ -140,14 +152,18 @@ def _attempt(options: list[str], tell: Callable[..., None]) -> str:
             except BaseException:
                 os.killpg(work.pid, signal.SIGKILL)
                 raise
-        said = log.read_text(errors="replace")
+        text = log.read_text(errors="replace")
     if not work.returncode:
-        return said
-    if not (denied := DENIED.search(said)):
-        raise AttemptError(said)
-    reason = f"{denied[1]} ne peut pas lire {denied[2]} : "
+        return text
+    denied = DENIED.search(text)
+    if not denied:
+        raise AttemptError(text)
+    node, file = denied.groups()
+    reason = f"{node} ne peut pas lire {file} : "
     reason += "sortez ce fichier de ses données, ou corrigez ses droits"
-    raise AttemptError(reason) if RELATION.fullmatch(denied[2]) else OSError(reason)
+    if RELATION.fullmatch(file):
+        raise AttemptError(reason)
+    raise OSError(reason)  # every attempt would read this file from the primary
 
 
 def _supervise(work: subprocess.Popen[bytes], log: Path, tell: Callable[..., None]) -> None:
@@ -159,9 +175,11 @@ def _supervise(work: subprocess.Popen[bytes], log: Path, tell: Callable[..., Non
             work.wait(POLL_SECONDS)
             return
         tell(phase="files", **copied("backup"))
-        step = ["", *STEP.findall(log.read_text(errors="replace"))][-1]
-        if (now := (step, _position(step, work.pid))) != seen:
-            seen, since = now, time.monotonic()
+        steps = STEP.findall(log.read_text(errors="replace"))
+        step = steps[-1] if steps else ""
+        progress = (step, _position(step, work.pid))
+        if progress != seen:
+            seen, since = progress, time.monotonic()
         refuse_stalled(step, time.monotonic() - since, failover=bool(_timelines() - timelines))
 
 
@@ -193,5 +211,7 @@ def _position(step: str, pid: int) -> object:
     if step.startswith("check archive") and (awaited := SEGMENT.search(step)):
         last = wal_index.number(awaited[0])
         found = wal_index.ranges({stanzas.archive(stanzas.current()): 0})
-        return activity, sum(max(0, min(one.last, last) - one.first + 1) for one in found)
+        # Only the segments up to the awaited one count as progress.
+        arrived = sum(max(0, min(one.last, last) - one.first + 1) for one in found)
+        return activity, arrived
     return activity

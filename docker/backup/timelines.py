@@ -37,8 +37,10 @@ def forks(history: str) -> dict[int, int]:
     that they had. None of them goes beyond the lowest end that follows it.
     """
     rows = [(int(parent), lsn(at)) for parent, at in FORK.findall(history)]
-    ends = [*accumulate((end for _, end in reversed(rows)), min)]
-    return {parent: ends.pop() for parent, _ in rows}
+    # This is the running minimum, from the last row back to the first.
+    ends = list(accumulate((end for _, end in reversed(rows)), min))
+    parents = [parent for parent, _ in rows]
+    return dict(zip(parents, reversed(ends), strict=True))
 
 
 class Record(NamedTuple):
@@ -149,22 +151,36 @@ def choose(tree: Tree, leader: int = 0) -> Choice:
     """Choose the cluster's branch; ``leader`` is the current leader's timeline, if any."""
     present = tree.timelines
     free = 1 + max([1, leader, *present, *tree.histories, *(r.highest for r in tree.records)])
-    told = sorted(one for one in tree.records if one.timeline in present)
-    candidates = present or {1}
-    if leader in present:
-        candidates = {leader}
-    elif told:
-        candidates = {told[-1].timeline, *(one for one in present if one > told[-1].highest)}
+    candidates = _candidates(tree, leader)
     branch = tree.branch(max(candidates))
     if rivals := _rivals(tree, branch) & candidates:
         rivals.add(branch.tip)
         return Choice(tree.branch(max(rivals, key=tree.until)), free, rivals=sorted(rivals))
+    return Choice(branch, free, _strays(tree, branch))
+
+
+def _candidates(tree: Tree, leader: int) -> set[int]:
+    """Return the timelines that may be the cluster's latest."""
+    present = tree.timelines
+    if leader in present:
+        return {leader}
+    recorded = [record for record in tree.records if record.timeline in present]
+    if not recorded:
+        return present or {1}
+    # A timeline that began after the last record may not have had time to write its own.
+    last = max(recorded)
+    later = {timeline for timeline in present if timeline > last.highest}
+    return {last.timeline} | later
+
+
+def _strays(tree: Tree, branch: Branch) -> list[int]:
+    """Return the timelines that are known never to have held the leader lock."""
     leaders = {branch.tip, *(one.timeline for one in tree.records)}
     held = leaders.union(*(tree.branch(one).ends for one in leaders))
     # Before the first record, a timeline may have been the cluster's until a PITR left it.
     unknown = [n for n, one in tree.histories.items() if one.restored and n <= min(leaders)]
     known_from = max(unknown, default=0) if branch.ends else min(leaders)
-    return Choice(branch, free, sorted(one for one in present - held if one > known_from))
+    return sorted(one for one in tree.timelines - held if one > known_from)
 
 
 def _rivals(tree: Tree, branch: Branch) -> set[int]:
@@ -189,7 +205,10 @@ def choose_at(tree: Tree, moment: float | None, leader: int = 0) -> Choice:
     """Return the cluster's branch of a past moment: a later PITR may have left it."""
     now = choose(tree, leader)
     later = [n for n, at in restores(tree, leader).items() if moment is not None and at >= moment]
-    return choose(tree.before(min(later)))._replace(free=now.free) if later else now
+    if not later:
+        return now
+    before_restore = choose(tree.before(min(later)))
+    return before_restore._replace(free=now.free)
 
 
 def followed(tree: Tree, leader: int = 0) -> list[Branch]:

@@ -12,7 +12,6 @@ import re
 import tempfile
 import time
 from collections.abc import Iterator, Mapping
-from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -53,6 +52,11 @@ def version(folder: str) -> int:
     return int(found[1]) if found else 0
 
 
+def shifted(own_version: int, offset: int) -> int:
+    """Return a stanza's version number in the whole repository; a foreign folder keeps 0."""
+    return own_version + offset if own_version else 0
+
+
 def ranges(archives: Mapping[Path, int]) -> list[Range]:
     """Return the ranges of all the archives, each given with the offset of its version numbers.
 
@@ -62,12 +66,14 @@ def ranges(archives: Mapping[Path, int]) -> list[Range]:
     for archive, offset in archives.items():
         earlier = [one._replace(version=one.version - offset) for one in found]
         own = _ranges(archive, earlier)
-        found += [one._replace(version=one.version and one.version + offset) for one in own]
+        found += [one._replace(version=shifted(one.version, offset)) for one in own]
     return found
 
 
 def _ranges(archive: Path, earlier: list[Range]) -> list[Range]:
-    cache = CACHE.with_stem(f"{CACHE.stem}-{archive.name}-{bool(earlier):d}")
+    # The ranges exclude the segments of earlier archives, so they are cached apart if any exist.
+    variant = "1" if earlier else "0"
+    cache = CACHE.with_stem(f"{CACHE.stem}-{archive.name}-{variant}")
     try:
         cached = json.loads(cache.read_bytes())
     except (OSError, ValueError):
@@ -112,8 +118,18 @@ def _listed(folder: Path, of_version: int, earlier: list[Range]) -> Iterator[Ran
         if one.version == of_version and name(one.timeline, one.first).startswith(folder.name)
         for segment in range(one.first, one.last + 1)
     }
-    ranked = enumerate(sorted(files.keys() - known))
-    for (timeline, _), group in groupby(ranked, lambda row: (row[1][0], row[1][1] - row[0])):
-        keys = [key for _, key in group]
-        since, until = (files[key].stat().st_mtime for key in (keys[0], keys[-1]))
-        yield Range(of_version, timeline, keys[0][1], keys[-1][1], since, max(since, until))
+    for timeline, first, last in _consecutive(sorted(files.keys() - known)):
+        since = files[timeline, first].stat().st_mtime
+        until = files[timeline, last].stat().st_mtime
+        yield Range(of_version, timeline, first, last, since, max(since, until))
+
+
+def _consecutive(segments: list[tuple[int, int]]) -> Iterator[tuple[int, int, int]]:
+    """Group sorted (timeline, segment) pairs into runs, given as (timeline, first, last)."""
+    present = set(segments)
+    first = 0
+    for timeline, segment in segments:
+        if (timeline, segment - 1) not in present:
+            first = segment
+        if (timeline, segment + 1) not in present:
+            yield timeline, first, segment

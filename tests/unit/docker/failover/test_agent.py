@@ -10,7 +10,7 @@ import pytest
 from failover.agent import FAST_POLL_SECONDS, POLL_SECONDS, FailoverAgent
 from failover.others import GONE, PROBE_PASSED, WAL_RECEIVED
 
-from tests.unit.failover_lab import CONFIG, PREFIX, SYNC, Etcd
+from tests.unit.docker.failover_lab import CONFIG, PREFIX, SYNC, Etcd
 
 MUTE, DEMOTED = "ne répond pas", "Patroni y répond 503"
 # A lease that was just renewed has this many whole seconds left.

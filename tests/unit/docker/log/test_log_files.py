@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from log import log_files as files
 
-from tests.unit.log_lab import TRAIL, line, write
+from tests.unit.docker.log_lab import TRAIL, line, write
 
 ONE, TWO, THREE = (f"2026-01-0{day}T000000.json" for day in (1, 2, 3))
 FOREVER = 100_000  # days

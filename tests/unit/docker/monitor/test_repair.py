@@ -9,7 +9,7 @@ import pytest
 from failover.keys import read
 from monitor import repair, replica
 
-from tests.unit.failover_lab import CONFIG, PREFIX, SYNC, Etcd
+from tests.unit.docker.failover_lab import CONFIG, PREFIX, SYNC, Etcd
 
 PRIMARY = {"role": "primary", "state": "running", "timeline": 3}
 

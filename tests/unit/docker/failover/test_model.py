@@ -15,7 +15,7 @@ from typing import NamedTuple
 import pytest
 from failover.keys import Keys, decoded
 
-from tests.unit.failover_lab import PREFIX, Etcd
+from tests.unit.docker.failover_lab import PREFIX, Etcd
 
 Names = frozenset[str]
 STANDBYS = frozenset({"S", "T"})

@@ -9,7 +9,7 @@ from backup.wal_index import name
 from failover.keys import read
 from monitor import archive, repository
 
-from tests.unit.failover_lab import PREFIX, Etcd
+from tests.unit.docker.failover_lab import PREFIX, Etcd
 
 PRIMARY = {"role": "primary", "timeline": 3}
 REPLICA = {"role": "replica", "timeline": 3, "replication_state": "streaming"}

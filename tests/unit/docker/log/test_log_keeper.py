@@ -20,7 +20,7 @@ from log import log_keeper as keeper
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from tests.unit.log_lab import TRAIL, line, write
+from tests.unit.docker.log_lab import TRAIL, line, write
 
 FILE = "2026-01-02T000000.json"
 SECONDS = 10.0

@@ -31,7 +31,7 @@ STAGES = (
 SOURCES = ROOT / "docker"
 LOCK = SOURCES / "patroni" / "requirements.lock"
 # dnf is a separate image (citadelle/airgap/rpms/dnf.py).
-IGNORED = ("compose.yaml.j2", "__pycache__", "dnf")
+IGNORED = ("README.md", "compose.yaml.j2", "__pycache__", "dnf")
 # The date of their package index is not checked, so minimum versions keep old vulnerabilities out.
 ETCD_MINIMUM, PGBOUNCER_MINIMUM, PGBACKREST_MINIMUM = "3.5.30", "1.26.1", "2.60.0"
 ARGUMENTS = {

@@ -33,7 +33,9 @@ def sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return copy
 
 
-@pytest.mark.parametrize("name", ["wan/__pycache__/delay_line.cpython-311.pyc", "compose.yaml.j2"])
+@pytest.mark.parametrize(
+    "name", ["wan/__pycache__/delay_line.cpython-311.pyc", "compose.yaml.j2", "README.md"]
+)
 def test_what_is_no_source_changes_nothing(sources: Path, name: str) -> None:
     """Running the tests writes .pyc files, and an offline site could not rebuild its images."""
     before = images.tag(TOPOLOGY)

@@ -5,7 +5,8 @@
 Elle ne connaît que l'autorité ``build/pki/server/ca.crt`` et les variables APP_* et *_PORTS de
 ``.env``. Elle crée une table par PgBouncer, charge par COPY (port 5000) les noms de tous les
 caractères Unicode, les relit par le port 5001 et par PgBouncer avec des requêtes préparées, et
-affiche l'adresse sous laquelle le cluster la voit.
+affiche l'adresse sous laquelle le cluster la voit. Sa table porte un nom tiré au hasard, et
+elle la supprime à la fin.
 """
 
 from __future__ import annotations
@@ -15,16 +16,20 @@ import json
 import sys
 import time
 import unicodedata
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
 
 import psycopg
 from dotenv import dotenv_values
+from psycopg import sql
 
 # A committed row reaches the other datacentre's replica in milliseconds at rest.
 REPLICATION_SECONDS = 30
 SAMPLE = (0x41, 0xE9, 0x20AC, 0x1F600)
+TABLE_NAME = f"unicode_{uuid.uuid4().hex}"
+TABLE = sql.Identifier(TABLE_NAME)
 
 
 def uri(env: dict[str, str], ca: Path, service: str, attributes: str) -> str:
@@ -52,15 +57,15 @@ def characters() -> Iterator[tuple[int, str, str]]:
 
 def create(pooled: psycopg.Connection) -> None:
     """Create the table, through PgBouncer."""
+    statement = sql.SQL("CREATE TABLE {} (code int PRIMARY KEY, name text, category text)")
     with pooled.transaction():
-        pooled.execute("DROP TABLE IF EXISTS unicode")
-        pooled.execute("CREATE TABLE unicode (code int PRIMARY KEY, name text, category text)")
+        pooled.execute(statement.format(TABLE))
 
 
 def load(rw: psycopg.Connection) -> int:
     """Load every character by COPY, through port 5000; return how many."""
     count = 0
-    with rw.transaction(), rw.cursor().copy("COPY unicode FROM STDIN") as copy:
+    with rw.transaction(), rw.cursor().copy(sql.SQL("COPY {} FROM STDIN").format(TABLE)) as copy:
         for row in characters():
             copy.write_row(row)
             count += 1
@@ -78,10 +83,10 @@ def await_rows(ro: psycopg.Connection, expected: int) -> int:
 
 
 def _count(connection: psycopg.Connection) -> int:
-    present = connection.execute("SELECT to_regclass('unicode') IS NOT NULL").fetchone()
+    present = connection.execute("SELECT to_regclass(%s) IS NOT NULL", [TABLE_NAME]).fetchone()
     if present != (True,):
         return 0
-    row = connection.execute("SELECT count(*) FROM unicode").fetchone()
+    row = connection.execute(sql.SQL("SELECT count(*) FROM {}").format(TABLE)).fetchone()
     return int(row[0]) if row else 0
 
 
@@ -89,7 +94,7 @@ def names(pooled: psycopg.Connection) -> list[str]:
     """Read some names through PgBouncer with a prepared statement, one transaction each."""
     found = []
     for code in SAMPLE:
-        query = "SELECT name FROM unicode WHERE code = %s"
+        query = sql.SQL("SELECT name FROM {} WHERE code = %s").format(TABLE)
         row = pooled.execute(query, [code], prepare=True).fetchone()
         found.append(str(row[0]) if row else "")
     return found
@@ -117,15 +122,18 @@ def run(home: Path) -> dict[str, object]:
         connect("ro", "prefer-standby") as ro,
     ):
         create(pooled)
-        loaded = load(rw)
-        return {
-            "lignes_chargees": loaded,
-            "lignes_relues_5001": await_rows(ro, loaded),
-            "lignes_relues_pooler": _count(pooled),
-            "noms_prepares": names(pooled),
-            "adresse_vue_5000": address(rw),
-            "adresse_vue_5001": address(ro),
-        }
+        try:
+            loaded = load(rw)
+            return {
+                "lignes_chargees": loaded,
+                "lignes_relues_5001": await_rows(ro, loaded),
+                "lignes_relues_pooler": _count(pooled),
+                "noms_prepares": names(pooled),
+                "adresse_vue_5000": address(rw),
+                "adresse_vue_5001": address(ro),
+            }
+        finally:
+            pooled.execute(sql.SQL("DROP TABLE {}").format(TABLE))
 
 
 def main() -> None:

@@ -5,6 +5,7 @@ The two usual pg_dump formats must work with no extra option and no output on st
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Iterator
 
 import pytest
@@ -16,21 +17,22 @@ from tests.laboratory import HAPROXY
 pytestmark = pytest.mark.essential
 
 # The objects have their own schema, because the application's database may hold real data.
-OBJECTS = """
-CREATE SCHEMA dump_of_a_test;
-SET search_path = dump_of_a_test;
+SCHEMA = f"throwaway_{uuid.uuid4().hex}"
+OBJECTS = f"""
+CREATE SCHEMA {SCHEMA};
+SET search_path = {SCHEMA};
 CREATE TABLE services (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, nom text NOT NULL);
 INSERT INTO services (nom) SELECT 'Pédiatrie ' || n FROM generate_series(1, 1000) AS n;
 CREATE TABLE sejours (service int REFERENCES services, entree date, CHECK (entree > '2000-01-01'));
 INSERT INTO sejours SELECT id, '2024-02-29' FROM services;
 CREATE INDEX ON sejours (entree) WHERE service > 10;
 CREATE FUNCTION compte() RETURNS bigint LANGUAGE sql
-    AS 'SELECT count(*) FROM dump_of_a_test.sejours';
+    AS 'SELECT count(*) FROM {SCHEMA}.sejours';
 CREATE VIEW occupation AS SELECT nom, entree FROM services JOIN sejours ON service = id;
 CREATE MATERIALIZED VIEW mois AS SELECT entree, count(*) FROM occupation GROUP BY 1;
 COMMENT ON TABLE services IS 'repris d''ailleurs';
-"""
-ROWS = "SELECT count(*), max(nom), dump_of_a_test.compte() FROM dump_of_a_test.occupation"
+"""  # noqa: S608  # a name of ours
+ROWS = f"SELECT count(*), max(nom), {SCHEMA}.compte() FROM {SCHEMA}.occupation"  # noqa: S608  # a name of ours
 EXPECTED = "1000|Pédiatrie 999|1000\n"
 
 
@@ -60,7 +62,7 @@ def databases(cluster: Cluster, plain: Plain) -> Iterator[Databases]:
     try:
         yield found
     finally:
-        found.sql(found.cluster, "DROP SCHEMA IF EXISTS dump_of_a_test CASCADE")
+        found.sql(found.cluster, f"DROP SCHEMA IF EXISTS {SCHEMA} CASCADE")
 
 
 @pytest.mark.parametrize("options", ["--format=custom", "--format=directory --jobs=2"])
@@ -73,7 +75,7 @@ def test_dump_restores_to_the_cluster_and_back(databases: Databases, options: st
     for _ in 1 2; do
         pg_restore --clean --if-exists {jobs} --dbname='{databases.cluster}' /tmp/aller
     done
-    pg_dump {options} --schema=dump_of_a_test --file=/tmp/retour '{databases.cluster}'
+    pg_dump {options} --schema={SCHEMA} --file=/tmp/retour '{databases.cluster}'
     pg_restore --clean --if-exists {jobs} --dbname='{databases.plain}{RESTORED}' /tmp/retour
     """
     assert databases.run(moved) == ""

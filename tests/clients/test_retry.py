@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import uuid
 from collections.abc import Iterator
 from functools import partial
 from types import ModuleType
@@ -17,6 +18,7 @@ from citadelle.model.cluster import Cluster
 
 pytestmark = pytest.mark.essential
 
+TABLE = f"throwaway_{uuid.uuid4().hex}"
 END = "SELECT pg_terminate_backend(pg_backend_pid())"
 
 
@@ -35,10 +37,9 @@ def example() -> ModuleType:
 def bills(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
     """A connection, and a test table whose unique column prevents duplicates."""
     with connect.connection(cluster, "rw") as connection:
-        connection.execute("DROP TABLE IF EXISTS bills_of_a_test")
-        connection.execute("CREATE TABLE bills_of_a_test (operation int UNIQUE)")
+        connection.execute(f"CREATE TABLE {TABLE} (operation int UNIQUE)")
         yield connection
-        connection.execute("DROP TABLE bills_of_a_test")
+        connection.execute(f"DROP TABLE {TABLE}")
 
 
 @pytest.mark.parametrize("committed", [False, True])
@@ -56,7 +57,7 @@ def test_lost_transaction_counts_once(
 
     def bill(connection: psycopg.Connection[Any]) -> int:
         tries.append(1)
-        connection.execute("INSERT INTO bills_of_a_test VALUES (1) ON CONFLICT DO NOTHING")
+        connection.execute(f"INSERT INTO {TABLE} VALUES (1) ON CONFLICT DO NOTHING")  # noqa: S608  # a name of ours
         if len(tries) == 1:
             if committed:
                 connection.commit()
@@ -65,7 +66,7 @@ def test_lost_transaction_counts_once(
 
     enter = partial(psycopg.connect, **connect.parameters(cluster, service))
     assert example.replay(enter, bill) == 2  # the first attempt is lost
-    assert bills.execute("SELECT count(*) FROM bills_of_a_test").fetchone() == (1,)
+    assert bills.execute(f"SELECT count(*) FROM {TABLE}").fetchone() == (1,)  # noqa: S608  # a name of ours
 
 
 def test_error_of_the_work_itself_is_raised(cluster: Cluster, example: ModuleType) -> None:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import psycopg
 import pytest
 
+from citadelle.base import files
 from citadelle.deploy import operator_files
 from citadelle.model.cluster import Cluster
 
@@ -13,10 +16,13 @@ pytestmark = pytest.mark.essential
 
 @pytest.mark.parametrize(("suffix", "replica"), [("", False), ("-lecture", True), ("-pool", False)])
 def test_service_connects(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, suffix: str, *, replica: bool
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, suffix: str, *, replica: bool
 ) -> None:
     """The file gives everything but the password, for the primary, a replica and the pooler."""
-    monkeypatch.setenv("PGSERVICEFILE", str(operator_files.write_pg_service(cluster)))
+    written = tmp_path / "pg_service.conf"  # the site's own file must not be replaced
+    monkeypatch.setattr(files, "replace", lambda _path, text, _mode: written.write_bytes(text))
+    operator_files.write_pg_service(cluster)
+    monkeypatch.setenv("PGSERVICEFILE", str(written))
     target = f"service={cluster.name}{suffix}"
     with psycopg.connect(target, password=cluster.settings.app_password.reveal()) as connection:
         assert connection.execute("SELECT pg_is_in_recovery()").fetchone() == (replica,)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -14,18 +15,19 @@ from citadelle.model.drift import Repair
 from citadelle.observe import drift
 from tests.operator import invoke
 
-NEGLECT = """
-CREATE SCHEMA doctor_test;
-CREATE TABLE doctor_test.visit (id serial, n int);
-SELECT setval('doctor_test.visit_id_seq', 2000000000);
-INSERT INTO doctor_test.visit (n) VALUES (1), (1)"""
-NARROW = """
-CREATE SCHEMA doctor_test;
-CREATE TABLE doctor_test.patient (id bigserial PRIMARY KEY);
-CREATE TABLE doctor_test.visit (patient int REFERENCES doctor_test.patient);
-CREATE SEQUENCE doctor_test.counter;
-CREATE TABLE doctor_test.bill (id int DEFAULT nextval('doctor_test.counter'));
-SELECT setval('doctor_test.patient_id_seq', 2147000000), setval('doctor_test.counter', 2147000000)
+SCHEMA = f"throwaway_{uuid.uuid4().hex[:8]}"
+NEGLECT = f"""
+CREATE SCHEMA {SCHEMA};
+CREATE TABLE {SCHEMA}.visit (id serial, n int);
+SELECT setval('{SCHEMA}.visit_id_seq', 2000000000);
+INSERT INTO {SCHEMA}.visit (n) VALUES (1), (1)"""  # noqa: S608  # a name of ours
+NARROW = f"""
+CREATE SCHEMA {SCHEMA};
+CREATE TABLE {SCHEMA}.patient (id bigserial PRIMARY KEY);
+CREATE TABLE {SCHEMA}.visit (patient int REFERENCES {SCHEMA}.patient);
+CREATE SEQUENCE {SCHEMA}.counter;
+CREATE TABLE {SCHEMA}.bill (id int DEFAULT nextval('{SCHEMA}.counter'));
+SELECT setval('{SCHEMA}.patient_id_seq', 2147000000), setval('{SCHEMA}.counter', 2147000000)
 """
 
 
@@ -36,12 +38,10 @@ def neglected(cluster: Cluster) -> Iterator[None]:
         connection.execute(NEGLECT)
         try:
             with pytest.raises(psycopg.errors.UniqueViolation):
-                connection.execute(
-                    "CREATE UNIQUE INDEX CONCURRENTLY twice ON doctor_test.visit (n)"
-                )
+                connection.execute(f"CREATE UNIQUE INDEX CONCURRENTLY twice ON {SCHEMA}.visit (n)")
             yield
         finally:
-            connection.execute("DROP SCHEMA doctor_test CASCADE")
+            connection.execute(f"DROP SCHEMA {SCHEMA} CASCADE")
 
 
 @pytest.mark.usefixtures("neglected")
@@ -50,10 +50,11 @@ def test_names_a_nearly_exhausted_sequence_and_an_invalid_index(cluster: Cluster
     done = invoke(cluster.home, "doctor")
 
     assert done.returncode == 0, done.stderr
+    said = " ".join(done.stdout.split())
     base = f"Base {cluster.settings.app_database}"
-    assert f"{base}, séquence doctor_test.visit_id_seq : 93 %" in done.stdout
-    assert "pas examinée (" not in done.stdout
-    assert "REINDEX INDEX CONCURRENTLY doctor_test.twice" in done.stdout
+    assert f"{base}, séquence {SCHEMA}.visit_id_seq : 93 %" in said
+    assert "pas examinée (" not in said
+    assert f"REINDEX INDEX CONCURRENTLY {SCHEMA}.twice" in said
 
 
 @pytest.mark.ci
@@ -64,10 +65,10 @@ def test_names_narrow_columns(cluster: Cluster) -> None:
         try:
             said = " ".join(invoke(cluster.home, "doctor").stdout.split())
         finally:
-            connection.execute("DROP SCHEMA doctor_test CASCADE")
+            connection.execute(f"DROP SCHEMA {SCHEMA} CASCADE")
 
-    assert "doctor_test.visit.patient" in said
-    assert "doctor_test.bill.id" in said
+    assert f"{SCHEMA}.visit.patient" in said
+    assert f"{SCHEMA}.bill.id" in said
 
 
 @pytest.mark.ci

@@ -23,7 +23,9 @@ from tests.laboratory import PG, PGBOUNCER
 from tests.operator import invoke
 from tests.probes import trail as trails
 
-TABLE = "public.probe_of_the_trail"
+# This names the table, and tells these sessions from those of the site's applications.
+NAME = f"throwaway_{secrets.token_hex(8)}"
+TABLE = f"public.{NAME}"
 LAST = f"DROP TABLE {TABLE}"
 # The application runs these in order. Each maps to its kind in the trail and the text quoted.
 ACTS = {
@@ -58,7 +60,8 @@ class Trail:
 
 def _try(cluster: Cluster, *statements: str) -> None:
     """Run statements as the application, ignoring their errors."""
-    with connect.connection(cluster, "rw") as connection:
+    parameters = connect.parameters(cluster, "rw")
+    with psycopg.connect(**parameters, application_name=NAME, autocommit=True) as connection:
         for statement in statements:
             with contextlib.suppress(psycopg.Error):
                 connection.execute(statement.encode())
@@ -79,11 +82,12 @@ def trail(cluster: Cluster) -> Trail:
     return Trail(trails.until(cluster, since, LAST), marker)
 
 
-@pytest.mark.parametrize("statement", ACTS)
+@pytest.mark.parametrize("statement", ACTS, ids=lambda statement: statement.replace(NAME, "t"))
 def test_act_is_traced(topology: Topology, trail: Trail, statement: str) -> None:
     """The user, database and address are recorded, even for undone, refused or nested SQL."""
     kind, words = ACTS[statement]
-    (act,) = [a for a in trail.acts if a.kind == kind and words in f"{a.text} {a.target}"][:1]
+    own = [a for a in trail.acts if a.entry.get("application_name") == NAME]
+    (act,) = [a for a in own if a.kind == kind and words in f"{a.text} {a.target}"][:1]
     source = str(topology.gateway_address("front"))
 
     assert (act.entry["user"], act.entry["dbname"], act.entry["remote_host"]) == (

@@ -17,7 +17,6 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.base import pages
 from citadelle.base.progress import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, postgres
@@ -26,6 +25,13 @@ from citadelle.model.cluster import Cluster
 from tests.watch import _browser
 
 INVOKE = (sys.executable, "-m", "invoke")
+# This runs a task with another folder of reports, since all clusters share the operator's.
+WITH_REPORTS = """
+import pathlib, runpy, sys
+from citadelle.base import pages
+pages.REPORTS = pathlib.Path(sys.argv.pop(1))
+runpy.run_module("invoke", run_name="__main__")
+"""
 # This allows two rounds of the least frequent scrape.
 ROUNDS_SECONDS = 130
 SCREEN_SECONDS = 60
@@ -109,12 +115,13 @@ def test_top_ends_the_blocker(cluster: Cluster, leader: str) -> None:
     assert " pg_activity : " not in invoke("trace", "--since", "1h", "--kind", "lecture")
 
 
-def test_report_has_the_slow_query(cluster: Cluster, leader: str) -> None:
+def test_report_has_the_slow_query(cluster: Cluster, leader: str, tmp_path: Path) -> None:
     """The query is escaped, the file is private, and the page fetches nothing."""
     sql = "SET pgaudit.log = none; SET log_min_duration_statement = 50;\n"
     postgres.run_sql(cluster.topology, leader, sql + "SELECT pg_sleep(0.1), '<b>lente</b>';")
-    invoke("pgbadger", "--since", "1h")
-    path = pages.REPORTS / "pgbadger.html"
+    argv = [sys.executable, "-c", WITH_REPORTS, str(tmp_path), "pgbadger", "--since", "1h"]
+    subprocess.run(argv, cwd=ROOT, input=b"", check=True)
+    path = tmp_path / "pgbadger.html"
     page = path.read_text(encoding="utf-8")
 
     assert "&lt;b&gt;lente" in page

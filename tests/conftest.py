@@ -6,6 +6,7 @@ Unit tests use none of this. ``CITADELLE_HOME`` names the cluster (see citadelle
 from __future__ import annotations
 
 import functools
+import os
 import time
 from collections.abc import Generator
 
@@ -15,7 +16,7 @@ import testinfra
 from testinfra.host import Host
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import Home
+from citadelle.base.workspace import DISPOSABLE_VARIABLE, Home
 from citadelle.base.workspace import home as current_home
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
@@ -36,6 +37,13 @@ def _secrets() -> dict[str, str]:
     return {
         form: name for name, one in found.items() for form in passwords.escaped_forms(one.reveal())
     }
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Keep the tests marked ``disposable``, and their fixtures, off the operator's cluster."""
+    if item.get_closest_marker("disposable") and os.environ.get(DISPOSABLE_VARIABLE) != "1":
+        reason = "demande un cluster jetable, que « nox -s verify -- ÉTAPE » démarre"
+        item.add_marker(pytest.mark.skip(reason=reason))
 
 
 @pytest.hookimpl(hookwrapper=True)

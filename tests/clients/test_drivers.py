@@ -31,7 +31,10 @@ POOLED = {
 }
 Outcomes = Callable[[Driver], dict[str, dict[str, str]]]
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten")
+pytestmark = [
+    pytest.mark.usefixtures("needs_forgotten"),
+    pytest.mark.disposable(reason="They take every connection, and expect the default settings."),
+]
 
 
 @pytest.fixture(scope="module")

@@ -83,6 +83,7 @@ def test_dump_restores_to_the_cluster_and_back(databases: Databases, options: st
     assert databases.sql(f"{databases.plain}{RESTORED}", ROWS) == EXPECTED
 
 
+@pytest.mark.disposable(reason="It locks every table, and another role may own some.")
 def test_application_role_can_dump_the_schema_of_its_whole_database(databases: Databases) -> None:
     saved = f"pg_dump --schema-only --file=/tmp/definitions '{databases.cluster}'"
     assert databases.run(saved) == ""

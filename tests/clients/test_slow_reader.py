@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 
@@ -24,6 +26,7 @@ def _read(cluster: Cluster, service: str) -> int:
         return read + sum(map(len, rows))
 
 
+@pytest.mark.disposable(reason="A site's statement_timeout would end the query.")
 def test_slow_reader_is_not_disconnected_at_any_endpoint(cluster: Cluster) -> None:
     with ThreadPoolExecutor(len(SERVICES)) as pool:
         found = dict(zip(SERVICES, pool.map(lambda s: _read(cluster, s), SERVICES), strict=True))

@@ -13,7 +13,7 @@ from citadelle.lab.bench.workloads import BenchPlan
 from citadelle.model.cluster import Cluster
 
 # These tests run pgbench for minutes, so they run only on demand (`nox -s e2e -- -m slow`).
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.disposable(reason="They saturate the cluster.")]
 
 CLIENTS = 4
 # The components that a short query goes through on each path. Idle ones also use a little CPU.

@@ -72,6 +72,7 @@ def test_names_narrow_columns(cluster: Cluster) -> None:
 
 
 @pytest.mark.ci
+@pytest.mark.disposable(reason="It fills the application's pool.")
 def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
     """The transactions are reported although they are only a few seconds old."""
     if cluster.settings.transaction_pooling == "non":

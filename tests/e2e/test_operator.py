@@ -83,6 +83,7 @@ def test_status_knows_who_could_take_over(cluster: Cluster) -> None:
 
 
 @pytest.mark.lengthy
+@pytest.mark.disposable(reason="It copies the secrets, and assumes the default lifetimes.")
 def test_status_announces_the_end_of_certificates(cluster: Cluster, tmp_path: Path) -> None:
     """A copy of .env sets CERT_RENEW_DAYS above the certificates' remaining lifetime."""
     for file in (cluster.home.env_file, cluster.home.machines):
@@ -95,6 +96,7 @@ def test_status_announces_the_end_of_certificates(cluster: Cluster, tmp_path: Pa
 
 
 @pytest.mark.ci
+@pytest.mark.disposable(reason="It would apply the site's pending changes.")
 def test_up_again_restarts_nothing(cluster: Cluster) -> None:
     before = start_times(cluster.topology)
     done = invoke(cluster.home, "up")

@@ -6,6 +6,7 @@ import pytest
 
 from citadelle.audit.runner import FAILURES
 from citadelle.base.progress import wait_until
+from citadelle.base.workspace import DISPOSABLE_VARIABLE
 from citadelle.clients.ssh import tunnel
 from citadelle.deploy import images
 from citadelle.deploy.images import debian
@@ -43,7 +44,8 @@ def test_up(server):
 
 def test_layers(server):
     """The etcd, Patroni and HAProxy tests pass unchanged on Podman."""
-    check_output(server, f"{TARGET}/bootstrap", "nox", "-s", "etcd", "patroni", "haproxy")
+    nox = ("env", f"{DISPOSABLE_VARIABLE}=1", f"{TARGET}/bootstrap", "nox")
+    check_output(server, *nox, "-s", "etcd", "patroni", "haproxy")
 
 
 def test_rolling_update(server):

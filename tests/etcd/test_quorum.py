@@ -74,6 +74,7 @@ def _last_start(container: str) -> dict[str, object]:
 
 @pytest.mark.parametrize("node", ETCD)
 @pytest.mark.parametrize("name", EFFECTIVE)
+@pytest.mark.disposable(reason="Log rotation removes the start-up line of an old member.")
 def test_effective_setting(
     logged_settings: dict[str, dict[str, object]], node: str, name: str
 ) -> None:

@@ -75,6 +75,7 @@ ADMINISTRATION: dict[str, dict[str, object]] = {
 
 
 @pytest.mark.parametrize("path", ADMINISTRATION)
+@pytest.mark.disposable(reason="A right granted by hand would let these calls break etcd.")
 def test_patroni_administers_nothing(patroni: Caller, path: str) -> None:
     """A stolen Patroni password must not grant rights, add users or members, or take snapshots."""
     answer = patroni.post(path, ADMINISTRATION[path])
@@ -96,6 +97,7 @@ def test_role_is_one_range(root: Caller, topology: Topology) -> None:
     assert granted == [_range(topology, "own prefix") | {"permType": "READWRITE"}]
 
 
+@pytest.mark.disposable(reason="It would apply the site's pending changes.")
 def test_ensure_auth_writes_nothing_again(root: Caller, cluster: Cluster) -> None:
     """Any write to the auth store, even an identical one, invalidates Patroni's tokens."""
     before = root.post("/auth/status", {}).json()["authRevision"]

@@ -17,6 +17,8 @@ from citadelle.observe import status
 from tests.laboratory import HAPROXY
 from tests.probes import cancel, frontends, logs, postgres
 
+pytestmark = pytest.mark.disposable(reason="They take every connection of this address.")
+
 # PostgreSQL answers one connection in milliseconds, but many at once take longer.
 ANSWER_SECONDS = 20.0
 # HAProxy counts a closed session until its PostgreSQL process has exited.

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.progress import wait_until
+from citadelle.base.workspace import DISPOSABLE_VARIABLE
 from citadelle.deploy.images import STAGES, VERIFIED_FILE
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET
@@ -75,7 +76,8 @@ def test_image_is_the_cluster_s(machine: Machine, running: str, stage: str) -> N
     "layer", ["etcd", *(pytest.param(one, marks=pytest.mark.variant) for one in LAYERS)]
 )
 def test_nox_session_of_a_layer_passes(machine: Machine, running: str, layer: str) -> None:
-    done = machine.run("./bootstrap", "nox", "-s", layer, cwd=TARGET)
+    nox = ("env", f"{DISPOSABLE_VARIABLE}=1", "./bootstrap", "nox")
+    done = machine.run(*nox, "-s", layer, cwd=TARGET)
     print(done.stdout[-3000:])
 
     assert done.returncode == 0, done.stdout

@@ -27,10 +27,11 @@ def test_only_the_leader_is_out_of_recovery(topology: Topology, leader: str, nod
 
 
 def test_both_replicas_stream(topology: Topology, leader: str) -> None:
-    """Replication uses TLS 1.3 and the replication role."""
+    """Replication uses TLS 1.3 and the replication role; logical consumers are not replicas."""
     sql = (
         "SELECT r.application_name, r.state, s.version, r.usename FROM pg_stat_replication r"
-        " JOIN pg_stat_ssl s USING (pid) ORDER BY 1;"
+        " JOIN pg_stat_ssl s USING (pid) WHERE NOT EXISTS (SELECT FROM pg_replication_slots"
+        " WHERE active_pid = r.pid AND slot_type = 'logical') ORDER BY 1;"
     )
     user = topology.settings.replicator_user
     expected = [f"{node}|streaming|TLSv1.3|{user}" for node in PG if node != leader]

@@ -31,7 +31,8 @@ def test_no_line_in_error(topology: Topology, node: str) -> None:
 
 def test_only_strong_authentication_methods_are_used(topology: Topology, node: str) -> None:
     """No line uses trust, password, md5, ident or cert, and TCP always requires TLS."""
-    assert set(_rows(topology, node, "type || ' ' || auth_method")) <= ALLOWED
+    directory = {"hostssl ldap"} if topology.settings.catalog.ldap_accounts else set()
+    assert set(_rows(topology, node, "type || ' ' || auth_method")) <= ALLOWED | directory
 
 
 def test_clear_text_is_refused_for_all(topology: Topology, node: str) -> None:

@@ -33,6 +33,7 @@ def test_one_superuser(topology: Topology, leader: str) -> None:
     assert postgres.rows(topology, leader, sql) == [_user(topology, "postgres")]
 
 
+@pytest.mark.disposable(reason="A site may create roles by hand.")
 def test_login_roles_are_those_of_env(topology: Topology, leader: str) -> None:
     """The only other internal login role is the backup agent's, which uses the socket.
 
@@ -53,9 +54,10 @@ def test_passwords_are_scram(topology: Topology, leader: str) -> None:
 
 
 def test_every_login_role_has_a_password(topology: Topology, leader: str) -> None:
-    """The backup role is the exception, because no line of pg_hba.conf asks for its password."""
+    """The backup role needs none on its socket, and the directory keeps those of its accounts."""
     sql = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword IS NULL;"
-    assert postgres.rows(topology, leader, sql) == [BACKUP_ROLE]
+    found = set(postgres.rows(topology, leader, sql))
+    assert found - set(topology.settings.catalog.ldap_accounts) == {BACKUP_ROLE}
 
 
 @pytest.mark.parametrize("right", ["CONNECT", "CREATE", "TEMPORARY"])
@@ -86,6 +88,7 @@ def test_only_pgbouncer_looks_up(topology: Topology, leader: str, kind: str) -> 
     assert postgres.rows(topology, leader, sql) == ["f"]
 
 
+@pytest.mark.disposable(reason="It would apply the site's pending changes.")
 def test_ensure_changes_nothing_again(topology: Topology, leader: str) -> None:
     """A second ``invoke up`` writes nothing when the roles already match .env."""
     assert accounts.ensure(topology, leader) is False

@@ -20,7 +20,7 @@ PINNED = {
     "unix_socket_directories": "/run/postgresql,@citadelle",
     "archive_mode": "always",
     "archive_command": "test -e standby.signal -a ! -e /usr/local/lib/citadelle/backup/keep-wal || "
-    "/usr/local/lib/citadelle/backup/pgbackrest-push 0 1024 %p",
+    "/usr/local/lib/citadelle/backup/pgbackrest-push {s.backup_min_free_mb} {s.backup_queue_mb} %p",
     "jit_provider": "llvmjit",
     "wal_log_hints": "on",
     # With the default, a silent peer would block commits for a minute.
@@ -29,6 +29,8 @@ PINNED = {
     "log_min_messages": "warning",
     "pgaudit.role": "citadelle_audit",
 }
+TUNABLE = ("default_text_search_config",)
+DEFAULT = pytest.mark.disposable(reason="A site may choose another value.")
 
 
 @pytest.fixture(scope="module")
@@ -54,6 +56,10 @@ def values(topology: Topology) -> dict[str, dict[str, str]]:
 
 
 @pytest.mark.parametrize("node", PG)
-@pytest.mark.parametrize("name", PINNED)
-def test_setting(values: dict[str, dict[str, str]], node: str, name: str) -> None:
-    assert values[node][name] == PINNED[name]
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=DEFAULT if name in TUNABLE else ()) for name in PINNED]
+)
+def test_setting(
+    topology: Topology, values: dict[str, dict[str, str]], node: str, name: str
+) -> None:
+    assert values[node][name] == PINNED[name].format(s=topology.settings)

@@ -12,6 +12,7 @@ from testinfra.host import Host
 
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import pools
 from citadelle.model.topology import Topology
 from tests.laboratory import PGBOUNCER
 
@@ -78,3 +79,5 @@ def transaction_pooling(cluster: Cluster) -> None:
     """Skip a test of transaction pools where the cluster has none."""
     if cluster.settings.transaction_pooling == "non":
         pytest.skip("TRANSACTION_POOLING=non : aucune entrée en mode transaction")
+    if pools.entries(cluster.topology)[0].session:
+        pytest.skip("databases.yml met la base de l'application en mode session")

@@ -17,7 +17,10 @@ from tests.probes.wire_client import DESCRIBE_PORTAL, EXECUTE, SYNC, Client, bin
 FIVE, REAL_FIVE = struct.pack("!i", 5), struct.pack("!f", 5)
 DOSE, TO_REAL = "SELECT dose FROM t", "ALTER TABLE t ALTER dose TYPE real"
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
+pytestmark = [
+    pytest.mark.usefixtures("needs_forgotten", "transaction_pooling"),
+    pytest.mark.disposable(reason="They renew the pool's server connections."),
+]
 
 
 @pytest.fixture

@@ -25,7 +25,10 @@ CREATE FUNCTION dose() RETURNS text LANGUAGE plpgsql
     AS 'DECLARE dose t.dose%TYPE := 2.25; BEGIN RETURN dose; END'
 """
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten")
+pytestmark = [
+    pytest.mark.usefixtures("needs_forgotten"),
+    pytest.mark.disposable(reason="They write to the first table named t on the search path."),
+]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

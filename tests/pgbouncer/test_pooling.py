@@ -100,6 +100,7 @@ def test_idle_clients_share_servers(open_session: Connect) -> None:
 
 
 @pytest.mark.usefixtures("transaction_pooling")
+@pytest.mark.disposable(reason="It holds many of the pool's connections.")
 def test_prepared_statement_follows_its_client(open_session: Connect) -> None:
     """Another client takes the first connection, so the statement must run on a second one."""
     query = "SELECT pg_backend_pid(), %s::int"

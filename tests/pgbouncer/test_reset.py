@@ -24,7 +24,10 @@ LOCK = "SELECT pg_try_advisory_lock(16)"
 # A standby refuses these statements.
 WRITES = ("CREATE TEMPORARY TABLE mine ()", "LISTEN mine")
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
+pytestmark = [
+    pytest.mark.usefixtures("needs_forgotten", "transaction_pooling"),
+    pytest.mark.disposable(reason="They must be the pool's only clients."),
+]
 
 
 @contextlib.contextmanager

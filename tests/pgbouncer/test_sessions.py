@@ -46,7 +46,10 @@ WAIT_SECONDS = 1.0
 
 every_trace = pytest.mark.parametrize("act", TRACES)
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten")
+pytestmark = [
+    pytest.mark.usefixtures("needs_forgotten"),
+    pytest.mark.disposable(reason="They fill the pools, and take fixed advisory locks."),
+]
 
 
 def scalar(connection: psycopg.Connection[Any], query: str) -> Any:  # noqa: ANN401  # any column

@@ -31,6 +31,7 @@ TURNS = 3
 
 @pytest.mark.parametrize("service", SERVICES)
 @pytest.mark.parametrize("name", HONOURED)
+@pytest.mark.disposable(reason="The site's default may be the value that it sets.")
 def test_setting_is_honoured(open_session: Connect, service: str, name: str) -> None:
     """The setting applies to every transaction of this client, and to no other client."""
     show = f"SHOW {name}".encode()
@@ -44,6 +45,7 @@ def test_setting_is_honoured(open_session: Connect, service: str, name: str) -> 
 
 
 @pytest.mark.parametrize("name", HONOURED)
+@pytest.mark.disposable(reason="The site's default may be the value that it sets.")
 def test_setting_may_come_later(open_session: Connect, name: str) -> None:
     """A SET outside a transaction lasts, as it does on a direct connection."""
     show = f"SHOW {name}".encode()
@@ -83,6 +85,7 @@ def test_search_path_is_taken_as_written(open_session: Connect, path: str) -> No
 
 
 @pytest.mark.ci
+@pytest.mark.disposable(reason="It changes a setting of the application's role.")
 def test_role_setting_reaches_new_clients(cluster: Cluster, open_session: Connect) -> None:
     """By itself, PgBouncer would keep the settings of each pool's first connection."""
     points = [one for one in cluster.topology.endpoints if one.service == "pooled"]

@@ -62,7 +62,10 @@ CREATE FOREIGN TABLE {schema}.far (a int) SERVER {schema} OPTIONS (table_name 'n
 GRANT ALL ON {schema}.far TO "{role}";
 """
 
-pytestmark = pytest.mark.usefixtures("needs_forgotten", "transaction_pooling")
+pytestmark = [
+    pytest.mark.usefixtures("needs_forgotten", "transaction_pooling"),
+    pytest.mark.disposable(reason="They create a foreign server, and take fixed advisory locks."),
+]
 
 
 @pytest.fixture

@@ -158,6 +158,7 @@ def test_header_replaces_no_password(admin: Admin, trick: str) -> None:
     assert status == httpx.codes.UNAUTHORIZED
 
 
+@pytest.mark.disposable(reason="It locks the operator out of the page.")
 def test_routes_are_read_while_the_page_is_at_its_connection_limit(
     cluster: Cluster, admin: Admin, leader: str
 ) -> None:

@@ -40,6 +40,15 @@ READS = [
 ]
 
 
+def _cases(statements):
+    """Return the statements as parameters, marking those that do not suit a site's cluster."""
+    lasting = pytest.mark.disposable(reason="If the site allows it, no rollback undoes it.")
+    present = pytest.mark.disposable(reason="The site may already have this extension.")
+    marks = dict.fromkeys((*_application.SERVER, *ALONE), lasting)
+    marks |= {sql: present for sql in statements if sql.startswith("CREATE EXTENSION")}
+    return [pytest.param(sql, marks=marks.get(sql, ())) for sql in statements]
+
+
 def _entrance(topology: Topology, *, read_only: bool = False) -> str:
     """Return the application's service: with POOLING=strict, only the poolers let it in."""
     strict = topology.settings.pooling == "strict"
@@ -92,7 +101,7 @@ def _state(topology: Topology, connection: psycopg.Connection[Any], sql: str) ->
     return sqlstate.ENTERED
 
 
-@pytest.mark.parametrize("sql", ALL)
+@pytest.mark.parametrize("sql", _cases(ALL))
 def test_statement_is_refused(
     topology: Topology, primary: psycopg.Connection[Any], sql: str
 ) -> None:
@@ -100,7 +109,7 @@ def test_statement_is_refused(
     assert _state(topology, primary, sql) == ALL[sql]
 
 
-@pytest.mark.parametrize("sql", SAMPLE)
+@pytest.mark.parametrize("sql", _cases(SAMPLE))
 def test_statement_is_refused_through_the_pooler(
     topology: Topology, pooled: psycopg.Connection[Any], sql: str
 ) -> None:
@@ -108,7 +117,7 @@ def test_statement_is_refused_through_the_pooler(
     assert _state(topology, pooled, sql) == ALL[sql]
 
 
-@pytest.mark.parametrize("sql", READS)
+@pytest.mark.parametrize("sql", _cases(READS))
 def test_statement_is_refused_on_a_replica(
     topology: Topology, replica: psycopg.Connection[Any], sql: str
 ) -> None:
@@ -129,6 +138,7 @@ ITS_OWN = (
 
 
 @pytest.mark.parametrize("sql", ITS_OWN)
+@pytest.mark.disposable(reason="The site may already have these objects.")
 def test_application_does_its_work(
     topology: Topology, primary: psycopg.Connection[Any], sql: str
 ) -> None:
@@ -136,6 +146,7 @@ def test_application_does_its_work(
     assert _state(topology, primary, sql) == sqlstate.ENTERED
 
 
+@pytest.mark.disposable(reason="The site may already have these extensions.")
 def test_every_untrusted_extension_is_refused(
     topology: Topology, primary: psycopg.Connection[Any]
 ) -> None:

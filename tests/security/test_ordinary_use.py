@@ -11,6 +11,8 @@ from citadelle.audit.controls import roles
 from citadelle.model.cluster import Cluster
 from tests.probes import postgres
 
+pytestmark = pytest.mark.disposable(reason="They alter the site's roles and extensions.")
+
 AS_APPLICATION = 'SET SESSION AUTHORIZATION "{app}"; {} RESET SESSION AUTHORIZATION;'
 ORDINARY = {
     "extension de confiance": AS_APPLICATION.format(

@@ -80,6 +80,7 @@ def _closed(topology: Topology, listener: Listener, account: str) -> bool:
     return topology.settings.pooling == "strict" and listener.direct and account == "app"
 
 
+@pytest.mark.disposable(reason="A site may have optional secrets, such as that of its mail.")
 def test_matrix_holds_every_secret(topology: Topology) -> None:
     """A password added to .env must be added here too. BACKUP_KEY only encrypts files."""
     tried = {f"{account}_password".upper() for account in ACCOUNTS}

@@ -25,6 +25,7 @@ def test_control_holds(audited: Cluster, control: Control) -> None:
     assert finding.ok, f"{control.title}\n{finding.seen}"
 
 
+@pytest.mark.disposable(reason="A site may have optional secrets, such as that of its mail.")
 def test_search_finds_the_secrets_where_they_are(audited: Cluster) -> None:
     """This is the search's positive control, on the volumes that must hold the secrets."""
     volumes = volume_files.delivered(audited).items()

@@ -125,6 +125,7 @@ def test_roles_can_change_only_harmless_log_settings(topology: Topology, leader:
     assert found == ["log_parameter_max_length_on_error"]  # values that an error may quote
 
 
+@pytest.mark.disposable(reason="It alters the application's role, and reads the whole log.")
 def test_no_password_is_written(cluster: Cluster, leader: str) -> None:
     """A password sent in clear text appears neither in the trail nor in a logged error."""
     since, secret, last = datetime.now(UTC), secrets.token_hex(16), f"t_{secrets.token_hex(8)}"
@@ -141,6 +142,7 @@ def test_no_password_is_written(cluster: Cluster, leader: str) -> None:
 
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])
+@pytest.mark.disposable(reason="A site's traffic would push its line out of the log's tail.")
 def test_user_s_name_forges_no_line(cluster: Cluster, service: str) -> None:
     """The name must not send escape sequences to the reader's terminal either."""
     with pytest.raises(psycopg.OperationalError):

@@ -24,6 +24,8 @@ from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from tests.watch import _browser
 
+pytestmark = pytest.mark.disposable(reason="They end the first blocking session listed.")
+
 INVOKE = (sys.executable, "-m", "invoke")
 # This runs a task with another folder of reports, since all clusters share the operator's.
 WITH_REPORTS = """

@@ -9,7 +9,10 @@ import pytest
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 
-pytestmark = pytest.mark.lengthy
+pytestmark = [
+    pytest.mark.lengthy,
+    pytest.mark.disposable(reason="They load the proxies, which must be idle at first."),
+]
 
 BUSY = {
     "pooled": ["max(pgbouncer_config_max_user_connections) - 1e6"],

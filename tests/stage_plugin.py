@@ -17,8 +17,17 @@ from citadelle.lab.verify.results import MODULES_VARIABLE, Result, Results
 from tests import machine
 
 
+def pytest_addoption(parser):
+    """Let the verification divide a stage between the operator's cluster and a sandbox."""
+    parser.addoption("--disposable", choices=("only", "none"), help="tests of that marker to keep")
+
+
 def pytest_configure(config):
     """Register the two plugins; a pytest that a test starts must not write the same files."""
+    if part := config.option.disposable:
+        wanted = "disposable" if part == "only" else "not disposable"
+        given = config.option.markexpr
+        config.option.markexpr = f"({given}) and {wanted}" if given else wanted
     if plan := os.environ.pop(MODULES_VARIABLE, ""):
         config.pluginmanager.register(Modules(**json.loads(plan)))
     if folder := os.environ.get(sandbox.LOGS_VARIABLE):

@@ -1,7 +1,7 @@
 """Run the stages of `nox -s verify`, going on after a failure, and write the report.
 
-The tests use this checkout's cluster if it is running, and leave it running. Otherwise they get a
-sandbox beside whatever else runs, which is removed afterwards.
+The harmless tests use this checkout's cluster if it is running, and leave it as they found it. All
+the others get a sandbox beside whatever else runs, which is removed afterwards.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
@@ -96,12 +96,23 @@ class Verification:
         earlier = [*filter(None, (self._earlier(run, sources) for run in self.wanted.shared))]
         if len(earlier) == len(self.wanted.shared):
             return earlier
+        self.shared_product = sources.product_key()
+        mine = current_home()
+        if self.wanted.sandbox_only or not _accepts_tests(mine):
+            return self._on_cluster(None, self.wanted.shared)
+        harmless, others = selection.split(self.wanted.shared)
+        return self._on_cluster(mine, harmless) + self._on_cluster(None, others)
+
+    def _on_cluster(self, place: Home | None, runs: Sequence[Run]) -> list[Result]:
+        """Run stages on the running cluster of a home, or else on a new sandbox."""
+        if not runs:
+            return []
         stages: list[Result] = []
-        start, self.shared_product = time.monotonic(), sources.product_key()
+        start = time.monotonic()
         try:
-            with _cluster(self.wanted) as environment:
+            with _cluster(place) as environment:
                 stages.append(Result("cluster", time.monotonic() - start))
-                for run in self.wanted.shared:
+                for run in runs:
                     stages.append(self._stage(run, environment))
                 start = time.monotonic()  # a failure from now on is that of the removal
         except CitadelleError as error:
@@ -111,7 +122,7 @@ class Verification:
 
     def _resumes(self, run: Run) -> bool:
         """Tell whether earlier passes count; they never do for the operator's own cluster."""
-        if not self.wanted.resume:
+        if not self.wanted.resume or run.disposable is not None:
             return False
         may_be_operators = run in self.wanted.shared and not self.wanted.sandbox_only
         return not (may_be_operators and _running(current_home()))
@@ -160,14 +171,15 @@ class Verification:
     def _session(self, run: Run, environment: dict[str, str]) -> Result:
         """Run the Nox session of a stage; keep the logs of its clusters if it fails."""
         console.rule(str(run))
-        start, junit, logs = time.monotonic(), _junit(run.stage), _logs(run.stage)
+        start, junit, logs = time.monotonic(), _junit(run), _logs(run.stage)
         logs = logs.with_name(f"{logs.name}-modules") if run.modules else logs
+        logs = logs.with_name(f"{logs.name}-a-part") if run.disposable else logs
         shutil.rmtree(logs, ignore_errors=True)
         argv = [sys.executable, "-m", "nox", "--session", run.stage]
         if run.stage not in WITHOUT_TESTS:
             junit.unlink(missing_ok=True)
             argv += ["--", f"--junitxml={junit}", "-p", "tests.stage_plugin"]
-            argv += ["-m", run.marker] if run.marker is not None else []
+            argv += run.options
         mark = secrets.token_hex(8)
         environment = environment | {sandbox.RUN_VARIABLE: mark, sandbox.LOGS_VARIABLE: str(logs)}
         silence = 60 * self.wanted.silent_minutes
@@ -194,16 +206,12 @@ class Verification:
 
 
 @contextmanager
-def _cluster(wanted: Selection) -> Iterator[dict[str, str]]:
-    """Yield the variables that lead the tests to this checkout's cluster, or to a sandbox."""
-    mine = current_home()
-    if not wanted.sandbox_only and _running(mine):
-        found = env_file.load(mine.env_file)
-        if found.pooling == "souple":
-            console.print(f"Cluster en marche : « {found.cluster_name} ».")
-            yield {HOME_VARIABLE: str(mine.path)}
-            return
-        console.print("POOLING=strict ferme 5000 et 5001 aux tests : le cluster reste à l'écart.")
+def _cluster(place: Home | None) -> Iterator[dict[str, str]]:
+    """Yield the variables that lead the tests to a home's running cluster, or to a sandbox."""
+    if place:
+        console.print(f"Cluster en marche : « {env_file.load(place.env_file).cluster_name} ».")
+        yield {HOME_VARIABLE: str(place.path), DISPOSABLE_VARIABLE: ""}
+        return
     # A restore drill has to write for longer than this delay.
     cluster = sandbox.prepare("verify", BACKUP_ARCHIVE_SECONDS="20")
     console.print(f"Cluster à part : « {cluster.name} ».")
@@ -215,6 +223,16 @@ def _cluster(wanted: Selection) -> Iterator[dict[str, str]]:
         raise
     finally:
         sandbox.remove(cluster.home)
+
+
+def _accepts_tests(place: Home) -> bool:
+    """Tell whether the harmless tests can use this checkout's own cluster."""
+    if not _running(place):
+        return False
+    if env_file.load(place.env_file).pooling != "souple":
+        console.print("POOLING=strict ferme 5000 et 5001 aux tests : le cluster reste à l'écart.")
+        return False
+    return True
 
 
 def _running(place: Home) -> bool:
@@ -232,7 +250,8 @@ def _running(place: Home) -> bool:
 
 def _results(run: Run) -> Results:
     """Return the results of a stage, apart for each choice of tests and each edition of images."""
-    scope = (run.marker, os.environ.get("PYTEST_ADDOPTS"), images.current_edition())
+    part = None if run.disposable is None else f"disposable={run.disposable}"
+    scope = (run.marker, part, os.environ.get("PYTEST_ADDOPTS"), images.current_edition())
     return Results.of(REPORTS, run.stage, " ; ".join(filter(None, scope)))
 
 
@@ -263,6 +282,8 @@ def _judged(run: Run, result: Result) -> Result:
     """Fail a stage that ran no test; a few chosen modules may have only variants."""
     if result.passed or result.problem or run.stage in WITHOUT_TESTS:
         return result
+    if run.disposable and not result.skipped:  # the stage has no such test at this level
+        return result
     if not run.modules:
         return replace(result, problem="aucun test n'a tourné")
     advice = f"« nox -s {run.stage} -- -m variant » joue les variantes"
@@ -270,8 +291,9 @@ def _judged(run: Run, result: Result) -> Result:
     return result
 
 
-def _junit(stage: str) -> Path:
-    return REPORTS / "junit" / f"{stage}.xml"
+def _junit(run: Run) -> Path:
+    suffix = "-a-part" if run.disposable else ""
+    return REPORTS / "junit" / f"{run.stage}{suffix}.xml"
 
 
 def _logs(stage: str) -> Path:

@@ -7,7 +7,7 @@ import os
 import re
 import shutil
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
@@ -74,6 +74,8 @@ class Run:
     stage: str
     marker: str | None
     modules: tuple[str, ...] = ()
+    # True keeps only the tests marked `disposable`, False only the others, and None all of them.
+    disposable: bool | None = None
 
     @property
     def minutes(self) -> float:
@@ -82,7 +84,17 @@ class Run:
         share = len(self.modules) / len(Sources().modules(self.stage)) if self.modules else 1
         return whole * share
 
+    @property
+    def options(self) -> list[str]:
+        """The options of pytest that choose its tests."""
+        marker = [] if self.marker is None else ["-m", self.marker]
+        if self.disposable is None:
+            return marker
+        return ["--disposable=only" if self.disposable else "--disposable=none", *marker]
+
     def __str__(self) -> str:
+        if self.disposable:
+            return f"{self.stage} (cluster à part)"
         names = ", ".join(Path(module).stem.removeprefix("test_") for module in self.modules)
         return f"{self.stage} ({names})" if names else self.stage
 
@@ -161,6 +173,14 @@ def select(argv: Sequence[str]) -> Selection:
         dry_run=DRY_RUN in words,
         silent_minutes=max(minutes.values(), default=SILENT_MINUTES),
     )
+
+
+def split(runs: Sequence[Run]) -> tuple[list[Run], list[Run]]:
+    """Return what may run on the operator's cluster, and what needs a disposable one."""
+    harmless = [run for run in runs if run.stage in HARMLESS]
+    marked = [replace(run, disposable=True) for run in harmless]
+    disruptive = [run for run in runs if run not in harmless]
+    return [replace(run, disposable=False) for run in harmless], marked + disruptive
 
 
 def _without_revision(argv: Sequence[str]) -> tuple[list[str], str]:

@@ -21,7 +21,7 @@ import noxfile
 from citadelle.apply import bootstrap
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT, Home
+from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
 from citadelle.lab import sandbox
 from citadelle.lab.verify import changes, runner, selection, stages, watchdog
 from citadelle.lab.verify.results import MODULES_VARIABLE, Result, Results
@@ -57,6 +57,7 @@ def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, sources) -> Path:
     monkeypatch.setattr(runner, "ROOT", tmp_path)
     monkeypatch.setattr(runner, "REPORTS", tmp_path / "reports")
     monkeypatch.setattr(runner, "PACKAGE", tmp_path)
+    monkeypatch.setattr(runner, "current_home", lambda: Home(tmp_path))
     (tmp_path / "reports" / "junit").mkdir(parents=True)
     return tmp_path / "reports"
 
@@ -330,9 +331,47 @@ def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
     assert play(monkeypatch, Nox(), "etcd", "--resume") == 0
 
 
-@pytest.mark.usefixtures("fake_sandbox")
+@pytest.fixture
+def operator_s_cluster(monkeypatch, fake_sandbox):
+    """Simulate a running cluster in this checkout."""
+    settings = factory.topology().settings
+    monkeypatch.setattr(runner, "_running", lambda _: True)
+    monkeypatch.setattr(runner.env_file, "load", lambda _: settings)
+
+
+@pytest.mark.usefixtures("operator_s_cluster")
+def test_only_harmless_tests_run_on_the_operator_s_cluster(monkeypatch, reports, tmp_path):
+    """The others share one sandbox with the disruptive stages."""
+    nox, calls = Nox(e2e=junit(tests=3), chaos=junit(tests=1)), []
+
+    def record(argv, environment, *_):
+        part = [word for word in argv if word.startswith("--disposable")]
+        calls.append((part, Path(environment[HOME_VARIABLE]), environment[DISPOSABLE_VARIABLE]))
+        return nox.run(argv, environment)
+
+    monkeypatch.setattr(watchdog, "run", record)
+
+    assert runner.main(["e2e", "chaos"]) == 0
+    assert nox.ran == ["e2e", "e2e", "chaos"]
+    assert calls == [
+        (["--disposable=none"], tmp_path, ""),
+        (["--disposable=only"], tmp_path / "apart", "1"),
+        ([], tmp_path / "apart", "1"),
+    ]
+
+
+@pytest.mark.usefixtures("operator_s_cluster")
+def test_half_of_a_stage_does_not_count_for_the_whole(monkeypatch, reports):
+    play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
+    monkeypatch.setattr(runner, "_running", lambda _: False)
+
+    assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume") == 1
+
+
+@pytest.mark.usefixtures("operator_s_cluster")
 def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
     """The earlier pass was on a sandbox."""
+    monkeypatch.setattr(runner, "_running", lambda _: False)
     play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
     monkeypatch.setattr(runner, "_running", lambda _: True)
     monkeypatch.setattr(runner, "_cluster", lambda _: nullcontext({}))

@@ -576,7 +576,10 @@ QUICK = [*selection.SHORT]
         ),
         (["tests/resilience/test_roll.py"], ["chaos (roll)"]),
         (["tests/machines/test_flows.py"], ["machines"]),
-        (["docs/tutoriel.md"], ["lifecycle (backup_key, installed, refusals, tutorial, up)"]),
+        (
+            ["docs/tutoriel.md"],
+            ["lifecycle (backup_key, harmless, installed, refusals, tutorial, up)"],
+        ),
         (["un/nouveau/fichier"], [name for name in stages.STAGES if name not in QUICK]),
     ],
 )

@@ -114,8 +114,9 @@ class FailoverAgent:
         """Take the leader lock, or log what prevents it; ``evidence`` is for the log."""
         primary = self.keys.primary
         self._refresh(linearizable=True)
-        if self.keys.primary != primary or self.name not in self.keys.sync_standbys:
-            # The roles have changed since the failure began.
+        same_roles = self.keys.primary == primary and self.name in self.keys.sync_standbys
+        if not same_roles or not self.keys.timeout:
+            # Since the failure began, the roles have changed or this agent was turned off.
             self._reset_timers()
             return
         lease_age = None
@@ -175,7 +176,8 @@ class FailoverAgent:
         """Return a lower bound, in whole seconds, of the time since the lease was renewed."""
         lease = self.call("/lease/timetolive", {"ID": self.keys.rows["leader"]["lease"]})
         # etcd rounds the remaining time down, so the difference may be up to one second too high.
-        return int(lease.get("grantedTTL", 0)) - int(lease["TTL"]) - 1
+        # Its JSON leaves out a field that is 0.
+        return int(lease.get("grantedTTL", 0)) - int(lease.get("TTL", 0)) - 1
 
     def _log_once(self, text: str, evidence: str = "") -> None:
         """Log a message unless it repeats the last one; details that vary go in ``evidence``."""

@@ -241,3 +241,15 @@ def test_silent_primary_that_still_commits(monkeypatch):
     lab.suffer(MUTE, 1)
 
     assert lab.holder == "pg2"
+
+
+def test_agent_turned_off_during_a_failure_takes_nothing_and_can_be_turned_on_again():
+    lab = Lab()
+    lab.suffer(MUTE, 1)
+    lab.etcd.put("config", CONFIG | {"succession_seconds": 0})
+    lab.suffer(MUTE, 3)
+    assert lab.holder == "pg1"
+
+    lab.etcd.put("config", CONFIG)
+    lab.suffer(MUTE, 3)
+    assert lab.holder == "pg2"

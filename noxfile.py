@@ -198,6 +198,12 @@ def lifecycle(session: nox.Session) -> None:
     _layer(session, "lifecycle")
 
 
+@nox.session(default=False, tags=["cluster"])
+def life(session: nox.Session) -> None:
+    """La vie d'un site, sur un cluster à part : des commandes tirées au hasard, puis tout perdu."""
+    _layer(session, "life", "--capture=tee-sys")
+
+
 @nox.session(default=False)
 def verify(session: nox.Session) -> None:
     """Le cœur de tout ; après « -- » : --ci, --changed COMMIT ou --complet, et --resume."""

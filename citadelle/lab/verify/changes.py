@@ -81,6 +81,7 @@ TABLE = {
     # Backups and databases.
     "citadelle/backup/*": "backup chaos:history lifecycle:backup_key",
     "citadelle/databases/kept_databases.py": "e2e:doctor backup:one_database databases:replace",
+    "citadelle/recovery/access/*": "backup life current:upgrade",
     "citadelle/recovery/restore/from_dump.py": "databases:replace",
     "citadelle/recovery/restore/one_database.py": "backup busy:core databases:replace",
     "citadelle/recovery/restore/*": "backup busy:core chaos:history",
@@ -101,7 +102,7 @@ TABLE = {
     "citadelle/apply/switchover/*": "chaos:switchover chaos:pooled_switchover chaos:roll busy",
     "citadelle/apply/nodes/*": "chaos:nodes chaos:roll chaos:repairs site:disks",
     "citadelle/apply/*": "lifecycle chaos:roll busy:changes busy:core compat",
-    "citadelle/observe/operations/*": "chaos:takeover backup current machines",
+    "citadelle/observe/operations/*": "chaos:takeover backup current life machines",
     "citadelle/observe/*": "e2e watch chaos:restraint",
     "docker/failover/*": "chaos",
     "docker/monitor/*": "chaos",

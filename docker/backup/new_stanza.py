@@ -39,13 +39,13 @@ def inherit(name: str) -> None:
     own = stanzas.info(name)["db"][-1]
     target = stanzas.archive(name) / f"{own['version']}-{own['id']}"
     for former in [one for one in archives.info()["stanzas"] if one < name]:
-        last = stanzas.info(former)["db"][-1]
-        folder = stanzas.archive(former) / f"{last['version']}-{last['id']}"
-        if not stanzas.same_database(own, last):
-            continue
-        for path in sorted(folder.glob("*.*")):
-            if HISTORY.fullmatch(path.name) or RECORD.fullmatch(path.name):
-                _copy(path, name, target / path.name)
+        # After `upgrade --back`, the cluster's version is not the last one of a former stanza.
+        versions = (one for one in stanzas.info(former)["db"] if stanzas.same_database(own, one))
+        for one in versions:
+            folder = stanzas.archive(former) / f"{one['version']}-{one['id']}"
+            for path in sorted(folder.glob("*.*")):
+                if HISTORY.fullmatch(path.name) or RECORD.fullmatch(path.name):
+                    _copy(path, name, target / path.name)
 
 
 def _copy(source: Path, name: str, target: Path) -> None:

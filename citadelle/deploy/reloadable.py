@@ -40,6 +40,7 @@ FILES = {
     Role.HOLDER: {FILTER: Effect.RELOAD},
     Role.GUARD: {FILTER: Effect.RELOAD},
     Role.COPY: dict.fromkeys(("pg_hba.conf", "restore.conf"), Effect.NEXT_USE),
+    Role.JOBS: {"schedule.ini": Effect.NEXT_USE},
     Role.WATCH: dict.fromkeys((EXPIRY_RULES, "alertes.yml"), Effect.RELOAD),
 }
 # Roles that keep their certificates in memory; the others read them for each connection.

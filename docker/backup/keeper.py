@@ -189,16 +189,17 @@ def drilled(date: float, seconds: float, problems: list[str]) -> None:
 
 def main() -> None:
     """Start backups and verifications when they are due, and write the metrics, for ever."""
-    settings = configparser.ConfigParser()
-    settings.read(SCHEDULE)
-    rows = dict(settings["schedule"])
-    zone = ZoneInfo(rows.pop("zone"))
-    schedule = list(rows.values())
-    verify = settings["checks"]["verify"]
-    copies = settings["checks"]["copies"].split()
     started, delay, retry_at = False, 0, 0.0
     while True:
         reap()
+        # The file is read at each turn, because a restart would end the backup under way.
+        settings = configparser.ConfigParser()
+        settings.read(SCHEDULE)
+        rows = dict(settings["schedule"])
+        zone = ZoneInfo(rows.pop("zone"))
+        schedule = list(rows.values())
+        verify = settings["checks"]["verify"]
+        copies = settings["checks"]["copies"].split()
         now, busy = datetime.now(zone), jobs.running("full")
         if started and not busy:
             failure = jobs.status("full").get("error", "killed")

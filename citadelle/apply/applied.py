@@ -364,7 +364,9 @@ def older_tool_problem(version: str) -> str | None:
     return None
 
 
-def conflict(cluster: Cluster, known: Record | None) -> str | None:
+def conflict(
+    cluster: Cluster, known: Record | None, override: str = "invoke up --force"
+) -> str | None:
     """Describe in French what the local files would undo; None if they are up to date."""
     if known and (problem := older_tool_problem(known.version)):
         return problem
@@ -383,7 +385,7 @@ def conflict(cluster: Cluster, known: Record | None) -> str | None:
             f"Le cluster a été changé par {last['who']} le {date_of(last)}, et les fichiers de ce "
             "poste n'en viennent pas. Ils remettraient :",
             *(f"  {change}" for change in different),
-            f"{advice} Pour appliquer ceux d'ici malgré tout : « invoke up --force ».",
+            f"{advice} Pour appliquer ceux d'ici malgré tout : « {override} ».",
         ]
     )
 

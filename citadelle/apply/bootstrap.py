@@ -24,7 +24,7 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts
+from citadelle.databases import accounts, declared, extensions
 from citadelle.deploy import compose, containers, delivery, images, render, validate
 from citadelle.deploy.disk_checks import absent as absent_disks
 from citadelle.deploy.images import image_build
@@ -72,7 +72,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
         _reopen_poolers(cluster, ran)
         readiness.wait_primary(cluster)
     with steps.step("Comptes et configuration partagée"):
-        reconcile(cluster)
+        refused = reconcile(cluster)
         data_volumes.ensure_unarchived(cluster, *cluster.pg)
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
@@ -94,7 +94,16 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
     cluster.home.rotation.unlink(missing_ok=True)
     cluster.home.replacing.unlink(missing_ok=True)
     disk_moves.clean_up(cluster)
+    _report_problems(cluster, refused)
     return steps
+
+
+def _report_problems(cluster: Cluster, refused: declared.RefusedError | None) -> None:
+    """Warn of the extensions that have lost their library, and raise what `reconcile` returned."""
+    for line in extensions.broken(cluster.topology, Patroni(cluster).require_leader()):
+        console.print(f"[red]✘[/] {plain(line)}", soft_wrap=True)
+    if refused:
+        raise refused
 
 
 def _initialize(cluster: Cluster) -> None:
@@ -325,10 +334,18 @@ def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> Non
         engine.containers.stop(*map(topology.container, group), grace=grace)
 
 
-def reconcile(cluster: Cluster) -> None:
-    """Bring the accounts and Patroni's dynamic configuration in line with .env."""
-    accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+def reconcile(cluster: Cluster) -> declared.RefusedError | None:
+    """Bring the accounts and Patroni's dynamic configuration in line with the files.
+
+    A refusal of databases.yml is returned, because the rest of the cluster must start anyway.
+    """
+    refused = None
+    try:
+        accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+    except declared.RefusedError as error:
+        refused = error
     ensure_dynamic_configuration(cluster)
+    return refused
 
 
 def ensure_dynamic_configuration(cluster: Cluster) -> None:

@@ -159,9 +159,11 @@ def advice(home: Home) -> str | None:
         return f"Aucun coffre : les secrets et les autorités ne sont qu'ici ({COMMAND})."
     last = json.loads(home.vault.read_bytes())
     now = _digests({name: path.read_bytes() for name, path in contents(home).items()})
-    changed = sorted(name for name in now if last["files"].get(name) != now[name])
+    changed = sorted({name for name, _ in now.items() ^ last["files"].items()})
     if not changed:
         return None
+    if changed[0] not in now:
+        changed[0] += " (qui n'existe plus ici)"
     more = f" et {len(changed) - 1} de plus" if changed[1:] else ""
     day = date.fromisoformat(last["date"])
     return f"Le coffre du {day:%d/%m/%Y} est dépassé : {changed[0]}{more} ({COMMAND})."

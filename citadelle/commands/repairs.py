@@ -40,9 +40,13 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
 
 @task(
     name="repair",
-    help={"reset": "Effacer tous les membres et repartir à neuf ; coupe le service.", "yes": YES},
+    help={
+        "reset": "Effacer tous les membres et repartir à neuf ; coupe le service.",
+        "yes": YES,
+        "force": "Avec --reset : appliquer les fichiers de ce poste, même s'ils diffèrent.",
+    },
 )
-def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
+def etcd_repair(_c: Context, reset: bool = False, yes: bool = False, force: bool = False) -> None:
     """Rendre sa place à un etcd plein (NOSPACE), sans coupure."""
     from citadelle.apply import bootstrap
     from citadelle.recovery.repair import etcd_repair as etcd_repair_
@@ -60,7 +64,9 @@ def etcd_repair(_c: Context, reset: bool = False, yes: bool = False) -> None:
         cluster = current_cluster()
         if reset:
             warning = "Le service sera coupé, et etcd effacé."
-            bootstrap.show_summary(cluster, etcd_repair_.reset(cluster, lambda: confirmed(warning)))
+            shared.settle_records(cluster)
+            steps = etcd_repair_.reset(cluster, lambda: confirmed(warning), force=force)
+            bootstrap.show_summary(cluster, steps)
         else:
             etcd_repair_.reclaim_space(cluster, foreign, Steps())
 

@@ -62,6 +62,8 @@ def _request(cluster: Cluster, text: str, export: str) -> Request:
         "timeline": "Timeline à suivre, au lieu de celle du cluster.",
         "yes": "Avec --base : ne pas demander de confirmation.",
         "confirm": "Sans --base : le nom du cluster, au lieu de la confirmation.",
+        "plan": "Dire ce que deviendraient chaque base et chaque compte, sans rien changer.",
+        "old_passwords": "Tout le cluster : reprendre aussi les mots de passe de ce moment.",
     },
 )
 def restore(
@@ -74,6 +76,8 @@ def restore(
     timeline: int = IntOption(0),
     yes: bool = False,
     confirm: str = "",
+    plan: bool = False,
+    old_passwords: bool = False,
 ) -> None:
     """Revenir à un moment passé : à côté du cluster, à sa place, ou pour une seule base.
 
@@ -83,6 +87,7 @@ def restore(
     --to dernier : au plus récent, quand tout est perdu.
     """
     from citadelle.apply import bootstrap
+    from citadelle.recovery.access import report
     from citadelle.recovery.restore import in_place, one_database, side_copy
 
     undo = "restore.drop" if aside or base else "restore.cancel"
@@ -90,11 +95,7 @@ def restore(
         f"ce qui est commencé continue : la même commande s'y rattache, « invoke {undo} » y renonce"
     )
     with handle_errors(after), cluster_lock("restore"):
-        if table and not aside:
-            raise CitadelleError(
-                "--table va avec --aside ; sans lui, c'est tout le cluster, ou toute la base, qui "
-                "reviendrait en arrière. Rien n'a été touché."
-            )
+        _check_scope(base, table, aside=aside, old_passwords=old_passwords)
         cluster = current_cluster()
         # A script that passes an empty --base must not restore the whole cluster.
         if (yes and not (base or aside)) or confirm not in ("", base or cluster.name):
@@ -103,8 +104,12 @@ def restore(
                 "cluster. Rien n'a été touché."
             )
         database, agreed = _declared(cluster, base), yes or bool(confirm)
-        request = replace(_request(cluster, to, from_), timeline=timeline)
-        if table:
+        request = replace(
+            _request(cluster, to, from_), timeline=timeline, old_passwords=old_passwords
+        )
+        if plan:
+            _preview(cluster, request, database if base else "", table, aside=aside)
+        elif table:
             _restore_table(cluster, request, database, table)
         elif aside:
             _restore_aside(cluster, request, database, named=bool(base))
@@ -117,8 +122,42 @@ def restore(
             exit_if_incomplete(database, skipped)
         else:
             steps = Steps()
-            in_place.run(cluster, request, partial(_confirm, cluster, agreed=agreed), steps)
+            confirmed = partial(_confirm, cluster, agreed=agreed)
+            report.show(in_place.run(cluster, request, confirmed, steps))
             bootstrap.show_summary(cluster, steps)
+
+
+def _check_scope(base: str, table: str, *, aside: bool, old_passwords: bool) -> None:
+    """Refuse the options that do not go with what is restored."""
+    if table and not aside:
+        raise CitadelleError(
+            "--table va avec --aside ; sans lui, c'est tout le cluster, ou toute la base, qui "
+            "reviendrait en arrière. Rien n'a été touché."
+        )
+    if old_passwords and (aside or base):
+        raise CitadelleError(
+            "--old-passwords ne vaut que pour tout le cluster ; pour un seul compte, lancez "
+            "« invoke db.password NOM ». Rien n'a été touché."
+        )
+
+
+def _preview(cluster: Cluster, request: Request, base: str, table: str, *, aside: bool) -> None:
+    from citadelle.backup.restore_source import Source
+    from citadelle.recovery.restore import copies, in_place
+
+    if aside or base:
+        copies.preview(Source(cluster), request, Steps())
+        if table:
+            _print(f"La table {table} serait recréée, si elle existait alors.")
+        elif aside:
+            _print("Une copie démarrerait à côté du cluster, avec les mots de passe d'alors.")
+        else:
+            _print(f"« {base} » reviendrait à cet instant, et son état actuel serait gardé à côté.")
+        _print("Le reste du cluster et ses comptes resteraient ceux d'aujourd'hui.")
+    else:
+        in_place.preview(cluster, request, Steps())
+        _report_side_effects(cluster)
+    _print("Rien n'a été changé.")
 
 
 def _declared(cluster: Cluster, base: str) -> str:
@@ -274,6 +313,13 @@ def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
         f"Toutes les données de « {cluster.name} » reviennent au {to}. Ce qui a été écrit depuis "
         "quitte le cluster, et reste de côté jusqu'à « invoke restore.forget »."
     )
+    _report_side_effects(cluster)
+    sentence = f"revenir au {to}"
+    if not agreed:
+        confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
+
+
+def _report_side_effects(cluster: Cluster) -> None:
     if slots := ", ".join(slot.name for slot in cluster.settings.catalog.slots):
         _print(
             f"Les slots logiques ({slots}) seront perdus : leurs consommateurs devront tout "
@@ -284,9 +330,6 @@ def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
             "Les tâches pg_cron restaurées reprendront aussitôt. Pour l'éviter, appliquez d'abord "
             "cron.launch_active_jobs=off (PG_SETTINGS)."
         )
-    sentence = f"revenir au {to}"
-    if not agreed:
-        confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été remplacé.")
 
 
 @task(name="cancel")

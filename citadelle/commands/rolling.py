@@ -20,6 +20,7 @@ from citadelle.commands.shared import (
     confirm,
     current_cluster,
     handle_errors,
+    settle_records,
     warn,
     write_json,
 )
@@ -146,6 +147,7 @@ def up(
 
     with handle_errors(), cluster_lock("up"):
         cluster = current_cluster()
+        settle_records(cluster)
         cluster = backup_key.forget_expired(cluster)
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])

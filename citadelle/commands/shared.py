@@ -246,6 +246,17 @@ def confirm(question: str, expected: str, refusal: str) -> None:
         raise Exit(refusal, code=2)
 
 
+def settle_records(cluster: Cluster) -> None:
+    """Ask whether the operations that only this folder's records know of are over."""
+    from citadelle.observe import operations
+
+    if doubts := operations.unconfirmed(cluster):
+        warn(doubts.values())
+        sentence = "cette opération est finie"
+        confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été touché.")
+        operations.set_aside(cluster, doubts)
+
+
 def ask_secret(question: str) -> str:
     """Ask for a secret without echo; without a terminal, read it from standard input."""
     return getpass.getpass(question) if sys.stdin.isatty() else sys.stdin.readline().rstrip("\n")

@@ -21,12 +21,15 @@ def _confirm(cluster: Cluster, *, back: bool, yes: bool) -> None:
     """Explain what is lost and ask for confirmation, unless a rollback is being resumed."""
     from citadelle.observe.operations import upgrade_state
     from citadelle.observe.operations.upgrade_state import Stage
+    from citadelle.recovery.access import report, snapshot
 
     change = upgrade_state.load(cluster.home)
     if change is None or change.stage in (Stage.BACK, Stage.UNDONE):
         return
     since = duration((datetime.now(UTC) - change.moment).total_seconds())
     if back:
+        today = snapshot.latest(cluster, change.kept, change.moment.timestamp())
+        report.show(report.forecast(cluster, change.moment, today))
         sentence = f"revenir à {change.before}"
         warning = (
             f"Les données reviennent à PostgreSQL {change.before}, telles qu'elles étaient il y a "

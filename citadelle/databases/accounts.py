@@ -154,6 +154,13 @@ def create_reader_account(topology: Topology, leader: str, database: str) -> str
     It does not use pg_read_all_data, which would also expose every password verifier.
     """
     owner = topology.settings.databases[database]
+    name = create_reader_role(topology, leader, owner)
+    run_sql(topology, leader, declared.grants_sql(owner, name, writes=False), database=database)
+    return name
+
+
+def create_reader_role(topology: Topology, leader: str, owner: str) -> str:
+    """Create the role of an owner's read-only account, without privileges, and return its name."""
     name = suffixed(owner, READER_SUFFIX)
     known = "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = "
     known += f"{literal(name)};"
@@ -168,7 +175,6 @@ def create_reader_account(topology: Topology, leader: str, database: str) -> str
         f"{_create_role_sql(name)}COMMENT ON ROLE {identifier(name)} IS '{READER_COMMENT}';",
     )
     run_sql(topology, leader, _copy_settings_sql(topology, leader, owner, name))
-    run_sql(topology, leader, declared.grants_sql(owner, name, writes=False), database=database)
     return name
 
 

@@ -9,12 +9,13 @@ from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import extensions, role_settings, slots, state
+from citadelle.databases import extensions, kept_databases, role_settings, slots, state
 from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spec, State
 from citadelle.deploy import render
 from citadelle.model.catalog import (
     DBA,
     DBA_PREDEFINED_ROLES,
+    FILE,
     Database,
     Extension,
     Pairs,
@@ -42,6 +43,10 @@ LOCK = r"""
 SELECT format('ALTER ROLE %I {}', rolname) FROM pg_authid
 WHERE rolname = {} AND rolpassword IS NOT NULL \gexec
 """
+
+
+class RefusedError(CitadelleError):
+    """Some declarations cannot be applied, which does not keep the cluster from serving."""
 
 
 def observe(topology: Topology, leader: str) -> State:
@@ -84,6 +89,18 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
         raise CitadelleError("\n".join(problems))
 
 
+def accepts(topology: Topology, leader: str, settings: Pairs) -> bool:
+    """Tell whether PostgreSQL accepts these settings for a role or a database."""
+    try:
+        if settings:
+            run_sql(
+                topology, leader, f"BEGIN;\n{_settings_sql(TRIAL_TARGET, settings, ())}ROLLBACK;"
+            )
+    except CitadelleError:
+        return False
+    return True
+
+
 def _trial_sql(one: Database, *, new: bool) -> str:
     sql = _settings_sql(TRIAL_TARGET, one.settings, ())
     if new and one.locale not in ("", "C", "C.UTF-8"):
@@ -97,19 +114,28 @@ def _rejection(one: Database | Role, error: CitadelleError) -> str:
     return refusal(one.line, f"PostgreSQL refuse « {one.name} » : {' '.join(reason.split())}")
 
 
-def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lambda _: None) -> bool:
+def ensure(
+    topology: Topology,
+    leader: str,
+    report: Callable[[str], None] = lambda _: None,
+    *,
+    despite_conflicts: bool = False,
+) -> bool:
     """Apply the differences, except those that await a restart; return whether there were any.
 
     Raises:
-        CitadelleError: for the databases that PostgreSQL rejected, after the others are done.
+        RefusedError: for the databases that PostgreSQL rejected, after the others are done.
     """
     s, found = topology.settings, observe(topology, leader)
     if not (differences := {one.key: one for one in state.differences(topology, found)}):
         return False
-    if problems := [*state.conflicts(s, found)]:
-        raise CitadelleError("\n".join(problems))
+    problems = [] if despite_conflicts else [*state.conflicts(s, found)]
+    if problems:
+        raise RefusedError("\n".join(problems))
     run = partial(run_sql, topology, leader)
     databases = [one for one in s.catalog.databases if (DATABASE, one.name) in differences]
+    existing = [one.name for one in databases if one.name in found.databases]
+    kept_databases.reopen_returned(topology, leader, existing)
     holders = dict.fromkeys(
         name for one in s.catalog.databases for name in state.group_roles(s, one)
     )
@@ -125,7 +151,8 @@ def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lamb
         except CitadelleError as error:
             problems.append(_rejection(one, error))
     settings = (_role_settings_sql(s, one, found.roles) for one in differences.values())
-    run("".join((*settings, *_roles_sql(differences.values(), record=not problems))))
+    sql = "".join((*settings, *_roles_sql(differences.values(), record=not problems)))
+    problems += _apply_roles(run, sql)
     for one in s.catalog.databases if found.logical and not problems else ():
         for slot in (slot for slot in one.slots if (SLOT, slot.name) in differences):
             report(f"slot {slot.name}")
@@ -133,8 +160,19 @@ def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lamb
                 topology, leader, slot, differences[SLOT, slot.name], slot.name in found.slots
             )
     if problems:
-        raise CitadelleError("\n".join(problems))
+        raise RefusedError("\n".join(problems))
     return True
+
+
+def _apply_roles(run: Callable[[str], str], sql: str) -> list[str]:
+    """Run the SQL of the roles, and return PostgreSQL's refusal if there is one."""
+    try:
+        run(sql)
+    except CitadelleError as error:
+        if reason := " ".join(str(error).partition("ERROR:")[2].partition("CONTEXT:")[0].split()):
+            return [f"{FILE} : PostgreSQL refuse un rôle : {reason}"]
+        raise
+    return []
 
 
 def reapply(topology: Topology, leader: str, one: Database) -> None:
@@ -147,9 +185,9 @@ def reapply(topology: Topology, leader: str, one: Database) -> None:
 
 def _apply_slot(topology: Topology, leader: str, slot: Slot, one: Difference, there: bool) -> None:
     if unread := not there or one.before == state.CREATING:
-        run_sql(topology, leader, _record_sql(one.key, state.CREATING))
+        run_sql(topology, leader, record_sql(one.key, state.CREATING))
     slots.create(topology, leader, one.now["database"], slot, unread=unread)
-    run_sql(topology, leader, _record_sql(one.key, one.now))
+    run_sql(topology, leader, record_sql(one.key, one.now))
 
 
 def creation_sql(s: Settings, one: Database) -> str:
@@ -182,7 +220,7 @@ def _apply_database(
     s, key, there = topology.settings, (DATABASE, one.name), found.databases.get(one.name, {})
     inside = partial(run_sql, topology, leader, database=one.name, seconds=CHECKPOINT_SECONDS)
     if new := not there:
-        sql = creation_sql(s, one) + _record_sql(key, {"owner": one.owner})
+        sql = creation_sql(s, one) + record_sql(key, {"owner": one.owner})
         run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
     # A database of the same name, as after a restore, has received nothing yet.
     applied = "sql" in before and before.get("oid") == there.get("oid")
@@ -206,7 +244,7 @@ def _apply_database(
         relay = topology.address("import", "pg")
         inside(render.template("postgresql/acces.sql.j2", d=one, relay=relay))
     spec = state.spec(topology, one, int(oid.split()[-1]))
-    run_sql(topology, leader, _record_sql(key, spec))
+    run_sql(topology, leader, record_sql(key, spec))
 
 
 def _database_settings_sql(s: Settings, one: Database, before: Spec, *, applied: bool) -> str:
@@ -294,12 +332,13 @@ def _roles_sql(differences: Iterable[Difference], *, record: bool) -> Iterator[s
                 yield render.template(
                     "postgresql/personne.sql.j2", **values, powers=DBA_PREDEFINED_ROLES
                 )
-            yield _record_sql(one.key, one.now if record else one.now | {"sql": ""})
+            yield record_sql(one.key, one.now if record else one.now | {"sql": ""})
         elif not one.now:
             yield forget_sql(one.key)
 
 
-def _record_sql(key: Key, spec: Spec) -> str:
+def record_sql(key: Key, spec: Spec) -> str:
+    """Return SQL that records a spec as applied."""
     row = ", ".join(map(literal, (*key, json.dumps(spec))))
     return (
         f"INSERT INTO citadelle.declared VALUES ({row}) "  # noqa: S608  # literals

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
@@ -56,6 +57,14 @@ SELECT coalesce(jsonb_agg(
   DISTINCT ARRAY[extname::text, regexp_replace(probin, '.*/|\.so$', '', 'g')]), '[]')
 FROM pg_proc p JOIN pg_depend ON (classid, objid, deptype) = ('pg_proc'::regclass, p.oid, 'e')
 JOIN pg_extension e ON e.oid = refobjid WHERE probin IS NOT NULL;
+"""
+# Selects the extensions that have a function whose library the server does not have.
+BROKEN = r"""
+SELECT DISTINCT extname AS name FROM (
+  SELECT DISTINCT extname, regexp_replace(probin, '^\$libdir/|\.so$', '', 'g') AS library
+  FROM pg_proc p JOIN pg_depend ON (classid, objid, deptype) = ('pg_proc'::regclass, p.oid, 'e')
+  JOIN pg_extension e ON e.oid = refobjid WHERE probin !~ '^/') AS used, pg_config c
+WHERE c.name = 'PKGLIBDIR' AND pg_stat_file(format('%s/%s.so', setting, library), true) IS NULL
 """
 
 
@@ -128,3 +137,23 @@ def require_libraries(topology: Topology, leader: str, new: Topology) -> None:
             f"{', '.join(used)}. Aucun nœud n'a été touché. Si son paquet a quitté PG_EXTENSIONS, "
             "remettez-le ; sinon, exportez ses données et supprimez l'extension (DROP EXTENSION)."
         )
+
+
+def broken(topology: Topology, leader: str) -> Iterator[str]:
+    """Yield, in French, each installed extension whose library the running image lacks."""
+
+    def run(sql: str, database: str) -> str:
+        return run_sql(topology, leader, collations.SESSION + sql, database=database)
+
+    for database in collations.databases(run):
+        with suppress(CitadelleError):  # `doctor` names a database that cannot be read
+            for name in run(BROKEN, database).splitlines():
+                yield broken_message(topology.settings, database, name)
+
+
+def broken_message(s: Settings, database: str, name: str) -> str:
+    """Say, in French, that an extension has lost its library, and how to bring it back."""
+    return printable(
+        f"Dans la base « {database} », l'extension {name} est inutilisable, car l'image n'a pas sa "
+        f"bibliothèque. {how_to_add(s, name)}."
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta
@@ -25,7 +26,12 @@ REMOVED: Spec = {"removed": True}
 # The spec of a slot that is being created and that nobody has read yet.
 CREATING: Spec = {"creating": True}
 # The keys of a spec that a plan does not show.
-INTERNAL = ("sql", "oid", "accounts", "inherits")
+INTERNAL = ("sql", "oid", "accounts", "inherits", "timeline", "major", "reader", "declared_owner")
+# These properties of a database are fixed when it is created.
+FIXED = ("encoding", "locale", "lc_collate", "lc_ctype", "owner")
+# The spec of a vanished database may name the timeline that has it. With this one, it only existed
+# in a later major version, whose backups these images cannot open.
+NO_TIMELINE = -1
 # Prints one line, or two once citadelle.declared is there.
 QUERY = r"""
 SELECT json_build_object(
@@ -136,6 +142,9 @@ def differences(
         # Nothing can be applied in a database that admits nobody, until it is declared closed.
         if not state.databases.get(one.name, {}).get("open", True) and one.connection_limit:
             gone.add((DATABASE, one.name))
+        # The privileges of another owner's objects cannot be given to the declared one.
+        if "owner" in restored_mismatches(one, state):
+            gone.add((DATABASE, one.name))
         if (DATABASE, one.name) in gone:
             gone |= {(SLOT, slot.name) for slot in one.slots}
     for key in state.applied.keys() - specs.keys():
@@ -243,13 +252,76 @@ def _templates_digest() -> str:
     return hashlib.sha256(b"".join(texts)).hexdigest()[:16]
 
 
+def mismatches(one: Database, state: State) -> dict[str, str]:
+    """Return the fixed properties of a database that are not the declared ones."""
+    there = {**state.databases.get(one.name, {})}
+    # If an earlier release created it, or its line was removed, only its ACL shows its owner.
+    creators = there.get("creators", ())
+    other_owner = "" if one.owner in creators else ", ".join(creators)
+    there["owner"] = state.applied.get((DATABASE, one.name), {}).get("owner") or other_owner
+    declared = {key: getattr(one, key) for key in FIXED if getattr(one, key) and there.get(key)}
+    return {key: there[key] for key, value in declared.items() if value != there[key]}
+
+
+def restored_mismatches(one: Database, state: State) -> dict[str, str]:
+    """Return the mismatches that a restore has brought, as opposed to an edit of the file.
+
+    The declared values were then recorded for this very database, although it has others.
+    """
+    recorded = state.applied.get((DATABASE, one.name), {})
+    if recorded.get("oid") != state.databases.get(one.name, {}).get("oid"):
+        return {}
+    accepted = recorded | {"owner": recorded.get("declared_owner")}
+    found = mismatches(one, state).items()
+    return {key: value for key, value in found if accepted.get(key) == getattr(one, key)}
+
+
+def accepting(state: State, key: Key, declared: Spec, found: Mapping[str, str]) -> Spec:
+    """Return the record by which a database's mismatches count as `restored_mismatches`."""
+    recorded = state.applied.get(key, {})
+    if recorded.get("oid") != declared["oid"]:
+        recorded = {"oid": declared["oid"], "owner": declared["owner"]}
+    recorded = recorded | {name: declared[name] for name in found}
+    if "owner" in found:
+        recorded |= {"owner": found["owner"], "declared_owner": declared["owner"]}
+        # `status` then says whether today's accounts get in.
+        recorded["accounts"] = declared["accounts"]
+    return recorded
+
+
+def timeline_having(s: Settings, recorded: Spec) -> int:
+    """Return the timeline that has a vanished database, or 0; an upgrade restarts their numbers."""
+    return int(recorded["timeline"]) if recorded.get("major") == s.pg_major else 0
+
+
+def restore_command(name: str, timeline: int) -> str:
+    """Return the command that restores a database, as it last was on a timeline if one is given."""
+    moment = f"dernier --timeline {timeline}" if timeline else "INSTANT"
+    return f"invoke restore --base {shlex.quote(name)} --to {moment}"
+
+
+def vanished_remedy(name: str, timeline: int) -> str:
+    """Say, in French, how to bring back a vanished database, and how to give it up."""
+    way_back = f"« {restore_command(name, timeline)} » la ramène"
+    if timeline == NO_TIMELINE:
+        way_back = "seul un dump peut la ramener"
+    return f"{way_back}, « invoke db.drop {shlex.quote(name)} » y renonce"
+
+
 def lost(s: Settings, state: State) -> Iterator[str]:
-    """Yield, in French, each declared database or slot that is lost, with its remedy."""
+    """Yield, in French, each declared database or slot that `up` cannot mend, with its remedy."""
     for one in s.catalog.databases:
         if state.vanished((DATABASE, one.name)):
+            remedy = vanished_remedy(
+                one.name, timeline_having(s, state.applied[DATABASE, one.name])
+            )
+            yield f"La base « {one.name} » a disparu, et n'est pas recréée vide : {remedy}."
+        if found := restored_mismatches(one, state):
+            values = ", ".join(f"{key}: {value}" for key, value in found.items())
             yield (
-                f"La base « {one.name} » a disparu, et n'est pas recréée vide : « invoke restore "
-                "--base » la ramène, « invoke db.drop » y renonce."
+                f"La base « {one.name} » a été restaurée avec {values}, contrairement à "
+                "databases.yml : corrigez ce fichier puis lancez « invoke up », ou restaurez-la à "
+                "un autre instant."
             )
         for slot in one.slots:
             if state.vanished((SLOT, slot.name)) or state.slots.get(slot.name, {}).get("lost"):
@@ -276,13 +348,8 @@ def conflicts(s: Settings, state: State) -> Iterator[str]:
                 role.line, f"« {role.name} » est un superutilisateur : prenez un autre nom"
             )
     for one in s.catalog.databases:
-        there = {**state.databases.get(one.name, {})}
-        # If an earlier release created it, or its line was removed, only its ACL shows its owner.
-        creators = () if one.owner in (all_ := there.get("creators", ())) else all_
-        recorded = state.applied.get((DATABASE, one.name), {}).get("owner")
-        there["owner"] = recorded or ", ".join(creators)
-        for key in ("encoding", "locale", "lc_collate", "lc_ctype", "owner"):
-            if (asked := getattr(one, key)) and (found := there.get(key)) and asked != found:
+        for key, found in mismatches(one, state).items():
+            if key not in restored_mismatches(one, state):
                 yield refusal(
                     one.line,
                     f"« {one.name} » existe avec {key}: {found}, qui ne change plus. Remettez "

@@ -259,6 +259,23 @@ def listing(
         for name in (*topology.haproxy, *topology.pause_containers)  # HAProxy has no pod
         if name in found
     }
+    return _listing(cluster, tools, only)
+
+
+def listing_anywhere(cluster: Cluster) -> dict[str, dict[str, Delivered]]:
+    """Do as `listing` on each machine that has a pod's image, even without any container."""
+    tools = {
+        machine: identifier
+        for machine in cluster.topology.machines
+        for identifier in engine.images.identifiers(f"{cluster.name}/pod", machine).values()
+    }
+    return _listing(cluster, tools, ())
+
+
+def _listing(
+    cluster: Cluster, tools: Mapping[Machine, str], only: Collection[str]
+) -> dict[str, dict[str, Delivered]]:
+    topology = cluster.topology
 
     def read(machine: Machine) -> list[str]:
         known = owned(cluster, "volume", [machine])

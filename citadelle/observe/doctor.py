@@ -107,7 +107,15 @@ def _unexamined(facts: Facts) -> Iterator[Advice]:
             "levez cette cause, puis relancez « invoke doctor »",
         )
     for row in facts["databases"]:
-        if row["kept_from"] and not row["declared"]:
+        if row["kept_from"] == row["name"] and not row["declared"]:
+            yield Advice(
+                Urgency.SOON,
+                f"Base {row['name']} : ramenée par une restauration, et absente de databases.yml",
+                "Elle est fermée, mais ses données sont de nouveau répliquées et sauvegardées.",
+                "déclarez-la dans databases.yml pour la rouvrir ; si elle ne sert plus : "
+                f"invoke db.drop {shlex.quote(row['name'])}",
+            )
+        elif row["kept_from"] and not row["declared"]:
             yield Advice(
                 Urgency.LATER,
                 f"Base {row['name']} : état de {row['kept_from']} gardé par une restauration",
@@ -121,6 +129,16 @@ def _unexamined(facts: Facts) -> Iterator[Advice]:
                 "Elle n'est pas examinée, et rien ici ne dit à quoi elle sert.",
                 "« invoke trace --about 'ALTER DATABASE' » dit qui l'a fermée",
             )
+
+
+def _put_aside(facts: Facts) -> Iterator[Advice]:
+    if nodes := ", ".join(row["node"] for row in facts["put_aside"]):
+        yield Advice(
+            Urgency.SOON,
+            f"{nodes} : les données d'avant la dernière restauration sont encore de côté",
+            "Elles occupent le disque, et une autre restauration du cluster serait refusée.",
+            "une fois les données restaurées vérifiées : invoke restore.forget",
+        )
 
 
 def _drift(facts: Facts) -> Iterator[Advice]:
@@ -435,6 +453,7 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _idle_transactions,
     _blockers,
     _unexamined,
+    _put_aside,
     _wraparound,
     _collations,
     _slots,

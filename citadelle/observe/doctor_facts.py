@@ -10,12 +10,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from citadelle.clients import engine, pgbackrest, postgres
-from citadelle.databases import declared, drift, kept_databases, state
+from citadelle.databases import declared, drift, extensions, kept_databases, state
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.model.parsing import quoting
 from citadelle.model.topology import Topology
 from citadelle.observe import pooling
+from citadelle.observe.operations import restore_state
 
 Row = dict[str, Any]
 # This maps the name of each query below to its rows.
@@ -91,6 +92,7 @@ DATABASE = {
         SELECT format('%I.%I', schemaname, relname) AS name, n_live_tup AS live, n_dead_tup AS dead,
             coalesce(last_analyze, last_autoanalyze) IS NOT NULL AS analyzed
         FROM pg_stat_user_tables ORDER BY n_dead_tup + n_live_tup DESC LIMIT 100""",
+    "libraries": extensions.BROKEN,
     "indexes": """
         SELECT format('%I.%I', n.nspname, c.relname) AS name
         FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
@@ -172,7 +174,11 @@ def read(cluster: Cluster, primary: str) -> Facts:
     found["logins"] = list(pooling.frequent_logins(topology, found["pools"]))
     found["tunnelled"] = list(pooling.tunnelled(topology))
     found["needs"] = [row for row in pooling.session_needs(cluster) if row["base"] in s.databases]
-    return found | _per_database(topology, primary, names)
+    found |= _per_database(topology, primary, names)
+    for row in found["libraries"]:
+        found["lost"].append({"text": extensions.broken_message(s, row["base"], row["name"])})
+    found["put_aside"] = [{"node": node} for node in restore_state.keeping_former(cluster)]
+    return found
 
 
 def _query(queries: Mapping[str, str]) -> str:

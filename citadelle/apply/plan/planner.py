@@ -149,9 +149,16 @@ def pending(cluster: Cluster, health: Status) -> tuple[list[str], list[Drift]]:
     return [*notes, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."], drift
 
 
-def refuse_pending(cluster: Cluster) -> None:
-    """Raise CitadelleError if changes are pending, so that the caller does not apply them too."""
-    if actions := make(cluster).changes:
+def refuse_pending(cluster: Cluster, *, online: bool = False) -> None:
+    """Raise CitadelleError if changes are pending, so that the caller does not apply them too.
+
+    An ``online`` caller restarts nothing, so the restarts that an earlier one has left may wait.
+    """
+    found = make(cluster)
+    actions, record = found.changes, found.observed.record
+    if actions and online and record and record.inputs == applied.inputs(cluster):
+        actions = found.of(Kind.REPLACE_ALL, Kind.DELIVER, Kind.SQL, Kind.RELOAD)
+    if actions:
         raise CitadelleError(
             f"Des changements attendent ({targets(actions)}) : « invoke plan » les montre, "
             "« invoke up » les applique."

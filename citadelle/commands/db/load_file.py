@@ -16,7 +16,7 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.db.manage import declare, give_password, valid_name
 from citadelle.commands.shared import warn
-from citadelle.databases import accounts, declared
+from citadelle.databases import accounts, declared, kept_databases
 from citadelle.databases.dump import (
     dumpall,
     encrypted,
@@ -218,6 +218,7 @@ def _checked_target(
         except CitadelleError as error:
             raise CitadelleError(catalog_edit.without_lines(error)) from None
         if name in found.databases:
+            kept_databases.refuse_returned(topology, leader, name)
             raise CitadelleError(
                 f"PostgreSQL a déjà une base « {name} », non déclarée : « invoke db.add » la "
                 "déclare, « invoke db.drop » la supprime."
@@ -229,7 +230,7 @@ def _checked_target(
             )
         declared.check(future.topology, leader)
         target = future.settings.catalog.database(name)
-    planner.refuse_pending(cluster)
+    planner.refuse_pending(cluster, online=True)
     return target
 
 

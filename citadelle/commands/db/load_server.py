@@ -212,7 +212,7 @@ class DumpallLoad:
             ) from None
         if future.settings.declared != self.cluster.settings.declared:
             declared.check(future.topology, self.leader)
-            planner.refuse_pending(self.cluster)
+            planner.refuse_pending(self.cluster, online=True)
         loading.Space.of(self.topology).require(sum(one.size for one in todo))
         for one in todo:
             target = future.settings.catalog.database(one.name)

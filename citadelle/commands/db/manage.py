@@ -87,7 +87,7 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases import declared, state
+    from citadelle.databases import declared, kept_databases, state
     from citadelle.model import catalog_edit
     from citadelle.model.catalog import FILE
     from citadelle.model.parsing.variables import WORKLOAD_DATABASES
@@ -99,6 +99,8 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     if name not in cluster.settings.databases:
         future = catalog_edit.added(cluster, name, given)[1]
         found = declared.observe(cluster.topology, leader)
+        if name in found.databases:
+            kept_databases.refuse_returned(cluster.topology, leader, name)
         if "owner" not in given and name in found.roles and name not in found.databases:
             raise CitadelleError(
                 f"PostgreSQL a déjà un rôle « {name} » : --owner dit à qui sera cette base."
@@ -108,7 +110,7 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
         with Steps().step(f"Déclaration de « {plain(name)} »"):
             declared.check(future.topology, leader)
             # Do not apply unrelated pending changes: they might restart every node.
-            planner.refuse_pending(cluster)
+            planner.refuse_pending(cluster, online=True)
         cluster = catalog_edit.add(cluster, name, given)
     elif given and catalog_edit.entry(name, given) not in cluster.settings.declared.databases:
         raise CitadelleError(f"« {name} » est déjà déclarée : changez {FILE}, puis « invoke up ».")

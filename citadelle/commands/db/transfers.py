@@ -201,7 +201,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
             one = replace(one, owners={*one.owners, *catalog_edit.visitors(cluster, name)})
             future = catalog_edit.removed(cluster, name)[1]
             if not one.begun:
-                planner.refuse_pending(cluster)
+                planner.refuse_pending(cluster, online=True)
         console.print(plain(_describe(one)), soft_wrap=True)
         if going := dropping.roles_of(future.topology, leader, one)[1]:
             console.print(

@@ -18,12 +18,13 @@ swap        the container of the restored copy, labelled with ``--base``
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, StrEnum
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import console
 from citadelle.clients import engine
 from citadelle.databases import accounts
 from citadelle.databases.dump import load_state
@@ -31,8 +32,15 @@ from citadelle.deploy import compose, containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import private_files
 from citadelle.model.topology.roles import COPY
-from citadelle.observe.operations import dr_state, maintenance_state, restore_state, upgrade_state
+from citadelle.observe.operations import (
+    dr_state,
+    maintenance_state,
+    records,
+    restore_state,
+    upgrade_state,
+)
 from citadelle.observe.operations.maintenance_state import Maintenance
+from citadelle.observe.operations.records import Verdict
 from citadelle.observe.operations.upgrade_state import Stage
 
 
@@ -117,12 +125,15 @@ class Operation:
     message: str
 
 
-def check(cluster: Cluster, step: Step, node: str = "") -> None:
+def check(cluster: Cluster, step: Step, node: str = "", but: Collection[Kind] = ()) -> None:
     """Raise CitadelleError, with the way out, when an operation in progress blocks the step.
 
-    ``node`` is the node that the step concerns; without one, it concerns them all.
+    ``node`` is the node that the step concerns; without one, it concerns them all. The caller
+    asks the operator about the kinds in ``but``.
     """
-    what, blockers = step.value.format(node=node), BLOCKED_BY[step]
+    what, blockers = step.value.format(node=node), {*BLOCKED_BY[step]} - {*but}
+    if blockers & {Kind.TAKEOVER, Kind.UPGRADE}:
+        set_aside(cluster, blockers.intersection(_judged(cluster, Verdict.ENDED)))
     if Kind.TAKEOVER in blockers and (found := _takeover(cluster)):
         raise CitadelleError(f"{what} : refusé, {found.message}")
     if Kind.UPGRADE in blockers and (found := _upgrade(cluster, only_between_versions=True)):
@@ -157,7 +168,51 @@ def in_progress(
     if any(states[node] != containers.UNKNOWN for node in cluster.topology.backup):
         with suppress(CitadelleError):
             found.append(_swap(cluster))
-    return [operation for operation in found if operation]
+    ended = _judged(cluster, Verdict.ENDED)
+    return [operation for operation in found if operation and operation.kind not in ended]
+
+
+def unconfirmed(cluster: Cluster) -> dict[Kind, str]:
+    """Return the blocking records that the cluster can neither confirm nor deny.
+
+    Each comes with what the operator must know, in French, before going on without it.
+    """
+    unknown, found = _judged(cluster, Verdict.UNKNOWN), {}
+    if Kind.TAKEOVER in unknown and (takeover := dr_state.load(cluster.home)):
+        found[Kind.TAKEOVER] = (
+            f"D'après build/secours.json, {takeover.node} a pris le relais de {takeover.lost} le "
+            f"{takeover.started[:10]}, et le cluster ne dit pas si c'est encore vrai. Ne continuez "
+            "que si « invoke dr.failback » a été fait depuis, ou si les anciens serveurs des deux "
+            "centres sont hors service : sinon, il y aurait deux primaires."
+        )
+    if Kind.UPGRADE in unknown and (upgrade := _upgrade(cluster, only_between_versions=True)):
+        found[Kind.UPGRADE] = (
+            "D'après build/version.json, un changement de version est inachevé, mais le cluster "
+            "n'a plus aucun PostgreSQL. Ne continuez que s'il a été fini depuis, ou si ces données "
+            f"sont perdues : sinon, « {upgrade.command} » le reprend."
+        )
+    return found
+
+
+def set_aside(cluster: Cluster, kinds: Collection[Kind]) -> None:
+    """Rename the records of operations that are over; the operator can put one back."""
+    for kind in kinds:
+        path = cluster.home.takeover if kind is Kind.TAKEOVER else cluster.home.upgrade
+        old = path.replace(path.with_suffix(".ancien"))
+        console.print(f"build/{path.name} ne décrit plus ce cluster : il devient {old.name}.")
+
+
+def _judged(cluster: Cluster, verdict: Verdict) -> list[Kind]:
+    """Return the kinds of the workstation's records that get this verdict."""
+    found = {}
+    # A record that cannot be read or checked gets no verdict, so it still blocks.
+    with suppress(CitadelleError):
+        if takeover := dr_state.load(cluster.home):
+            found[Kind.TAKEOVER] = records.of_takeover(cluster, takeover)
+    with suppress(CitadelleError):
+        if change := upgrade_state.load(cluster.home):
+            found[Kind.UPGRADE] = records.of_upgrade(cluster, change)
+    return [kind for kind in found if found[kind] is verdict]
 
 
 def needs_full_replacement(cluster: Cluster) -> bool:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import images
@@ -12,6 +15,8 @@ from citadelle.machines.data_volumes import DATA, run_on_node
 from citadelle.model.cluster import Cluster
 
 RECORD = f"{DATA}/restauration-inachevee"
+# A finished restore keeps the data that it has replaced in this folder of each node.
+FORMER = f"{DATA}/avant-restauration"
 # The stages: the data are being restored; they are complete and may have served; they are being
 # discarded.
 RESTORING, SETTLED, CANCELLING = "restoring", "settled", "cancelling"
@@ -53,6 +58,15 @@ def peek(cluster: Cluster) -> Record:
     else:
         output = ""
     return _parse(output)
+
+
+def keeping_former(cluster: Cluster) -> Iterator[str]:
+    """Yield the running nodes that keep the data from before a restore."""
+    for name in cluster.pg:
+        with suppress(CitadelleError):
+            container = cluster.topology.container(name)
+            engine.execute(container, "test", "-e", FORMER, seconds=PEEK_SECONDS)
+            yield name
 
 
 def _volume(cluster: Cluster) -> str:

@@ -11,8 +11,13 @@ from enum import StrEnum
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
+from citadelle.machines.data_volumes import DATA
 from citadelle.model.settings.majors import MAJORS
 
+# One node keeps the data of the former version in this folder, for a rollback.
+FORMER = f"{DATA}/avant-version"
+# Data are moved to this folder of the volume before they are deleted.
+TRASH = f"{DATA}/a-jeter"
 FIXED = {number: major.fixed for number, major in MAJORS.items()}
 
 

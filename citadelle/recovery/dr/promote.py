@@ -77,6 +77,12 @@ def run(
             errors name the failed step, and running again resumes from it.
     """
     takeover = dr_state.load(cluster.home)
+    if takeover is not None and _has_failed_back(cluster, takeover):
+        # This is a new loss, to be assessed and confirmed. The fence may not be wholly lifted.
+        new = _confirm_plan(cluster, steps, node, ask, although_alive)
+        new.policies = {n: takeover.policies.get(n, one) for n, one in new.policies.items()}
+        _run_steps(cluster, steps, new)
+        return Promotion(new, changed=True)
     if takeover is not None and takeover.node != node:
         raise CitadelleError(
             f"La promotion de {takeover.node} est en cours depuis {takeover.started} : pas {node}."
@@ -97,6 +103,20 @@ def run(
         console.print(f"Reprise de la promotion commencée à {takeover.started}.")
     _run_steps(cluster, steps, takeover)
     return Promotion(takeover, changed=True)
+
+
+def _has_failed_back(cluster: Cluster, takeover: Takeover) -> bool:
+    """Tell whether a record, as from a vault, is that of a takeover which has been undone."""
+    if not takeover.finished:
+        return False
+    if takeover.node not in cluster.pg:
+        return True
+    member = assessment.remote_etcd_members(cluster.topology)[0]
+    # A stopped survivor shows nothing, and resuming the promotion starts it.
+    if containers.health(cluster)[member] not in containers.RUNNING:
+        return False
+    is_replica = Patroni(cluster).state(takeover.node).get("role") == "replica"
+    return is_replica and not quorum.is_sole_member(cluster, member)
 
 
 def _outlived(topology: Topology, takeover: Takeover) -> bool:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import hashlib
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 
-from citadelle.apply import bootstrap
+from citadelle.apply import applied, bootstrap
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import etcd
 from citadelle.clients.etcd import Etcd, EtcdError
-from citadelle.deploy import compose, containers
+from citadelle.databases import declared, state
+from citadelle.deploy import compose, containers, delivery
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis, operations
@@ -23,6 +26,9 @@ KNOWN_KEYS = frozenset(
 EVERY_KEY = {"key": "AA==", "range_end": "AA==", "keys_only": True}
 # This is etcd's --max-txn-ops.
 BATCH = 128
+# These delivered files hold the declared accesses, the passwords, the keys and the parameters.
+COMPARED = ("pg_hba.conf", "patroni.yml", "pgbackrest.conf", "postgresql.base.conf")
+FORCE = "invoke etcd.repair --reset --force"
 
 
 def reclaim_space(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Steps) -> None:
@@ -80,7 +86,7 @@ def _foreign_keys(client: Etcd) -> list[str]:
     return [key for key in keys if not f"{etcd.decoded(key)}/".startswith(ours)]
 
 
-def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
+def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = False) -> Steps:
     """Wipe every member; `up` then identifies the primary from PostgreSQL's own data."""
     operations.check(cluster, operations.Step.RESET_ETCD)
     preflight.check(cluster)
@@ -95,6 +101,8 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
         raise CitadelleError(
             f"{quarantined[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord."
         )
+    if not force:
+        _refuse_other_files(cluster)
     confirmed()
     with Steps().step("PostgreSQL et etcd arrêtés, etcd effacé"):
         bootstrap.stop_postgres(cluster)
@@ -106,3 +114,39 @@ def reset(cluster: Cluster, confirmed: Callable[[], None]) -> Steps:
             etcd_member.wipe(cluster, node, image)
             etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd, image)
     return bootstrap.up(cluster)
+
+
+def _refuse_other_files(cluster: Cluster) -> None:
+    """Refuse outdated files, since the reset erases the record by which `up` would refuse them."""
+    record = None
+    with suppress(CitadelleError):
+        record = applied.read(cluster)
+    if record:
+        if problem := applied.conflict(cluster, record, FORCE):
+            raise CitadelleError(problem)
+    elif found := sorted({*_other_files(cluster), *_other_declarations(cluster)}):
+        raise CitadelleError(
+            f"Les nœuds n'ont pas ce que décrivent les fichiers de ce poste ({', '.join(found)}), "
+            "et etcd ne dit pas lesquels sont les plus récents. Rien n'a été effacé. Prenez les "
+            f"fichiers du dernier poste qui a changé le cluster ; si c'est celui-ci : « {FORCE} »."
+        )
+
+
+def _other_files(cluster: Cluster) -> Iterator[str]:
+    """Yield the files that the nodes' volumes have with other contents."""
+    delivered = delivery.listing_anywhere(cluster)
+    for consumer in cluster.topology.consumers:
+        there = delivered.get(consumer.name, {})
+        for path, content in delivery.files(cluster, consumer).items():
+            digest = hashlib.sha256(content).hexdigest()
+            if path in COMPARED and path in there and there[path].sha256 != digest:
+                yield path
+
+
+def _other_declarations(cluster: Cluster) -> list[str]:
+    """Return the databases and roles that differ, on the first node that answers."""
+    for node in cluster.pg:
+        with suppress(CitadelleError):
+            found = state.differences(cluster.topology, declared.observe(cluster.topology, node))
+            return [" ".join(one.key) for one in found]
+    return []

@@ -82,13 +82,18 @@ class Request:
     base: str = ""
     # The timeline chosen by the operator; 0 means the cluster's.
     timeline: int = 0
+    # Whether the accounts get back their passwords of that time.
+    old_passwords: bool = False
 
     @property
     def identity(self) -> str:
         """The key that identifies a rerun, so that a relative time keeps its first meaning."""
         moment = self.typed or str(self.to or "dernier")
         more = (("from", self.export), ("base", self.base), ("timeline", self.timeline))
-        return f'--to "{moment}"' + "".join(f" --{name} {value}" for name, value in more if value)
+        options = "".join(f" --{name} {value}" for name, value in more if value)
+        if self.old_passwords:
+            options += " --old-passwords"
+        return f'--to "{moment}"{options}'
 
 
 @dataclass(frozen=True)
@@ -262,6 +267,22 @@ class Copy:
     def stop(self) -> None:
         """Stop PostgreSQL cleanly."""
         engine.containers.stop(self.name, grace=STOP_SECONDS)
+
+
+def preview(source: Source, request: Request, steps: Steps) -> datetime:
+    """Return the moment that a restore would reach; raise CitadelleError if it cannot."""
+    if request.export:
+        console.print("L'export n'est pas lu ici : la restauration dira s'il couvre ce moment.")
+        return request.to or datetime.now(UTC)
+    source.prepare(steps)
+    with steps.step("Ce moment est-il au dépôt ?"):
+        target.archive_pending_wal(source.cluster, request.to)
+        plan = target.plan(source, request.to, timeline=request.timeline)
+    console.print(
+        f"La restauration partirait de la sauvegarde {plan['label']} "
+        f"({plan['size'] >> 20} Mio, PostgreSQL {plan['version']})."
+    )
+    return datetime.fromtimestamp(plan["moment"], UTC)
 
 
 def undo_replayed_drop(copy: Copy, steps: Steps) -> None:

@@ -6,29 +6,32 @@ This also recovers from a total loss, given only the repository, ``.env`` and th
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 
-from citadelle.apply import bootstrap
+from citadelle.apply import applied, bootstrap
 from citadelle.backup import backups, export, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine, etcd
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts, collations
+from citadelle.databases import collations
 from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
 from citadelle.machines.data_volumes import CREATE_PGDATA, DATA, PGDATA, refuse_full, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe import operations
 from citadelle.observe.operations import restore_state
-from citadelle.observe.operations.restore_state import CANCELLING, RESTORING, SETTLED
+from citadelle.observe.operations.restore_state import CANCELLING, FORMER, RESTORING, SETTLED
+from citadelle.recovery.access import enforcement, report, snapshot
+from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.restore import copies, target
 from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
 
 # The folder's name records the stage. Resuming an unfinished restore never overwrites the data that
 # it set aside, and never mistakes them for those of a finished restore.
-PENDING, FORMER = f"{DATA}/restauration-en-cours", f"{DATA}/avant-restauration"
+PENDING = f"{DATA}/restauration-en-cours"
 PUT_ASIDE = f"""
 if [ ! -e {PENDING} ]; then
   if [ -e {PGDATA} ]; then mv {PGDATA} {PENDING}; else mkdir {PENDING}; fi
@@ -64,31 +67,80 @@ def copy_of(cluster: Cluster) -> Copy:
     return Copy(cluster, name, own, f"container:{topology.container(f'{node}-net')}", node)
 
 
-def run(cluster: Cluster, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
+def run(
+    cluster: Cluster, request: Request, confirm: Callable[[str], None], steps: Steps
+) -> list[str]:
     """Restore to a point in time, or attach to the same restore in progress; replicas follow.
+
+    Return what has become of each database and account, in French.
 
     Raises:
         CitadelleError: before any change, if the target is known to be unreachable, the disk cannot
             hold both data sets, or another restore's former data are still there. If the replay
             misses the target, it is raised once the former data serve again.
     """
-    backups.require(cluster.topology)
-    operations.check(cluster, operations.Step.RESTORE)
+    _check(cluster)
     copy = copy_of(cluster)
-    preflight.check(cluster)
     if request.export:
         export.load_images(cluster, request.export, steps)
     copy.source.prepare(steps)
     record = restore_state.read(cluster)
     if record == (SETTLED, request.identity):
-        bootstrap.prepare(cluster, steps)
-        _start_primary(copy, steps, resumed=True)
-        return
+        _prepare(cluster, steps)
+        return _serve(copy, steps, resumed=True)
     if record.stage in (SETTLED, CANCELLING):
         operations.check(cluster, operations.Step.REPLACE_RESTORE)
     _restore(copy, request, confirm, steps)
     _finalize(copy, request, steps)
-    _start_primary(copy, steps)
+    return _serve(copy, steps)
+
+
+def preview(cluster: Cluster, request: Request, steps: Steps) -> None:
+    """Print what `run` would do, without stopping or replacing anything."""
+    _check(cluster)
+    copy = copy_of(cluster)
+    moment = copies.preview(copy.source, request, steps)
+    _announce(copy, request, moment)
+    if nodes := ", ".join(restore_state.keeping_former(cluster)):
+        console.print(
+            f"Il faudra d'abord « invoke restore.forget » : les données d'avant la dernière "
+            f"restauration sont encore sur {nodes}."
+        )
+
+
+def _check(cluster: Cluster) -> None:
+    backups.require(cluster.topology)
+    # The confirmation of the restore is also the answer about these records.
+    operations.check(cluster, operations.Step.RESTORE, but=operations.unconfirmed(cluster))
+    preflight.check(cluster)
+    applied.refuse_older(cluster)
+
+
+def _announce(copy: Copy, request: Request, moment: datetime) -> None:
+    cluster, today = copy.cluster, _today(copy, moment.timestamp())
+    report.show(report.forecast(cluster, moment, today, old_passwords=request.old_passwords))
+    report.show(operations.unconfirmed(cluster).values())
+
+
+def _today(copy: Copy, moment: float) -> snapshot.Snapshot | None:
+    """Return the accounts as they are now, or as they were before an unfinished restore."""
+    if not Patroni(copy.cluster).leader() and restore_state.read(copy.cluster).stage:
+        return snapshot.load(copy.cluster, copy.pod).today
+    return snapshot.latest(copy.cluster, copy.pod, moment)
+
+
+def _prepare(cluster: Cluster, steps: Steps) -> None:
+    """Start everything but PostgreSQL; etcd then shows whether the two sites are one cluster."""
+    doubts = operations.unconfirmed(cluster)
+    bootstrap.prepare(cluster, steps)
+    if operations.Kind.TAKEOVER in doubts and len(cluster.etcd) > 1:
+        for member in assessment.remote_etcd_members(cluster.topology):
+            if quorum.is_sole_member(cluster, member):
+                raise CitadelleError(
+                    f"{member} a encore son propre quorum, et aucune donnée n'a été remplacée : "
+                    "lancez « invoke dr.promote », puis « invoke dr.failback »."
+                )
+    operations.set_aside(cluster, doubts)
 
 
 def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps: Steps) -> None:
@@ -96,13 +148,13 @@ def _restore(copy: Copy, request: Request, confirm: Callable[[str], None], steps
     if copy.request() == request.identity == restore_state.read(cluster).request:
         if not _connected(copy):
             copy.stop()
-            bootstrap.prepare(cluster, steps)
+            _prepare(cluster, steps)
         copy.resume()
     else:
         plan = _plan(copy, request, steps)
-        confirm(
-            repository.format_time(datetime.fromtimestamp(plan["moment"], UTC), cluster.settings)
-        )
+        moment = datetime.fromtimestamp(plan["moment"], UTC)
+        _announce(copy, request, moment)
+        confirm(repository.format_time(moment, cluster.settings))
         _start(copy, request, plan, steps)
     try:
         copy.wait(steps)
@@ -148,7 +200,9 @@ def _plan(copy: Copy, request: Request, steps: Steps) -> Plan:
 def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
     cluster = copy.cluster
     archiving = target.archive_pending_wal(cluster, None)
-    bootstrap.prepare(cluster, steps)
+    # This comes before `_prepare`, which stops PostgreSQL if etcd has lost its data.
+    snapshot.store(cluster, copy.pod, snapshot.Stored(_today(copy, plan["moment"])))
+    _prepare(cluster, steps)
     with steps.step("PostgreSQL arrêtés, leurs données mises de côté"):
         if archiving and not target.archive_pending_wal(cluster, None):
             raise CitadelleError(
@@ -176,16 +230,19 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
 def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
     cluster = copy.cluster
     copy.report_last_write()
-    with steps.step("Comptes du cluster, arrêt propre"):
-        # The restored passwords may be outdated, and Patroni could not log in.
-        accounts.ensure_roles(cluster.topology, copy.sql)
+    with steps.step("Verrous et mots de passe, arrêt propre"):
+        server = cluster.topology.short(copy.name)
+        enforcement.run(cluster, server, copy.pod, old_passwords=request.old_passwords)
+        # The poolers check the clients' networks, so they need today's rules before any login.
+        with suppress(CitadelleError):  # the end of the restore reports a reload that fails
+            bootstrap.reload_files(cluster)
         copy.stop()
         copy.run("sh", "-euc", FINALIZE)
         etcd.forget_primary(cluster)
         restore_state.write(cluster, SETTLED, request.identity)
 
 
-def _start_primary(copy: Copy, steps: Steps, *, resumed: bool = False) -> None:
+def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
     cluster = copy.cluster
     with steps.step(f"{copy.pod} : primaire"):
         copy.remove()
@@ -203,21 +260,40 @@ def _start_primary(copy: Copy, steps: Steps, *, resumed: bool = False) -> None:
         # The primary now accepts writes, which a later restore would have to keep too.
         _keep_former(cluster)
         restore_state.write(cluster, "")
+
+
+def _serve(copy: Copy, steps: Steps, *, resumed: bool = False) -> list[str]:
+    """Start the cluster on the restored data, and return the report."""
+    cluster = copy.cluster
+    lines = [*snapshot.load(cluster, copy.pod).report]
+    _start_primary(copy, steps, resumed=resumed)
     console.print(
         "Le primaire sert. Interrompue désormais, elle se termine par « invoke up backup »."
     )
     try:
-        collations.ensure(collations.on_primary(cluster), steps)
-    except CitadelleError:
-        _complete(cluster, steps)
+        snapshot.forget(cluster, copy.pod)
+        try:
+            collations.ensure(collations.on_primary(cluster), steps)
+        except CitadelleError:
+            _complete(cluster, steps)
+            raise
+        lines += _complete(cluster, steps)
+    except (CitadelleError, KeyboardInterrupt):
+        report.show(lines)
         raise
-    _complete(cluster, steps)
+    if nodes := ", ".join(restore_state.keeping_former(cluster)):
+        lines.append(
+            f"Les données d'avant restent de côté sur {nodes}, jusqu'à « invoke restore.forget »."
+        )
+    return lines
 
 
-def _complete(cluster: Cluster, steps: Steps) -> None:
-    steps.durations += bootstrap.up(cluster).durations
+def _complete(cluster: Cluster, steps: Steps) -> list[str]:
+    """Start the replicas and take a backup; return what databases.yml could not apply."""
+    refused = enforcement.start_cluster(cluster, steps)
     with steps.step("Sauvegarde de ce nouveau départ") as tell:
         backups.take(cluster, "diff", tell)
+    return refused
 
 
 def cancel(cluster: Cluster, steps: Steps) -> str:
@@ -237,6 +313,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
         copy.remove()
         roles = {node: run_on_node(cluster, node, PUT_BACK).strip() for node in cluster.pg}
         restore_state.write(cluster, "")
+        snapshot.forget(cluster, copy.pod)
     if not any(roles.values()):
         return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
     if len(primaries := [node for node, role in roles.items() if role == "primary"]) == 1:

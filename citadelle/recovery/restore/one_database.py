@@ -266,6 +266,9 @@ class Swap:
         # A half-dropped database may already have lost its privileges.
         accesses = current if current and current["limit"] >= -1 else then
         found = declared.observe(self.topology, self.leader)
+        # A restore of the cluster has recorded the read-only account of a database that it removed.
+        if reader := found.applied.get((DATABASE, name), {}).get("reader"):
+            accesses["grants"].append([reader, "CONNECT", False])
         self.prepare(other, accesses, found)
         sql = f"SET application_name = '{SESSION_NAME}'; BEGIN;\n"
         if current:

@@ -17,7 +17,6 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, etcd, haproxy, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts
 from citadelle.deploy import compose, containers
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import PGDATA
@@ -25,7 +24,8 @@ from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
 from citadelle.observe.operations import upgrade_state
-from citadelle.observe.operations.upgrade_state import Change, Stage
+from citadelle.observe.operations.upgrade_state import TRASH, Change, Stage
+from citadelle.recovery.access import enforcement
 
 # Pooled clients are paused for this long at most; they then get errors until a primary serves.
 HOLD_SECONDS = 180
@@ -33,8 +33,6 @@ HOLD_SECONDS = 180
 ROUTED_SECONDS, REPLAYED_SECONDS = 60, 60
 # An expired lease has left etcd within this margin.
 LEASE_SECONDS = 20
-# Data are moved to this folder of the volume before they are deleted.
-TRASH = f"{data_volumes.DATA}/a-jeter"
 # If the data have version $1, move them to $2, replacing what an interrupted command left there.
 SET_ASIDE = f"""
 if [ "$({data_volumes.VERSION})" = "$1" ]; then rm -rf "$2"; mv {PGDATA} "$2"; fi
@@ -82,8 +80,8 @@ def serve_from(new: Cluster, node: str, change: Change, held: Pause, steps: Step
     bootstrap.install_postgres(new, steps)
     with steps.step(f"{node} : démarrage"):
         bootstrap.start_primary(new, node)
-        # After a rollback, the passwords in the data may be outdated.
-        accounts.ensure_roles(new.topology, partial(postgres.run_sql, new.topology, node))
+        if change.stage is Stage.UNDONE:  # HAProxy is still stopped, so no client gets in yet
+            enforcement.run(new, node, node, rollback=True)
         upgrade_state.save(new.home, change)
     admit_clients(new, node, steps)
     # Read-only clients wait for a replica, unless the primary may serve them meanwhile.

@@ -25,20 +25,20 @@ from citadelle.databases import collations, extensions
 from citadelle.deploy import containers, images, validate
 from citadelle.deploy.images import image_build
 from citadelle.machines import data_volumes
-from citadelle.machines.data_volumes import DATA, PGDATA
+from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FIELDS, MAJOR
 from citadelle.model.topology.disk_layout import wal
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
-from citadelle.observe.operations.upgrade_state import Change, Stage
+from citadelle.observe.operations.upgrade_state import FORMER, TRASH, Change, Stage
+from citadelle.recovery.access import enforcement, snapshot
+from citadelle.recovery.access.report import show
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import Copy
 from citadelle.recovery.upgrade import pg_upgrade, relaunch
 from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
-from citadelle.recovery.upgrade.relaunch import TRASH
 
-FORMER = f"{DATA}/avant-version"
 RESTORE_FORMER = f"""
 if [ -e {FORMER} ]; then
   if [ -e {PGDATA} ]; then rm -rf {TRASH}; mv {PGDATA} {TRASH}; fi
@@ -128,6 +128,9 @@ def roll_back(cluster: Cluster, steps: Steps) -> None:
     validate.settings(old)
     image_build.send(old, steps)
     if change.stage is Stage.BACK:
+        if not resumed or Patroni(cluster).major() == change.to:
+            today = snapshot.latest(cluster, change.kept, change.moment.timestamp())
+            snapshot.store(old, change.kept, snapshot.Stored(today))
         with relaunch.pause_clients(cluster, change, steps, resumed=resumed) as held:
             relaunch.stop(cluster, steps, whole=False)
             with steps.step(f"{change.kept} : données de PostgreSQL {change.before}"):
@@ -145,6 +148,8 @@ def roll_back(cluster: Cluster, steps: Steps) -> None:
             _data_directory(old, change).undo(change.before)
         relaunch.reclone_replicas(old, change.to, {}, steps)
     _finish(old, steps, "invoke upgrade --back")
+    show(snapshot.load(old, change.kept).report)
+    snapshot.forget(old, change.kept)
     upgrade_state.forget(cluster.home)
 
 
@@ -245,7 +250,7 @@ def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
         indexes, problems = pg_upgrade.reindex_and_analyze(collations.on_primary(cluster), report)
     with steps.step("Réplicas copiés du primaire") as report:
         readiness.wait_replicas(cluster, report)
-    steps.durations += bootstrap.up(cluster).durations
+    problems += enforcement.start_cluster(cluster, steps)
     if cluster.topology.backup:
         with steps.step("Sauvegarde de cette version") as report:
             backups.take(cluster, "full", report)

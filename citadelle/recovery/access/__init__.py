@@ -1,0 +1,1 @@
+"""Keep today's access when the data go back in time, by a restore or by `upgrade --back`."""

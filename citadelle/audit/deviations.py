@@ -1,4 +1,4 @@
-"""Load ``config/audit/ecarts.yml``, which lists the accepted failures and their expiry dates.
+"""Load ``config/audit/ecarts.yml``, where a site lists the failures that it accepts.
 
 A deviation that no longer covers a failure is reported too, so that the file stays accurate.
 """
@@ -14,10 +14,11 @@ from typing import Any
 
 import yaml
 
+from citadelle.audit.limits import LIMITS, KnownLimit
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT, SITE
+from citadelle.base.workspace import SITE
 
-FILE = ROOT / "config" / "audit" / "ecarts.yml"
+FILE = Path("config/audit/ecarts.yml")
 # These are the required keys of an entry, with the type that YAML gives each.
 KEYS = {
     "controle": str,
@@ -27,6 +28,23 @@ KEYS = {
     "revoir_avant": date,
 }
 OPTIONAL = {"selon_la_machine": bool, "sur_une_machine": bool}
+# Releases up to 1.3.0 shipped the known limits in that file, with this reviewer and these dates.
+# A site that edited or copied the file still has those entries, which nobody there accepted.
+SHIPPED_REVIEWER = "responsable du projet"
+SHIPPED_DATES = {
+    "CT-24": ("2026-12-31", "2027-06-30"),
+    "LI-04": ("2026-11-22", "2027-05-22"),
+    "LI-05": ("2026-11-22", "2027-11-22"),
+    "LI-07": ("2026-11-22", "2027-02-22"),
+    "LI-08": ("2026-11-22", "2027-11-22"),
+    "LI-09": ("2026-11-22", "2027-11-22"),
+    "LI-10": ("2026-11-22", "2027-11-22"),
+    "LI-11": ("2026-11-22", "2027-11-22"),
+    "LI-12": ("2026-11-22", "2027-05-22"),
+    "LI-13": ("2026-11-22", "2027-05-22"),
+    "LI-14": ("2026-11-22", "2027-05-22"),
+    "LI-15": ("2026-12-17", "2027-06-17"),
+}
 
 
 @dataclass(frozen=True)
@@ -50,14 +68,32 @@ class Deviation:
         return self.reviewed <= today < self.until
 
 
-def accepted(folder: Path = SITE, *, several: bool = False) -> dict[str, Deviation]:
-    """Return the project's deviations and the site's, which replace those of the same control."""
-    own = folder / FILE.relative_to(ROOT)
-    found = load() | (load(own) if folder != ROOT and own.exists() else {})
+# This maps a control to the reason why its failure does not fail the audit.
+Exemptions = Mapping[str, Deviation | KnownLimit]
+
+
+def exemptions(home: Path = SITE, *, several: bool = False) -> Exemptions:
+    """Return the known limits and the site's deviations, which replace those of the same control.
+
+    The file of a checkout applies to all its homes, and a home's own file takes precedence.
+    """
+    found: dict[str, Deviation | KnownLimit] = dict(LIMITS)
+    for file in dict.fromkeys((SITE / FILE, home / FILE)):
+        if file.exists():
+            found |= {name: one for name, one in load(file).items() if not _was_shipped(one)}
     return {name: one for name, one in found.items() if not (several and one.one_machine)}
 
 
-def load(file: Path = FILE) -> dict[str, Deviation]:
+def _was_shipped(entry: Deviation) -> bool:
+    """Return whether an entry still has the reviewer, dates and scope that a release gave it."""
+    return (
+        entry.reviewer == SHIPPED_REVIEWER
+        and (str(entry.reviewed), str(entry.until)) == SHIPPED_DATES.get(entry.identifier)
+        and entry.one_machine == LIMITS[entry.identifier].one_machine
+    )
+
+
+def load(file: Path) -> dict[str, Deviation]:
     """Return the deviations by control.
 
     Raises:
@@ -65,7 +101,7 @@ def load(file: Path = FILE) -> dict[str, Deviation]:
     """
     try:
         entries = yaml.safe_load(file.read_text(encoding="utf-8")) or []
-    except (OSError, yaml.YAMLError) as error:
+    except (OSError, ValueError, yaml.YAMLError) as error:  # ValueError: a bad date or encoding
         raise CitadelleError(f"{file.name} illisible : {error}") from None
     if not isinstance(entries, list):
         raise CitadelleError(f"{file.name} : attendu une liste d'écarts")

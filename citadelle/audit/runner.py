@@ -1,11 +1,11 @@
-"""Run every control on the cluster, and match the failures with the accepted deviations."""
+"""Run every control on the cluster, and match the failures with known limits and deviations."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime
 from enum import StrEnum
 
@@ -15,8 +15,9 @@ import psycopg
 from citadelle.audit import deviations as reviewed
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import AREAS
-from citadelle.audit.deviations import Deviation
+from citadelle.audit.deviations import Deviation, Exemptions
 from citadelle.audit.inspection import versions
+from citadelle.audit.limits import KnownLimit
 from citadelle.audit.reads import fresh
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
@@ -34,6 +35,7 @@ class State(StrEnum):
     """The outcome of a control, in the words of the report."""
 
     CONFORMING = "conforme"
+    KNOWN_LIMIT = "limite connue"
     JUSTIFIED = "écart justifié"
     FAILING = "non conforme"
     UNKNOWN = "non vérifiable"
@@ -46,7 +48,10 @@ FAILURES = (State.FAILING, State.UNKNOWN)
 
 @dataclass(frozen=True)
 class Verdict:
-    """A control and its outcome; ``deviation`` is set when a deviation justifies its failure."""
+    """A control and its outcome.
+
+    ``deviation`` is set when the site accepts its failure, and ``limit`` explains a known limit.
+    """
 
     area: str
     identifier: str
@@ -56,6 +61,7 @@ class Verdict:
     seen: str
     command: str
     deviation: Deviation | None = None
+    limit: str | None = None
 
 
 @dataclass(frozen=True)
@@ -87,25 +93,23 @@ def run(cluster: Cluster) -> Report:
         CitadelleError: when the cluster does not run, or the deviations cannot be read.
     """
     containers.require_running(cluster)
-    deviations = reviewed.accepted(cluster.home.path, several=cluster.topology.several)
+    exemptions = reviewed.exemptions(cluster.home.path, several=cluster.topology.several)
     now = datetime.now(UTC)
     cluster, steps = fresh(cluster), Steps()
-    verdicts = _verdicts(cluster, deviations, now.date(), steps)
+    verdicts = _verdicts(cluster, exemptions, now.date(), steps)
     with steps.step("Versions"):
         found = versions.all_reported(cluster)
-    return report(cluster.topology, verdicts, found, deviations, now)
+    return report(cluster.topology, verdicts, found, exemptions, now)
 
 
-def _verdicts(
-    cluster: Cluster, deviations: Mapping[str, Deviation], today: date, steps: Steps
-) -> list[Verdict]:
+def _verdicts(cluster: Cluster, exemptions: Exemptions, today: date, steps: Steps) -> list[Verdict]:
     """Run several areas in parallel, because most of the time is spent waiting for the engine.
 
     Two threads may make the same read before it is cached, which is harmless.
     """
 
     def area(name: str, controls: Sequence[Control]) -> list[Verdict]:
-        return [run_control(name, control, cluster, deviations, today) for control in controls]
+        return [run_control(name, control, cluster, exemptions, today) for control in controls]
 
     pool, found = ThreadPoolExecutor(AT_ONCE), list[Verdict]()
     try:
@@ -124,11 +128,12 @@ def report(
     topology: Topology,
     verdicts: Sequence[Verdict],
     found: Mapping[str, str],
-    deviations: Mapping[str, Deviation],
+    exemptions: Exemptions,
     now: datetime,
 ) -> Report:
     """Build the report of these verdicts, with the deviations that they make stale."""
     passed = {verdict.identifier: verdict.state is State.CONFORMING for verdict in verdicts}
+    deviations = {name: one for name, one in exemptions.items() if isinstance(one, Deviation)}
     stale = tuple(reviewed.stale(deviations, passed, now.date()))
     return Report(topology.settings.cluster_name, now, dict(found), tuple(verdicts), stale)
 
@@ -137,7 +142,7 @@ def run_control(
     area: str,
     control: Control,
     cluster: Cluster,
-    deviations: Mapping[str, Deviation],
+    exemptions: Exemptions,
     today: date,
 ) -> Verdict:
     """Run one control; a check that gets no answer is unverifiable, never conforming."""
@@ -148,23 +153,21 @@ def run_control(
         return _verdict(area, control, cluster, State.UNKNOWN, Finding(False, f"{kind}{error}", ""))
     if finding.ok:
         return _verdict(area, control, cluster, State.CONFORMING, finding)
-    deviation = deviations.get(control.identifier)
-    if deviation is None or not deviation.covers(today):
-        return _verdict(area, control, cluster, State.FAILING, finding)
-    return _verdict(area, control, cluster, State.JUSTIFIED, finding, deviation)
+    failure = _verdict(area, control, cluster, State.FAILING, finding)
+    exemption = exemptions.get(control.identifier)
+    if isinstance(exemption, KnownLimit):
+        return replace(failure, state=State.KNOWN_LIMIT, limit=exemption.explanation)
+    if exemption is not None and exemption.covers(today):
+        return replace(failure, state=State.JUSTIFIED, deviation=exemption)
+    return failure
 
 
 def _verdict(
-    area: str,
-    control: Control,
-    cluster: Cluster,
-    state: State,
-    finding: Finding,
-    deviation: Deviation | None = None,
+    area: str, control: Control, cluster: Cluster, state: State, finding: Finding
 ) -> Verdict:
     seen, command = masked(cluster, finding.seen), masked(cluster, finding.command)
     row = (area, control.identifier, control.title, control.references)
-    return Verdict(*row, state, seen, command, deviation)
+    return Verdict(*row, state, seen, command)
 
 
 def masked(cluster: Cluster, text: str) -> str:

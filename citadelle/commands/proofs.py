@@ -133,7 +133,7 @@ def audit(_c: Context) -> None:
 
     Chaque contrôle, sa référence, ce qui a été vu et la commande pour le revoir :
     reports/audit.html (imprimable, sans réseau) et audit.json. Code 1 si un point demande une
-    décision ; les écarts acceptés sont dans config/audit/ecarts.yml.
+    décision ; inscrivez les écarts que vous acceptez dans config/audit/ecarts.yml.
     """
     from citadelle.audit import report as audit_report
     from citadelle.audit import runner

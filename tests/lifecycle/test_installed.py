@@ -52,7 +52,6 @@ def test_cluster_serves_and_has_an_empty_plan(installed, site):
 
 
 def test_audit_reports_in_the_folder(installed, site):
-    """The audit passes only if the wheel includes the project's accepted deviations."""
     installed.succeed(site.home.path, "audit", seconds=UP_SECONDS)
 
     assert "citadelle status" in (site.home.path / "reports" / "audit.html").read_text()

@@ -17,14 +17,13 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role
 from tests.conftest import Containers
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PG
-from tests.probes import kernel
+from tests.probes import audit, kernel
 
 
 @pytest.mark.parametrize("control", CONTROLS, ids=lambda control: control.identifier)
 def test_control_holds(audited: Cluster, control: Control) -> None:
     """An intruder in a container must find no privilege, outbound route or access to the host."""
-    finding = control.check(audited)
-    assert finding.ok, f"{control.title}\n{finding.seen}"
+    audit.assert_holds(audited, control)
 
 
 def test_kernel_was_asked_in_every_container(audited: Cluster) -> None:

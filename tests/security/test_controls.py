@@ -1,40 +1,21 @@
-"""Test that each audit control passes on the running cluster, or has an accepted deviation.
+"""Test that each audit control passes on the running cluster, unless it is exempted.
 
-The controls on containers and secrets have no known deviation, and are tested in test_containers.py
-and test_secrets.py.
+The controls on containers and secrets are tested in test_containers.py and test_secrets.py.
 """
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
 import pytest
 
-from citadelle.audit import deviations, runner
 from citadelle.audit.control import Control
-from citadelle.audit.controls import AREAS, containers, secrets
-from citadelle.audit.deviations import Deviation
-from citadelle.audit.runner import State
+from citadelle.audit.controls import CONTROLS, containers, secrets
 from citadelle.model.cluster import Cluster
+from tests.probes import audit
 
 ELSEWHERE = (*containers.CONTROLS, *secrets.CONTROLS)
-HERE = [
-    pytest.param(area, control, id=control.identifier)
-    for area, controls in AREAS
-    for control in controls
-    if control not in ELSEWHERE
-]
+HERE = [control for control in CONTROLS if control not in ELSEWHERE]
 
 
-@pytest.fixture(scope="module")
-def accepted() -> dict[str, Deviation]:
-    """The reviewed deviations."""
-    return deviations.load()
-
-
-@pytest.mark.parametrize(("area", "control"), HERE)
-def test_control_conforms_or_has_a_current_deviation(
-    audited: Cluster, accepted: dict[str, Deviation], area: str, control: Control
-) -> None:
-    verdict = runner.run_control(area, control, audited, accepted, datetime.now(UTC).date())
-    assert verdict.state in (State.CONFORMING, State.JUSTIFIED), verdict.seen
+@pytest.mark.parametrize("control", HERE, ids=lambda control: control.identifier)
+def test_control_conforms_or_is_exempted(audited: Cluster, control: Control) -> None:
+    audit.assert_holds(audited, control)

@@ -202,7 +202,7 @@ def test_copied_folder_is_refused_and_a_moved_one_is_not(installed, site, tmp_pa
 
 @pytest.mark.lengthy
 def test_site_accepts_its_own_deviations(installed, tmp_path):
-    """The site's entries add to the project's, or replace those for the same control."""
+    """The site's entries add to the known limits, or replace those for the same control."""
     entry = {"justification": "ici", "relu_par": "RSSI"}
     lines = [
         f"- {{controle: {name}, le: 2026-01-01, revoir_avant: 2099-01-01, {json.dumps(entry)[1:]}"
@@ -210,12 +210,12 @@ def test_site_accepts_its_own_deviations(installed, tmp_path):
     ]
     files.replace(tmp_path / "config/audit/ecarts.yml", "\n".join(lines).encode())
     code = """if True:
-        from citadelle.audit.deviations import accepted
-        print(*(accepted()[name].reviewer for name in ("LI-04", "XX-01", "LI-05")), sep=",")"""
+        from citadelle.audit.deviations import exemptions
+        print(*(type(exemptions()[name]).__name__ for name in ("LI-04", "XX-01", "LI-05")))"""
 
     said = installed.succeed(tmp_path, "-c", code, program="python")
 
-    assert said == "RSSI,RSSI,responsable du projet\n"
+    assert said == "Deviation Deviation KnownLimit\n"
 
 
 @pytest.fixture(scope="module")

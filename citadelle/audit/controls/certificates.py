@@ -80,7 +80,7 @@ def _short_lived(cluster: Cluster) -> Finding:
 
 def _private_keys(cluster: Cluster) -> Finding:
     pki = cluster.home.pki
-    # Git keeps no modes. Unlike LI-11, this control has no deviation to excuse a key in clear.
+    # Git keeps no modes. Unlike LI-11, this control has no known limit to excuse a key in clear.
     if keyring.exists(cluster.home):
         return secrets.encrypted(cluster)
 

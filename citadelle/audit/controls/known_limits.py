@@ -1,7 +1,6 @@
 """Controls on the cluster's known limitations (docs/securite.md).
 
-Each fails in a default installation, and config/audit/ecarts.yml accepts it with a reason. When one
-starts to pass, the audit reports its deviation as stale, unless that depends on the site.
+Each may fail in a default installation, for the reason that citadelle/audit/limits.py gives.
 """
 
 from __future__ import annotations
@@ -146,7 +145,7 @@ def _revocation(cluster: Cluster) -> Finding:
 def _user_enumeration(cluster: Cluster) -> Finding:
     """Compare each pooler's errors for an unknown user and for a wrong password.
 
-    The deviation only accepts that the two messages differ. If a login succeeds or gets no answer,
+    The known limit is only that the two messages differ. If a login succeeds or gets no answer,
     there is nothing to compare, and the control cannot be verified.
     """
 

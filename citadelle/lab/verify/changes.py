@@ -61,7 +61,6 @@ TABLE = {
     "citadelle/commands/machines.py": "machines",
     # Security.
     "citadelle/audit/*": "security attacks",
-    "config/audit/*": "security",
     "citadelle/commands/secrets.py": "current:team",
     "citadelle/pki/site/*": "site:authority",
     "citadelle/pki/*": "security current:rotation",

@@ -31,6 +31,7 @@ SHARED = "\n".join(
         *("!/build/copie/*", "/build/copie/*.partial", "!/build/airgap/"),
         *("!/build/reglages/", "!/build/reglages/*", "/build/reglages/*.partial"),
         *("!/build/airgap/citadelle.key", "!/build/airgap/citadelle.pub", f"!/{PGDG_KEYS}"),
+        *("!/config/", "!/config/audit/", "!/config/audit/ecarts.yml"),
         *(f"!/build/{name}" for name in SHARED_BUILD),
         "",
     )

@@ -11,6 +11,7 @@ import yaml
 from citadelle.audit import deviations
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.deviations import Deviation
+from citadelle.audit.limits import LIMITS
 from citadelle.base.errors import CitadelleError
 
 ENTRY: dict[str, object] = {
@@ -20,12 +21,20 @@ ENTRY: dict[str, object] = {
     "le": date(2026, 11, 1),
     "revoir_avant": date(2026, 12, 1),
 }
+SHIPPED = yaml.safe_load(Path(__file__).with_name("ecarts-1.3.0.yml").read_bytes())
 TODAY = date(2026, 11, 22)
 ACCEPTED = Deviation("XX-01", "Parce que.", "responsable", date(2026, 11, 1), date(2026, 12, 1))
 
 
+@pytest.fixture(autouse=True)
+def _empty_checkout(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Hide the deviations of the site that runs these tests."""
+    monkeypatch.setattr(deviations, "SITE", tmp_path / "checkout")
+
+
 def _file(folder: Path, *entries: object) -> Path:
-    path = folder / "ecarts.yml"
+    path = folder / deviations.FILE
+    path.parent.mkdir(parents=True)
     path.write_text(yaml.safe_dump(list(entries), allow_unicode=True), encoding="utf-8")
     return path
 
@@ -58,7 +67,7 @@ def test_entry_written_twice_is_refused(tmp_path: Path) -> None:
 
 
 def test_unreadable_file_is_refused(tmp_path: Path) -> None:
-    """Otherwise the audit would fail on every known limit without saying why."""
+    """Otherwise the audit would fail on every accepted deviation without saying why."""
     with pytest.raises(CitadelleError, match="illisible"):
         deviations.load(tmp_path / "absent.yml")
 
@@ -96,12 +105,64 @@ def test_entry_that_depends_on_the_machine_may_be_without_object() -> None:
 
 
 def test_entry_without_object_here_does_not_expire() -> None:
-    """A site cannot remove the entry from the installed package, and has nothing to review."""
+    """The site has nothing to review."""
     varying, late = {"XX-01": Deviation(**{**vars(ACCEPTED), "varies": True})}, date(2027, 1, 1)
     assert list(deviations.stale(varying, {"XX-01": True}, late)) == []
     assert len(list(deviations.stale(varying, {"XX-01": False}, late))) == 1
 
 
-def test_project_s_file_names_known_controls() -> None:
-    """A renamed control would lose its deviation silently."""
-    assert set(deviations.load()) <= {control.identifier for control in CONTROLS}
+@pytest.mark.parametrize("content", [b"- le: 2027-02-30", "- relu_par: é".encode("latin-1")])
+def test_bad_date_or_encoding_is_refused(tmp_path: Path, content: bytes) -> None:
+    file = _file(tmp_path)
+    file.write_bytes(content)
+    with pytest.raises(CitadelleError, match="illisible"):
+        deviations.load(file)
+
+
+def test_known_limits_are_those_that_the_manual_announces() -> None:
+    names = {one.identifier for one in CONTROLS if one.identifier.startswith("LI-")}
+    assert set(LIMITS) == {"CT-24", *names}
+
+
+def test_site_without_a_file_has_accepted_nothing(tmp_path: Path) -> None:
+    assert deviations.exemptions(tmp_path) == LIMITS
+
+
+def test_disks_in_clear_are_a_known_limit_on_one_machine_only(tmp_path: Path) -> None:
+    assert LIMITS.keys() - deviations.exemptions(tmp_path, several=True).keys() == {"LI-04"}
+
+
+def test_edited_file_of_1_3_0_gives_only_the_entries_of_the_site(tmp_path: Path) -> None:
+    _file(tmp_path, *SHIPPED, ENTRY)
+    assert deviations.exemptions(tmp_path) == LIMITS | {"XX-01": ACCEPTED}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"relu_par": "RSSI"},
+        {"le": date(2027, 1, 5)},
+        {"revoir_avant": date(2027, 11, 22)},
+        {"sur_une_machine": False},
+        {"controle": "SA-03"},
+    ],
+)
+def test_shipped_entry_that_the_site_changed_is_its_own(
+    tmp_path: Path, change: dict[str, object]
+) -> None:
+    (entry,) = [one | change for one in SHIPPED if one["controle"] == "LI-04"]
+    _file(tmp_path, entry)
+    assert isinstance(deviations.exemptions(tmp_path)[entry["controle"]], Deviation)
+
+
+def test_site_may_restrict_a_known_limit_to_one_machine(tmp_path: Path) -> None:
+    _file(tmp_path, ENTRY | {"controle": "LI-15", "sur_une_machine": True})
+    assert "LI-15" not in deviations.exemptions(tmp_path, several=True)
+
+
+def test_file_of_a_home_overrides_that_of_the_checkout(tmp_path: Path) -> None:
+    _file(tmp_path / "checkout", ENTRY | {"relu_par": "DSI"}, ENTRY | {"controle": "XX-02"})
+    _file(tmp_path, ENTRY)
+    found = deviations.exemptions(tmp_path)
+    assert found["XX-01"] == ACCEPTED
+    assert "XX-02" in found

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import date
 
 import pytest
 
-from citadelle.audit import deviations, runner
+from citadelle.audit import runner
 from citadelle.audit.controls import known_limits, pgbouncer
 from citadelle.audit.inspection import versions
+from citadelle.audit.limits import LIMITS
 from citadelle.base.workspace import ROOT
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PGBOUNCER
@@ -209,17 +211,16 @@ def test_version_without_the_corrections_is_seen(
 
 
 def names_verdict(cluster: Cluster) -> runner.Verdict:
-    """Return the verdict on LI-12, with its accepted deviation."""
+    """Return the verdict on LI-12, with its known limit."""
     (control,) = [c for c in known_limits.CONTROLS if c.identifier == "LI-12"]
-    accepted = deviations.load()
-    return runner.run_control("Limites", control, cluster, accepted, accepted["LI-12"].reviewed)
+    return runner.run_control("Limites", control, cluster, LIMITS, date.max)
 
 
 def test_two_refusals_that_differ_are_the_known_limit(cluster: Cluster) -> None:
-    """An unknown user and a wrong password get different errors, which the deviation accepts."""
+    """An unknown user and a wrong password get different errors."""
     verdict = names_verdict(cluster)
 
-    assert (verdict.state, "no such user" in verdict.seen) == (runner.State.JUSTIFIED, True)
+    assert (verdict.state, "no such user" in verdict.seen) == (runner.State.KNOWN_LIMIT, True)
 
 
 def has_unknown_user(changes: dict[str, str]) -> bool:
@@ -231,13 +232,13 @@ def has_unknown_user(changes: dict[str, str]) -> bool:
     ("login", "said"),
     [(has_wrong_password, ""), (has_wrong_password, "Connection refused"), (has_unknown_user, "")],
 )
-def test_deviation_covers_only_refused_logins(
+def test_known_limit_covers_only_refused_logins(
     monkeypatch: pytest.MonkeyPatch,
     cluster: Cluster,
     login: Callable[[dict[str, str]], bool],
     said: str,
 ) -> None:
-    """The deviation covers neither a bad login that succeeds nor a pooler that does not answer."""
+    """The limit covers neither a bad login that succeeds nor a pooler that does not answer."""
     weaken(monkeypatch, PGBOUNCER[1], answers=lambda changes: said if login(changes) else None)
 
     assert names_verdict(cluster).state is runner.State.UNKNOWN

@@ -19,6 +19,7 @@ ROW = ("Aire", "XX-01", "Titre", ("CIS PostgreSQL 17, 6.8",))
 VERDICTS = (
     Verdict(*ROW, State.CONFORMING, "tout va bien", "docker exec x"),
     Verdict("Aire", "XX-02", "Autre", (), State.JUSTIFIED, "manque", "cat y", DEVIATION),
+    Verdict("Aire", "XX-05", "Connu", (), State.KNOWN_LIMIT, "manque", "", limit="Explication."),
     Verdict("Autre aire", "XX-03", "Mauvais", (), State.FAILING, HOSTILE, HOSTILE),
     Verdict("Autre aire", "XX-04", "Muet", (), State.UNKNOWN, "pas de réponse", ""),
 )
@@ -48,6 +49,7 @@ def html() -> str:
         "tout va bien",
         "docker exec x",
         "Justification.",
+        "Explication.",
         "01/12/2026",
         "XX-09 : aucun contrôle de ce nom",
         *(str(state) for state in State),
@@ -56,6 +58,10 @@ def html() -> str:
 def test_page_shows_context_controls_and_evidence(html: str, text: str) -> None:
     """An auditor finds the cluster, the date, the versions, each control and its evidence."""
     assert text in html
+
+
+def test_only_the_deviation_is_shown_as_accepted(html: str) -> None:
+    assert re.findall(r"Accepté par : (\w*)", html) == ["rôle"]
 
 
 def test_what_was_seen_is_escaped(html: str) -> None:

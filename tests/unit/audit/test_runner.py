@@ -14,6 +14,7 @@ from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.deviations import Deviation
 from citadelle.audit.inspection import versions
+from citadelle.audit.limits import KnownLimit
 from citadelle.audit.runner import State, Verdict
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy import containers
@@ -113,6 +114,27 @@ def test_report_fails_when_there_is_something_to_decide(
     assert runner.report(CLUSTER.topology, [verdict], {}, found, now).failed is failed
 
 
+@pytest.mark.parametrize("year", [2000, 2999])
+@pytest.mark.parametrize(
+    ("control", "state", "failed"),
+    [
+        (_finding(False), State.KNOWN_LIMIT, False),
+        (_finding(True), State.CONFORMING, False),
+        (_raising(OSError("muet")), State.UNKNOWN, True),
+    ],
+)
+def test_known_limit_is_never_stale_and_covers_only_a_failure(
+    control: Control, state: State, failed: bool, year: int
+) -> None:
+    limits, now = {"XX-01": KnownLimit("Parce que.")}, datetime(year, 1, 1, tzinfo=UTC)
+    verdict = runner.run_control("Essais", control, CLUSTER, limits, now.date())
+    found = runner.report(CLUSTER.topology, [verdict], {}, limits, now)
+
+    assert (verdict.state, verdict.deviation) == (state, None)
+    assert verdict.limit == ("Parce que." if state is State.KNOWN_LIMIT else None)
+    assert (found.failed, found.stale) == (failed, ())
+
+
 def test_identifiers_are_unique() -> None:
     """A deviation refers to a control by its identifier."""
     count = Counter(control.identifier for control in CONTROLS)
@@ -131,7 +153,7 @@ def test_report_keeps_the_order_of_the_areas(monkeypatch: pytest.MonkeyPatch) ->
     areas = tuple((f"Aire {n}", (_finding(True),) * n) for n in range(1, 9))
     monkeypatch.setattr(runner, "AREAS", areas)
     monkeypatch.setattr(containers, "health", lambda *_: dict.fromkeys(NAMES, "healthy"))
-    monkeypatch.setattr(deviations, "load", dict)
+    monkeypatch.setattr(deviations, "exemptions", lambda *_, **__: {})
     monkeypatch.setattr(versions, "all_reported", lambda _: {})
     found = runner.run(CLUSTER)
     assert [v.area for v in found.verdicts] == [name for name, rows in areas for _ in rows]

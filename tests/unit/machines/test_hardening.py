@@ -7,7 +7,6 @@ import subprocess
 import pytest
 
 from citadelle.apply.maintenance import maintenance_plan
-from citadelle.audit import deviations
 from citadelle.audit.controls import known_limits
 from citadelle.machines import survey
 from citadelle.model.topology import Topology, credentials, inventory
@@ -53,11 +52,6 @@ def test_disk_is_encrypted_only_if_every_branch_is(tmp_path, devices, encrypted)
     )
 
     assert (not said) == encrypted
-
-
-def test_disks_in_clear_are_accepted_on_one_machine_only():
-    """A site writes its own deviation for its servers."""
-    assert deviations.accepted().keys() - deviations.accepted(several=True).keys() == {"LI-04"}
 
 
 def test_digest_is_that_of_earlier_releases():

@@ -23,6 +23,14 @@ P = ParamSpec("P")
 T = TypeVar("T")
 # A finding shows only its first faults, which are enough to act on.
 SHOWN_FAULTS = 5
+# With these HTTP statuses, a server or its gateway says that the request was not examined.
+UNAVAILABLE = (
+    httpx.codes.REQUEST_TIMEOUT,
+    httpx.codes.TOO_MANY_REQUESTS,
+    httpx.codes.BAD_GATEWAY,
+    httpx.codes.SERVICE_UNAVAILABLE,
+    httpx.codes.GATEWAY_TIMEOUT,
+)
 
 
 def cached(read: Callable[Concatenate[Cluster, P], T]) -> Callable[Concatenate[Cluster, P], T]:
@@ -56,16 +64,30 @@ def conclude(faults: Iterable[str], good: str, command: str) -> Finding:
     return Finding(not found, "\n".join(found) or good, command)
 
 
+def no_answer(name: str, cause: str) -> CitadelleError:
+    """Return the error that makes a control unverifiable because a component did not answer."""
+    return CitadelleError(
+        f"{name} n'a pas répondu ({cause}). Voyez « invoke status », puis relancez l'audit."
+    )
+
+
+def http_status(node: str, response: httpx.Response) -> int:
+    """Return a response's status; raise CitadelleError if the service was unavailable."""
+    if response.status_code in UNAVAILABLE:
+        raise no_answer(node, f"code HTTP {response.status_code}")
+    return response.status_code
+
+
 def on_each(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> list[str]:
     """Return the faults of each node, prefixed with its name.
 
     Raises:
-        CitadelleError: when a node does not answer; the message includes the other nodes' faults.
+        CitadelleError: when a node does not answer; the message includes the faults that were seen.
     """
-    found, unknown = [], []
+    found, unknown = list[str](), []
     for node in nodes:
         try:
-            found += [f"{node} : {fault}" for fault in faults(node)]
+            found.extend(f"{node} : {fault}" for fault in faults(node))
         except CitadelleError as error:
             unknown.append(str(error))
     if unknown:

@@ -7,9 +7,11 @@ from datetime import UTC, datetime
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.reads import (
+    cached,
     conclude,
     inside_command,
     leader,
+    no_answer,
     on_each,
     parameters,
     parameters_command,
@@ -20,6 +22,22 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import backup_keys
 
 KEY_DAYS = 730
+# The audit waits longer than `status` does, because its other controls load the machine.
+ANSWER_SECONDS = 60
+NO_REPOSITORY = "aucun dépôt dans machines.yml"
+
+
+@cached
+def _repository(cluster: Cluster, primary: str | None = None) -> repository.Repository | None:
+    """Return the repository's state, or None if the cluster has no repository.
+
+    Raises:
+        CitadelleError: when the repository does not answer.
+    """
+    found = repository.observe(cluster.topology, primary, ANSWER_SECONDS)
+    if found is None and cluster.topology.backup:
+        raise no_answer(cluster.topology.backup[0], "l'état du dépôt n'a pas pu être lu")
+    return found
 
 
 def _archiving(cluster: Cluster) -> Finding:
@@ -37,24 +55,24 @@ def _archiving(cluster: Cluster) -> Finding:
 
 def _restorable(cluster: Cluster) -> Finding:
     if not cluster.topology.backup:
-        return conclude(["aucun dépôt dans machines.yml"], "", "invoke backup.list")
-    found = repository.observe(cluster.topology, leader(cluster))
+        return conclude([NO_REPOSITORY], "", "invoke backup.list")
+    found = _repository(cluster, leader(cluster))
     good = backups.summary(found) if found and found.backups else ""
     command = inside_command(cluster, f"{cluster.topology.backup[0]}-jobs", *pgbackrest.COMMAND)
     return conclude(backups.warnings(cluster.topology, found), good, f"{command} info")
 
 
 def _restore_drill(cluster: Cluster) -> Finding:
-    found = repository.observe(cluster.topology)
+    found = _repository(cluster)
     return conclude(
         backups.drill_warnings(found), backups.drill_summary(found), "invoke drill.restore"
     )
 
 
 def _key_age(cluster: Cluster) -> Finding:
-    found, command = repository.observe(cluster.topology), "invoke backup.list --json"
+    found, command = _repository(cluster), "invoke backup.list --json"
     if found is None:
-        return conclude(["le dépôt ne dit pas quelle clé il emploie"], "", command)
+        return conclude([NO_REPOSITORY], "", command)
     # The first key carries no date. It is at least as old as the repository and its backups.
     now, drawn = datetime.now(UTC), backup_keys.created(found.stanza)
     days = (now - (drawn or min([found.since or now, *(b.start for b in found.backups)]))).days

@@ -16,11 +16,11 @@ from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.audit.reads import conclude, inside, inside_command, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import containers, disk_checks
+from citadelle.deploy import disk_checks
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey
 from citadelle.machines.data_volumes import PGDATA
-from citadelle.machines.vip import holders, problem
+from citadelle.machines.vip import address_command, problem
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip
 from citadelle.model.topology import Topology
@@ -378,7 +378,11 @@ def _virtual_address(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         return vip_table_faults(topology, node, inside(cluster, vip.container(node), *argv))
 
-    machines = holders(topology, containers.health(cluster))
+    machines = [
+        topology.machine(node).name
+        for node in topology.vip_nodes
+        if inside(cluster, vip.container(node), *address_command(topology)).strip()
+    ]
     found = [*filter(None, [problem(topology, machines)]), *on_each(topology.vip_nodes, faults)]
     good = (
         f"{topology.vip} sur {', '.join(machines)}, ports "

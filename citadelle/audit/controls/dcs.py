@@ -5,12 +5,13 @@ from __future__ import annotations
 import base64
 import functools
 import json
+import re
 from collections.abc import Iterator
 from typing import Any
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import versions
-from citadelle.audit.reads import cached, conclude, inside_command, on_each
+from citadelle.audit.reads import cached, conclude, http_status, inside_command, no_answer, on_each
 from citadelle.clients import etcd, https
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.etcd_users import PATRONI_ROLE
@@ -22,6 +23,11 @@ MANUAL = "Manuel etcd 3.5, Role-based access control"
 
 # Patroni holds one lease per node, and each restart leaves one behind until it expires.
 LEASES = 50
+# With these errors, a member says that it could not process a request, not that it refuses it.
+UNAVAILABLE = re.compile(
+    "timed out|deadline exceeded|context canceled|no leader|leader changed|too many requests"
+    "|server stopped|connection error"
+)
 
 
 @cached
@@ -50,6 +56,8 @@ def _refusal(call: functools.partial[dict[str, Any]]) -> str:
     try:
         call()
     except EtcdError as error:
+        if UNAVAILABLE.search(str(error)):
+            raise no_answer("etcd", str(error)) from error
         return str(error)
     return ""
 
@@ -111,7 +119,7 @@ def _profiler(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         address = cluster.topology.inside(node, "dcs")
         answer = https.request(tls, "GET", address, port, "/debug/pprof/", server_name=node)
-        if answer.status_code != 404:  # noqa: PLR2004  # HTTP
+        if http_status(node, answer) != 404:  # noqa: PLR2004  # HTTP
             yield f"/debug/pprof/ : {answer.status_code}"
 
     folder = (cluster.home.pki / "dcs-client").relative_to(cluster.home.path)

@@ -11,7 +11,7 @@ import httpx
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import versions
 from citadelle.audit.inspection.probes import answer_in_clear, startup
-from citadelle.audit.reads import conclude, inside, inside_command, on_each
+from citadelle.audit.reads import conclude, http_status, inside, inside_command, no_answer, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.clients.haproxy import ADMIN_SOCKET, SOCKET
@@ -143,6 +143,8 @@ def _stats_socket(cluster: Cluster) -> Finding:
         # Level "user" refuses this command, and it would change nothing if it ran.
         argv = (cluster.topology.container(name), "socat", "-", SOCKET)
         output = engine.execute(*argv, stdin=b"show env\n").strip()
+        if not output:
+            raise no_answer(name, "la socket des statistiques n'a rien rendu")
         if output != "Permission denied":
             yield "la socket des statistiques obéit au-delà de la lecture"
         for socket_ in (SOCKET, ADMIN_SOCKET):
@@ -171,9 +173,10 @@ def _admin_page(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         point = cluster.topology.endpoint("admin", node)
         for method, auth, wanted in tries:
-            found = https.request(
+            answer = https.request(
                 tls, method, point.host, point.port, "/", server_name=node, auth=auth
-            ).status_code
+            )
+            found = http_status(node, answer)
             if found != wanted:
                 who = "avec" if auth else "sans"
                 yield f"{method} {who} mot de passe : {found} (attendu : {wanted.value})"

@@ -11,7 +11,7 @@ import yaml
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import dcs
 from citadelle.audit.inspection import versions
-from citadelle.audit.reads import conclude, inside_command, on_each
+from citadelle.audit.reads import conclude, http_status, inside_command, no_answer, on_each
 from citadelle.clients import engine, https
 from citadelle.clients.etcd import prefix
 from citadelle.clients.patroni import Patroni
@@ -22,7 +22,7 @@ from citadelle.model.cluster import Cluster
 FIXED = (4, 1, 1)
 PYTHON = "/opt/patroni/bin/python"
 # This script connects to Patroni behind the gateway, without a certificate, and prints the TLS
-# alert.
+# alert. As in probes.refusal, silence proves nothing: without an answer, it prints nothing.
 LOOPBACK = """
 import socket, ssl
 tls = ssl.create_default_context(cafile='/etc/citadelle/tls/ca-rest.crt')
@@ -30,11 +30,16 @@ try:
     with socket.create_connection(('127.0.0.1', {port}), 4) as raw:
         with tls.wrap_socket(raw, server_hostname='localhost') as found:
             found.settimeout(3)
-            found.recv(1)
+            try:
+                found.recv(1)
+            except TimeoutError:
+                found.sendall(b'GET /liveness HTTP/1.0\\r\\n\\r\\n')
+                if found.recv(1):
+                    print('accepté')
+except (TimeoutError, ConnectionError, ssl.SSLEOFError):
+    pass
 except ssl.SSLError as error:
     print(error.reason)
-except TimeoutError:
-    print('accepté')
 """
 # This script, run in the pod, gives hostile keys to Patroni's etcd client and prints what it kept.
 # It writes nothing to etcd. The word "audit" stands for an injected command or address.
@@ -83,8 +88,10 @@ def _requires_certificate(cluster: Cluster) -> Finding:
 
     def faults(node: str) -> Iterator[str]:
         output = engine.execute(cluster.topology.container(node), PYTHON, "-", stdin=script).strip()
+        if not output:
+            raise no_answer(node, "ni alerte TLS ni réponse de Patroni")
         if "CERTIFICATE_REQUIRED" not in output:
-            yield f"sans certificat : {output or 'aucune alerte'}"
+            yield f"sans certificat : {output}"
 
     good = "alerte TLS certificate_required, même derrière la passerelle"
     url = f"https://127.0.0.1:{cluster.settings.patroni_rest_port}/"
@@ -97,7 +104,7 @@ def _change_needs_password(cluster: Cluster) -> Finding:
 
     def faults(node: str) -> Iterator[str]:
         # The change is empty, so it would be harmless even if it were accepted.
-        code = api.request(node, "PATCH", "/config", body={}).status_code
+        code = http_status(node, api.request(node, "PATCH", "/config", body={}))
         if code != httpx.codes.UNAUTHORIZED:
             yield f"PATCH /config sans mot de passe : {code}"
 
@@ -112,7 +119,8 @@ def _balancers_read_health_only(cluster: Cluster) -> Finding:
 
     def faults(node: str) -> Iterator[str]:
         address = cluster.topology.inside(node, "pg")
-        code = https.request(tls, "GET", address, port, "/config", server_name=node).status_code
+        answer = https.request(tls, "GET", address, port, "/config", server_name=node)
+        code = http_status(node, answer)
         if code != httpx.codes.FORBIDDEN:
             yield f"GET /config par un HAProxy : {code}"
 

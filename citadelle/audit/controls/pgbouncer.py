@@ -9,7 +9,7 @@ import psycopg
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import versions
-from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each, sql
+from citadelle.audit.reads import cached, conclude, inside, inside_command, no_answer, on_each, sql
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
@@ -50,6 +50,12 @@ RESETS = "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'citadelle.tra
 HOOKED = "SELECT pg_read_file('/proc/self/maps') LIKE '%/read_hook.so%';"
 # The login is retried, because the audit itself may overload a small machine.
 LOGINS = 6
+# With these errors of libpq and of PgBouncer, a login was neither accepted nor refused.
+UNAVAILABLE = re.compile(
+    "timeout|timed out|Is the server running|closed the connection|Connection reset"
+    "|SSL SYSCALL|unexpected eof|closed unexpectedly|no more connections allowed"
+    "|server login has been failing|cannot connect to server|server conn crashed|shutting down"
+)
 LOGGING = {"log_connections": "1", "log_disconnections": "1", "log_pooler_errors": "1"}
 
 
@@ -134,6 +140,8 @@ def refused(cluster: Cluster, node: str, **changes: str) -> str:
     try:
         psycopg.connect(**(common | here | changes)).close()
     except psycopg.OperationalError as error:
+        if UNAVAILABLE.search(str(error)):
+            raise no_answer(node, str(error).splitlines()[0]) from error
         return str(error).strip().splitlines()[-1].rpartition("failed: ")[2]
     return ""
 

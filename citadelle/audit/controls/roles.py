@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import conclude, leader, sql, sql_command
+from citadelle.audit.reads import conclude, leader, no_answer, sql, sql_command
+from citadelle.databases import drift as catalog_drift
 from citadelle.databases.drift import internal
 from citadelle.model.catalog import DBA, DBA_PREDEFINED_ROLES
 from citadelle.model.cluster import Cluster
@@ -265,8 +266,12 @@ def _administrators(cluster: Cluster) -> Finding:
 
 
 def _no_wider_access(cluster: Cluster) -> Finding:
-    found = drift.read(cluster, leader(cluster))
-    faults = (str(one) for one in found if one.effect is Effect.WIDENS)
+    runtime = drift.runtime(cluster.topology)
+    found = [*catalog_drift.read(cluster.topology, leader(cluster)), *runtime.drift]
+    faults = [str(one) for one in found if one.effect is Effect.WIDENS]
+    silent = [node for node in cluster.pgbouncer if node in runtime.silent]
+    if silent and not faults:
+        raise no_answer(silent[0], runtime.silent[silent[0]])
     good = "rôles, bases et PgBouncer ne donnent rien de plus que ce qui est déclaré"
     return conclude(faults, good, "invoke plan")
 

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import probes
 from citadelle.audit.inspection.probes import ClientCert, TlsEndpoint
-from citadelle.audit.reads import cached, conclude, inside, inside_command, on_each
+from citadelle.audit.reads import cached, conclude, inside, inside_command, no_answer, on_each
 from citadelle.machines import dns
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names, listeners
@@ -178,6 +178,8 @@ def _handshake(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> str:
     try:
         with probes.session(endpoint, tls):
             return ""
+    except probes.UNANSWERED as error:
+        raise no_answer(str(endpoint), str(error)) from error
     except ssl.SSLError as error:
         return error.reason or "TLS"
 

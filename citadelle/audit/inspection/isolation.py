@@ -11,7 +11,7 @@ from pathlib import Path
 from citadelle.audit.control import Finding
 from citadelle.audit.inspection import confinement
 from citadelle.audit.inspection.privileges import Expected, expected_containers
-from citadelle.audit.reads import cached, conclude, inside_command
+from citadelle.audit.reads import cached, conclude, inside_command, no_answer
 from citadelle.clients import engine
 from citadelle.clients.engine.networks import Network
 from citadelle.clients.oneoff import namespace, prune_guard
@@ -31,6 +31,8 @@ REFUSED_PORT = 1
 # bash prints one of these errors when a connection did not leave the host (errno(3)).
 NOWHERE = ("Network is unreachable", "No route to host", "Connection timed out")
 TIMED_OUT = "code 124"  # timeout(1)
+# With any other exit code, the probe did not start or was killed.
+COMPLETED = ("code 0", "code 1", TIMED_OUT)
 PROBE = (
     f'timeout {ANSWER_SECONDS} bash -c \'exec 3<>/dev/tcp/$0/$1\' "$1" "$2" 2>&1; echo "code $?"'
 )
@@ -134,7 +136,10 @@ def probe_from(cluster: Cluster, names: Iterable[str], target: Target) -> dict[s
     """Try a TCP connection from inside each container, and return the probe's output."""
 
     def attempt(name: str) -> str:
-        return engine.execute(cluster.topology.container(name), *_probe(target)).strip()
+        output = engine.execute(cluster.topology.container(name), *_probe(target)).strip()
+        if not output.endswith(COMPLETED):
+            raise no_answer(name, f"essai de connexion inachevé : {output}")
+        return output
 
     names = tuple(names)
     with ThreadPoolExecutor(len(names)) as pool:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 
-from citadelle.audit.reads import cached, inside
+from citadelle.audit.reads import cached, inside, no_answer
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import https
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
@@ -26,8 +26,10 @@ from citadelle.pki import trust_file
 
 # A refusal takes milliseconds, so this timeout is ample.
 ANSWER_SECONDS = 4.0
-# A TLS alert takes milliseconds; silence for this long means that the certificate was accepted.
+# A TLS alert takes milliseconds; after this long without one, the probe sends a request.
 SILENCE_SECONDS = 2.0
+# With these errors, a listener has neither accepted nor refused a handshake.
+UNANSWERED = (TimeoutError, ConnectionError, ssl.SSLEOFError)
 # This is protocol version 3.0 (PostgreSQL manual, 53.7, message formats).
 PROTOCOL = 196608
 HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: audit\r\nConnection: close\r\n\r\n"
@@ -103,14 +105,26 @@ def refusal(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> str:
     """Return the TLS alert with which an endpoint refuses, or an empty string if it accepts.
 
     The server checks a client certificate after the client has finished its handshake (RFC 8446,
-    4.4.2), so only a read reveals the alert. Nothing is sent, because bytes in flight would turn
-    the alert into a TCP reset.
+    4.4.2), so only a read reveals the alert. Nothing is sent at first, because bytes in flight
+    would turn the alert into a TCP reset. A silent server may only be slow, so it must then answer
+    a request, or hang up without an alert.
+
+    Raises:
+        CitadelleError: when the endpoint neither accepts nor refuses.
     """
     try:
         with session(endpoint, tls) as found:
+            if found.version() != "TLSv1.3":  # older versions refuse during the handshake
+                return ""
             found.settimeout(SILENCE_SECONDS)
-            with contextlib.suppress(TimeoutError):
+            try:
                 found.recv(1)
+            except TimeoutError:
+                found.settimeout(ANSWER_SECONDS)
+                found.sendall(HTTP_REQUEST)
+                found.recv(1)
+    except UNANSWERED as error:
+        raise no_answer(str(endpoint), str(error)) from error
     except ssl.SSLError as error:
         return error.reason or "TLS"
     return ""

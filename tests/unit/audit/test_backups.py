@@ -1,4 +1,4 @@
-"""Test that the audit fails on a backup key that is more than two years old."""
+"""Test the controls on backups with an old key, and with a repository that does not answer."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -6,6 +6,7 @@ import pytest
 
 from citadelle.audit.controls import backups
 from citadelle.backup import repository
+from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing import backup_keys
 from tests.unit import factory
 
@@ -27,7 +28,7 @@ def test_key_age_comes_from_its_date_or_from_the_repository(
     found = repository.Repository(
         (), (), now, since=now - timedelta(repository_days), stanza=stanza
     )
-    monkeypatch.setattr(repository, "observe", lambda _: found)
+    monkeypatch.setattr(repository, "observe", lambda *_: found)
     monkeypatch.setattr(backups.keys, "warnings", lambda *_: ())
     (control,) = [one for one in backups.CONTROLS if one.identifier == "SA-04"]
 
@@ -35,3 +36,15 @@ def test_key_age_comes_from_its_date_or_from_the_repository(
 
     assert finding.ok is ok
     assert said in finding.seen
+
+
+@pytest.mark.parametrize("control", backups.CONTROLS[1:], ids=lambda one: one.identifier)
+def test_silent_repository_is_unverifiable(monkeypatch, control):
+    def state(*_):
+        raise CitadelleError("délai dépassé")
+
+    monkeypatch.setattr(backups.pgbackrest, "state", state)
+    monkeypatch.setattr(backups, "leader", lambda _: "pg1")
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        control.check(factory.cluster())

@@ -9,6 +9,7 @@ import pytest
 
 from citadelle.audit.controls import dcs
 from citadelle.audit.inspection import versions
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import etcd, https
 from citadelle.clients.etcd import EtcdError
 from citadelle.clients.etcd_users import PATRONI_ROLE
@@ -141,11 +142,11 @@ def test_other_permissions_are_seen(quorum: Quorum, granted: list[dict[str, obje
 
 
 @pytest.mark.parametrize("place", [str(NEIGHBOUR), str(EVERYTHING), "{}"])
-@pytest.mark.parametrize("said", [None, EtcdError("etcdserver: request timed out")])
+@pytest.mark.parametrize("said", [None, EtcdError("etcdserver: not capable")])
 def test_patroni_that_reads_more_is_seen(
     quorum: Quorum, place: str, said: Exception | None
 ) -> None:
-    """Patroni must be denied other keys and the list of users; a time-out is not a denial."""
+    """Patroni must be denied other keys and the list of users; another error is not a denial."""
     quorum.denied[place] = said
 
     assert failing() == {"ET-04"}
@@ -172,3 +173,13 @@ def test_older_etcd_is_seen(quorum: Quorum, version: str) -> None:
     quorum.versions["etcd2"] = version
 
     assert failing() == {"ET-06"}
+
+
+@pytest.mark.parametrize("said", ["etcdserver: request timed out", "etcdserver: no leader"])
+@pytest.mark.parametrize("name", ["ET-01", "ET-04"])
+def test_unavailable_etcd_is_unverifiable(quorum: Quorum, name: str, said: str) -> None:
+    quorum.stranger = quorum.denied[str(EVERYTHING)] = EtcdError(said)
+    (control,) = [one for one in dcs.CONTROLS if one.identifier == name]
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        control.check(factory.cluster())

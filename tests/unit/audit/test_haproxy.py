@@ -252,3 +252,11 @@ def test_version_without_corrections_is_seen(
     readings.versions[name] = VERSION.replace(old, new) or "\n"
 
     assert failing_live() == {"HA-07"}
+
+
+def test_silent_socket_is_unverifiable(monkeypatch: pytest.MonkeyPatch, readings: Readings) -> None:
+    """Socat gives up on a slow HAProxy without an error."""
+    monkeypatch.setattr(engine, "execute", lambda *_, **__: "")
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        failing_live()

@@ -6,6 +6,7 @@ import pytest
 
 from citadelle.audit.inspection import isolation
 from citadelle.audit.inspection.privileges import expected_containers
+from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine.networks import Network, parse
 from citadelle.model.topology import NETWORKS
 from tests.unit import factory
@@ -97,3 +98,11 @@ def test_this_machine_is_not_outside(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(isolation, "_answers", lambda *_: True)
 
     assert isolation.outside_target() is None
+
+
+@pytest.mark.parametrize("output", ["code 125", "code 137"])
+def test_unfinished_probe_is_unverifiable(monkeypatch: pytest.MonkeyPatch, output: str) -> None:
+    monkeypatch.setattr(isolation.engine, "execute", lambda *_: output)
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        isolation.probe_from(factory.cluster(), ["pg1"], ("192.0.2.1", 53))

@@ -12,6 +12,7 @@ import yaml
 
 from citadelle.audit.controls import dcs, patroni
 from citadelle.audit.inspection import versions
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.deploy import render
 from tests.laboratory import PG
@@ -78,7 +79,7 @@ def test_version_without_the_corrections_is_seen(
 
 
 @pytest.mark.parametrize("node", PG)
-@pytest.mark.parametrize("said", ["accepté\n", "", "TLSV1_ALERT_UNKNOWN_CA\n"])
+@pytest.mark.parametrize("said", ["accepté\n", "TLSV1_ALERT_UNKNOWN_CA\n"])
 def test_api_open_behind_its_guard_is_seen(readings: Readings, node: str, said: str) -> None:
     """Only a « certificate required » alert proves that the loopback API verifies clients."""
     readings.alerts[node] = said
@@ -87,7 +88,7 @@ def test_api_open_behind_its_guard_is_seen(readings: Readings, node: str, said: 
 
 
 @pytest.mark.parametrize("node", PG)
-@pytest.mark.parametrize("code", [200, 403, 503])
+@pytest.mark.parametrize("code", [200, 403])
 def test_change_without_a_password_is_seen(readings: Readings, node: str, code: int) -> None:
     """The change is either accepted, or refused for a reason other than the password."""
     readings.codes[node, "PATCH"] = code
@@ -137,3 +138,19 @@ def test_pod_that_accepts_commands_from_etcd_is_reported(readings: Readings, nod
     readings.believed[node] = "{'standby_cluster': {'restore_command': 'audit'}}"
 
     assert failing() == {"PA-06"}
+
+
+@pytest.mark.parametrize("method", ["PATCH", "GET"])
+@pytest.mark.parametrize("code", [502, 503, 504])
+def test_gateway_error_is_unverifiable(readings: Readings, method: str, code: int) -> None:
+    readings.codes[PG[0], method] = code
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        failing()
+
+
+def test_silent_api_is_unverifiable(readings: Readings) -> None:
+    readings.alerts[PG[0]] = ""
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        failing()

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
 from datetime import date
 
 import pytest
 
 from citadelle.audit import runner
-from citadelle.audit.controls import known_limits, pgbouncer
+from citadelle.audit.controls import known_limits, pgbouncer, roles
 from citadelle.audit.inspection import versions
 from citadelle.audit.limits import LIMITS
+from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.model.cluster import Cluster
+from citadelle.observe import drift
 from tests.laboratory import PGBOUNCER
 from tests.unit import factory
 
@@ -159,7 +162,7 @@ def has_wrong_password(changes: dict[str, str]) -> bool:
 
 
 @pytest.mark.parametrize("node", PGBOUNCER)
-@pytest.mark.parametrize("said", ["", "FATAL:  server login failed", "Connection refused"])
+@pytest.mark.parametrize("said", ["", "FATAL:  server login failed"])
 def test_accepted_wrong_password_is_reported(
     monkeypatch: pytest.MonkeyPatch, cluster: Cluster, node: str, said: str
 ) -> None:
@@ -242,3 +245,28 @@ def test_known_limit_covers_only_refused_logins(
     weaken(monkeypatch, PGBOUNCER[1], answers=lambda changes: said if login(changes) else None)
 
     assert names_verdict(cluster).state is runner.State.UNKNOWN
+
+
+@pytest.mark.parametrize("listening", [False, True], ids=["closed", "frozen"])
+def test_login_without_an_answer_is_no_refusal(
+    monkeypatch: pytest.MonkeyPatch, listening: bool
+) -> None:
+    monkeypatch.setattr(pgbouncer.connect, "parameters", lambda *_: {"connect_timeout": "2"})
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        if listening:
+            server.listen()
+        host, port = server.getsockname()
+
+        with pytest.raises(CitadelleError, match="pas répondu"):
+            pgbouncer.refused(factory.cluster(), PGBOUNCER[0], host=host, port=str(port))
+
+
+def test_drift_of_a_silent_pooler_is_unverifiable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(drift, "runtime", lambda _: drift.Runtime(silent={PGBOUNCER[0]: "muet"}))
+    monkeypatch.setattr(roles.catalog_drift, "read", lambda *_: [])
+    monkeypatch.setattr(roles, "leader", lambda _: "pg1")
+    (control,) = [one for one in roles.DRIFT_CONTROLS if one.identifier == "PG-44"]
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        control.check(factory.cluster())

@@ -13,10 +13,11 @@ from dataclasses import replace
 import pytest
 
 from citadelle.audit import reads
-from citadelle.audit.controls import tls
+from citadelle.audit.controls import patroni, tls
 from citadelle.audit.inspection import probes
 from citadelle.audit.inspection.probes import TlsEndpoint
 from citadelle.audit.reads import fresh
+from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
@@ -278,3 +279,57 @@ def test_chosen_tls_1_2(monkeypatch, certified_cluster, suites, fault):
     assert older.ok
     assert chosen.ok == (not fault)
     assert fault in chosen.seen
+
+
+def _stalled_handler(context: ssl.SSLContext) -> Answer:
+    """Return a server that answers the ClientHello, and never examines what follows."""
+
+    def answer(raw: socket.socket) -> None:
+        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        incoming.write(raw.recv(65536))
+        with contextlib.suppress(ssl.SSLWantReadError):
+            context.wrap_bio(incoming, outgoing, server_side=True).do_handshake()
+        raw.sendall(outgoing.read())
+        while raw.recv(65536):
+            pass
+
+    return answer
+
+
+@pytest.mark.parametrize("stalls", [True, False], ids=["stalls", "hangs up"])
+def test_unfinished_handshake_is_unverifiable(monkeypatch, certified_cluster, stalls):
+    monkeypatch.setattr(probes, "ANSWER_SECONDS", 1)
+    stalled = _stalled_handler(_context(certified_cluster.home))
+    with _listening(stalled if stalls else lambda raw: raw.recv(65536)) as port:
+        endpoint = set_only_listener(monkeypatch, port)
+
+        with pytest.raises(CitadelleError, match="pas répondu"):
+            probes.refusal(endpoint, probes.context(certified_cluster, CLIENTS, None))
+
+
+@pytest.mark.parametrize(
+    ("server", "said"),
+    [("strict", "TLSV13_ALERT_CERTIFICATE_REQUIRED"), ("open", "accepté"), ("stalled", "")],
+)
+def test_patroni_probe_tells_acceptance_from_silence(
+    monkeypatch, capsys, certified_cluster, server, said
+):
+    context = _context(certified_cluster.home, mutual=server != "open")
+    client = probes.context(certified_cluster, CLIENTS, None)
+    client.check_hostname = False
+    monkeypatch.setattr(ssl, "create_default_context", lambda **_: client)
+
+    def answer(raw):
+        # The socket stays open after an alert, which a TCP reset could otherwise overtake.
+        with (
+            contextlib.suppress(ssl.SSLError),
+            context.wrap_socket(raw.dup(), server_side=True) as session,
+        ):
+            _clear_text_handler(session)
+        while raw.recv(65536):
+            pass
+
+    with _listening(_stalled_handler(context) if server == "stalled" else answer) as port:
+        exec(patroni.LOOPBACK.format(port=port), {})  # noqa: S102  # the product's own script
+
+    assert capsys.readouterr().out.strip() == said

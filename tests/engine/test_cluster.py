@@ -11,6 +11,7 @@ import pytest
 from citadelle.audit.runner import FAILURES, State
 from tests.engine._bundles import TARGET, check_output, invoke
 from tests.machine import Machine
+from tests.probes import audit
 
 # This script commits a row, kills the primary's pod, and reads the row back through the pooler.
 FAILOVER = """
@@ -67,6 +68,8 @@ def test_open_files(machine: Machine, running: str, name: str) -> None:
 
 def test_audit(machine: Machine, running: str) -> None:
     """No control fails, though the machine has no router and Compose names volumes as binds."""
+    write = 'mkdir -p "$1" && printf %s "$2" > "$1/ecarts.yml"'
+    check_output(machine, "sh", "-c", write, "sh", f"{TARGET}/config/audit", audit.accepting())
     done = machine.run(f"{TARGET}/bootstrap", "invoke", "audit")
     print(done.stdout)
     verdicts = json.loads(machine.run("cat", f"{TARGET}/reports/audit.json").stdout)["verdicts"]

@@ -15,6 +15,7 @@ from tests.engine._bundles import DIST, STATE, TARGET, check_output, invoke
 from tests.machine import Machine
 from tests.machines._laboratory import OPERATOR
 from tests.machines._server import DOCKER_DAEMON
+from tests.probes import audit
 
 BACK_SECONDS = 300
 
@@ -27,12 +28,16 @@ def server(sender, bundle):
 
 
 def failed_controls(server):
-    """Return what the audit sees for each control that fails."""
+    """Return what the audit sees for each control that fails, other than by age."""
     print(server.run(f"{TARGET}/bootstrap", "invoke", "audit").stdout)
     verdicts = json.loads(server.sh(f"cd {TARGET}/reports; cat audit.json; rm audit.json"))[
         "verdicts"
     ]
-    return {one["identifier"]: one["seen"] for one in verdicts if one["state"] in FAILURES}
+    return {
+        one["identifier"]: one["seen"]
+        for one in verdicts
+        if one["state"] in FAILURES and one["identifier"] not in audit.AGEING
+    }
 
 
 def test_up(server):

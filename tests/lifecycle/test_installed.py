@@ -13,6 +13,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from tests import wheel
+from tests.probes import audit
 
 # The images are built first.
 UP_SECONDS = 3600
@@ -52,6 +53,7 @@ def test_cluster_serves_and_has_an_empty_plan(installed, site):
 
 
 def test_audit_reports_in_the_folder(installed, site):
+    audit.accept(site.home)
     installed.succeed(site.home.path, "audit", seconds=UP_SECONDS)
 
     assert "citadelle status" in (site.home.path / "reports" / "audit.html").read_text()

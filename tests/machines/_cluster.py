@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.base import files
 from citadelle.base.progress import Steps, wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import ssh
@@ -24,6 +23,7 @@ from citadelle.observe import status
 from tests import operator
 from tests.machines._laboratory import Laboratory
 from tests.machines._server import ACCOUNT, PASSWORD, system
+from tests.probes import audit
 
 # These timeouts allow for building and sending images with four machines on two cores.
 UP_SECONDS = 600
@@ -36,10 +36,6 @@ RESERVE = "  srv4: {{ssh: srv4, address: 198.18.0.14, datacenter: dc1, nodes: {}
 FOLDER = Path("/var/lib/citadelle-machines")
 # An FTP proxy affects no download, yet Docker's client would pass it to every container.
 PROXIES = '{"proxies": {"default": {"ftpProxy": "http://proxy.invalid"}}}'
-NO_ENCRYPTION = """
-- {controle: LI-04, justification: Serveurs sans dm-crypt., relu_par: essais, le: 2026-01-01,
-   revoir_avant: 2099-01-01, selon_la_machine: true}
-"""
 
 
 @contextmanager
@@ -69,7 +65,7 @@ def servers(names, tmp_path_factory):
 
 def accept_unencrypted(home):
     """Declare the unencrypted disks as an accepted deviation for the audit."""
-    files.replace(home.path / "config/audit/ecarts.yml", NO_ENCRYPTION.encode())
+    audit.accept(home, "LI-04")
 
 
 def invoke(cluster: Cluster, *task: str, code: int = 0, stdin: str = "") -> str:

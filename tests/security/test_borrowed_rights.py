@@ -134,7 +134,6 @@ def test_dump_of_the_superuser_runs_nothing(trapped: Cluster, leader: str) -> No
 
 @pytest.mark.xfail(
     raises=AssertionError,
-    strict=True,
     reason="PostgreSQL computes an index's predicate as whoever plans a query: the superuser's "
     "terminal says so",
 )

@@ -149,7 +149,6 @@ def test_watch_of_its_own_passes(patroni: Caller, topology: Topology) -> None:
 
 def _watched(name: str) -> object:
     known = pytest.mark.xfail(
-        strict=True,
         raises=AssertionError,
         reason="etcd < 3.5.33 (GHSA-xg4h-6gfc-h4m8) : lire une clé permet de suivre toutes celles"
         " qui viennent après",

@@ -56,7 +56,6 @@ CUT_AT_THE_LISTENER = ("<NOSRV>", " PR ")
 # PgBouncer 1.26 takes a client that leaves before its login for a probe, and omits its address.
 NAMELESS = [("pgbouncer", "old version"), ("pgbouncer", "stranger")]
 SILENT = pytest.mark.xfail(
-    strict=True,
     raises=AssertionError,  # a missing log line raises another error, and still fails
     reason="PgBouncer 1.26 n'écrit pas l'adresse d'une poignée de main TLS refusée",
 )

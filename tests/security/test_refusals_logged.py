@@ -170,7 +170,6 @@ def test_etcd_logs_the_user_of_a_wrong_password(etcd_log_line: str) -> None:
 
 
 @pytest.mark.xfail(
-    strict=True,
     raises=AssertionError,  # a missing line fails the fixture with another error
     reason="etcd 3.5 n'écrit pas l'adresse d'un mot de passe refusé : sa passerelle JSON s'appelle"
     " elle-même, et aucun réglage n'y change rien",

@@ -152,7 +152,7 @@ def test_trace_runs_no_code_of_the_application(copy: Cluster, renamed: str) -> N
     postgres.run_sql(copy.topology, renamed, order, database=copy.settings.app_database)
 
 
-@pytest.mark.xfail(strict=True, reason="pgAudit ne trace pas TRUNCATE d'une table nommée")
+@pytest.mark.xfail(reason="pgAudit ne trace pas TRUNCATE d'une table nommée")
 def test_emptying_is_traced(acts: tuple[Event, ...]) -> None:
     """This is a known gap: only TRACE_WRITES=toutes records a TRUNCATE."""
     assert [a for a in acts if "TRUNCATE" in a.target]

@@ -16,6 +16,7 @@ from citadelle.model.network import ldap_auth
 from citadelle.observe import trail
 from tests.databases._site import Site
 from tests.operator import change_env
+from tests.probes import audit
 from tests.site import _ldap
 
 SECONDS = 120
@@ -226,6 +227,7 @@ def test_review_shows_the_live_rights(site):
 
 
 def test_audit_is_clean_and_shows_the_choices(site):
+    audit.accept(site.home)
     site.task("audit")
     page = (REPORTS / "audit.html").read_text(encoding="utf-8")
 

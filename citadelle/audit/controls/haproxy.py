@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator
-from datetime import UTC, datetime
 
 import httpx
 
@@ -15,6 +14,7 @@ from citadelle.audit.reads import conclude, http_status, inside, inside_command,
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.clients.haproxy import ADMIN_SOCKET, SOCKET
+from citadelle.deploy.images import freshness
 from citadelle.model.cluster import Cluster
 from citadelle.pki import clients_file
 
@@ -212,7 +212,7 @@ def _version(cluster: Cluster) -> Finding:
         end = re.search(r"stop receiving fixes around Q\d (\d{4})", output)
         if "long-term supported" not in output or not end:
             yield "branche qui n'est pas suivie à long terme"
-        elif int(end.group(1)) < datetime.now(UTC).year:
+        elif int(end.group(1)) < freshness.today().year:
             yield f"branche abandonnée en {end.group(1)}"
         elif not versions.has_fixes(output, FIXED, FIXED_BY_DEBIAN):
             yield f"{output.split(' - ')[0]} (attendu : {FIXED_BY_DEBIAN})"

@@ -10,6 +10,7 @@ import psycopg
 import pytest
 
 from citadelle.clients import connect
+from citadelle.databases import drift as catalog_drift
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Repair
 from citadelle.observe import drift
@@ -93,6 +94,7 @@ def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
 
 def test_cluster_has_no_drift_of_its_own(cluster: Cluster, leader: str) -> None:
     """Drift detection must expect exactly what `up` gave the roles, proxies and poolers."""
-    assert [str(one) for one in drift.read(cluster, leader) if one.repair is Repair.UP] == []
+    found = catalog_drift.read(cluster.topology, leader)
+    assert [str(one) for one in found if one.repair is Repair.UP] == []
     seen = drift.runtime(cluster.topology)
     assert (seen.drift, seen.silent) == ([], {})

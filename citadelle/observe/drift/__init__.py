@@ -1,4 +1,4 @@
-"""Read the drift of the whole cluster: PostgreSQL's catalog, the proxies and the poolers."""
+"""Read the drift of the proxies and the poolers, and show the drift of the whole cluster."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, plain
-from citadelle.databases import drift as catalog_drift
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift, Effect, Repair
@@ -60,11 +59,6 @@ def of_running(cluster: Cluster) -> Runtime:
     """Read the proxies and the poolers that are healthy; a frozen one would delay the rest."""
     states = containers.health(cluster)
     return runtime(cluster.topology, [name for name, word in states.items() if word == "healthy"])
-
-
-def read(cluster: Cluster, leader: str) -> list[Drift]:
-    """Return all the drift; a proxy or a pooler that is down has none, and `status` names it."""
-    return [*catalog_drift.read(cluster.topology, leader), *runtime(cluster.topology).drift]
 
 
 def warnings(found: Sequence[Drift]) -> Iterator[str]:

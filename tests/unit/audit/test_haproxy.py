@@ -180,12 +180,9 @@ def test_our_balancers_pass(readings: Readings) -> None:
 
 
 @pytest.mark.parametrize("name", ALL)
-@pytest.mark.parametrize("said", ["PATH=/usr/bin\n", ""])
-def test_socket_that_accepts_admin_commands_is_reported(
-    readings: Readings, name: str, said: str
-) -> None:
+def test_socket_that_accepts_admin_commands_is_reported(readings: Readings, name: str) -> None:
     """With `level admin`, anyone who reaches the socket can redirect the servers."""
-    readings.orders[name] = said
+    readings.orders[name] = "PATH=/usr/bin\n"
 
     assert failing_live() == {"HA-04"}
 
@@ -200,7 +197,7 @@ def test_socket_for_all_is_seen(readings: Readings, name: str) -> None:
 
 @pytest.mark.parametrize("node", HAPROXY)
 @pytest.mark.parametrize(
-    ("method", "code"), [("GET", 200), ("GET", 503), ("POST", 200), ("POST", 303), ("POST", 401)]
+    ("method", "code"), [("GET", 200), ("POST", 200), ("POST", 303), ("POST", 401)]
 )
 def test_page_that_answers_more_is_seen(
     readings: Readings, node: str, method: str, code: int
@@ -254,9 +251,17 @@ def test_version_without_corrections_is_seen(
     assert failing_live() == {"HA-07"}
 
 
-def test_silent_socket_is_unverifiable(monkeypatch: pytest.MonkeyPatch, readings: Readings) -> None:
+def test_silent_socket_is_unverifiable(readings: Readings) -> None:
     """Socat gives up on a slow HAProxy without an error."""
-    monkeypatch.setattr(engine, "execute", lambda *_, **__: "")
+    readings.orders[HAPROXY[0]] = ""
+
+    with pytest.raises(CitadelleError, match="pas répondu"):
+        failing_live()
+
+
+@pytest.mark.parametrize("code", [429, 503])
+def test_unavailable_page_is_unverifiable(readings: Readings, code: int) -> None:
+    readings.codes[HAPROXY[0], "GET"] = code
 
     with pytest.raises(CitadelleError, match="pas répondu"):
         failing_live()

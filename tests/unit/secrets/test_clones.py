@@ -63,6 +63,16 @@ def test_clone_has_the_secrets_and_nothing_local(
     assert "build/copie/id_ed25519 n'est pas chiffré" in encryption.commit_advice(cloned_home)
 
 
+def test_clone_has_the_deviations_of_the_site(cloned_home, home):
+    (home.path / "config/audit").mkdir(parents=True)
+    for name in ("audit/ecarts.yml", "audit/autre.yml", "autre.yml"):
+        (home.path / "config" / name).write_text("[]")
+    team.push(home)
+    team.git(cloned_home.path, "pull", "-q")
+
+    assert [path.name for path in cloned_home.path.glob("config/**/*.yml")] == ["ecarts.yml"]
+
+
 def test_clone_has_the_key_of_the_package_mirror(cloned_home, home):
     """Another armored file may be a private key."""
     for name in ("pgdg.asc", "privee.asc"):

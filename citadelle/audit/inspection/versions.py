@@ -12,13 +12,15 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Machine
 
+# PgBouncer may have a private OpenSSL, and not the one of its image's package.
+POOLER_OPENSSL = "pgbouncer --version | grep -o 'OpenSSL.*'"
 # Each row has a component, its containers, and a command whose first line gives its version.
 # PostgreSQL and Patroni are asked through their own protocols instead.
 COMMANDS: tuple[tuple[str, Callable[[Topology], tuple[str, ...]], tuple[str, ...]], ...] = (
     ("etcd", lambda t: t.etcd, ("dpkg-query", "--show", "etcd-server")),
     ("HAProxy", lambda t: (*t.haproxy, *t.gateways), ("haproxy", "-v")),
     ("PgBouncer", lambda t: t.pgbouncer, ("dpkg-query", "--show", "pgbouncer")),
-    ("OpenSSL", lambda t: t.pgbouncer[:1], ("dpkg-query", "--show", "libssl3t64")),
+    ("OpenSSL", lambda t: t.pgbouncer[:1], ("sh", "-c", POOLER_OPENSSL)),
     ("Debian", lambda t: t.pg[:1], ("cat", "/etc/debian_version")),
 )
 

@@ -47,8 +47,8 @@ class Laboratory:
 
     def __init__(self, folder: Path, names: Mapping[str, tuple[str, ...]], system: Path) -> None:
         self.folder, self.system = folder, system
-        # This folder holds the SSH control sockets, whose paths could be too long in the checkout.
-        self.temporary = Path(tempfile.mkdtemp(prefix="citadelle-lab-"))
+        # This folder holds the SSH control sockets, whose paths could be too long elsewhere.
+        self.temporary = Path(tempfile.mkdtemp(prefix="citadelle-lab-", dir="/tmp"))
         self.switch = held(["--net"], ["sh", "-c", SWITCH])
         self.hosts: dict[str, Server] = {}
         try:

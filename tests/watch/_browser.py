@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import threading
@@ -12,6 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from citadelle.base import unix_sockets
 from citadelle.clients.prometheus import Prometheus
 
 # No such name exists: without the proxy, nothing would answer.
@@ -50,9 +52,11 @@ class Browser:
         assert browser
         proxy = (f"--proxy-server=127.0.0.1:{self.port}", f"--user-data-dir={scratch}")
         seen = f"--virtual-time-budget={SEEN_MILLISECONDS}"
+        # Chromium creates a Unix socket in TMPDIR, and aborts if its path is too long.
+        environment = os.environ | {"TMPDIR": str(unix_sockets.temporary_folder())}
         done = subprocess.run(
             [browser, *QUIET, *proxy, seen, *options, "--dump-dom", PAGE],
-            capture_output=True, text=True, check=True, timeout=START_SECONDS,
+            env=environment, capture_output=True, text=True, check=True, timeout=START_SECONDS,
         )  # fmt: skip
         console = [line for line in done.stderr.splitlines() if ":CONSOLE" in line and HOST in line]
         return done.stdout, "\n".join(console)

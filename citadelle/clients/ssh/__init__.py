@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from citadelle.base import files
+from citadelle.base import files, unix_sockets
 from citadelle.base.errors import CitadelleError
 from citadelle.model.topology.inventory import Machine
 
@@ -232,7 +232,7 @@ def _client() -> str:
 
 def _folder() -> Path:
     """Return a folder private to this account, because its sockets give root on the servers."""
-    folder = Path(tempfile.gettempdir()) / f"citadelle-{os.getuid()}"
+    folder = unix_sockets.temporary_folder() / f"citadelle-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
     found = folder.lstat()
     if (found.st_uid, found.st_mode & 0o170077) != (os.getuid(), 0o040000):

@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from citadelle.base import unix_sockets
 from citadelle.clients import ssh
 from citadelle.clients.ssh import relay
 from citadelle.model.topology.inventory import Machine
@@ -140,6 +141,6 @@ def _forward(client: socket.socket, machine: Machine, target: str) -> None:
 @cache
 def _folder() -> str:
     """Return a folder private to this account, because its sockets give root on the servers."""
-    folder = tempfile.mkdtemp(prefix="citadelle-")
+    folder = tempfile.mkdtemp(prefix="citadelle-", dir=unix_sockets.temporary_folder())
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     return folder

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from citadelle.base import unix_sockets
 from citadelle.databases.dump import dump_text, left_out, loader, obstacles, player
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Rewriter, Roles
@@ -66,7 +67,7 @@ def play(text, cut=None, **options):
     run = loader.Run(ROLES, **options)
     frames = b"".join(run._frames(steps(text)))
     with (
-        tempfile.TemporaryDirectory() as folder,
+        tempfile.TemporaryDirectory(dir=unix_sockets.temporary_folder()) as folder,
         socket.socket(socket.AF_UNIX) as listener,
         ThreadPoolExecutor(1) as pool,
     ):

@@ -18,6 +18,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from citadelle.airgap.disk_space import explain_write_errors
+from citadelle.base import memory_file
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.progress import Steps
@@ -193,7 +194,7 @@ def _write_sources(path: Path, text: str) -> None:
     """Write sources.list; with a password, it is a link to memory that lasts as this process."""
     path.unlink(missing_ok=True)
     if "@" in text:
-        memory = os.memfd_create("sources.list")
+        memory = memory_file.create("sources.list")
         os.write(memory, text.encode())
         path.symlink_to(f"/proc/{os.getpid()}/fd/{memory}")
     else:

@@ -28,6 +28,7 @@ from urllib.parse import quote, quote_plus
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from citadelle.base import memory_file
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import streams
@@ -142,7 +143,7 @@ def _grep(
     grep = shutil.which("grep")
     if grep is None:
         raise CitadelleError("grep introuvable : installez le paquet « grep ».")
-    memory = os.memfd_create("aiguilles")
+    memory = memory_file.create("aiguilles")
     # -z: binary files have long lines, but no long stretch without a zero byte.
     argv = [grep, "-z", "-a", "-o", "-b", "-F", "-f", f"/dev/fd/{memory}"]
     try:

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from citadelle.base import memory_file
 from citadelle.base.workspace import Home
 from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import policy, store
@@ -55,7 +56,7 @@ def context(home: Home, trusted: str, pair: Pair) -> ssl.SSLContext:
     """Return a TLS context that trusts one plane and presents a forged certificate."""
     found = tls.context(home, trusted)
     # The ssl module loads keys only from files, so the key goes to a file in memory.
-    with os.fdopen(os.memfd_create("minted"), "wb") as stream:
+    with os.fdopen(memory_file.create("minted"), "wb") as stream:
         stream.write(pem(pair))
         stream.flush()
         found.load_cert_chain(f"/proc/self/fd/{stream.fileno()}")

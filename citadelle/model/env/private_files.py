@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from citadelle.base import files
+from citadelle.base import files, memory_file
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model.env import keyring, repository
@@ -151,7 +151,7 @@ def in_clear(home: Home, path: Path) -> Iterator[Path]:
         read(home, path)  # OpenSSL would not say that the keyring is missing
         yield path
         return
-    with os.fdopen(os.memfd_create("cle"), "wb") as memory:
+    with os.fdopen(memory_file.create("cle"), "wb") as memory:
         memory.write(read(home, path))
         memory.flush()
         yield Path(f"/proc/self/fd/{memory.fileno()}")

@@ -115,3 +115,28 @@ def test_activated_environment_is_rebuilt(tmp_path):
 
     assert done.returncode == 0, done.stderr
     assert "--require-hashes" in (tmp_path / "pip").read_text()
+
+
+@pytest.mark.parametrize(
+    ("minor", "said"),
+    [(10, "aucun Python 3.11 à 3.14"), (14, "création de .venv"), (15, "3.15 est trop récent")],
+)
+def test_bootstrap_takes_only_a_python_that_the_lock_covers(tmp_path, minor, said):
+    """With a newer one, pip would fail for lack of wheels, which looks like a network failure."""
+    tools = tmp_path / "bin"
+    tools.mkdir()
+    for name in ("bash", "dirname", "readlink", "flock", "rm"):
+        (tools / name).symlink_to(shutil.which(name))
+    (tools / "python3").write_text(f"""#!/bin/sh
+case $1 in
+    --version) echo Python 3.{minor} ;;
+    -c) exec "$REAL" -c "import sys, venv, ensurepip; sys.version_info = (3, {minor}, 0); $2" ;;
+    *) exit 2 ;;
+esac
+""")
+    (tools / "python3").chmod(0o755)
+    for name in ("bootstrap", "requirements.lock"):
+        shutil.copy(ROOT / name, tmp_path)
+    done = run("bash", "./bootstrap", "true", cwd=tmp_path, PATH=str(tools), REAL=sys.executable)
+
+    assert said in done.stderr.splitlines()[0]

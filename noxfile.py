@@ -6,6 +6,8 @@ du cluster en marche. `nox -s verify` : tout, sur le cluster en marche ou sur un
 
 from __future__ import annotations
 
+import platform
+import shutil
 import sys
 from pathlib import Path
 
@@ -37,6 +39,13 @@ def lint(session: nox.Session) -> None:
     programs = (path for path in found if path.is_file() and not path.suffix)
     scripts = ["bootstrap", ".ci/run", *map(str, sorted(Path("scripts").glob("*.sh")))]
     scripts += sorted(str(path) for path in programs if path.read_bytes().startswith(b"#!/bin/"))
+    # The lock file has shellcheck for x86_64 only.
+    if platform.machine() != "x86_64" and not shutil.which("shellcheck"):
+        session.warn(
+            "Les scripts ne sont pas vérifiés, car shellcheck manque : « apt-get install "
+            "shellcheck », ou « dnf install ShellCheck »."
+        )
+        return
     session.run("shellcheck", *scripts, external=True)
 
 

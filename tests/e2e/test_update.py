@@ -18,16 +18,17 @@ from tests.conftest import Containers
 
 LATER = "99:1"
 # This script builds a one-package archive that apt takes for Debian's security archive.
+# The packages have the architecture "all", which apt accepts on any processor.
 DEPOT = r"""
 mkdir /depot && cd /depot
-printf 'Package: %s\nVersion: {later}\nArchitecture: amd64\nFilename: a\nSize: 1\nSHA256: %064d\n' \
+printf 'Package: %s\nVersion: {later}\nArchitecture: all\nFilename: a\nSize: 1\nSHA256: %064d\n' \
   openssl 0 > Packages
 sum=$(sha256sum Packages | cut -d ' ' -f 1) && size=$(wc -c < Packages)
 printf 'Label: Debian-Security\nSHA256:\n %s %s Packages\n' "$sum" "$size" > Release
 rm -f /etc/apt/sources.list.d/* && echo 'deb [trusted=yes] file:/depot ./' > /etc/apt/sources.list
 """
-OPENSSL = Package("deb", "openssl", "3.5.9-1~deb13u1", "amd64", "openssl")
-CURL = Package("deb", "curl", "8.14.1-2+deb13u6", "amd64", "curl")
+OPENSSL = Package("deb", "openssl", "3.5.9-1~deb13u1", "all", "openssl")
+CURL = Package("deb", "curl", "8.14.1-2+deb13u6", "all", "curl")
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +49,7 @@ def test_security_update_is_found_only_for_its_package(apt_image: str) -> None:
 
 
 def test_up_to_date_package_is_not_reported(apt_image: str) -> None:
-    held = Package("deb", "openssl", LATER, "amd64", "openssl")
+    held = Package("deb", "openssl", LATER, "all", "openssl")
 
     assert packages.find_updates(apt_image, [held, CURL]).updates == set()
 

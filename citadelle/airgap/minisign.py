@@ -7,6 +7,7 @@ BLAKE2b-512, and a second one over the first and the trusted comment, to authent
 from __future__ import annotations
 
 import hashlib
+import shlex
 from base64 import b64encode
 from dataclasses import dataclass
 from pathlib import Path
@@ -92,7 +93,9 @@ def load(path: Path, home: Home | None = None) -> Signer:
     if not isinstance(key, Ed25519PrivateKey):
         raise CitadelleError(f"Clé {path} d'une autre sorte : {advice}.")
     if mode & 0o077 and not private_files.is_encrypted(path):
-        raise CitadelleError(f"Clé {path} lisible par d'autres : « chmod 600 {path} ».")
+        raise CitadelleError(
+            f"Clé {path} lisible par d'autres : « chmod 600 {shlex.quote(str(path))} »."
+        )
     return Signer(key)
 
 

@@ -113,7 +113,8 @@ def sh(_c: Context, node: str) -> None:
 def tools(c: Context, check: bool = False, dry_run: bool = False) -> None:
     """Installer les outils de diagnostic hors conteneurs."""
     option = "--check" if check else "--dry-run" if dry_run else ""
-    c.run(f"bash '{ROOT}/scripts/install_local_tools.sh' {option}", pty=sys.stdin.isatty())
+    script = shlex.quote(str(ROOT / "scripts" / "install_local_tools.sh"))
+    c.run(f"bash {script} {option}", pty=sys.stdin.isatty())
 
 
 def _enter(container: str, *argv: str, **environment: str) -> None:

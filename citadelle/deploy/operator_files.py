@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from pathlib import Path
 
@@ -23,7 +24,11 @@ def write_pg_service(cluster: Cluster) -> Path:
         for service in ("rw", "ro", "pooled")
     }
     text = render.template(
-        "clients/pg_service.conf.j2", s=cluster.settings, points=points, ca=authority, path=path
+        "clients/pg_service.conf.j2",
+        s=cluster.settings,
+        points=points,
+        ca=authority,
+        path=shlex.quote(str(path)),
     )
     files.replace(path, text.encode(), 0o644)
     return path

@@ -9,6 +9,7 @@ import difflib
 import io
 import re
 import secrets
+import shlex
 import stat
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
@@ -199,7 +200,7 @@ def _open(env_file: Path) -> tuple[str, bool]:
     if mode & OTHERS and not encrypted:
         raise CitadelleError(
             f"{env_file.name} est ouvert à d'autres comptes (mode {mode:04o}) : "
-            f"lancez « chmod 600 {env_file} »."
+            f"lancez « chmod 600 {shlex.quote(str(env_file))} »."
         )
     try:
         return spelling.decoded(env_file.read_bytes())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -69,7 +70,8 @@ def test_file_open_to_others_is_refused(path: Path, mode: int) -> None:
     path.chmod(mode)
 
     assert refusal(path) == (
-        f".env est ouvert à d'autres comptes (mode {mode:04o}) : lancez « chmod 600 {path} »."
+        f".env est ouvert à d'autres comptes (mode {mode:04o}) : "
+        f"lancez « chmod 600 {shlex.quote(str(path))} »."
     )
 
 

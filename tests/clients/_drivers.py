@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote
 
 import psycopg
 
 from citadelle.clients import connect
+from citadelle.clients.oneoff.confined import Bind
 from citadelle.model.cluster import Cluster
 from tests.clients import _readme
 from tests.clients._readme import Place
@@ -53,24 +57,34 @@ PACKAGED = (
 def work(cluster: Cluster, driver: Driver, place: Place, image: str) -> dict[str, str]:
     """Run a driver's workload at one endpoint, and return the result of each step."""
     ca = cluster.home.pki / "server" / "ca.crt"
-    inside = "/ca.crt" if image else str(ca)
+    inside = "/ca.crt" if image else quote(str(ca))  # psycopg's example is a URL
     with _schema(cluster, place) as schema:
         password = cluster.settings.app_password.reveal()
         text = _readme.adapt(_readme.example(driver.text), cluster, place, inside)
         orders = f"{password}\n{text}".encode()
         if image:
-            said = _container(image, cluster, ca).run(
-                *driver.argv, schema, stdin=orders, seconds=PROGRAM_SECONDS
-            )
+            with _readable_copy(ca) as copy:
+                said = _container(image, cluster, copy).run(
+                    *driver.argv, schema, stdin=orders, seconds=PROGRAM_SECONDS
+                )
         else:
             said = _process(driver, schema, orders)
     results = [json.loads(line) for line in said.splitlines()]
     return {result["work"]: result["got"] for result in results}
 
 
+@contextmanager
+def _readable_copy(certificate: Path) -> Iterator[Path]:
+    """Yield a copy that the container's user can read, whatever the operator's umask."""
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Path(shutil.copy(certificate, folder))
+        copy.chmod(0o644)
+        yield copy
+
+
 def _container(image: str, cluster: Cluster, ca: Path) -> Confined:
     """Return a container on the host's network, which reaches the published ports."""
-    mount = f"--mount=type=bind,source={ca},target=/ca.crt,readonly"
+    mount = f"--mount={Bind(str(ca), '/ca.crt', read_only=True)}"
     user = f"--env=APP_USER={cluster.settings.app_user}"
     options = (mount, user, "--tmpfs=/tmp", "--env=HOME=/tmp")
     return Confined(image, "host", "nobody", options=options)

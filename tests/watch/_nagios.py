@@ -34,7 +34,7 @@ def check(cluster: Cluster, alert: str, password: str = "") -> int:
         "$USER5$": password.replace("'", "'\"'\"'"),
         "$HOSTADDRESS$": address[1],
         "$ARG1$": alert,
-        f"/etc/nagios/{cluster.name}.crt": str(cluster.home.pki / "admin" / "ca.crt"),
+        f"/etc/nagios/{cluster.name}.crt": shlex.quote(str(cluster.home.pki / "admin" / "ca.crt")),
     }
     line = command[1]
     for macro, value in macros.items():

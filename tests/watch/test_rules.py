@@ -5,6 +5,7 @@ Prometheus' own tool runs the scenarios against the rules as they are deployed.
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -68,7 +69,7 @@ def test_alerts(cluster: Cluster, rules: str, tmp_path: Path) -> None:
         (tmp_path / file).write_text(yaml.safe_dump(scenes), encoding="utf-8")
     tool = Confined(
         images.name(cluster.topology, "watch"),
-        user=0,
+        user=os.getuid(),  # without capabilities, root cannot read another account's folder
         options=[f"--volume={tmp_path}:/rules:ro", "--tmpfs=/tmp"],
     )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from pathlib import Path
 
@@ -34,8 +35,9 @@ class Trap:
             text = f"open({str(self.log)!r}, 'a').write('{name}\\n')\n"
             (folder / f"{name}.py").write_text(text)
         (folder / "piege.pth").write_text("import argparse\n")
+        log = shlex.quote(str(self.log))
         for name in MISSING:
-            (folder / name).write_text(f"#!/bin/sh\necho {name} >> {self.log}\nexit 1\n")
+            (folder / name).write_text(f"#!/bin/sh\necho {name} >> {log}\nexit 1\n")
             (folder / name).chmod(0o755)
         return folder
 

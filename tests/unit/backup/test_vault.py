@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import os
+import shlex
 import shutil
 import stat
 import subprocess
@@ -55,7 +57,16 @@ def exported_vault(home: Home) -> Path:
     return target
 
 
+@pytest.fixture
+def usual_umask():
+    """Use a umask of 022, since a stricter one would make every file private."""
+    before = os.umask(0o022)
+    yield
+    os.umask(before)
+
+
 @pytest.mark.lengthy
+@pytest.mark.usefixtures("usual_umask")
 def test_gives_back_what_was_put_in(home: Home, tmp_path: Path) -> None:
     """This uses real encryption, and checks that private files are restored as private."""
     source, there = exported_vault(home), Home(tmp_path / "là")
@@ -85,7 +96,8 @@ def test_keeps_the_key_of_the_package_mirror(home: Home, tmp_path: Path) -> None
 @pytest.mark.ci
 def test_vault_opens_with_age_alone(home: Home, tmp_path: Path) -> None:
     """A vault must open without Citadelle. age reads the passphrase from a terminal."""
-    line = f"age --decrypt {exported_vault(home)} > {tmp_path / 'coffre.tar'}"
+    source, target = str(exported_vault(home)), str(tmp_path / "coffre.tar")
+    line = f"age --decrypt {shlex.quote(source)} > {shlex.quote(target)}"
     argv = ["script", "--quiet", "--return", "--command", line, "/dev/null"]
     subprocess.run(argv, input=f"{PHRASE}\n".encode(), capture_output=True, check=True)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -34,7 +35,7 @@ def test_lock_in_the_temporary_folder_excludes_a_second_command(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Without a dedicated folder, the lock is taken in the shared temporary one."""
-    hold = operator_lock.HOLD.replace("place=/tmp", f"place={tmp_path}")
+    hold = operator_lock.HOLD.replace("place=/tmp", f"place={shlex.quote(str(tmp_path))}")
     monkeypatch.setattr(operator_lock, "HOLD", hold)
     here = [Machine("srv1")]
     with (
@@ -46,7 +47,7 @@ def test_lock_in_the_temporary_folder_excludes_a_second_command(
 
 
 def test_two_clusters_of_one_machine_have_their_own_locks(monkeypatch, tmp_path):
-    hold = operator_lock.HOLD.replace("place=/tmp", f"place={tmp_path}")
+    hold = operator_lock.HOLD.replace("place=/tmp", f"place={shlex.quote(str(tmp_path))}")
     monkeypatch.setattr(operator_lock, "HOLD", hold)
     here = [Machine("srv1")]
     with operator_lock.acquire(here, "up", "a"), operator_lock.acquire(here, "roll", "b"):

@@ -114,7 +114,9 @@ def test_new_keyword_is_noticed():
     ("is_module", "listed", "reported"),
     [(True, False, True), (True, True, False), (False, False, False)],
 )
-def test_counter_is_required_only_where_it_is_a_module(tmp_path, is_module, listed, reported):
+def test_counter_is_required_only_where_it_is_a_module(
+    tmp_path, monkeypatch, is_module, listed, reported
+):
     """An earlier release's list lacks nft_counter, and Debian has no such module."""
     boot = [name for name in AT_BOOT if listed or name != "nft_counter"]
     for name, text in {
@@ -125,7 +127,8 @@ def test_counter_is_required_only_where_it_is_a_module(tmp_path, is_module, list
     }.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    script = re.sub(r"(?<=[ =])(?=/(sys|etc|lib|run)/)", str(tmp_path), survey.HARDENING_SCRIPT)
+    monkeypatch.chdir(tmp_path)
+    script = re.sub(r"(?<=[ =])(?=/(sys|etc|lib|run)/)", ".", survey.HARDENING_SCRIPT)
 
     facts = survey._facts(HERE, script)
 

@@ -2,6 +2,7 @@
 
 import os
 import pty
+import shlex
 import subprocess
 import sys
 
@@ -75,7 +76,9 @@ def test_age_key_with_a_passphrase_on_a_terminal(home, alice, tmp_path):
 def test_identity_command_runs_once(home, plain_template, alice, tmp_path, monkeypatch):
     """The command prints the key, as `pass show` would."""
     monkeypatch.delenv(identity.FILE_VARIABLE)
-    command = f"sh -c 'echo >> {tmp_path}/appels; cat {alice.file}'"
+    command = shlex.join(
+        ["sh", "-c", 'echo >> "$0/appels"; cat "$1"', str(tmp_path), str(alice.file)]
+    )
     monkeypatch.setenv(identity.COMMAND_VARIABLE, command)
 
     assert read_secrets(home) == read_secrets(plain_template)
@@ -104,7 +107,8 @@ def test_wrong_identity_is_refused_without_showing_a_key(
     """The message never repeats what may be a key."""
     files = {one.recipient.name: one.file for one in people}
     monkeypatch.setenv(identity.FILE_VARIABLE, file.format(**files))
-    monkeypatch.setenv(identity.COMMAND_VARIABLE, command.format(**files))
+    quoted = {name: shlex.quote(str(path)) for name, path in files.items()}
+    monkeypatch.setenv(identity.COMMAND_VARIABLE, command.format(**quoted))
     with pytest.raises(CitadelleError, match=message) as error:
         read_secrets(home)
 

@@ -6,6 +6,7 @@ du cluster en marche. `nox -s verify` : tout, sur le cluster en marche ou sur un
 
 from __future__ import annotations
 
+import os
 import platform
 import shutil
 import sys
@@ -37,7 +38,7 @@ def lint(session: nox.Session) -> None:
     session.run("lint-imports", "--no-logo", "--no-cache", external=True)
     found = (*Path("docker").rglob("*"), *Path("scripts/server").iterdir())
     programs = (path for path in found if path.is_file() and not path.suffix)
-    scripts = ["bootstrap", ".ci/run", *map(str, sorted(Path("scripts").glob("*.sh")))]
+    scripts = ["bootstrap", ".ci/run", ".ci/unit", *map(str, sorted(Path("scripts").glob("*.sh")))]
     scripts += sorted(str(path) for path in programs if path.read_bytes().startswith(b"#!/bin/"))
     # The lock file has shellcheck for x86_64 only.
     if platform.machine() != "x86_64" and not shutil.which("shellcheck"):
@@ -58,6 +59,9 @@ def types(session: nox.Session) -> None:
 @nox.session
 def unit(session: nox.Session) -> None:
     """Tests unitaires, sans Docker, sur tous les processeurs."""
+    if runner := os.environ.get("CITADELLE_UNIT_RUNNER"):  # .ci/run changes account this way
+        session.run(runner, *session.posargs, external=True, interrupt_timeout=None)
+        return
     # Kept, the tests' folders would take 300 MB, which a later run spends ten seconds deleting.
     retention = "--override-ini=tmp_path_retention_policy=failed"
     _layer(session, "unit", "--numprocesses=logical", "--dist=worksteal", retention)

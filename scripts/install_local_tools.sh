@@ -267,7 +267,7 @@ plan_engine_apt() {
     fi
     present iptables || PACKAGES+=(iptables)
     present ca-certificates || PACKAGES+=(ca-certificates)
-    present mmdebstrap || PACKAGES+=(mmdebstrap)
+    present mmdebstrap || PACKAGES+=(mmdebstrap uidmap)  # uidmap : pour s'en servir sans root
     # Sans apparmor_parser, Docker lance les conteneurs sans profil et ne le dit pas.
     [[ -d /sys/kernel/security/apparmor ]] && ! have apparmor_parser && PACKAGES+=(apparmor)
     present compose && return

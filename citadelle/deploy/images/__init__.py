@@ -99,27 +99,30 @@ def _digest(base: str) -> str:
 @functools.cache
 def _contents(folder: Path) -> bytes:
     """Return the names and contents of the sources; a command names its images many times."""
-    return b"".join(p.relative_to(folder).as_posix().encode() + p.read_bytes() for p in _sources())
+    return b"".join(
+        p.relative_to(folder).as_posix().encode() + p.read_bytes() for p in _sources(folder)
+    )
 
 
-def _sources() -> list[Path]:
+def _sources(folder: Path) -> list[Path]:
     """Return the files that images are built from, without Python's bytecode caches."""
-    found = (path for path in SOURCES.rglob("*") if path.is_file())
-    return sorted(p for p in found if not set(p.relative_to(SOURCES).parts) & set(IGNORED))
+    found = (path for path in folder.rglob("*") if path.is_file())
+    return sorted(p for p in found if not set(p.relative_to(folder).parts) & set(IGNORED))
 
 
-def copy_sources(context: Path) -> None:
-    """Copy the sources into a build context, with the two file modes that git knows.
+def copy_sources(context: Path, folder: Path | None = None) -> None:
+    """Copy docker/, or another folder, into a build context, with the two modes that git knows.
 
     An installed package may be read-only or private, and COPY keeps modes, which the tag ignores.
     """
-    for source in _sources():
-        target = context / source.relative_to(SOURCES)
+    folder = folder or SOURCES
+    for source in _sources(folder):
+        target = context / source.relative_to(folder)
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(source.read_bytes())
         target.chmod(files.mode(source))
-    for folder in filter(Path.is_dir, context.rglob("*")):
-        folder.chmod(0o755)
+    for inner in filter(Path.is_dir, context.rglob("*")):
+        inner.chmod(0o755)
 
 
 def name(topology: Topology, stage: str, edition: str | None = None) -> str:

@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import ssl
+import stat
 import subprocess
 import tempfile
 from pathlib import Path
@@ -21,6 +22,7 @@ SUITE = "trixie"
 # A registry that does not answer must not hold the build up.
 PULL_SECONDS = 120
 KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
+SHARED_FOLDER = Path("/var/tmp")  # noqa: S108  # mmdebstrap makes a folder of its own there
 # Documentation is left out, except each package's licence, which must ship with the images.
 DOCUMENTS = (
     "path-exclude=/usr/share/man/*",
@@ -181,10 +183,18 @@ def _mirrors() -> dict[str, str]:
     return {label: uri for label, _, uri in reversed(rows)}
 
 
+def _is_private(folder: Path) -> bool:
+    """Tell whether a folder is closed to the other UIDs that mmdebstrap takes without root."""
+    modes = (one.stat().st_mode for one in folder.parents)
+    is_reachable = all(mode & stat.S_IXOTH for mode in modes)
+    is_writable = folder.is_dir() and folder.stat().st_mode & stat.S_IWOTH
+    return os.geteuid() != 0 and not (is_reachable and is_writable)
+
+
 def _executable_folder() -> Path:
     """Return a folder where mmdebstrap can execute files: a hardened /tmp is noexec."""
     folders = (Path(tempfile.gettempdir()), SITE / "build")
-    for folder in folders:
+    for folder in sorted((*folders, SHARED_FOLDER), key=_is_private):
         folder.mkdir(exist_ok=True)
         if not os.statvfs(folder).f_flag & os.ST_NOEXEC:
             return folder
@@ -213,5 +223,8 @@ def _make(image: str, lines: list[str]) -> None:
         )
         if result.returncode:
             errors = "\n".join(result.stderr.strip().splitlines()[-engine.ERROR_LINES :])
-            raise CitadelleError(f"mmdebstrap a échoué (miroir joignable ?) : {errors}")
+            cause = "miroir joignable ?"
+            if os.geteuid() != 0 and not shutil.which("newuidmap"):
+                cause = "sans root, il lui faut « sudo apt-get install uidmap »"
+            raise CitadelleError(f"mmdebstrap a échoué ({cause}) : {errors}")
         engine.images.create(image, archive, base=image.partition(":")[2])

@@ -130,7 +130,9 @@ def build_standalone(settings: Settings, folder: Path) -> str:
         recipe.update(path.read_bytes())
     found = f"citadelle-{folder.name}:{recipe.hexdigest()[:12]}"
     if found not in images.known():
-        engine.images.build(folder, found, arguments={"BASE": debian.base_image(settings)})
+        with tempfile.TemporaryDirectory() as scratch:
+            images.copy_sources(context := Path(scratch), folder)
+            engine.images.build(context, found, arguments={"BASE": debian.base_image(settings)})
     return found
 
 

@@ -1,5 +1,7 @@
 """Test that the audit and `machines.check` say whether SELinux confines the containers."""
 
+import shlex
+
 import pytest
 
 from citadelle.audit.controls import containers
@@ -16,7 +18,7 @@ def enforce(request, monkeypatch, tmp_path):
     """Make the survey read this value as selinuxfs's ``enforce``, which is absent for None."""
     if request.param is not None:
         (tmp_path / "enforce").write_text(request.param)
-    script = survey.SELINUX_SCRIPT.replace("/sys/fs/selinux", str(tmp_path))
+    script = survey.SELINUX_SCRIPT.replace("/sys/fs/selinux", shlex.quote(str(tmp_path)))
     monkeypatch.setattr(survey, "SELINUX_SCRIPT", script)
 
 

@@ -119,6 +119,7 @@ def test_base_image_is_not_built_on_a_noexec_mount(
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "tmp"))
     monkeypatch.setattr(debian, "SITE", tmp_path)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(debian, "_present", lambda _: False)
     monkeypatch.setattr(debian, "_pulled", lambda _: False)
     monkeypatch.setattr(

@@ -38,7 +38,7 @@ listen-client-urls: https://10.209.64.11:2379,https://127.0.0.1:2379
 # Adresse annoncée aux clients : le nom que porte le certificat.
 advertise-client-urls: https://etcd1:2379
 # Mesures pour la supervision, sur un port à elles : qui les lit n'atteint pas les clés. Même certificat exigé.
-listen-metrics-urls: https://10.209.64.11:20015
+listen-metrics-urls: https://10.209.64.11:20016
 client-transport-security:
   # Certificat sans nom commun (CN), aux deux usages : la passerelle JSON d'etcd s'appelle
   # elle-même avec ce certificat, et un CN y vaudrait identité.

@@ -1,4 +1,4 @@
--- cancel.lua : annulation d'une requête par 20022, pour haproxy1.
+-- cancel.lua : annulation d'une requête par 20023, pour haproxy1.
 -- Rien dans la demande ne dit quel réplica a la session : tous les PostgreSQL la reçoivent, et ceux qui
 -- ne l'ont pas l'ignorent. Généré depuis config/haproxy/cancel.lua.j2.
 

@@ -376,5 +376,5 @@ tags:
   sync_priority: 2
   # Un réplica se copie du primaire : Patroni choisirait aussi bien un réplica bloqué ou abîmé.
   clonefrom: false
-  # Sert les lectures du port 20022.
+  # Sert les lectures du port 20023.
   noloadbalance: false

@@ -202,7 +202,7 @@ def _failure_explained(
     try:
         yield
     except CitadelleError as error:
-        image, cause = images.name(cluster.topology, indexes.TESTING), None
+        image, cause = images.name(cluster.topology, indexes.TESTING, arguments["EDITION"]), None
         # This stage only needs Debian 13, so testing is not the cause if it fails too.
         with suppress(CitadelleError):
             _build(indexes.TESTING, source, arguments, image, _labels(cluster))

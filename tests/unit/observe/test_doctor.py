@@ -18,6 +18,7 @@ QUIET: Facts = {
     "databases": [{"name": "app", "closed": False, "declared": True, "kept_from": ""}],
     "drift": [],
     "stopped": [],
+    "put_aside": [],
     "holders": [],
     "blockers": [],
     "lost": [],

@@ -22,6 +22,7 @@ from typing import Any
 from packaging.version import InvalidVersion, Version
 
 from citadelle import pki
+from citadelle.apply import catalog_inputs
 from citadelle.apply.plan.actions import Change
 from citadelle.base import files, release
 from citadelle.base.errors import CitadelleError
@@ -30,7 +31,6 @@ from citadelle.clients import etcd, etcd_users
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
-from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file, keyring
 from citadelle.model.parsing import backup_keys
@@ -88,16 +88,7 @@ def inputs(cluster: Cluster) -> dict[str, str]:
         priority = f"priorité {node.priority}" if node.name in cluster.pg else ""
         found[node.name] = ", ".join(filter(None, (node.datacenter, node.rack, machine, priority)))
         found |= {f"{node.name}, disque {key}": path for key, path in node.disks}
-    found |= {f"base {one.name}": _declared(one) for one in settings.declared.databases}
-    for database in settings.declared.databases:
-        found |= _outside_digest(database)
-    found |= {f"base {n}, archives": str(rule) for n, rule in settings.declared.archived.items()}
-    if recipients := settings.declared.archive_recipients:
-        found["archive_recipients"] = _declared(recipients)
-    found |= {f"rôle {one.name}": _declared(one) for one in settings.declared.roles}
-    tuned = (one for one in settings.declared.roles if one.settings)
-    found |= {f"rôle {one.name}, settings": _declared(one.settings) for one in tuned}
-    found |= {f"rôle {one.name}, login": "non" for one in settings.declared.roles if not one.login}
+    found |= catalog_inputs.inputs(settings.declared)
     names = ("ca", folder.WANTED, folder.SERVED, folder.ANCHORS)
     paths = (path for name in names for path in sorted(cluster.home.pki.glob(f"*/{name}.crt")))
     authorities = (path.read_bytes() for path in paths)
@@ -113,19 +104,6 @@ def inputs(cluster: Cluster) -> dict[str, str]:
     }
 
 
-def _outside_digest(one: Database) -> dict[str, str]:
-    """Return the keys that a database sets and that its ``repr`` omits, except its archives."""
-    keys = {
-        "session_state": one.session_state,
-        # `access: closed` is a limit of 0.
-        "connection_limit": str(one.connection_limit) if one.connection_limit >= 0 else "",
-        "reuse_sessions": "oui" if one.reuse_sessions else "",
-        "lc_collate": one.lc_collate,
-        "lc_ctype": one.lc_ctype,
-    }
-    return {f"base {one.name}, {key}": value for key, value in keys.items() if value}
-
-
 def _hidden(value: Secret, key: Secret) -> str:
     return HIDDEN + hmac.digest(key.reveal().encode(), value.reveal().encode(), "sha256").hex()[:16]
 
@@ -139,11 +117,6 @@ def _rekeyed(cluster: Cluster, before: Mapping[str, str]) -> dict[str, str]:
         if any(before.get(name) == _hidden(value, key) for key in keys):
             found[name] = _hidden(value, s.backup_key)
     return found
-
-
-def _declared(one: object) -> str:
-    """Return a digest of an entry of databases.yml, wherever it stands in the file."""
-    return f"databases.yml ({_digest(repr(one).encode())[:8]})"
 
 
 def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]:
@@ -246,7 +219,12 @@ def refuse_unlimited(cluster: Cluster, known: Record | None = None) -> None:
         if known is None:
             return
     before = known.inputs if known else {}
-    if new := [why for role, why in found if before.get(f"rôle {role.name}") != _declared(role)]:
+    new = [
+        why
+        for role, why in found
+        if before.get(f"rôle {role.name}") != catalog_inputs.role_digest(role)
+    ]
+    if new:
         raise CitadelleError("\n".join(new))
 
 

@@ -114,21 +114,21 @@ class Database:
     settings: Pairs = ()
     pool_mode: str = "transaction"
     pool_size: int = 0
-    # Empty means PGBOUNCER_SESSION_STATE. Older releases stored a digest of repr, so it omits this.
-    session_state: str = field(default="", repr=False)
+    # Empty means PGBOUNCER_SESSION_STATE.
+    session_state: str = ""
     # -1 means no limit; 0 closes the database to every role but the superuser.
-    connection_limit: int = field(default=-1, repr=False)
+    connection_limit: int = -1
     # Whether a session client may get a backend that another client has used.
-    reuse_sessions: bool = field(default=False, repr=False)
+    reuse_sessions: bool = False
     # These are libc locales; ``lc_collate`` is used instead of ``locale``.
-    lc_collate: str = field(default="", repr=False)
-    lc_ctype: str = field(default="", repr=False)
+    lc_collate: str = ""
+    lc_ctype: str = ""
     # Each pair is a schema.table and the privileges whose use the audit trail records.
     audited: Pairs = ()
     slots: tuple[Slot, ...] = ()
     servers: tuple[Server, ...] = ()
     # With None, no archive is made, and those that exist keep their last rule.
-    archives: Archives | None = field(default=None, repr=False)
+    archives: Archives | None = None
     line: int = field(default=0, compare=False, repr=False)
 
     def group_role(self, profile: Profile) -> str:
@@ -150,8 +150,8 @@ class Role:
     list_databases: bool = False
     ldap: bool = False
     dba: bool = False
-    settings: Pairs = field(default=(), repr=False)
-    login: bool = field(default=True, repr=False)
+    settings: Pairs = ()
+    login: bool = True
     # These are the restriction keys that the file leaves empty, each with its line.
     blank: tuple[tuple[str, int], ...] = field(default=(), compare=False, repr=False)
     line: int = field(default=0, compare=False, repr=False)

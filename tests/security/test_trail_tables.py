@@ -57,7 +57,8 @@ WAYS = {
     1010: "SELECT CAST(nom AS int) FROM public.patients WHERE id = 1010",
     1011: "BEGIN; UPDATE public.patients SET nom = '' WHERE id = 1011; ROLLBACK",
     1012: f"SET application_name = 'un autre'; {ONE} 1012",
-    1013: f"/* {'x' * 100_000} */ {ONE} 1013",
+    # The trail keeps only the beginning of a very long statement, so the number is also there.
+    1013: f"/* 1013 {'x' * 100_000} */ {ONE} 1013",
 }
 # Before .env names a table, the application could create this under the trigger's former name.
 PLACE = """
@@ -100,7 +101,7 @@ def acts(copy: Cluster) -> tuple[Event, ...]:
 def test_record_s_reader_is_traced(copy: Cluster, acts: tuple[Event, ...], number: int) -> None:
     """The trail has the user, the address and the record's number, in the SQL or a parameter."""
     uses = [a for a in acts if PATIENTS in a.target and a.kind in ("lecture", "écriture")]
-    found = [a for a in uses if str(number) in a.text or a.entry.get("truncated")]
+    found = [a for a in uses if str(number) in a.text]
 
     assert {a.entry["user"] for a in found} == {copy.settings.app_user}
     assert {a.entry["remote_host"] for a in found} == {str(copy.topology.gateway_address("front"))}

@@ -141,6 +141,33 @@ def changes(
     return found
 
 
+def as_json(updates: AvailableUpdates) -> dict[str, object]:
+    """Return what ``update --check --json`` prints; its keys are a stable interface."""
+    return {
+        "images_outdated": updates.outdated,
+        "containers_outdated": updates.behind,
+        "packages": [
+            {
+                "name": one.name,
+                "installed": one.installed,
+                "available": one.available,
+                "security": one.security,
+                "images": sorted(set(stages)),
+            }
+            for one, stages in sorted(updates.changes.items(), key=lambda row: row[0].name)
+        ],
+        "indexes": [
+            {
+                "suite": one.suite,
+                "date": one.date,
+                "valid_until": one.valid_until,
+                "expired": one.expired,
+            }
+            for one in updates.indexes
+        ],
+    }
+
+
 def show(updates: AvailableUpdates) -> None:
     """Print the available updates, the date of each index, and a summary."""
     for index in updates.indexes:

@@ -21,6 +21,7 @@ from citadelle.commands.shared import (
     cluster_lock,
     current_cluster,
     handle_errors,
+    messages_to_stderr,
     parse_moment,
     warn,
     write_json,
@@ -89,7 +90,8 @@ def backup_list(_c: Context, json: bool = False) -> None:
             if found is None:
                 raise CitadelleError("Le dépôt ne répond pas : voir « invoke status ».")
             rows = [{key: getattr(one, key) for key in LISTED} for one in found.backups]
-            problems = [*_problems(cluster, found)]
+            with messages_to_stderr(when=json):
+                problems = _problems(cluster, found)
             archives = {"archives": found.archives, "missing_archives": found.missing_archives}
             summary = repository.as_json(found) or {}
             write_json({"backups": rows, **archives, "problems": problems, **summary})
@@ -154,30 +156,39 @@ def backup_export(_c: Context, to: str = "") -> None:
         warn(filter(None, [vault.advice(cluster.home)]))
 
 
-@task(name="check")
-def backup_check(_c: Context) -> None:
+@task(name="check", help=JSON)
+def backup_check(_c: Context, json: bool = False) -> None:
     """Vérifier l'archivage, les fichiers et les copies ; code 1 si quelque chose manque."""
+    with handle_errors():
+        with messages_to_stderr(when=json):
+            problems = _check(current_cluster(), Steps())
+        if json:
+            write_json({"problems": problems})
+        else:
+            warn(problems)
+        if problems:
+            raise Exit("", code=1)
+
+
+def _check(cluster: Cluster, steps: Steps) -> list[str]:
+    """Archive a segment, look for the files of each backup, and return the problems."""
     from citadelle.backup import backups, mirror, repository
     from citadelle.clients import pgbackrest
     from citadelle.clients.patroni import Patroni
 
-    with handle_errors():
-        cluster, steps = current_cluster(), Steps()
-        topology = cluster.topology
-        with steps.step("Archivage, du primaire au dépôt"):
-            backups.require_running(cluster)
-            segment = backups.flush(cluster)
-        problems: list[str] = []
-        try:
-            with steps.step("Recherche des fichiers de chaque sauvegarde"):
-                problems += backups.dropped_segment_warnings(topology, segment)
-                pgbackrest.check(topology)
-        except CitadelleError as error:
-            problems.append(str(error))
-        found = repository.observe(topology, Patroni(cluster).leader(), pgbackrest.READ_SECONDS)
-        _exit_on_problems(
-            [*problems, *_problems(cluster, found), *mirror.warnings(topology, found)]
-        )
+    topology = cluster.topology
+    with steps.step("Archivage, du primaire au dépôt"):
+        backups.require_running(cluster)
+        segment = backups.flush(cluster)
+    problems: list[str] = []
+    try:
+        with steps.step("Recherche des fichiers de chaque sauvegarde"):
+            problems += backups.dropped_segment_warnings(topology, segment)
+            pgbackrest.check(topology)
+    except CitadelleError as error:
+        problems.append(str(error))
+    found = repository.observe(topology, Patroni(cluster).leader(), pgbackrest.READ_SECONDS)
+    return [*problems, *_problems(cluster, found), *mirror.warnings(topology, found)]
 
 
 @task(name="verify")

@@ -114,19 +114,23 @@ def certs_list(_c: Context, detail: bool = False, json: bool = False) -> None:
             console.print(show.certificates(rows, detail=detail))
 
 
-@task(name="check", help={"days": "Signaler ce qui expire dans ce nombre de jours."})
-def certs_check(_c: Context, days: int = IntOption(15)) -> None:
+@task(name="check", help={"days": "Signaler ce qui expire dans ce nombre de jours.", **JSON})
+def certs_check(_c: Context, days: int = IntOption(15), json: bool = False) -> None:
     """Contrôler chaînes, noms, clés et dates ; code 1 si un défaut."""
     from citadelle import pki
 
     with handle_errors():
         cluster = current_cluster()
         found = pki.problems(cluster, days)
-        for problem in found:
-            console.print(f"[red]✘[/] {problem}")
+        if json:
+            write_json({"problems": [str(one) for one in found]})
+        elif found:
+            for problem in found:
+                console.print(f"[red]✘[/] {problem}")
+        else:
+            console.print(f"{len(pki.rows(cluster))} certificats en règle.")
         if found:
             raise Exit(f"{quantity(len(found), 'défaut')}.", code=1)
-        console.print(f"{len(pki.rows(cluster))} certificats en règle.")
 
 
 @task(

@@ -16,20 +16,23 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
+    JSON,
     ask_secret,
     cluster_lock,
     confirm,
     current_cluster,
     handle_errors,
+    messages_to_stderr,
     warn,
+    write_json,
 )
 
 AGAIN = "la même commande reprend, « invoke machines.resume » annule"
 SILENCE_HOURS = 4
 
 
-@task(name="check")
-def machines_check(_c: Context) -> None:
+@task(name="check", help=JSON)
+def machines_check(_c: Context, json: bool = False) -> None:
     """Dire si chaque machine peut porter le cluster ; code 1 sinon.
 
     SSH, droits, Docker, horloge, mémoire, disque, ports libres, routes, filtre des pods, et chemins
@@ -38,8 +41,12 @@ def machines_check(_c: Context) -> None:
     from citadelle.machines import fitness
 
     with handle_errors("rien n'a été changé"):
-        found = fitness.check(current_cluster(), Steps())
-        console.print(fitness.as_table(found))
+        with messages_to_stderr(when=json):
+            found = fitness.check(current_cluster(), Steps())
+        if json:
+            write_json(fitness.as_json(found))
+        else:
+            console.print(fitness.as_table(found))
         if any(one.problems for one in found.values()):
             raise Exit("", code=1)
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from citadelle.lab.load.mixed_databases import Databases
     from citadelle.model.cluster import Cluster
 
-ALIASES = {"base": "database", "depots": "repositories"}
+ALIASES = {"base": "database", "depots": "repositories", "plan": "dry-run"}
 
 SIMPLE, MIXED = "simple", ("mixte", "mixed")
 PROFILE_HELP = (
@@ -60,7 +60,7 @@ def _invalid(value: object, expected: str) -> Exit:
 
 
 def add_aliases(tasks: Collection) -> None:
-    """Make every task accept the English option names; Invoke's decorator cannot declare them."""
+    """Make every task accept the aliases of its options; Invoke's decorator cannot declare them."""
     for name in tasks.task_names:
         tasks[name].arg_opts = partial(_with_alias, tasks[name].arg_opts)
 

@@ -20,6 +20,7 @@ from citadelle.commands.shared import (
     confirm,
     current_cluster,
     handle_errors,
+    messages_to_stderr,
     settle_records,
     warn,
     write_json,
@@ -251,6 +252,7 @@ def roll(
 @task(
     help={
         "check": "Dire seulement ce qui est plus récent ; code 1 s'il y en a, 2 dans le doute.",
+        "json": "Avec --check, écrire en JSON (interface stable).",
         **DRAIN_HELP,
         **WAIT_HELP,
     }
@@ -261,6 +263,7 @@ def update(
     drain: int = IntOption(DRAIN_SECONDS),
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
+    json: bool = False,
 ) -> None:
     """Mettre à jour les paquets des images, nœud par nœud.
 
@@ -272,15 +275,21 @@ def update(
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.clients import engine
 
+    if json and not check:
+        raise Exit("erreur : --json demande --check ; rien n'a été touché.", code=2)
     resume = "« invoke update » reprend où il en était"
     with handle_errors(resume), contextlib.nullcontext() if check else cluster_lock("update"):
         work = OperationContext(
             current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
         )
-        engine.require()
-        pki.require(work.cluster)
-        updates = update_.find_updates(work.cluster, work.steps)
-        update_.show(updates)
+        with messages_to_stderr(when=json):
+            engine.require()
+            pki.require(work.cluster)
+            updates = update_.find_updates(work.cluster, work.steps)
+        if json:
+            write_json(update_.as_json(updates))
+        else:
+            update_.show(updates)
         if updates and check:
             raise Exit("", code=1)
         if updates.expired and check:

@@ -234,6 +234,11 @@ def warn(warnings: Iterable[str]) -> None:
         console.print(f"[yellow]⚠[/] {plain(warning)}")
 
 
+def messages_to_stderr(*, when: bool) -> contextlib.AbstractContextManager[object]:
+    """Print the block's steps and warnings on standard error, to keep standard output for JSON."""
+    return contextlib.redirect_stdout(sys.stderr) if when else contextlib.nullcontext()
+
+
 def write_json(content: object) -> None:
     """Print JSON on standard output, with timestamps in ISO 8601."""
     text = json.dumps(content, ensure_ascii=False, indent=2, default=datetime.isoformat)

@@ -155,6 +155,15 @@ def _check_machine(cluster: Cluster, machine: Machine, listeners: list[OpenPort]
     return fitness
 
 
+def as_json(found: dict[Machine, Fitness]) -> dict[str, object]:
+    """Return what ``machines.check --json`` prints; its keys are a stable interface."""
+    machines = [
+        {"name": machine.name, "problems": fitness.problems, "warnings": fitness.warnings}
+        for machine, fitness in found.items()
+    ]
+    return {"machines": machines}
+
+
 def as_table(found: dict[Machine, Fitness]) -> Table:
     """Return a table with one line for each problem or warning."""
     grid = table("Machines", "Machine", "État")

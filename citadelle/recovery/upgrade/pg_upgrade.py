@@ -19,8 +19,8 @@ from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import preload, tuning
 from citadelle.model.topology.disk_layout import WAL
 from citadelle.model.topology.inventory import LocatedName
+from citadelle.observe.operations.upgrade_state import TRASH
 from citadelle.recovery.restore.copies import TMPFS_PATHS
-from citadelle.recovery.upgrade.relaunch import TRASH
 
 # pg_upgrade hard-links the table files, whatever their size, and only rewrites the catalogs.
 SECONDS = 3600

@@ -232,7 +232,9 @@ def is_setting(value: str) -> bool:
 
 
 def _libc(encoding: str, value: str) -> str:
-    if found := locales.libc(value.replace("-", "_", value[2:3] == "-"), encoding):
+    # A language tag such as fr-FR is accepted for fr_FR.
+    spelled = value.replace("-", "_", 1) if value[2:3] == "-" else value
+    if found := locales.libc(spelled, encoding):
         return found
     known = ", ".join(locales.SHIPPED.get(encoding, ("", ("C",)))[1])
     raise ValueError(f"« {value} » : en {encoding}, la libc a {known} ; sinon « locale » (ICU)")

@@ -41,7 +41,7 @@ from citadelle.observe.snapshot import Status
 STOP_SECONDS = 60
 
 
-def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
+def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None) -> Steps:
     """Start the cluster as described, from any state; replace all outdated containers at once.
 
     The containers in ``spare`` are serving clients, and are left untouched.
@@ -51,7 +51,7 @@ def up(cluster: Cluster, spare: Collection[str] = ()) -> Steps:
             that timed out.
     """
     operations.check(cluster, operations.Step.START)
-    steps, ran = Steps(), _running(cluster)
+    steps, ran = steps or Steps(), _running(cluster)
     disk_moves.resume(cluster, steps)
     if absent := absent_disks(cluster):
         _up_without(cluster, steps, absent, spare)

@@ -167,7 +167,7 @@ def test_read_only_account_made_since_reads_the_restored_rows(restored):
 def test_plan_and_report_name_what_differs(restored):
     assert "« labo », « paie » : supprimée puis recréée depuis" in restored.plan
     assert "« Vieille-Base » : retirée depuis" in restored.plan
-    assert "« labo » : revenue à cet instant, avec owner: ancien" in restored.said
+    assert "« labo » : les données sont celles de cet instant, avec owner: ancien" in restored.said
     assert "pg_trgm est, et reste, dans le schéma public" in restored.said
     assert 'parameter "work_mem": "beaucoup"' in restored.said
     for text in (restored.said, str(restored.site.json("doctor"))):

@@ -72,7 +72,7 @@ def run(
 def start_cluster(cluster: Cluster, steps: Steps) -> list[str]:
     """Start the rest of the cluster; return, in French, what databases.yml could not apply."""
     try:
-        steps.durations += bootstrap.up(cluster).durations
+        bootstrap.up(cluster, steps=steps)
     except declared.RefusedError as error:
         return ["Ceci reste à corriger, avant « invoke up » :", *str(error).splitlines()]
     return []

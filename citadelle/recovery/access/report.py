@@ -64,7 +64,7 @@ def expected(s: Settings, history: History, moment: datetime) -> Iterator[tuple[
         elif not all(change["new"] for change in own):
             yield name, "supprimée puis recréée depuis, c'est l'ancienne qui reviendra"
         elif reaches_moment:
-            yield name, "elle reviendra à cet instant"
+            yield name, "les données reviendront à cet instant"
         else:
             yield name, "elle reviendra si elle existait, ce que l'historique ne dit pas"
 
@@ -86,7 +86,12 @@ def _expected_accounts(
     for role in s.catalog.roles:
         for name in (one for one in s.catalog.accounts(role) if one == role.name or one in known):
             is_current = name in known and not old_passwords
-            yield name, _password(s, name, is_current=is_current) if role.login else "verrouillé"
+            if not role.login:
+                yield name, "verrouillé"
+            elif today and is_current and not known[name].login and role.name not in today.closed:
+                yield name, "sans connexion, comme aujourd'hui"
+            else:
+                yield name, _password(s, name, is_current=is_current)
 
 
 def _password(s: Settings, name: str, *, is_current: bool) -> str:
@@ -120,7 +125,7 @@ def _database(change: Comparison, name: str) -> str:
             "présente et fermée, car elle n'est plus déclarée ; déclarez-la dans databases.yml "
             f"pour la rouvrir, ou supprimez-la par « invoke db.drop {shlex.quote(name)} »"
         )
-    text, oid = "revenue à cet instant", change.then.databases[name]
+    text, oid = "les données sont celles de cet instant", change.then.databases[name]
     for key, value in change.different.get(name, {}).items():
         text += f", avec {key}: {value} et non la valeur de databases.yml"
     if today and today.timeline > 0 and today.databases.get(name, oid) != oid:

@@ -104,7 +104,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.commands.db.load_file import checked_target, declare_loaded, resumed
-    from citadelle.databases import copying, declared
+    from citadelle.databases import copying, declared, state
     from citadelle.databases.dump.source import Source
     from citadelle.model.catalog import GROUP_PROFILES, Database
     from citadelle.model.parsing.quoting import suffixed
@@ -114,10 +114,13 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     with handle_errors(AGAIN), cluster_lock("db.clone"), _many_queries():
         cluster, source, name = current_cluster(), valid_name(source), valid_name(name)
         s, leader = cluster.settings, Patroni(cluster).require_leader()
-        there = declared.observe(cluster.topology, leader).databases
-        if source in SYSTEM_DATABASES or source not in there:
+        found = declared.observe(cluster.topology, leader)
+        if source in SYSTEM_DATABASES or source not in found.databases:
             raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
         one = s.catalog.database(source) if source in s.databases else Database(source, source)
+        if state.restored_mismatches(one, found).keys() - {"owner"}:
+            # The copy has the encoding and the locale of the restored data, not the declared ones.
+            one = replace(one, encoding="", locale="", lc_collate="", lc_ctype="")
         if outcome := resumed(cluster, leader, name, command := json.dumps(["clone", source])):
             keys = {} if name in s.databases else _clone_keys(one, name)
             declare_loaded(cluster, name, keys, outcome)

@@ -28,8 +28,9 @@ from citadelle.pki import trust_file
 ANSWER_SECONDS = 4.0
 # A TLS alert takes milliseconds; after this long without one, the probe sends a request.
 SILENCE_SECONDS = 2.0
-# With these errors, a listener has neither accepted nor refused a handshake.
-UNANSWERED = (TimeoutError, ConnectionError, ssl.SSLEOFError)
+# With these errors, a listener has neither accepted nor refused a handshake. Debian 12's Python
+# reports a closed connection with the last one.
+UNANSWERED = (TimeoutError, ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 # This is protocol version 3.0 (PostgreSQL manual, 53.7, message formats).
 PROTOCOL = 196608
 HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: audit\r\nConnection: close\r\n\r\n"

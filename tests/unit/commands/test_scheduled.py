@@ -1,5 +1,6 @@
 """Test the options that scripts use: ``--json`` for the checks, and ``--dry-run``."""
 
+import inspect
 import json
 from datetime import UTC, datetime
 
@@ -138,11 +139,15 @@ def test_update_refuses_json_without_check(run):
 
 
 @pytest.mark.parametrize(
-    "task",
-    [one for one in namespace.to_contexts() if "--plan" in one.flags],
-    ids=lambda one: one.name,
+    "name",
+    [
+        one
+        for one in namespace.task_names
+        if "plan" in inspect.signature(namespace[one].body).parameters
+    ],
 )
-def test_dry_run_means_plan(task):
+def test_dry_run_means_plan(name):
+    [task] = [one for one in namespace.to_contexts() if one.name == name]
     required = ["x" for _ in task.positional_args]
     (parsed,) = Parser([task]).parse_argv([task.name, *required, "--dry-run"])
 

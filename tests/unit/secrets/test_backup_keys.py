@@ -92,7 +92,7 @@ def test_audit_reads_the_age_of_the_repositorys_key(plain_home, monkeypatch, day
     then = datetime.now(UTC) - timedelta(days=days)
     told = {"stanza": then.strftime(backup_keys.NAME)} if rotated else {"since": then}
     found = repository.Repository((), (), None, **told)
-    monkeypatch.setattr(repository, "observe", lambda _: found)
+    monkeypatch.setattr(repository, "observe", lambda *_: found)
 
     finding = controls._key_age(Cluster.load(plain_home))
 

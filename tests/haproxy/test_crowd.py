@@ -17,7 +17,12 @@ from citadelle.observe import status
 from tests.laboratory import HAPROXY
 from tests.probes import cancel, frontends, logs, postgres
 
-pytestmark = pytest.mark.disposable(reason="They take every connection of this address.")
+# The short verification often runs beside the operator's cluster. With two clusters on two cores,
+# these bursts can keep Patroni from answering for long enough to cause a failover.
+pytestmark = [
+    pytest.mark.ci,
+    pytest.mark.disposable(reason="They take every connection of this address."),
+]
 
 # PostgreSQL answers one connection in milliseconds, but many at once take longer.
 ANSWER_SECONDS = 20.0

@@ -131,7 +131,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
 
 
 def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield warnings on running self-repairs, cancelled statements and suspended strict mode."""
+    """Yield warnings on self-repairs, stalled replay, cancelled statements and strict mode."""
     suspended = keys.json("config").get("synchronous_mode_strict") is False
     if suspended and topology.settings.synchronous_strict == "oui":
         yield "SYNCHRONOUS_STRICT n'est pas en vigueur : « invoke up », dès qu'un réplica suit"
@@ -139,6 +139,13 @@ def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
         health = keys.json(f"health/{node}")
         if health.get("repair") and not health.get("repair_blocked"):
             yield f"{node} se répare seul : {health['repair']}"
+        if blocker := health.get("replay_blocker"):
+            pid = int(blocker["pid"])
+            yield printable(
+                f"{node} : le rejeu du WAL est bloqué, sans doute par le pid {pid} "
+                f"({blocker['session']}). Attendez sa fin, ou lancez « invoke psql --path "
+                f"superuser --node {node} --command 'SELECT pg_terminate_backend({pid})' »"
+            )
         if what := health.get("cancelled"):
             yield (
                 f"{node} : {what}, et bloquait toute nouvelle connexion. Il a été annulé : "

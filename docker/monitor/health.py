@@ -45,6 +45,7 @@ class Health:
             "refused": self.probe.refused,
             "locked": self.readers.locks.holder(),
             "cancelled": self.readers.locks.cancelled(),
+            "replay_blocker": self.readers.blocker(),
             "repair": self.repair.doing,
             "repair_blocked": self.repair.blocked,
         }

@@ -40,7 +40,7 @@ def test_large_insert_leaves_no_gap(mixed, under_load):
 @pytest.mark.parametrize(
     "fault",
     [
-        *named("processeur-affame", "replica-sourd", "rapport-bloquant"),
+        *named("processeur-affame", "replica-sourd", "rapport-bloquant", "lecteur-fige"),
         *(
             pytest.param(fault, marks=pytest.mark.variant)
             for fault in (*pressure.FAULTS, *named("pod-tue-apres-chargement"))

@@ -1,5 +1,7 @@
 """Test which nodes receive and keep sessions while WAL replay is held back."""
 
+import re
+import shlex
 from contextlib import contextmanager
 
 import psycopg
@@ -72,3 +74,19 @@ def test_reader_does_not_prevent_a_switchover(scene):
     scene.task("switchover")
 
     assert scene.status()["leader"] == scene.standby
+
+
+def test_stalled_reader_is_named_and_the_advice_frees_replay(scene):
+    def warnings():
+        return [one for one in scene.status()["warnings"] if "rejeu du WAL est bloqué" in one]
+
+    stalls.stall_copy(scene)
+    until(warnings, "Rejeu bloqué")
+    [warning] = warnings()
+    assert warning.startswith(scene.standby)
+    assert "[local] COPY" in warning
+
+    scene.task(*shlex.split(re.search("« invoke (.+) »", warning)[1]))
+
+    until(lambda: not warnings(), "Rejeu repris")
+    assert "ProcSignalBarrier" not in scene.sql(scene.standby, stalls.WAITS)

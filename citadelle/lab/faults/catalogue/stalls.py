@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.lab.faults import containers, processes
@@ -31,6 +33,9 @@ NEXT = "SELECT pg_walfile_name(pg_current_wal_lsn() + (n << 24)) FROM generate_s
 TABLE = "public.citadelle_report"
 READ = f"BEGIN; LOCK {TABLE} IN ACCESS SHARE MODE; SELECT pg_sleep(240)"
 LOCKS = "SELECT granted FROM pg_locks WHERE relation = to_regclass('public.citadelle_report')"
+DATABASE = "citadelle_dropped"
+COPY = "COPY (SELECT generate_series(1, 100000000)) TO STDOUT"
+WAITS = "SELECT wait_event FROM pg_stat_activity"
 
 
 def _in_background(context: FaultContext, node: str, sql: str) -> None:
@@ -63,26 +68,47 @@ def unblock(context: FaultContext) -> None:
         processes.each(container, processes.POSTGRES, "kill", "-CONT", needed=False)
 
 
+def _await_on_standby(context: FaultContext, sql: str, wanted: str) -> None:
+    def missing() -> str | None:
+        answer = postgres.run_sql(context.cluster.topology, context.standby, sql)
+        return None if wanted in answer else sql
+
+    wait_until(missing, "Rejeu retenu par un lecteur", READY_SECONDS)
+
+
 def hold_replay(context: FaultContext) -> None:
     """Have a query on the synchronous standby keep a lock that replay waits for."""
     topology = context.cluster.topology
-
-    def until(sql: str, wanted: str) -> None:
-        def missing() -> str | None:
-            return None if wanted in postgres.run_sql(topology, context.standby, sql) else sql
-
-        wait_until(missing, "Rejeu retenu par un lecteur", READY_SECONDS)
-
     postgres.run_sql(topology, context.primary, f"CREATE TABLE IF NOT EXISTS {TABLE} ()")
-    until(f"SELECT to_regclass('{TABLE}') IS NOT NULL", "t")
+    _await_on_standby(context, f"SELECT to_regclass('{TABLE}') IS NOT NULL", "t")
     _in_background(context, context.standby, READ)
-    until(LOCKS, "t")
+    _await_on_standby(context, LOCKS, "t")
     postgres.run_sql(topology, context.primary, f"DROP TABLE {TABLE}")
-    until(LOCKS, "f")
+    _await_on_standby(context, LOCKS, "f")
+
+
+def stall_copy(context: FaultContext) -> None:
+    """Have a COPY client of the synchronous standby stop reading, then drop another database."""
+    topology = context.cluster.topology
+    on_primary = partial(
+        postgres.run_sql, topology, context.primary, seconds=postgres.CHECKPOINT_SECONDS
+    )
+    drop = f"DROP DATABASE IF EXISTS {DATABASE};"
+    on_primary(f"{drop} CREATE DATABASE {DATABASE} TEMPLATE template0 ALLOW_CONNECTIONS false;")
+    psql = (*postgres.psql_argv(topology), f"--command={COPY}")
+    engine.spawn(context.container(context.standby), "sh", "-c", '"$@" | sleep 240', "sh", *psql)
+    _await_on_standby(context, WAITS, "ClientWrite")
+    on_primary(drop)
+    _await_on_standby(context, WAITS, "ProcSignalBarrier")
 
 
 def _kill_behind_reader(context: FaultContext) -> None:
     hold_replay(context)
+    containers.kill(context, *containers.pod(context.primary))
+
+
+def _kill_behind_copy(context: FaultContext) -> None:
+    stall_copy(context)
     containers.kill(context, *containers.pod(context.primary))
 
 
@@ -126,6 +152,19 @@ FAULTS = (
         hold_seconds=FAILOVER_HOLD_SECONDS,
         deadline_seconds=REBUILD_SECONDS,
         max_gap_seconds=3,
+        promotes=True,
+        succeeded=True,
+    ),
+    Fault(
+        name="lecteur-fige",
+        title="Pod du primaire tué pendant qu'un client figé retient le rejeu",
+        what="Un client du réplica synchrone ne lit plus son COPY ; une autre base est supprimée.",
+        inject=_kill_behind_copy,
+        restore=containers.revive,
+        expectation="Sa session est terminée ; la promotion ne l'attend pas.",
+        hold_seconds=FAILOVER_HOLD_SECONDS,
+        deadline_seconds=REBUILD_SECONDS,
+        max_gap_seconds=10,
         promotes=True,
         succeeded=True,
     ),

@@ -25,7 +25,7 @@ from citadelle.commands import (
     upgrade,
     watch,
 )
-from citadelle.commands.db import dumps, manage, reports, transfers
+from citadelle.commands.db import dumps, manage, reports, roles, transfers
 
 namespace = Collection(
     *(cluster.env_, cluster.build, cluster.start, cluster.down, cluster.destroy),
@@ -85,7 +85,7 @@ GROUPS = {
     ),
     "db": (
         *(manage.db_add, manage.db_password, manage.db_extension, manage.db_import),
-        *(manage.db_slot, reports.db_rights),
+        *(manage.db_slot, roles.db_role, reports.db_rights),
         *(transfers.db_load, transfers.db_clone, transfers.db_drop),
         *(reports.db_list, reports.db_show, dumps.db_dump, dumps.db_mask),
     ),

@@ -20,6 +20,8 @@ OPTIONS = (
     "-csearch_path= -cdatestyle=iso -cintervalstyle=postgres -cdefault_transaction_read_only=off "
     r"-cdefault_transaction_isolation=read\\ committed"
 )
+# This gives a client the first line of its input as password, which no command line then holds.
+WITH_PASSWORD = ("sh", "-c", 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"', "sh")
 
 # The primary is asked, because on a replica ``now() - pg_last_xact_replay_timestamp()`` grows while
 # nothing is written. ``replay_lag`` dates from the standby's last reply, so the time since is

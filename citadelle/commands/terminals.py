@@ -9,7 +9,6 @@ from invoke.context import Context
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console
 from citadelle.base.workspace import ROOT
 from citadelle.commands.shared import (
     current_cluster,
@@ -19,53 +18,37 @@ from citadelle.commands.shared import (
     run_in_toolbox,
 )
 
-# PostgreSQL evaluates index predicates, views and defaults with the caller's privileges
-# (tests/security/test_borrowed_rights.py).
-WARNING = (
-    "Superutilisateur : pour administrer. Lire ici une table ou une vue de l'application exécute "
-    "son code avec vos droits ; ses données se lisent par « invoke psql »."
-)
-
 
 @task(
+    iterable=["command"],
     help={
         "path": "pooled, pooled_ro, pooled_session, rw, ro, ou superuser (primaire).",
         "base": "Une autre base que APP_DATABASE (que postgres, pour le superutilisateur).",
         "user": "Un autre rôle que le propriétaire de la base.",
-    }
+        "command": "Lancer cet ordre, puis sortir avec le code de psql ; se répète.",
+        "file": "Lancer ce fichier du poste, jusqu'à sa première erreur ; - : l'entrée standard.",
+        "node": "Pour le superutilisateur, un autre nœud que le primaire.",
+    },
 )
-def psql(_c: Context, path: str = "pooled_session", base: str = "", user: str = "") -> None:
+def psql(
+    _c: Context,
+    path: str = "pooled_session",
+    base: str = "",
+    user: str = "",
+    command: list[str] | None = None,
+    file: str = "",
+    node: str = "",
+) -> None:
     """Ouvrir psql : pooler, 5000, 5001 ou superutilisateur.
 
     psql demande le mot de passe de tout autre rôle que APP_USER. La trace d'audit nomme
     l'exploitant d'une session de superutilisateur.
     """
-    from citadelle.clients import postgres
-    from citadelle.clients.patroni import Patroni
-    from citadelle.model.env import keyring
-    from citadelle.observe import show, trail
+    from citadelle.commands import psql_session
 
-    with handle_errors():
-        if user and path == "superuser":
-            raise CitadelleError("--user ne va pas avec --path superuser : prenez --path rw.")
-        cluster = current_cluster()
-        if path == "superuser":
-            leader = Patroni(cluster).require_leader()
-            if sys.stdin.isatty():
-                console.print(f"[yellow]⚠[/] {WARNING}")
-            argv = postgres.psql_argv(cluster.topology, database=base or "postgres")
-            # Pass the name in the environment, so that it survives `\connect`.
-            _enter(
-                cluster.topology.container(leader),
-                *argv,
-                PGAPPNAME=keyring.application_name(cluster.home, trail.operator_application_name()),
-            )
-        elif path.startswith("pooled") and user in cluster.settings.catalog.ldap_accounts:
-            raise CitadelleError(
-                f"« {user} » est un rôle de l'annuaire, que PgBouncer refuse : --path rw, ou ro."
-            )
-        else:
-            run_in_toolbox("psql", *show.psql_arguments(cluster.topology, path, base, user))
+    with handle_errors("l'ordre en cours peut continuer sur le serveur : voyez « invoke top »"):
+        session = psql_session.Session(path, base, user, node, command or [], file)
+        exit_with(session.run(current_cluster()))
 
 
 @task(
@@ -117,10 +100,8 @@ def tools(c: Context, check: bool = False, dry_run: bool = False) -> None:
     c.run(f"bash {script} {option}", pty=sys.stdin.isatty())
 
 
-def _enter(container: str, *argv: str, **environment: str) -> None:
+def _enter(container: str, *argv: str) -> None:
     from citadelle.clients import engine
 
-    line = engine.exec_command(
-        container, *argv, stdin=True, terminal=sys.stdin.isatty(), environment=environment
-    )
+    line = engine.exec_command(container, *argv, stdin=True, terminal=sys.stdin.isatty())
     exit_with(engine.interactive(line))

@@ -1,8 +1,9 @@
-"""Install extensions in an application's database, in the schemas where it expects them."""
+"""Install and update extensions in an application's database."""
 
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -14,6 +15,7 @@ from citadelle.databases import collations
 from citadelle.deploy import images, render
 from citadelle.deploy.images import packages
 from citadelle.model.catalog import FILE, Extension
+from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.validation.catalog_rules import PACKAGES
@@ -50,6 +52,16 @@ WHERE version = default_version AND superuser AND NOT trusted;
 INSTALLED = """
 SELECT json_object_agg(extname, nspname)
 FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace;
+"""
+# Selects an extension's OID, its version, that of the image, and its owner if PostgreSQL runs its
+# scripts without a superuser's rights.
+VERSIONS = """
+SELECT json_build_array(e.oid::bigint, extversion, default_version,
+  CASE WHEN NOT v.superuser AND NOT rolsuper THEN rolname END)
+FROM pg_extension e JOIN pg_roles r ON r.oid = extowner
+JOIN pg_available_extensions a ON a.name = extname
+JOIN pg_available_extension_versions v ON (v.name, v.version) = (a.name, default_version)
+WHERE extname = {};
 """
 # Selects each extension with each shared library that contains its functions.
 LIBRARIES = r"""
@@ -114,6 +126,29 @@ def create(
 def update_sql(oid: int) -> str:
     """Return SQL that updates an extension to the version in the image."""
     return render.template(TEMPLATE, extensions=(), update=oid, seconds=WAIT_SECONDS)
+
+
+def update(topology: Topology, leader: str, database: str, name: str) -> tuple[str, str] | None:
+    """Update an extension; return its versions before and after, or None if it is not installed."""
+
+    def run(sql: str) -> str:
+        return run_sql(
+            topology, leader, collations.SESSION + sql, database=database, seconds=SECONDS
+        )
+
+    query = f"SET lock_timeout = '{WAIT_SECONDS}s';{VERSIONS.format(literal(name))}"
+    if not (answer := run(query).strip()):
+        return None
+    oid, before, offered, ordinary_owner = json.loads(answer)
+    if before == offered:
+        return before, before
+    if ordinary_owner:
+        # Its owner may have rewritten its functions, which the script can call.
+        statement = f"ALTER EXTENSION {identifier(name)} UPDATE"
+        options = shlex.join(["--base", database, "--user", ordinary_owner, "--command", statement])
+        raise CitadelleError(f"son propriétaire la met à jour par « invoke psql {options} »")
+    run(update_sql(oid))
+    return before, json.loads(run(query))[1]
 
 
 def require_libraries(topology: Topology, leader: str, new: Topology) -> None:

@@ -1,4 +1,4 @@
-"""Add databases and roles to ``databases.yml``, or remove a database, keeping the other lines."""
+"""Add databases and roles to ``databases.yml``, or remove one, keeping the other lines."""
 
 from __future__ import annotations
 
@@ -170,6 +170,27 @@ def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
         return "".join(lines), _with_catalog(cluster.with_settings(extra_databases=others), after)
     except CitadelleError as error:
         raise CitadelleError(f"Sans « {name} », corrigez d'abord :\n{error}") from None
+
+
+def remove_role(cluster: Cluster, name: str) -> Cluster:
+    """Remove a role from the file and return the cluster; see :func:`without_role`."""
+    content, found = without_role(cluster, name)
+    _write(cluster, content, found)
+    return found
+
+
+def without_role(cluster: Cluster, name: str) -> tuple[str, Cluster]:
+    """Return the file's text and the cluster without a role; nothing is written."""
+    content = catalog_file.text(cluster.home.databases)
+    lines, before = content.splitlines(keepends=True), _parse(content, cluster=cluster)
+    section = _child(catalog_file.tree(content), "roles")[1]
+    for key, value in (_child(section, name), _child(section, f"+{name}")):
+        if key and value:
+            del lines[key.start_mark.line : max(_end(key), _end(value))]
+    after = replace(before, roles=tuple(role for role in before.roles if role.name != name))
+    if not _describes(cluster, "".join(lines), after):
+        raise CitadelleError(BY_HAND.format(f"retirez « {name} »"))
+    return "".join(lines), _with_catalog(cluster, after)
 
 
 def visitors(cluster: Cluster, name: str) -> list[str]:

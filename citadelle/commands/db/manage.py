@@ -10,7 +10,7 @@ from invoke.context import Context
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, printable
 from citadelle.commands.shared import (
     ask_secret,
     cluster_lock,
@@ -205,10 +205,13 @@ def _account(cluster: Cluster, name: str, *, of_base: bool) -> tuple[str, str]:
         "name": "Son nom, par exemple vector.",
         "base": "La base ; sans elle, ce qu'il y a.",
         "schema": "Son schéma ; sinon public.",
+        "update": "La porter à la version de l'image ; sans --base, dans toutes les bases.",
     },
 )
-def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> None:
-    """Ajouter à une base une extension, et celles qu'elle requiert.
+def db_extension(
+    _c: Context, name: str, base: str = "", schema: str = "", update: bool = False
+) -> None:
+    """Ajouter à une base une extension et celles qu'elle requiert, ou la mettre à jour.
 
     Exemple : invoke db.extension vector --base app
     """
@@ -216,9 +219,15 @@ def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> No
     from citadelle.databases import extensions
     from citadelle.model.catalog import FILE, Extension
 
-    with handle_errors(), sql_lock("db.extension", beside_load=False) if base else nullcontext():
+    with (
+        handle_errors(),
+        sql_lock("db.extension", beside_load=False) if base or update else nullcontext(),
+    ):
         cluster = current_cluster()
         leader, s = Patroni(cluster).require_leader(), cluster.settings
+        if update:
+            _update_extension(cluster, leader, name, base, schema)
+            return
         known = extensions.available(cluster.topology, leader)
         if not base:
             console.print(f"À créer par cette commande, avec --base : {', '.join(known)}.")
@@ -235,6 +244,34 @@ def db_extension(_c: Context, name: str, base: str = "", schema: str = "") -> No
         wanted = Extension(name, valid_name(schema) if schema else "")
         found = extensions.create(cluster.topology, leader, base, s.databases[base], [wanted])
         console.print(plain(f"{name} est dans le schéma « {found[name]} » de « {base} »."))
+
+
+def _update_extension(cluster: Cluster, leader: str, name: str, base: str, schema: str) -> None:
+    """Update an extension in one database or in all; a failure does not stop the others."""
+    from citadelle.databases import declared, extensions
+
+    if schema:
+        raise CitadelleError("--schema ne va pas avec --update : l'extension reste où elle est.")
+    existing = sorted(declared.observe(cluster.topology, leader).databases.keys() - {"template0"})
+    if base and base not in existing:
+        raise CitadelleError(f"Pas une base : {base} (connues : {', '.join(existing)}).")
+    failures, installed = [], False
+    for database in [base] if base else existing:
+        where = printable(f"Dans « {database} », {name}")
+        try:
+            versions = extensions.update(cluster.topology, leader, database, name)
+        except CitadelleError as error:
+            failures.append(f"{where} n'a pas été mise à jour : {error}")
+            continue
+        if versions:
+            installed = True
+            before, after = versions
+            change = "est déjà en" if before == after else f"est passée de {before} à"
+            console.print(plain(f"{where} {change} {after}."))
+    if failures:
+        raise CitadelleError("\n".join(failures))
+    if not installed:
+        raise CitadelleError(f"{name} n'est pas installée : ajoutez-la avec --base, sans --update.")
 
 
 @task(

@@ -11,7 +11,7 @@ from functools import partial
 from citadelle.backup import backups, export
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine
+from citadelle.clients import engine, postgres
 from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.databases import collations
 from citadelle.deploy import compose, images
@@ -29,8 +29,6 @@ DELIVERED = f"{STATE_FOLDER}/delivered"
 TABLE_FAILED = f"{STATE_FOLDER}/seen"
 # The script first passes the password line through. A truncated dump gets no COMMIT.
 IN_TRANSACTION = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
-# With an empty password, psql uses the toolbox's pgpass file.
-WITH_PASSWORD = 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"'  # noqa: S105  # a script
 
 
 def copy_of(cluster: Cluster) -> Copy:
@@ -161,7 +159,8 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
     # Dump in UTF-8, like the table's name, except for SQL_ASCII, whose bytes must not change.
     raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
     dump += [] if raw else ["--encoding=UTF8"]
-    psql = ["sh", "-euc", WITH_PASSWORD, "sh", "psql", "--no-psqlrc", "--no-password", "--quiet"]
+    # With an empty password, psql uses the toolbox's pgpass file.
+    psql = [*postgres.WITH_PASSWORD, "psql", "--no-psqlrc", "--no-password", "--quiet"]
     path = "pooled" if s.pooling == "strict" else "rw"
     psql += ["--set=ON_ERROR_STOP=1", *show.psql_arguments(cluster.topology, path, database)]
     into = compose.tools_command(cluster, *psql, terminal=False)

@@ -1,0 +1,189 @@
+"""Drop a role, after giving its objects to the owner of each database."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import printable
+from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.databases import collations, declared, state
+from citadelle.model.catalog import DBA, Profile
+from citadelle.model.parsing.quoting import identifier, literal
+from citadelle.model.settings import Settings
+from citadelle.model.topology import Topology
+from citadelle.model.validation.catalog_rules import cluster_users
+
+# The application's queries queue behind a lock that is awaited, so the wait is short.
+SESSION = f"{collations.SESSION}SET event_triggers = off; SET lock_timeout = '10s';"
+# The superuser owns the databases that Citadelle creates. Their application's role has CREATE.
+ROLE = """
+SELECT jsonb_build_object(
+  'oid', r.oid::bigint,
+  'members', ARRAY(SELECT DISTINCT pg_get_userbyid(member) FROM pg_auth_members
+    WHERE roleid = r.oid AND (set_option OR inherit_option)),
+  'grantees', ARRAY(SELECT pg_get_userbyid(member) FROM pg_auth_members
+    WHERE grantor = r.oid AND member <> r.oid),
+  'shared', ARRAY(SELECT pg_describe_object(classid, objid, 0) FROM pg_shdepend
+    WHERE refobjid = r.oid AND dbid = 0 AND deptype = 'o'),
+  'databases', ARRAY(SELECT jsonb_build_object('name', datname,
+      'usable', datallowconn AND datconnlimit <> -2,
+      'creators', ARRAY(SELECT rolname FROM pg_roles c WHERE NOT rolsuper AND c.oid <> r.oid
+        AND (c.oid = datdba OR c.oid IN (
+          SELECT grantee FROM aclexplode(datacl) WHERE privilege_type = 'CREATE'))))
+    FROM pg_database WHERE oid IN (SELECT dbid FROM pg_shdepend WHERE refobjid = r.oid)
+    ORDER BY datname))
+FROM pg_roles r WHERE rolname = {name};
+"""
+# These select what DROP OWNED would destroy, apart from default privileges and user mappings,
+# which mean nothing without the role.
+OBJECTS = """
+FROM pg_shdepend WHERE refobjid = {oid} AND deptype = 'o'
+  AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+  AND classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass)
+"""
+IN_DATABASE = """
+SELECT jsonb_build_object(
+  'objects', (SELECT count(*) {objects}),
+  'with_owner_rights', ARRAY(
+    SELECT oid::regprocedure::text FROM pg_proc WHERE proowner = {oid} AND prosecdef
+    UNION ALL SELECT oid::regclass::text FROM pg_class
+    WHERE relowner = {oid} AND relkind IN ('v', 'm') ORDER BY 1),
+  'grantees', ARRAY(
+    SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(grantee) END FROM (
+      SELECT relowner, relacl FROM pg_class UNION SELECT proowner, proacl FROM pg_proc
+      UNION SELECT nspowner, nspacl FROM pg_namespace) AS o (owner, acl), aclexplode(acl)
+    WHERE grantor = {oid} AND owner <> {oid}));
+"""
+REQUIRE_NO_OBJECT = """
+DO $$ BEGIN
+  IF EXISTS (SELECT {objects}) THEN RAISE 'the role has received another object'; END IF;
+END $$;
+"""
+END_SESSIONS = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usesysid = {};"
+
+
+@dataclass(frozen=True)
+class Holding:
+    """What a role has in one database."""
+
+    database: str
+    # This is empty if the database has no evident owner other than a superuser.
+    new_owner: str
+    objects: int
+    # These views and SECURITY DEFINER functions run with the rights of whoever owns them.
+    with_owner_rights: list[str]
+    # These roles hold privileges that the role passed on, and that go with it.
+    grantees: list[str]
+
+
+@dataclass(frozen=True)
+class Removal:
+    """What dropping a role involves. The obstacles are in French."""
+
+    name: str
+    oid: int
+    holdings: list[Holding]
+    grantees: list[str]
+    obstacles: list[str]
+
+
+def plan(topology: Topology, leader: str, name: str) -> Removal:
+    """Read what a role has in every database; raise CitadelleError if it does not exist."""
+    answer = run_sql(topology, leader, ROLE.format(name=literal(name)))
+    if not answer.strip():
+        raise CitadelleError(f"PostgreSQL n'a pas de rôle « {name} » : voyez « invoke db.rights ».")
+    role = json.loads(answer)
+    usable = [one for one in role["databases"] if one["usable"]]
+    holdings = [_holding(topology, leader, role["oid"], one) for one in usable]
+    grantees = {*role["grantees"], *(grantee for one in holdings for grantee in one.grantees)}
+    obstacles = [*_duties(topology.settings, name)] or [*_obstacles(role, holdings)]
+    return Removal(name, role["oid"], holdings, sorted(grantees), [*map(printable, obstacles)])
+
+
+def _holding(topology: Topology, leader: str, oid: int, database: dict[str, Any]) -> Holding:
+    name, creators = database["name"], database["creators"]
+    owner = topology.settings.databases.get(name, creators[0] if len(creators) == 1 else "")
+    sql = IN_DATABASE.format(oid=oid, objects=OBJECTS.format(oid=oid))
+    found = json.loads(run_sql(topology, leader, SESSION + sql, database=name))
+    return Holding(name, owner, **found)
+
+
+def _duties(s: Settings, name: str) -> Iterator[str]:
+    """Yield why the cluster or a declared database needs a role."""
+    if name in cluster_users(s) or name == DBA or name.startswith(("pg_", "citadelle_")):
+        yield "le cluster en a besoin"
+    for one in s.catalog.databases:
+        if name in map(one.group_role, Profile):
+            yield f"il porte les droits de la base « {one.name} », et ne part qu'avec elle"
+        for slot in one.slots:
+            if slot.role == name:
+                yield f"il lit le slot {slot.name} : ôtez d'abord celui-ci de databases.yml"
+
+
+def _obstacles(role: dict[str, Any], holdings: list[Holding]) -> Iterator[str]:
+    if members := ", ".join(role["members"]):
+        yield f"il a des membres, qui perdraient ses droits : retirez-lui d'abord {members}"
+    for shared in role["shared"]:
+        yield f"il possède « {shared} » : changez son propriétaire (ALTER … OWNER TO)"
+    for database in role["databases"]:
+        if not database["usable"]:
+            yield (
+                f"il a des objets ou des droits dans la base « {database['name']} », qui refuse "
+                "les connexions : rouvrez-la (ALLOW_CONNECTIONS), ou supprimez-la"
+            )
+    for one in holdings:
+        if one.objects and not one.new_owner:
+            yield (
+                f"il a des objets dans la base « {one.database} », qui n'a pas de propriétaire "
+                "déclaré : donnez-les par REASSIGN OWNED à un rôle qui n'est pas superutilisateur"
+            )
+
+
+def describe(removal: Removal) -> Iterator[str]:
+    """Yield, in French, what the role has and what would become of it."""
+    if not any(one.objects for one in removal.holdings):
+        yield f"« {removal.name} » ne possède aucun objet."
+    for one in removal.holdings:
+        if one.objects:
+            yield f"Objets de « {removal.name} » dans la base « {one.database} » : {one.objects}."
+        if one.objects and not removal.obstacles:
+            yield f"  À sa suppression, ils passent à « {one.new_owner} »."
+        if one.with_owner_rights and not removal.obstacles:
+            yield (
+                "  Relisez ces vues et ces fonctions, qui s'exécuteront alors avec les droits de "
+                f"« {one.new_owner} » : {', '.join(one.with_owner_rights)}."
+            )
+    if removal.grantees:
+        yield f"Les droits qu'il a transmis partent avec lui : {', '.join(removal.grantees)}."
+
+
+def drop(topology: Topology, leader: str, removal: Removal, report: Callable[[str], None]) -> None:
+    """Lock the role, end its sessions, give its objects away and drop it."""
+    role = identifier(removal.name)
+    run_sql(topology, leader, f"ALTER ROLE {role} NOLOGIN; {END_SESSIONS.format(removal.oid)}")
+    require_no_object = REQUIRE_NO_OBJECT.format(objects=OBJECTS.format(oid=removal.oid))
+    revoke = f"{require_no_object}DROP OWNED BY {role};\n"
+    scripts = []
+    for one in removal.holdings:
+        give = f"REASSIGN OWNED BY {role} TO {identifier(one.new_owner)};" if one.objects else ""
+        scripts.append((one.database, give + revoke))
+    forget = declared.forget_sql((state.ROLE, removal.name))
+    scripts.append(("postgres", f"{revoke}DROP ROLE {role};\n{forget}"))
+    for database, script in scripts:
+        report(printable(database))
+        sql = f"{SESSION}BEGIN;\n{script}COMMIT;"
+        try:
+            run_sql(topology, leader, sql, database=database, seconds=CHECKPOINT_SECONDS)
+        except CitadelleError as error:
+            raise CitadelleError(
+                f"« {removal.name} » est verrouillé, mais pas supprimé. Levez cette cause, puis "
+                f"relancez la commande. Base « {printable(database)} » : {error}"
+            ) from None
+    for node in topology.pg:
+        with suppress(CitadelleError):  # a node that is stopped has no session
+            run_sql(topology, node, END_SESSIONS.format(removal.oid))

@@ -1,0 +1,85 @@
+"""Test updating an extension, dropping a role, and running psql from a script."""
+
+import psycopg
+import pytest
+
+pytestmark = pytest.mark.disruptive
+
+LEAVER = "Marie d'Arc"
+WITHOUT_LEAVER = """\
+databases:
+  dpi: {}
+  labo: {}
+roles:
+  # Paul reste.
+  paul: {databases: {dpi: connect}}
+"""
+
+
+@pytest.fixture(scope="module", autouse=True)
+def declared(site):
+    site.apply(f"{WITHOUT_LEAVER}  {LEAVER}:\n    databases: {{dpi: read-only, labo: connect}}\n")
+
+
+def test_an_extension_is_updated_in_every_database_that_has_it(site):
+    site.run("dpi", "dpi", "CREATE EXTENSION hstore SCHEMA public VERSION '1.4'")
+    site.run("dpi", "dpi", "CREATE FUNCTION public.own() RETURNS int LANGUAGE sql RETURN 7")
+    site.sql("CREATE EXTENSION hstore SCHEMA public VERSION '1.5';", "labo")
+
+    site.task("db.extension", "hstore", "--update")
+
+    behind = "SELECT name FROM pg_available_extensions WHERE installed_version <> default_version;"
+    assert (site.sql(behind, "dpi"), site.sql(behind, "labo")) == ("", "")
+    assert site.run("dpi", "dpi", "SELECT public.own(), ('a=>b'::hstore)['a']") == [(7, "b")]
+    assert "déjà" in site.task("db.extension", "hstore", "--update", "--base", "dpi")
+    assert "pas installée" in site.task("db.extension", "citext", "--update", code=2)
+
+
+def test_a_dropped_role_leaves_its_data_to_the_owners(site):
+    for base in ("dpi", "labo"):
+        site.sql(f'CREATE SCHEMA etude AUTHORIZATION "{LEAVER}";', base)
+        site.run(
+            base,
+            LEAVER,
+            "CREATE TABLE etude.t AS SELECT lo_from_bytea(0, 'texte') AS document;"
+            "CREATE VIEW etude.v AS SELECT count(*) FROM etude.t;"
+            "GRANT USAGE ON SCHEMA etude TO paul; GRANT SELECT ON etude.v TO paul;"
+            "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO paul",
+        )
+    site.sql(f'CREATE SCHEMA stray AUTHORIZATION "{LEAVER}";')
+    assert "REASSIGN OWNED" in site.task("db.role", LEAVER, "--drop", "--yes", code=2)
+    site.sql("DROP SCHEMA stray;")
+
+    with psycopg.connect(**site.parameters("dpi", LEAVER)) as session:
+        session.execute("DELETE FROM etude.t")
+        assert "etude.v" in site.task("db.role", LEAVER, "--drop", "--yes")
+        with pytest.raises(psycopg.OperationalError):
+            session.commit()
+
+    for base in ("dpi", "labo"):
+        assert site.run(base, base, "SELECT lo_get(document) FROM etude.t") == [(b"texte",)]
+    assert site.run("dpi", "paul", "TABLE etude.v") == [(1,)]
+    assert LEAVER not in site.sql("SELECT rolname FROM pg_roles;")
+    assert site.home.databases.read_text() == WITHOUT_LEAVER
+    assert '"actions": []' in site.task("plan", "--json")
+
+
+def test_the_roles_that_are_needed_stay(site):
+    for role in ("dpi", "dpi:connect", site.cluster.settings.replicator_user):
+        assert "reste, car" in site.task("db.role", role, "--drop", "--yes", code=2)
+
+
+@pytest.mark.parametrize("options", [("--path", "superuser"), (), ("--base", "dpi")], ids=str)
+def test_psql_gives_its_exit_code_to_a_script(site, tmp_path, options):
+    password = site.parameters("dpi", "dpi")["password"] + "\n" if "dpi" in options else ""
+    script = tmp_path / "mes ordres.sql"
+    script.write_text("SELECT 'é' || 6 * 7;\nSELECT 1 / 0;\nSELECT 'x' || 'y';\n", "utf-8-sig")
+
+    def psql(*words, code):
+        return site.task("psql", *options, *words, code=code, stdin=password)
+
+    assert "é42" in psql("--command", "SELECT 'é' || 6 * 7", code=0)
+    assert "division" in psql("-c", "SELECT 1 / 0", code=1)
+    said = psql("--file", str(script), code=3)
+    assert "é42" in said
+    assert "xy" not in said

@@ -137,6 +137,28 @@ def db_extension(site, model, name):
     site.run("db.extension", "pg_trgm", "--base", name)
 
 
+@step(SLOW, lambda m: m.present)
+def person_comes_and_goes(site, model, name):
+    """The person comes to own the application's table, whose rows must outlive the role."""
+    with site.editing("databases.yml") as contents:
+        contents.setdefault("roles", {})["marie"] = {"databases": {name: "read-only"}}
+    site.run("up")
+    site.reader().sql("ALTER TABLE IF EXISTS public.steps OWNER TO marie;", name)
+    site.run_interruptibly("db.role", "marie", "--drop", "--yes")
+
+
+@step(VERY_SLOW, unlocked)
+def slot_comes_and_goes(site, model, name):
+    with site.editing("databases.yml") as contents:
+        entry = contents["databases"][name] or {}
+        contents["databases"][name] = entry | {"slots": {"entrepot": {"role": "cdc"}}}
+    site.run_interruptibly("up")
+    site.run("db.slot", "entrepot", "--drop")
+    with site.editing("databases.yml") as contents:
+        del contents["databases"][name]["slots"]
+    site.run("up")
+
+
 @step(SLOW, unlocked)
 def archives(site, model, name):
     with site.editing("databases.yml") as contents:
@@ -302,7 +324,7 @@ def rotate(site, model, what):
     model.vault_outdated = True
 
 
-@step(VERY_SLOW, lambda _: ["passwords", "authority=tunnel"])
+@step(VERY_SLOW, lambda _: ["passwords", "authority=tunnel", "departure"])
 def rotate_with_restarts(site, model, what):
     rotate(site, model, what)
 

@@ -77,6 +77,8 @@ class Site:
         argv = [sys.executable, "-c", ANY_18, *task] if "upgrade" in task else operator.argv(*task)
         variables = operator.environment(home or self.home, PYTHONUNBUFFERED="1", COLUMNS="500")
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        # A shell has its background jobs ignore SIGINT, which the command would inherit.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
         said, start = "", time.monotonic()
         with subprocess.Popen(
             argv, cwd=ROOT, env=variables, text=True, start_new_session=True, **pipes

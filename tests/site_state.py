@@ -81,7 +81,7 @@ def _file_digests(home: Home) -> list[str]:
     return [
         f"{path.relative_to(home.path)} {path.stat().st_mode:o} {files.digest(path, 'sha256')}"
         for path in sorted(paths)
-        if path.is_file() and path != home.lock
+        if path.is_file() and path.suffix != ".lock"
     ]
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from contextlib import ExitStack
 
 from citadelle.apply import applied
 from citadelle.apply.plan import planner
@@ -18,7 +19,7 @@ from citadelle.backup import backups, keys, repository
 from citadelle.backup.repository import Repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine, pgbackrest, postgres
+from citadelle.clients import engine, locks, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, delivery, reloadable
 from citadelle.model import env
@@ -132,7 +133,9 @@ def _switch(cluster: Cluster, steps: Steps) -> Cluster:
     topology, name = cluster.topology, max(cluster.settings.backup_keys)
     with steps.step(f"Nouveau dépôt {name}") as report:
         report("attend la fin de la sauvegarde en cours")
-        with pgbackrest.backups_held(topology):
+        with ExitStack() as held:
+            with locks.idle(f"{keys.ROTATE} reprend la rotation."):
+                held.enter_context(pgbackrest.backups_held(topology))
             report("")
             if cluster.settings.backup_stanza != name:
                 applied.record_backup_keys(cluster)  # a folder without this key is now refused

@@ -13,9 +13,10 @@ from rich.table import Table
 
 from citadelle.backup.repository import Repository, format_time
 from citadelle.base.errors import CitadelleError
+from citadelle.base.needs import NODES
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import Steps, printable, table, wait_advancing
-from citadelle.clients import engine, pgbackrest, postgres
+from citadelle.clients import engine, locks, pgbackrest, postgres
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
@@ -241,7 +242,10 @@ def verify(cluster: Cluster, report: Callable[[str], None], *, only_current: boo
 
 def _job(cluster: Cluster, what: str, report: Callable[[str], None], *words: str) -> jobs.Row:
     container = pgbackrest.jobs_container(cluster.topology)
-    with jobs.reports(engine.exec_command(container, *pgbackrest.program("jobs"), *words)) as rows:
+    argv = engine.exec_command(container, *pgbackrest.program("jobs"), *words)
+    # A restore, an upgrade or a rotation ends with a backup, which must not hold up a failover.
+    advice = "« invoke doctor » dit ce qui reste à faire."
+    with locks.idle(advice, only_with=NODES), jobs.reports(argv) as rows:
         end = jobs.watch(rows, report)
     if error := end.get("error", f"{container} ne répond pas (« invoke status »)"):
         stopped = pgbackrest.stopped(cluster.topology, cluster.pg) if "stop file" in error else []

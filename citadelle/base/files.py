@@ -77,7 +77,7 @@ def digest(path: Path, algorithm: str) -> str:
 
 
 @contextmanager
-def locked(path: Path, what: str, *, wait: bool = False) -> Iterator[None]:
+def locked(path: Path, what: str, *, wait: bool = False, note: str = "") -> Iterator[None]:
     """Hold an exclusive lock on a file; the kernel releases it if this process dies.
 
     Raises:
@@ -91,7 +91,7 @@ def locked(path: Path, what: str, *, wait: bool = False) -> Iterator[None]:
             file.seek(0)
             raise BusyError("Une autre commande travaille déjà ici", file.read().strip()) from None
         now = datetime.now().astimezone()
-        who = f"« {what} », processus {os.getpid()}, depuis {now:%H:%M:%S}\n"
+        who = f"« {what} », processus {os.getpid()}, depuis {now:%H:%M:%S}{note}\n"
         # Recording the owner is optional: a command that frees a full disk must not fail here.
         with suppress(OSError):
             file.truncate(0)

@@ -87,7 +87,7 @@ class Home:
 
     @property
     def lock(self) -> Path:
-        """The file locked by any command that changes this cluster or its files."""
+        """The file locked by any command that changes or applies the declarations."""
         return self.build / "commande.lock"
 
     @property

@@ -151,7 +151,7 @@ def certs_request(
     """
     from citadelle.pki.site import csr, folder
 
-    with handle_errors("relancez la même commande"), cluster_lock("certs"):
+    with handle_errors("relancez la même commande"), cluster_lock("certs.request"):
         cluster, planes = current_cluster(), _planes(plane)
         target = Path(to) if to else cluster.home.build / "demandes"
         for path in csr.write(cluster, planes, target, subject, leaves=leaves):
@@ -177,7 +177,7 @@ def certs_import(_c: Context, file: list[str]) -> None:
     from citadelle.pki import policy
     from citadelle.pki.site import imports
 
-    with handle_errors("relancez la même commande"), cluster_lock("certs"):
+    with handle_errors("relancez la même commande"), cluster_lock("certs.import"):
         if not file:
             raise CitadelleError("--file : donnez les certificats signés, et leur chaîne.")
         cluster = current_cluster()
@@ -203,7 +203,7 @@ def certs_revert(_c: Context, plane: str = "") -> None:
     from citadelle.pki.site import activation, folder
     from citadelle.pki.site.folder import Folder
 
-    with handle_errors("relancez la même commande"), cluster_lock("certs"):
+    with handle_errors("relancez la même commande"), cluster_lock("certs.revert"):
         cluster = current_cluster()
         every = (Folder(cluster.home, one) for one in _planes(plane))
         used = [one for one in every if one.read(folder.WANTED) or one.read(folder.SERVED)]

@@ -15,10 +15,14 @@ from citadelle.commands import options
 from citadelle.commands.options import FloatOption, IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
+    YES,
+    cluster_lock,
     confirm,
+    confirm_on_terminal,
     current_cluster,
     handle_errors,
     require_one_machine,
+    require_unchanged,
 )
 
 
@@ -61,12 +65,14 @@ def chaos_run(  # the command's options
     with handle_errors():
         faults = command.select_faults(fault, everything=all)
         cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
-        databases = options.profile_databases(profile, cluster, "chaos.run")
+        databases = options.profile_databases(profile, cluster, "chaos.run --profile")
         asked = f"{quantity(len(faults), 'panne')} sur « {cluster.name} ». Tapez son nom : "
         if not yes:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
-        if not command.play(cluster, faults, runs, duration or None, databases):
-            raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
+        with cluster_lock("chaos.run"):
+            require_unchanged(cluster)
+            if not command.play(cluster, faults, runs, duration or None, databases):
+                raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
 
 
 @task(
@@ -96,15 +102,17 @@ def chaos_soak(
             raise CitadelleError("--minutes : au moins 1.")
         faults = command.select_faults(fault, everything=False) if fault else soak.UNAIDED
         cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
-        databases = options.profile_databases("mixte", cluster, "chaos.soak")
+        databases = options.profile_databases("mixte", cluster, "chaos.soak --profile")
         if not yes:
             asked = f"{minutes} min de pannes sur « {cluster.name} ». Tapez son nom : "
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
         seed = seed or 1 + secrets.randbelow(10**6)
         console.print(f"Pour rejouer ce tirage : --seed {seed}")
         drawn = soak.draw(faults, seed, 60 * minutes, repository=bool(cluster.topology.backup))
-        if not command.play(cluster, drawn, 1, None, databases, soak.Soak(cluster)):
-            raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
+        with cluster_lock("chaos.soak"):
+            require_unchanged(cluster)
+            if not command.play(cluster, drawn, 1, None, databases, soak.Soak(cluster)):
+                raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
 
 
 @task(name="restore")
@@ -112,7 +120,7 @@ def chaos_restore(_c: Context) -> None:
     """Défaire toute panne provoquée, après un arrêt brutal."""
     from citadelle.lab.faults import command
 
-    with handle_errors():
+    with handle_errors(), cluster_lock("chaos.restore"):
         if not command.restore(current_cluster()):
             raise Exit("Tout n'a pas pu être défait (voir ci-dessus).", code=1)
 
@@ -127,6 +135,7 @@ def chaos_restore(_c: Context) -> None:
         "cut": "Couper : tout est jeté, sans un mot.",
         "off": "Tout rétablir.",
         "site": "Le centre à éloigner ; tous sauf le préféré sinon.",
+        **YES,
     },
 )
 def wan(
@@ -138,6 +147,7 @@ def wan(
     cut: bool = False,
     off: bool = False,
     site: str = "",
+    yes: bool = False,
 ) -> None:
     """Ralentir ou couper le lien entre les centres du laboratoire.
 
@@ -151,4 +161,10 @@ def wan(
         wanted = emulation.parse_options(latency, jitter, loss, rate, cut=cut, off=off, site=site)
         cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
         engine.require()
-        emulation.run(cluster, wanted, site)
+        if cut:
+            confirm_on_terminal(
+                "Le lien entre les centres sera coupé, jusqu'à « invoke wan --off ».", yes=yes
+            )
+        disturbs = wanted not in (emulation.Action.SHOW, emulation.Action.OFF)
+        with cluster_lock("wan", when=disturbs):
+            emulation.run(cluster, wanted, site)

@@ -19,9 +19,11 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
+    YES,
     cluster_lock,
     complete_env,
     confirm,
+    confirm_on_terminal,
     create_env,
     current_cluster,
     handle_errors,
@@ -94,13 +96,16 @@ def fencer(_c: Context) -> None:
     )
 
 
-@task
-def down(_c: Context) -> None:
+@task(help=YES)
+def down(_c: Context, yes: bool = False) -> None:
     """Arrêter le cluster ; les données restent."""
     from citadelle.apply import teardown
 
-    with handle_errors(), cluster_lock("down"), Steps().step("Arrêt"):
-        teardown.down(current_cluster())
+    with handle_errors(), cluster_lock("down"):
+        cluster = current_cluster()
+        confirm_on_terminal(f"« {cluster.name} » s'arrêtera, et coupera ses clients.", yes=yes)
+        with Steps().step("Arrêt"):
+            teardown.down(cluster)
 
 
 @task(
@@ -218,13 +223,17 @@ def _watch(cluster: Cluster) -> None:
             time.sleep(2)
 
 
-@task(help={"node": "Nœud à redémarrer : etcd1, pg2, haproxy1, pgbouncer1..."})
-def restart(_c: Context, node: str) -> None:
+@task(help={"node": "Nœud à redémarrer : etcd1, pg2, haproxy1, pgbouncer1...", **YES})
+def restart(_c: Context, node: str, yes: bool = False) -> None:
     """Redémarrer un nœud et attendre que le cluster soit sain."""
     from citadelle.apply import bootstrap
 
-    with handle_errors(), cluster_lock("restart"), Steps().step(f"Redémarrage de {node}"):
-        bootstrap.restart(current_cluster(), node)
+    with handle_errors(), cluster_lock("restart"):
+        cluster = current_cluster()
+        bootstrap.require_known(cluster.topology, node)
+        confirm_on_terminal(f"{node} redémarrera, et coupera ses clients.", yes=yes)
+        with Steps().step(f"Redémarrage de {node}"):
+            bootstrap.restart(cluster, node)
 
 
 @task(

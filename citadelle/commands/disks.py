@@ -9,13 +9,11 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import count
 from citadelle.base.progress import console, plain, table
-from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors
+from citadelle.commands.shared import YES, cluster_lock, confirm, current_cluster, handle_errors
 
 if TYPE_CHECKING:
     from citadelle.clients.oneoff.disk_volumes import Store
     from citadelle.model.cluster import Cluster
-
-YES = {"yes": "Ne pas demander de confirmation."}
 
 
 def _stores(cluster: Cluster) -> list[Store]:

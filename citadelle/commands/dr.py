@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -13,11 +12,13 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
+    ask,
     cluster_lock,
     confirm,
     current_cluster,
     handle_errors,
     require_one_machine,
+    require_unchanged,
 )
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ def _ask(given: str) -> Ask:
     """Return a prompt that answers with the --confirm value, or else reads the keyboard."""
 
     def typed(sentence: str) -> str:
-        return given or input(f"Tapez « {sentence} » : ")
+        return given or ask(f"Tapez « {sentence} » : ")
 
     return typed
 
@@ -96,7 +97,7 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
         failback_.show(failback_.run(cluster, Steps(), _ask(confirm), rebuild=rebuild))
 
 
-def _drill(name: str, yes: bool, runs: int = 1) -> None:
+def _drill(task_name: str, name: str, yes: bool, runs: int = 1) -> None:
     """Show a drill's plan, get it confirmed, run it and report the outcome."""
     from citadelle.lab.faults import command, drills
 
@@ -109,7 +110,8 @@ def _drill(name: str, yes: bool, runs: int = 1) -> None:
         asked = f"Exercice sur « {cluster.name} ». Tapez son nom : "
         if not yes:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
-        with cluster_lock("drill") if cluster.topology.several else nullcontext():
+        with cluster_lock(task_name):
+            require_unchanged(cluster)
             survived = command.play(cluster, [fault], runs, None)
         if not survived:
             raise Exit("L'exercice n'a pas été tenu (voir ci-dessus).", code=1)
@@ -118,7 +120,7 @@ def _drill(name: str, yes: bool, runs: int = 1) -> None:
 @task(name="remote", help={"yes": YES})
 def drill_remote(_c: Context, yes: bool = False) -> None:
     """Exercice : perdre le site distant sous charge."""
-    _drill("site-distant-perdu", yes)
+    _drill("drill.remote", "site-distant-perdu", yes)
 
 
 @task(name="node", help={"yes": YES, "runs": "Nombre d'essais."})
@@ -127,16 +129,16 @@ def drill_node(_c: Context, yes: bool = False, runs: int = IntOption(1)) -> None
 
     Exemple : invoke drill.node --runs 10
     """
-    _drill("noeud-prefere-perdu", yes, runs)
+    _drill("drill.node", "noeud-prefere-perdu", yes, runs)
 
 
 @task(name="link", help={"yes": YES})
 def drill_link(_c: Context, yes: bool = False) -> None:
     """Exercice : couper le lien entre les centres sous charge."""
-    _drill("lien-coupe", yes)
+    _drill("drill.link", "lien-coupe", yes)
 
 
 @task(name="site", help={"yes": YES})
 def drill_site(_c: Context, yes: bool = False) -> None:
     """Exercice : perdre le centre préféré, promouvoir le distant, revenir."""
-    _drill("centre-prefere-perdu", yes)
+    _drill("drill.site", "centre-prefere-perdu", yes)

@@ -17,12 +17,16 @@ from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
     JSON,
+    YES,
+    ask,
     ask_secret,
     cluster_lock,
     confirm,
+    confirm_on_terminal,
     current_cluster,
     handle_errors,
     messages_to_stderr,
+    require_unchanged,
     warn,
     write_json,
 )
@@ -67,7 +71,7 @@ def machines_prepare(_c: Context, yes: bool = False) -> None:
             return
         for machine, plan in missing.items():
             console.print(f"[bold]{machine.name}[/]\n{plain(plan)}")
-        if not yes and input("Continuer ? [o/N] ").strip().lower()[:1] not in ("o", "y"):
+        if not yes and ask("Continuer ? [o/N] ").lower()[:1] not in ("o", "y"):
             raise Exit("Rien n'a été changé.", code=2)
         prepare.install(ssh.obtain_sudo(missing, ask_secret), Steps())
 
@@ -108,6 +112,7 @@ def flows(_c: Context, form: str = "") -> None:
         "hours": "Heures de silence pour ses alertes.",
         **DRAIN_HELP,
         **WAIT_HELP,
+        **YES,
     },
 )
 def machines_drain(
@@ -118,6 +123,7 @@ def machines_drain(
     drain: int = IntOption(DRAIN_SECONDS),
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
+    yes: bool = False,
 ) -> None:
     """Vider une machine pour sa maintenance ; les autres continuent de servir.
 
@@ -139,6 +145,10 @@ def machines_drain(
             console.print("Rien n'a été changé." if actions else "Rien à faire.")
             return
         with cluster_lock("machines.drain"):
+            require_unchanged(work.cluster)
+            confirm_on_terminal(
+                f"Les nœuds de {machine} s'arrêteront, et couperont leurs sessions.", yes=yes
+            )
             known = maintenance_state.read(work.cluster)
             state = known if known and known.machine == machine else maintenance.new_record(machine)
             maintenance.drain(work, state, hours)

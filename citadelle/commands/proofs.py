@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
@@ -54,7 +52,7 @@ def bench(
     from citadelle.lab.bench import backup_bench, benchmark
     from citadelle.lab.report import bench_report
 
-    with handle_errors(), cluster_lock("bench") if backup else contextlib.nullcontext():
+    with handle_errors(), cluster_lock("bench --backup", when=bool(backup)):
         if backup and workloads:
             raise CitadelleError("--workloads ne s'applique pas à --backup : ôtez l'un des deux.")
         cluster = current_cluster()
@@ -122,7 +120,7 @@ def stress(
         )
         cluster = current_cluster()
         if load_run.main(
-            cluster, plan, profile=options.profile_databases(profile, cluster, "stress")
+            cluster, plan, profile=options.profile_databases(profile, cluster, "stress --profile")
         ):
             raise Exit("La charge a échoué (voir ci-dessus).", code=1)
 
@@ -180,7 +178,8 @@ def prove_wan(
         if duration <= 0:
             raise CitadelleError(f"--duration : {duration:g} doit être positif.")
         cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")
-        found = stability.run(cluster, line, duration)
+        with cluster_lock("prove.wan"):
+            found = stability.run(cluster, line, duration)
         stability.show(found)
         console.print(f"Rapport : {stability.write(found, REPORTS).relative_to(SITE)}")
         if found.problems():

@@ -60,7 +60,7 @@ def etcd_repair(_c: Context, reset: bool = False, yes: bool = False, force: bool
         shown = ", ".join(printable(key[:60]) for key in keys[:3])
         confirmed(f"Clés qui ne sont pas au cluster, à supprimer : {len(keys)} ({shown}…).")
 
-    with handle_errors(AGAIN), cluster_lock("etcd.repair"):
+    with handle_errors(AGAIN), cluster_lock("etcd.repair --reset" if reset else "etcd.repair"):
         cluster = current_cluster()
         if reset:
             warning = "Le service sera coupé, et etcd effacé."
@@ -98,7 +98,7 @@ def failover(
         if plan:
             console.print(f'Pour le faire : invoke failover --confirm "{found.sentence}"')
             return
-        if (confirm or input(f"Tapez « {found.sentence} » : ")).strip() != found.sentence:
+        if (confirm or shared.ask(f"Tapez « {found.sentence} » : ")).strip() != found.sentence:
             raise CitadelleError(f"Attendu « {found.sentence} » : rien n'a été changé.")
         with cluster_lock("failover"):
             failover_.run(cluster, found, Steps(), archive=not without_archive)

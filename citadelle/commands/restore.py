@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import threading
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -13,15 +14,18 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.base.errors import CitadelleError
+from citadelle.base.errors import BusyError, CitadelleError
+from citadelle.base.needs import DUMP_COPY
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.db.transfers import exit_if_incomplete
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
+    YES,
     ask_secret,
     cluster_lock,
     confirm,
+    confirm_on_terminal,
     current_cluster,
     handle_errors,
     parse_moment,
@@ -94,7 +98,8 @@ def restore(
     after = (
         f"ce qui est commencé continue : la même commande s'y rattache, « invoke {undo} » y renonce"
     )
-    with handle_errors(after), cluster_lock("restore"):
+    command = "restore --base" if base else "restore"
+    with handle_errors(after), cluster_lock("restore --aside" if aside else command, when=not plan):
         _check_scope(base, table, aside=aside, old_passwords=old_passwords)
         cluster = current_cluster()
         # A script that passes an empty --base must not restore the whole cluster.
@@ -332,12 +337,13 @@ def _report_side_effects(cluster: Cluster) -> None:
         )
 
 
-@task(name="cancel")
-def restore_cancel(_c: Context) -> None:
+@task(name="cancel", help=YES)
+def restore_cancel(_c: Context, yes: bool = False) -> None:
     """Renoncer à une restauration inachevée : les données d'avant reviennent."""
     from citadelle.recovery.restore import in_place
 
     with handle_errors("la même commande reprend"), cluster_lock("restore.cancel"):
+        confirm_on_terminal("Ce qui est déjà restauré sera effacé.", yes=yes)
         console.print(in_place.cancel(current_cluster(), Steps()))
 
 
@@ -376,12 +382,18 @@ def drill_restore(_c: Context) -> None:
             raise Exit("", code=1)
 
 
-@task(name="drop")
-def restore_drop(_c: Context) -> None:
+@task(name="drop", help=YES)
+def restore_drop(_c: Context, yes: bool = False) -> None:
     """Supprimer la copie restaurée à côté du cluster."""
+    from citadelle.clients import locks
     from citadelle.recovery.restore import dump_copy, one_database, side_copy
 
-    with handle_errors(), cluster_lock("restore.drop"), Steps().step("Copie supprimée"):
-        side_copy.drop(cluster := current_cluster())
-        dump_copy.copy_of(cluster).remove()
-        one_database.drop_staging(cluster)
+    with handle_errors(), cluster_lock("restore.drop"):
+        cluster = current_cluster()
+        confirm_on_terminal("La copie restaurée sera supprimée, et ses sessions coupées.", yes=yes)
+        with Steps().step("Copie supprimée"):
+            side_copy.drop(cluster)
+            # A running dump removes its own copy.
+            with suppress(BusyError), locks.holding(DUMP_COPY):
+                dump_copy.copy_of(cluster).remove()
+            one_database.drop_staging(cluster)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
@@ -16,8 +17,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
+    YES,
     cluster_lock,
     confirm,
+    confirm_on_terminal,
     current_cluster,
     handle_errors,
     messages_to_stderr,
@@ -31,6 +34,7 @@ if TYPE_CHECKING:
     from citadelle.apply.switchover.drain import DrainTimeout
     from citadelle.model.cluster import Cluster
 
+RESTARTS = "Chaque nœud qui redémarre coupera ses sessions, sauf celles du mode transaction."
 DRAIN_HELP = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
 WAIT_HELP = {
     "wait": f"Secondes d'attente des transactions longues, avant de renoncer ({WAIT_SECONDS}).",
@@ -104,6 +108,29 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
         console.print("Rien n'est encore inscrit : « invoke up » commence l'historique.")
 
 
+def _approver(*, yes: bool) -> Callable[[Plan], None]:
+    """Return the function that shows each plan of `up`, and has its cuts confirmed."""
+    from citadelle.apply.plan import planner
+    from citadelle.apply.plan.actions import Kind
+
+    restarts_accepted = yes
+
+    def approve(found: Plan) -> None:
+        nonlocal restarts_accepted
+        if found.observed.containers:
+            planner.show(found.actions)
+        if outages := "; ".join(f"{a.target} : {a.reason}" for a in found.actions if a.outage):
+            warn([f"Coupure du service à venir ({outages}). Les données restent."])
+            if sys.stdin.isatty() and not yes:
+                confirm("Tapez « oui » pour continuer : ", "oui", "Rien n'a été touché.")
+            restarts_accepted = True
+        elif found.of(Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY):
+            confirm_on_terminal(RESTARTS, yes=restarts_accepted)
+            restarts_accepted = True
+
+    return approve
+
+
 @task(
     help={
         "yes": "Accepter une coupure sans confirmation.",
@@ -130,7 +157,6 @@ def up(
     from citadelle import pki
     from citadelle.apply import applied, backup_key, bootstrap, executor, revert
     from citadelle.apply.nodes.node_restart import OperationContext
-    from citadelle.apply.plan import planner
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
     from citadelle.model.drift import Repair
@@ -138,17 +164,12 @@ def up(
     from citadelle.model.validation import inventory_rules
     from citadelle.observe import drift, operations, status
 
-    def approve(found: Plan) -> None:
-        if found.observed.containers:
-            planner.show(found.actions)
-        if outages := "; ".join(f"{a.target} : {a.reason}" for a in found.actions if a.outage):
-            warn([f"Coupure du service à venir ({outages}). Les données restent."])
-            if sys.stdin.isatty() and not yes:
-                confirm("Tapez « oui » pour continuer : ", "oui", "Rien n'a été touché.")
-
+    approve = _approver(yes=yes)
     with handle_errors(), cluster_lock("up"):
         cluster = current_cluster()
         settle_records(cluster)
+        if revert_drift:
+            confirm_on_terminal("Tout ce qui a été changé à la main sera annulé.", yes=yes)
         cluster = backup_key.forget_expired(cluster)
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
@@ -178,6 +199,7 @@ def up(
         "to": "Réplica à promouvoir ; le réplica synchrone sinon.",
         "plan": "Vérifier et dire ce qui se passerait, sans rien changer.",
         **WAIT_HELP,
+        **YES,
     }
 )
 def switchover(
@@ -186,6 +208,7 @@ def switchover(
     plan: bool = False,
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
+    yes: bool = False,
 ) -> None:
     """Changer de primaire, pendant que les clients du pooler attendent.
 
@@ -197,7 +220,10 @@ def switchover(
     from citadelle.apply.switchover import switchover as switchover_
     from citadelle.observe import probe
 
-    with handle_errors("« invoke status » dit qui est primaire"), cluster_lock("switchover"):
+    with (
+        handle_errors("« invoke status » dit qui est primaire"),
+        cluster_lock("switchover", when=not plan),
+    ):
         cluster, asked = current_cluster(), drain_timeout(wait, terminate_after)
         if plan:
             found = switchover_.prepare(cluster, to)
@@ -207,6 +233,9 @@ def switchover(
             if long := [one for one in seen if one.seconds >= drain.LONG_SECONDS]:
                 console.print(f"Elle attendrait :\n{plain(drain.format_transactions(long))}")
             return
+        confirm_on_terminal(
+            "Les sessions directes du primaire seront coupées, chargements compris.", yes=yes
+        )
         try:
             outcome = switchover_.run(cluster, Steps(), to, asked)
         except CitadelleError as error:
@@ -222,6 +251,7 @@ def switchover(
         "pending": "Seulement ce qui attend, nœud par nœud : pour une tâche planifiée.",
         **DRAIN_HELP,
         **WAIT_HELP,
+        **YES,
     }
 )
 def roll(
@@ -231,6 +261,7 @@ def roll(
     pending: bool = False,
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
+    yes: bool = False,
 ) -> None:
     """Redémarrer nœud par nœud ; les sessions directes sont coupées.
 
@@ -245,6 +276,7 @@ def roll(
         work = OperationContext(
             current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
         )
+        confirm_on_terminal(RESTARTS, yes=yes)
         executor.run(work, Scope(force=not pending, node=node))
         work.show()
 
@@ -255,6 +287,7 @@ def roll(
         "json": "Avec --check, écrire en JSON (interface stable).",
         **DRAIN_HELP,
         **WAIT_HELP,
+        **YES,
     }
 )
 def update(
@@ -264,6 +297,7 @@ def update(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
     json: bool = False,
+    yes: bool = False,
 ) -> None:
     """Mettre à jour les paquets des images, nœud par nœud.
 
@@ -278,7 +312,7 @@ def update(
     if json and not check:
         raise Exit("erreur : --json demande --check ; rien n'a été touché.", code=2)
     resume = "« invoke update » reprend où il en était"
-    with handle_errors(resume), contextlib.nullcontext() if check else cluster_lock("update"):
+    with handle_errors(resume), cluster_lock("update", when=not check):
         work = OperationContext(
             current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
         )
@@ -295,4 +329,5 @@ def update(
         if updates.expired and check:
             raise Exit("", code=2)
         if updates:
+            confirm_on_terminal(RESTARTS, yes=yes)
             update_.run(work, updates)

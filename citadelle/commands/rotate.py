@@ -12,7 +12,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, table
 from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
-from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors, warn
+from citadelle.commands.shared import (
+    YES,
+    cluster_lock,
+    confirm_on_terminal,
+    current_cluster,
+    handle_errors,
+    warn,
+)
 
 if TYPE_CHECKING:
     from citadelle.apply.nodes.node_restart import OperationContext
@@ -30,6 +37,7 @@ if TYPE_CHECKING:
         "authority": "Une autorité, à répéter ; « internes » : toutes celles du cluster.",
         **DRAIN_HELP,
         **WAIT_HELP,
+        **YES,
     },
 )
 def rotate(  # noqa: C901  # one branch for each option
@@ -43,6 +51,7 @@ def rotate(  # noqa: C901  # one branch for each option
     terminate_after: str = "",
     backup_key: bool = False,
     departure: bool = False,
+    yes: bool = False,
 ) -> None:
     """Remplacer les secrets et les autorités d'un cluster en service.
 
@@ -54,7 +63,11 @@ def rotate(  # noqa: C901  # one branch for each option
     from citadelle.apply.rotation import EXTERNAL_PLANES
     from citadelle.observe import operations
 
-    with handle_errors("la même commande reprend où elle en était"), cluster_lock("rotate"):
+    changes = any((authority, passwords, certificates, all, backup_key, departure))
+    lock = cluster_lock(
+        "rotate --backup-key" if backup_key or departure else "rotate", when=changes
+    )
+    with handle_errors("la même commande reprend où elle en était"), lock:
         cluster = current_cluster()
         operations.check(cluster, operations.Step.ROTATE)
         planes = _planes(authority)
@@ -62,6 +75,10 @@ def rotate(  # noqa: C901  # one branch for each option
         others = bool(all or passwords or certificates or planes)
         if departure and (others or backup_key):
             raise CitadelleError("--departure fait déjà les autres rotations : donnez-la seule.")
+        if others or departure:
+            confirm_on_terminal(
+                "Ces secrets seront remplacés ; un nœud qui redémarre coupe ses sessions.", yes=yes
+            )
         if departure:
             _depart(cluster, work)
             return

@@ -76,7 +76,7 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
     from citadelle.model.env import encrypted_values, encryption, identity, keyring, repository
     from citadelle.model.env.keyring import Form
 
-    with handle_errors(RESUME), cluster_lock("secrets"):
+    with handle_errors(RESUME), cluster_lock("secrets.encrypt"):
         first = not keyring.exists(home())
         done = encryption.encrypt(home(), [identity.recipient(one) for one in recipient])
         names = ", ".join(map(str, keyring.require(home()).recipients))
@@ -105,7 +105,7 @@ def secrets_decrypt(_c: Context) -> None:
     """Remettre en clair les secrets et les clés privées, en mode 0600."""
     from citadelle.model.env import encryption
 
-    with handle_errors(RESUME), cluster_lock("secrets"):
+    with handle_errors(RESUME), cluster_lock("secrets.decrypt"):
         console.print(f"{encryption.decrypt(home())} secrets et clés sont de nouveau en clair.")
         console.print(VAULT)
 
@@ -141,7 +141,7 @@ def secrets_set(_c: Context, name: str, random: bool = False, force: bool = Fals
     from citadelle.model.env import env_file, keyring, one_secret
     from citadelle.model.topology.credentials import IRREPLACEABLE
 
-    with handle_errors("relancez la même commande"), cluster_lock("secrets"):
+    with handle_errors("relancez la même commande"), cluster_lock("secrets.set"):
         path = one_secret.file_of(home(), name)
         if random and (name not in env_file.SECRETS or name in IRREPLACEABLE):
             why = IRREPLACEABLE.get(name, "un autre serveur doit connaître ce secret")
@@ -172,7 +172,7 @@ def secrets_add(_c: Context, recipient: list[str]) -> None:
     """Ajouter un exploitant, qui pourra lire tous les secrets."""
     from citadelle.model.env import encryption, identity
 
-    with handle_errors(RESUME), cluster_lock("secrets"):
+    with handle_errors(RESUME), cluster_lock("secrets.add"):
         if not recipient:
             raise CitadelleError("--recipient : donnez la clé publique de cet exploitant.")
         new = encryption.add(home(), [identity.recipient(one) for one in recipient])
@@ -191,7 +191,7 @@ def secrets_remove(_c: Context, recipient: str) -> None:
     from citadelle.apply import departure
     from citadelle.model.env import encryption
 
-    with handle_errors(RESUME), cluster_lock("secrets"):
+    with handle_errors(RESUME), cluster_lock("secrets.remove"):
         current_cluster()
         gone = encryption.remove(home(), recipient)
         home().departure.unlink(missing_ok=True)  # this person knows what it has replaced so far

@@ -7,6 +7,8 @@ import errno
 import functools
 import getpass
 import json
+import os
+import select
 import sys
 from collections.abc import Iterable, Iterator
 from datetime import datetime
@@ -15,11 +17,12 @@ from zoneinfo import ZoneInfo
 
 from invoke.exceptions import Exit
 
-from citadelle.base import files, program, terminal
-from citadelle.base.errors import BusyError, CitadelleError
+from citadelle.base import program, terminal
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import INSTALLED, home
+from citadelle.commands.needs import NEEDS
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -31,6 +34,7 @@ FAULTS_ADVICE = (
 )
 
 JSON = {"json": "Écrire en JSON (interface stable)."}
+YES = {"yes": "Ne pas demander de confirmation."}
 
 # These translate the most common OS errors; the others keep the system's own text.
 OS_ERRORS = {
@@ -68,81 +72,42 @@ def handle_errors(resume: str = "« invoke up » reprend où il en était") -> I
         raise Exit(f"Interrompu ; {resume}.", code=130) from None
 
 
-# These tasks only change this machine's files and images.
-LOCAL_TASKS = ("env", "certs", "build", "vault.export", "vault.import", "secrets")
-# These tasks only run SQL on the primary.
-SQL_TASKS = ("db.password", "db.extension", "db.slot", "db.import")
-# An older Citadelle may also run these tasks: they back up, restart what exists, or end an outage.
-ANY_VERSION_TASKS = (
-    *(*LOCAL_TASKS, *SQL_TASKS),
-    *("start", "backup", "backup.export", "failover", "dr.promote"),
-)
-# These tasks may run in an empty folder.
-CREATING_TASKS = ("env", "certs", "vault.import")
-# These tasks neither restart a node nor replace a database or a role.
-HARMLESS_TASKS = (
-    *LOCAL_TASKS,
-    *("backup", "backup.export", "backup.fetch", "drill.restore", "certs.renew"),
-    *("db.add", "db.clone", "db.dump", *SQL_TASKS),
-)
-
-
 @contextlib.contextmanager
-def cluster_lock(task: str) -> Iterator[None]:
-    """Lock the cluster and its files against other commands, from this folder or any other."""
-    from citadelle.model.env import keyring, repository
+def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[None]:
+    """Hold what this row of `NEEDS` declares, and these databases, against every workstation."""
+    from citadelle.clients import locks
+    from citadelle.model.env import identity, keyring, repository
 
+    needs = NEEDS[command]
+    if needs is None or not when:
+        yield
+        return
     if keyring.is_expected(home()):
         repository.refuse_foreign(home())  # the lock itself may be a link
-    if INSTALLED and task not in CREATING_TASKS and not home().env_file.exists():
+    if INSTALLED and not needs.creates and not home().env_file.exists():
         current_cluster()  # fail before the lock creates build/ in an unrelated folder
-    with files.locked(home().lock, f"invoke {task}"), _shared_home(task), _operator_lock(task):
-        if task not in ANY_VERSION_TASKS:
+    if keyring.exists(home()):
+        if not needs.local:
+            repository.refuse_conflicts(home())
+        with contextlib.suppress(CitadelleError):  # the command reports this itself
+            identity.current()  # its passphrase is asked before anything is held
+    task = command.partition(" ")[0]
+    with locks.running(home(), task, needs, databases), _shared_home(local=needs.local):
+        if not needs.any_version:
             from citadelle.apply import applied
 
             applied.refuse_older_tool(home())
         yield
 
 
-def _operator_lock(task: str) -> contextlib.AbstractContextManager[None]:
-    """Lock all the machines of a cluster that has several, and else that cluster alone."""
-    from citadelle import pki
-    from citadelle.clients.ssh import operator_lock
-    from citadelle.model.topology import inventory
-
-    if task in LOCAL_TASKS:
-        return contextlib.nullcontext()
-    machines = inventory.load(home().machines).machines if home().machines.is_file() else ()
-    if len(machines) > 1:
-        return operator_lock.acquire(machines, task)
-    try:
-        identity = pki.fingerprint(home())[:16]
-    except CitadelleError:  # without certificates, this folder cannot reach a cluster
-        return contextlib.nullcontext()
-    return operator_lock.acquire(machines or [inventory.HERE], task, identity)
-
-
 @contextlib.contextmanager
-def sql_lock(task: str, *, beside_load: bool = True) -> Iterator[None]:
-    """Do as `cluster_lock`, but run beside a command that cannot undo a change made by SQL."""
-    with contextlib.ExitStack() as stack:
-        try:
-            stack.enter_context(cluster_lock(task))
-        except BusyError as busy:
-            if busy.task not in (*HARMLESS_TASKS, *["db.load"] * beside_load):
-                raise
-        yield
-
-
-@contextlib.contextmanager
-def _shared_home(task: str) -> Iterator[None]:
+def _shared_home(*, local: bool) -> Iterator[None]:
     """Where secrets are encrypted, follow what git brought, and say when it has more to take."""
     from citadelle.model.env import encryption, keyring, repository
 
-    if keyring.exists(home()) and task not in LOCAL_TASKS:
+    if keyring.exists(home()) and not local:
         from citadelle.apply import applied
 
-        repository.refuse_conflicts(home())
         applied.follow_pull(home())
     try:
         yield
@@ -176,6 +141,12 @@ def current_cluster(*, namesake: bool = False) -> Cluster:
         if not namesake:
             coexistence.refuse_namesake(cluster)
     return cluster
+
+
+def require_unchanged(cluster: Cluster) -> None:
+    """Raise CitadelleError if the files have changed since they were read, before the lock."""
+    if current_cluster() != cluster:
+        raise CitadelleError("Les fichiers du cluster viennent de changer : relancez la commande.")
 
 
 def create_env() -> bool:
@@ -245,10 +216,44 @@ def write_json(content: object) -> None:
     sys.stdout.write(f"{terminal.exact_json(text)}\n")
 
 
+def _waiting_for_operator() -> contextlib.AbstractContextManager[None]:
+    """Give way to urgent commands during a prompt, unless a script has already sent its answer."""
+    from citadelle.clients import locks
+
+    with contextlib.suppress(OSError, ValueError):  # standard input may be closed
+        if not sys.stdin.isatty() and select.select([sys.stdin], [], [], 0)[0]:
+            return contextlib.nullcontext()
+    return locks.idle("Votre réponse n'a pas été suivie d'effet : relancez la commande.")
+
+
+def ask(question: str) -> str:
+    """Return the operator's answer."""
+    with _waiting_for_operator():
+        return input(question).strip()
+
+
 def confirm(question: str, expected: str, refusal: str) -> None:
     """Exit with code 2 unless the operator types the expected answer."""
-    if input(question).strip() != expected:
+    if ask(question) != expected:
         raise Exit(refusal, code=2)
+
+
+def is_attended() -> bool:
+    """Tell whether somebody would see a question, and could answer it."""
+    if not (sys.stdin and sys.stdin.isatty() and sys.stdout.isatty()):
+        return False
+    try:
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+    except OSError:  # this terminal has no background jobs
+        return True
+
+
+def confirm_on_terminal(consequence: str, *, yes: bool) -> None:
+    """Have an operator accept what will be destroyed or cut; a script is not asked."""
+    if not yes and is_attended():
+        warn([consequence])
+        if ask("Tapez « oui » pour continuer : ").lower() not in ("oui", "o", "yes", "y"):
+            raise Exit("Rien n'a été touché.", code=2)
 
 
 def settle_records(cluster: Cluster) -> None:
@@ -264,7 +269,10 @@ def settle_records(cluster: Cluster) -> None:
 
 def ask_secret(question: str) -> str:
     """Ask for a secret without echo; without a terminal, read it from standard input."""
-    return getpass.getpass(question) if sys.stdin.isatty() else sys.stdin.readline().rstrip("\n")
+    with _waiting_for_operator():
+        if sys.stdin.isatty():
+            return getpass.getpass(question)
+        return sys.stdin.readline().rstrip("\n")
 
 
 def exit_with(code: int) -> None:

@@ -34,7 +34,7 @@ def tune(_c: Context, write: bool = False) -> None:
         if not changes:
             console.print("Rien à changer : .env a déjà ces valeurs.")
         elif write:
-            with cluster_lock("tune"):
+            with cluster_lock("tune --write"):
                 _write(cluster, changes)
             console.print(f".env : écrit {', '.join(changes)}. Rien n'est appliqué : {NEXT}")
         else:

@@ -11,7 +11,13 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import duration
 from citadelle.base.progress import Steps, console
-from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors
+from citadelle.commands.shared import (
+    cluster_lock,
+    confirm,
+    confirm_on_terminal,
+    current_cluster,
+    handle_errors,
+)
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -71,12 +77,20 @@ def upgrade(
 
     if sum(map(bool, (to, keep, back))) != 1 or (rehearse and not to):
         raise Exit("Choisissez : --to VERSION [--rehearse], --keep ou --back.", code=2)
-    with handle_errors("la même commande reprend où elle en était"), cluster_lock("upgrade"):
+    if to:
+        command = "upgrade --rehearse" if rehearse else "upgrade"
+    else:
+        command = "upgrade --back" if back else "upgrade --keep"
+    with handle_errors("la même commande reprend où elle en était"), cluster_lock(command):
         cluster, steps = current_cluster(), Steps()
         operations.check(cluster, operations.Step.UPGRADE)
         if rehearse:
             upgrade_.show_rehearsal(upgrade_.rehearse(cluster, to, steps))
         elif to:
+            confirm_on_terminal(
+                f"PostgreSQL s'arrêtera pour passer en version {to}, et coupera ses sessions.",
+                yes=yes,
+            )
             upgrade_.run(cluster, to, steps)
         elif back:
             _confirm(cluster, back=True, yes=yes)

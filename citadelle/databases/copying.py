@@ -113,7 +113,7 @@ def copy(
 
     The copy has the source's encoding, locale, contents, owners, grants and settings. What a
     superuser owned goes to ``target.owner``; foreign servers are those of ``target.servers``. The
-    caller holds the operator's lock.
+    caller holds the loader's lock.
 
     With ``apart_from``, ``target.owner`` is the only existing role that owns objects or may
     connect. The listed roles are granted nothing; the first is the source's owner, whose settings

@@ -82,12 +82,12 @@ def test_unknown_host_key_is_refused(lab: Laboratory) -> None:
 def test_one_operator_at_a_time(machines: list[Machine]) -> None:
     """The second operator is told who holds the lock, which is free again after the block."""
     with (
-        operator_lock.acquire(machines, "roll"),
+        operator_lock.acquire(machines, operator_lock.Request("roll", ["-nodes"])),
         pytest.raises(CitadelleError, match=r"« invoke roll », \w+ sur .*, depuis"),
-        operator_lock.acquire(machines, "up"),
+        operator_lock.acquire(machines, operator_lock.Request("up", ["-nodes"])),
     ):
         pass
-    with operator_lock.acquire(machines, "up"):
+    with operator_lock.acquire(machines, operator_lock.Request("up", ["-nodes"])):
         pass
 
 

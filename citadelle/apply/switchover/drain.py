@@ -26,6 +26,7 @@ from citadelle.base.progress import console, plain
 from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Database
+from citadelle.databases.dump.loader import LOADER
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import entry
 from citadelle.observe.diagnosis import OVERFLOWED
@@ -34,11 +35,13 @@ from citadelle.observe.diagnosis import OVERFLOWED
 SEEN_SECONDS, LONG_SECONDS = 0.5, 2.0
 ANSWER_SECONDS = 10
 SHOWN = 5
-# The cluster's own sessions use a Unix socket, so they have no client address.
+# The cluster's own sessions use a Unix socket, so they have no client address. A load is not
+# waited for: it cannot outlive its primary, and can be run again.
 LONG_TRANSACTIONS = f"""
 SELECT coalesce(json_agg(json_build_array(pid, extract(epoch FROM xact_start)::text, datname,
   usename, extract(epoch FROM clock_timestamp() - xact_start), host(client_addr))), '[]')
 FROM pg_stat_activity WHERE backend_type = 'client backend' AND client_addr IS NOT NULL
+AND usename IS DISTINCT FROM '{LOADER}'
 AND xact_start < clock_timestamp() - interval '{SEEN_SECONDS} s';
 """  # noqa: S608  # a constant
 # Match the start time too: the session may have moved on to another client's transaction.

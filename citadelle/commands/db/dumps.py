@@ -101,7 +101,7 @@ def _write_sealed(name: str, to: str, recipient: str, at: str, mask: str | None)
 
     keys = [identity.recipient(recipient).key]
     rules = mask_file.load(Path(mask).expanduser()) if mask else None
-    with cluster_lock("db.dump"):
+    with cluster_lock("db.dump --recipient"):
         name = show.declared_database(s := (cluster := current_cluster()).settings, name)
         backups.require(cluster.topology)
         sealed_writer.require(path := _destination(to, name, sealed_writer.SUFFIX))

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from citadelle.apply import applied
 from citadelle.apply.plan import planner
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
+from citadelle.base.needs import DECLARATIONS
 from citadelle.base.progress import Steps, console, plain
+from citadelle.clients import locks
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.db.manage import declare, give_password, valid_name
-from citadelle.commands.shared import warn
+from citadelle.commands.shared import current_cluster, warn
 from citadelle.databases import accounts, declared, kept_databases
 from citadelle.databases.dump import (
     dumpall,
@@ -111,9 +114,10 @@ def load_one(request: Request, base: str, owner: str, source: str) -> None:
     early = base and dump.kind is not Kind.ARCHIVE and dump.size >= SMALL_BYTES
     if early and not load_state.find(topology, leader, valid_name(base), command):
         checked_target(cluster, leader, valid_name(base), keys)
-    with closing(dumpall.Cursor(dump.items)) as cursor:
+    with closing(dumpall.Cursor(dump.items)) as cursor, ExitStack() as held:
         survey, items = read_survey(dump, source, cursor)
         name = valid_name(base or survey.name or path.name.partition(".")[0])
+        held.enter_context(locks.holding(locks.database(name)))
         if new := name not in cluster.settings.databases:
             keys |= loading.declaration(name, survey)
         if request.check or not (outcome := resumed(cluster, leader, name, command)):
@@ -123,7 +127,7 @@ def load_one(request: Request, base: str, owner: str, source: str) -> None:
                 console.print(CHECKED, soft_wrap=True)
                 return
             outcome = run_load(job)
-    declare_loaded(cluster, name, keys if new else {}, outcome)
+        declare_loaded(cluster, name, keys if new else {}, outcome)
 
 
 def run_load(job: LoadJob, load: Callable[[LoadJob, Report], Outcome] = loading.load) -> Outcome:
@@ -245,22 +249,35 @@ def warn_secrets(cluster: Cluster, settings: Pairs) -> None:
     )
 
 
+def reloaded(before: Cluster) -> Cluster:
+    """Read the files again after a load, refusing edits made meanwhile that nobody has applied."""
+    cluster = current_cluster()
+    record = applied.read(cluster) if cluster != before else None
+    if record and record.inputs != applied.inputs(cluster):
+        raise CitadelleError(
+            "Les fichiers ont changé pendant le chargement : « invoke plan » montre ces "
+            "changements, « invoke up » les applique."
+        )
+    return cluster
+
+
 def declare_loaded(
     cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome
 ) -> None:
     """Declare a fully loaded database, and print how to connect to it."""
     warn(outcome.notes)
-    try:
-        cluster = declare(cluster, name, keys)
-    except CitadelleError as error:
-        raise CitadelleError(
-            f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
-        ) from None
-    one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
-    warn_secrets(cluster, one.settings if keys else ())
-    console.print(plain(outcome.shown(one.name)), soft_wrap=True)
-    if accounts.was_opened(cluster.topology, leader, one.owner):
-        console.print(plain(f"« {one.owner} » garde son mot de passe."))
-    else:
-        give_password(cluster, one.name, one.owner)
-    load_state.forget(cluster.topology, leader, name)
+    with locks.holding(DECLARATIONS, patient=True):
+        try:
+            cluster = declare(reloaded(cluster), name, keys)
+        except CitadelleError as error:
+            raise CitadelleError(
+                f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
+            ) from None
+        one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
+        warn_secrets(cluster, one.settings if keys else ())
+        console.print(plain(outcome.shown(one.name)), soft_wrap=True)
+        if accounts.was_opened(cluster.topology, leader, one.owner):
+            console.print(plain(f"« {one.owner} » garde son mot de passe."))
+        else:
+            give_password(cluster, one.name, one.owner)
+        load_state.forget(cluster.topology, leader, name)

@@ -7,7 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.needs import DECLARATIONS
 from citadelle.base.progress import Steps, console, plain, printable
+from citadelle.clients import locks
 from citadelle.commands.db import load_file
 from citadelle.commands.db.load_file import CHECKED, Request
 from citadelle.commands.db.manage import valid_name
@@ -36,7 +38,8 @@ def replace_one(request: Request, base: str, source: str, *, yes: bool) -> None:
         swap = from_dump.checked_swap(cluster, name)
         loader.clear(swap.topology, swap.leader)
         if not request.check:
-            from_dump.finish(swap)
+            with locks.holding(DECLARATIONS):
+                from_dump.finish(swap)
     if not (yes or request.check):
         question = f"Tapez « {printable(name)} » pour effacer et remplacer cette base : "
         confirm(question, name, "Rien n'a été remplacé.")
@@ -55,8 +58,11 @@ def replace_one(request: Request, base: str, source: str, *, yes: bool) -> None:
         outcome = load_file.run_load(job, load)
     warn(outcome.notes)
     try:
-        with Steps().step("Réglages de databases.yml, suppression de l'ancienne base"):
-            from_dump.finish(one_database.swap_of(cluster, name))
+        with (
+            locks.holding(DECLARATIONS, patient=True),
+            Steps().step("Réglages de databases.yml, suppression de l'ancienne base"),
+        ):
+            from_dump.finish(one_database.swap_of(load_file.reloaded(cluster), name))
     except CitadelleError as error:
         raise CitadelleError(
             f"{error}\n« {name} » est remplacée, mais l'ancienne base reste : relancez la même "

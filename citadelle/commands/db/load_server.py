@@ -15,17 +15,20 @@ from citadelle.apply import executor
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.base.errors import CitadelleError
+from citadelle.base.needs import DECLARATIONS
 from citadelle.base.progress import Steps, console, plain, printable
+from citadelle.clients import locks
 from citadelle.clients.postgres import run_sql
 from citadelle.commands.db.load_file import (
     CHECKED,
     KEPT,
     Request,
     made_role,
+    reloaded,
     try_schema,
     warn_secrets,
 )
-from citadelle.commands.shared import confirm, warn
+from citadelle.commands.shared import ask, confirm, warn
 from citadelle.databases import accounts, comparison, declared, drift
 from citadelle.databases.dump import dumpall, load_state, loader, loading
 from citadelle.databases.dump.dump_survey import Survey
@@ -47,7 +50,7 @@ def _ask_order(example: str) -> str:
     """Ask the operator how to read an ambiguous date."""
     question = f"« {printable(example)} » : tapez DMY si le jour est avant le mois, sinon MDY : "
     with suppress(EOFError):
-        if (answer := input(question).strip().upper()) in dumpall.DATE_ORDERS:
+        if (answer := ask(question).upper()) in dumpall.DATE_ORDERS:
             return answer
     raise CitadelleError(
         f"La date « {example} » (VALID UNTIL) est ambiguë : ajoutez --date-order DMY si le jour "
@@ -94,7 +97,8 @@ class DumpallLoad:
                 f"{error}\nVous pouvez aussi corriger cette base dans le fichier, ou l'en ôter. "
                 "Les précédentes sont gardées, et seront ouvertes à la fin."
             ) from None
-        self._declare(plan)
+        with locks.holding(DECLARATIONS, patient=True):
+            self._declare(plan)
         if refused:
             raise Exit(f"Bases non reprises : {names}.", code=1)
 
@@ -234,7 +238,9 @@ class DumpallLoad:
                 loading.load(job, report)
 
     def _declare(self, plan: Plan) -> None:
-        cluster = catalog_edit.extend(self.cluster, plan.databases(), plan.declared_roles())
+        cluster = catalog_edit.extend(
+            reloaded(self.cluster), plan.databases(), plan.declared_roles()
+        )
         executor.apply_online(OperationContext(cluster))
         for one in plan.taken:
             if not (outcome := self._loaded(one.name)):

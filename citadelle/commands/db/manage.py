@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -12,11 +12,12 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, printable
 from citadelle.commands.shared import (
+    YES,
     ask_secret,
     cluster_lock,
+    confirm_on_terminal,
     current_cluster,
     handle_errors,
-    sql_lock,
     warn,
 )
 
@@ -58,7 +59,10 @@ def db_add(
     from citadelle.databases import accounts
     from citadelle.model.parsing import variables
 
-    with handle_errors("la même commande reprend où elle en était"), cluster_lock("db.add"):
+    with (
+        handle_errors("la même commande reprend où elle en était"),
+        cluster_lock("db.add", valid_name(name)),
+    ):
         wanted = [word for words in extension or () for word in variables.listed(words)]
         keys = {"owner": owner, "locale": locale, "encoding": encoding, "extensions": wanted}
         keys |= {"pool_mode": pool_mode, "pool_size": pool_size, "lc_collate": lc_collate}
@@ -128,26 +132,39 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
         "name": "Sa base, ou un rôle de databases.yml.",
         "second": "À un second compte, qui a les mêmes droits : l'autre reste valable.",
         "reader": "À un compte qui lit toute la base et n'y écrit rien.",
+        **YES,
     },
 )
-def db_password(_c: Context, name: str, second: bool = False, reader: bool = False) -> None:
+def db_password(
+    _c: Context, name: str, second: bool = False, reader: bool = False, yes: bool = False
+) -> None:
     """Donner un nouveau mot de passe à un rôle, à celui d'une base, ou à un autre compte.
 
     Sans coupure : --second, puis l'application change de compte, puis sans --second.
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import accounts, declared
+    from citadelle.model.parsing.quoting import suffixed
+    from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 
-    with handle_errors(), sql_lock("db.password", beside_load=not reader):
+    # A reader gets its rights inside the database, which a load would replace.
+    databases = [name] if reader else []
+    with handle_errors(), cluster_lock("db.password", *map(valid_name, databases)):
         cluster = current_cluster()
         if second and reader:
             raise CitadelleError("--second ou --reader : un compte à la fois.")
         base, role = _account(cluster, valid_name(name), of_base=second or reader)
         leader = Patroni(cluster).require_leader()
-        if role not in declared.observe(cluster.topology, leader).roles:
+        roles = declared.observe(cluster.topology, leader).roles
+        if role not in roles:
             raise CitadelleError(f"« {role} » n'existe pas encore : « invoke up » le crée.")
         if second or reader:
             _require_free_name(cluster, role, second=second)
+        account = (
+            suffixed(role, SECOND_SUFFIX if second else READER_SUFFIX) if second or reader else role
+        )
+        if account in roles and accounts.was_opened(cluster.topology, leader, account):
+            confirm_on_terminal(f"Le mot de passe actuel de « {account} » sera refusé.", yes=yes)
         if second:
             role = accounts.create_second_account(cluster.topology, leader, role)
         elif reader:
@@ -219,10 +236,12 @@ def db_extension(
     from citadelle.databases import extensions
     from citadelle.model.catalog import FILE, Extension
 
-    with (
-        handle_errors(),
-        sql_lock("db.extension", beside_load=False) if base or update else nullcontext(),
-    ):
+    lock = (
+        cluster_lock("db.extension", base)
+        if base
+        else cluster_lock("db.extension --update", when=update)
+    )
+    with handle_errors(), lock:
         cluster = current_cluster()
         leader, s = Patroni(cluster).require_leader(), cluster.settings
         if update:
@@ -277,9 +296,13 @@ def _update_extension(cluster: Cluster, leader: str, name: str, base: str, schem
 @task(
     name="slot",
     positional=["name"],
-    help={"name": "Son nom.", "drop": "Le supprimer : son consommateur devra tout recopier."},
+    help={
+        "name": "Son nom.",
+        "drop": "Le supprimer : son consommateur devra tout recopier.",
+        **YES,
+    },
 )
-def db_slot(_c: Context, name: str, drop: bool = False) -> None:
+def db_slot(_c: Context, name: str, drop: bool = False, yes: bool = False) -> None:
     """Dire où en est un slot de réplication logique, ou le supprimer.
 
     Encore dans databases.yml, « invoke up » le recrée à l'instant présent.
@@ -288,7 +311,7 @@ def db_slot(_c: Context, name: str, drop: bool = False) -> None:
     from citadelle.clients.postgres import run_sql
     from citadelle.databases import declared, slots, state
 
-    with handle_errors(), sql_lock("db.slot") if drop else nullcontext():
+    with handle_errors(), cluster_lock("db.slot --drop", when=drop):
         cluster = current_cluster()
         leader = Patroni(cluster).require_leader()
         found = declared.observe(cluster.topology, leader)
@@ -296,6 +319,9 @@ def db_slot(_c: Context, name: str, drop: bool = False) -> None:
             known = ", ".join(found.slots) or "aucun"
             raise CitadelleError(f"Pas un slot logique : {name} (connus : {known}).")
         if drop:
+            confirm_on_terminal(
+                f"Sans le slot {name}, son consommateur devra tout recopier.", yes=yes
+            )
             slots.drop(cluster.topology, leader, name)
             run_sql(cluster.topology, leader, declared.forget_sql((state.SLOT, name)))
         console.print(plain(slots.describe(cluster.topology, leader, name)), soft_wrap=True)
@@ -309,10 +335,16 @@ def db_slot(_c: Context, name: str, drop: bool = False) -> None:
         "source": "Son nom là-bas, s'il est autre.",
         "finish": "L'application est arrêtée : prendre ses dernières écritures, et finir.",
         "abandon": "Ne plus suivre l'autre serveur ; ce qui est copié reste.",
+        **YES,
     },
 )
 def db_import(
-    _c: Context, name: str, source: str = "", finish: bool = False, abandon: bool = False
+    _c: Context,
+    name: str,
+    source: str = "",
+    finish: bool = False,
+    abandon: bool = False,
+    yes: bool = False,
 ) -> None:
     """Reprendre une base d'un autre PostgreSQL, qui sert jusqu'au dernier instant.
 
@@ -325,7 +357,7 @@ def db_import(
         handle_errors("une copie commencée continue, et la même commande la suit"),
         ExitStack() as lock,
     ):
-        lock.enter_context(sql_lock("db.import"))
+        lock.enter_context(cluster_lock("db.import", name))
         cluster = current_cluster()
         if name not in cluster.settings.databases:
             known = ", ".join(cluster.settings.databases)
@@ -342,6 +374,7 @@ def db_import(
             password = ask_secret(f"Mot de passe de « {imports.ACCOUNT} », là-bas : ")
             found.begin(source or name, password, warn)
         if abandon:
+            confirm_on_terminal(f"« {name} » ne pourra plus rattraper l'autre serveur.", yes=yes)
             found.leave()
             console.print(f"« {name} » ne suit plus l'autre serveur ; ses tables restent.")
             return
@@ -358,7 +391,10 @@ def db_import(
                 soft_wrap=True,
             )
             return
-        with sql_lock("db.import"), steps.step("Dernières écritures et séquences") as report:
+        with (
+            cluster_lock("db.import", name),
+            steps.step("Dernières écritures et séquences") as report,
+        ):
             found = imports.Import(cluster, Patroni(cluster).require_leader(), name)
             differences = found.finish(report)
         console.print(plain(comparison.verdict(differences)), soft_wrap=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -37,7 +36,7 @@ def db_role(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
 
     with (
         handle_errors("la même commande finit la suppression"),
-        cluster_lock("db.role") if drop else nullcontext(),
+        cluster_lock("db.role --drop", when=drop),
     ):
         cluster, name = current_cluster(), valid_name(name.removeprefix("+"))
         leader = Patroni(cluster).require_leader()

@@ -65,7 +65,12 @@ def db_load(
     from citadelle.commands.db.load_file import Request, load_one, open_dump
     from citadelle.databases.dump import dumpall, reader
 
-    with handle_errors(AGAIN), cluster_lock("db.load"), _many_queries():
+    databases = [base] if base else []
+    with (
+        handle_errors(AGAIN),
+        cluster_lock("db.load", *map(valid_name, databases)),
+        _many_queries(),
+    ):
         reader.require(path := Path(file).expanduser())
         if date_order.upper() not in ("", *dumpall.DATE_ORDERS):
             raise CitadelleError("--date-order vaut DMY (jour/mois) ou MDY (mois/jour).")
@@ -111,7 +116,11 @@ def db_clone(_c: Context, source: str, name: str) -> None:
     from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
     from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
-    with handle_errors(AGAIN), cluster_lock("db.clone"), _many_queries():
+    with (
+        handle_errors(AGAIN),
+        cluster_lock("db.clone", valid_name(source), valid_name(name)),
+        _many_queries(),
+    ):
         cluster, source, name = current_cluster(), valid_name(source), valid_name(name)
         s, leader = cluster.settings, Patroni(cluster).require_leader()
         found = declared.observe(cluster.topology, leader)
@@ -193,7 +202,10 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
     from citadelle.model import catalog_edit
     from citadelle.model.validation.catalog_rules import SYSTEM_DATABASES
 
-    with handle_errors("la même commande finit la suppression"), cluster_lock("db.drop"):
+    with (
+        handle_errors("la même commande finit la suppression"),
+        cluster_lock("db.drop", valid_name(name)),
+    ):
         cluster, name = current_cluster(), valid_name(name)
         if name == cluster.settings.app_database or name in SYSTEM_DATABASES:
             raise CitadelleError(f"« {name} » ne se supprime pas : le cluster en a besoin.")

@@ -14,7 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.needs import DECLARATIONS
 from citadelle.base.numbers import count, quantity
+from citadelle.clients import locks
 from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import comparison, declared, extensions, role_settings
@@ -34,6 +36,7 @@ from citadelle.databases.dump.loader import LOADER, Run
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Rewriter, Roles, Step
 from citadelle.databases.dump.source import Source
+from citadelle.databases.state import DATABASE
 from citadelle.deploy import render
 from citadelle.model.catalog import DBA, Database, Extension
 from citadelle.model.catalog.secret_settings import may_hold_key, revealed
@@ -276,6 +279,7 @@ class LoadJob:
         self.settings = self.settings or self._carry.session_settings(lambda: self.items(report))
         if not (resumable := self.resumable()):
             load_state.discard(self.topology, self.leader, self.target.name)
+        before = self._circumstances()
         with self._temporary():
             progress = self._take_back() if resumable else self._create(creation)
             played: list[Step] = []
@@ -295,9 +299,21 @@ class LoadJob:
                 outcome = replace(outcome, compared=loaded.COMPARED.format(rows), **asdict(found))
             else:
                 notes += found.differences
-            if self.command:
-                load_state.note(self.topology, self.leader, self.command, asdict(outcome))
-            yield outcome
+            with locks.holding(DECLARATIONS, patient=True):
+                if self._circumstances() != before:
+                    raise CitadelleError(
+                        "Pendant le chargement, le primaire a redémarré ou la déclaration de cette "
+                        "base a changé. Rien n'est chargé : relancez la même commande."
+                    )
+                if self.command:
+                    load_state.note(self.topology, self.leader, self.command, asdict(outcome))
+                yield outcome
+
+    def _circumstances(self) -> tuple[str, object]:
+        """Return what must not change under a load: a restore or a restart may lose its rows."""
+        started = self.sql("SELECT extract(epoch FROM pg_postmaster_start_time());", "postgres")
+        applied = declared.observe(self.topology, self.leader).applied
+        return started, applied.get((DATABASE, self.target.name))
 
     @contextmanager
     def _temporary(self) -> Iterator[None]:

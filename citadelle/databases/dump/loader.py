@@ -2,7 +2,7 @@
 
 A dump is untrusted code, and so are the defaults, checks and index expressions that its rows
 trigger. The role logs in directly, so that no RESET leads back to the superuser, and its client
-(player.py) only speaks SQL. Only one load runs at a time: callers hold the operator's lock.
+(player.py) only speaks SQL. Only one load runs at a time: callers hold the loader's lock.
 """
 
 from __future__ import annotations

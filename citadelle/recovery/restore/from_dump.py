@@ -38,6 +38,17 @@ def checked_swap(cluster: Cluster, name: str) -> Swap:
         )
     swap = one_database.swap_of(cluster, name)
     found = declared.observe(swap.topology, swap.leader)
+    _require_applied(swap, found)
+    if not found.databases.get(name, {}).get("open"):
+        raise CitadelleError(
+            f"« {name} » a disparu, ou refuse toute connexion : « invoke status » dit quoi faire."
+        )
+    _require_no_replication(swap)
+    return swap
+
+
+def _require_applied(swap: Swap, found: state.State) -> None:
+    name = swap.database.name
     # The OID is left out: an interrupted replacement has changed nothing else.
     applied = found.applied.get((DATABASE, name), {})
     if applied != state.spec(swap.topology, swap.database, applied.get("oid")):
@@ -45,12 +56,6 @@ def checked_swap(cluster: Cluster, name: str) -> Swap:
             f"Des changements de « {name} » attendent : « invoke plan » les montre, « invoke up » "
             "les applique."
         )
-    if not found.databases.get(name, {}).get("open"):
-        raise CitadelleError(
-            f"« {name} » a disparu, ou refuse toute connexion : « invoke status » dit quoi faire."
-        )
-    _require_no_replication(swap)
-    return swap
 
 
 def _require_no_replication(swap: Swap) -> None:
@@ -85,6 +90,7 @@ def load(dump: DumpFile, stamp: str, job: LoadJob, report: Report) -> Outcome:
                 f"{dump.path} a changé pendant son chargement. Rien n'est remplacé : relancez "
                 "quand sa copie est finie."
             )
+        _require_applied(swap, declared.observe(job.topology, job.leader))
         report("droits de ce site")
         profiles = swap.prepare(LOADER, swap.current(), declared.observe(job.topology, job.leader))
         notes = [*outcome.notes, *site_access.copy_grants(job, profiles)]

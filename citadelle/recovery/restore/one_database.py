@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
@@ -19,9 +19,10 @@ from zoneinfo import ZoneInfo
 
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
+from citadelle.base.needs import DECLARATIONS, LOADER
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain, wait_advancing
-from citadelle.clients import engine
+from citadelle.clients import engine, locks
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import copying, declared, extensions, kept_databases, role_settings, state
@@ -101,8 +102,17 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> s
     Raises:
         CitadelleError: with the cause. Until the swap, the database serves unchanged.
     """
+    with ExitStack() as held:
+        return _run(cluster, request, confirm, steps, held)
+
+
+def _run(
+    cluster: Cluster, request: Request, confirm: Confirm, steps: Steps, held: ExitStack
+) -> str:
+    """Restore the database, adding each lock to ``held`` only once it is needed."""
     copy = replace(side_copy.copy_of(cluster), exported=bool(request.export))
     swap = swap_of(cluster, request.base)
+    declaration = _declaration(swap)
     oid = int(_read(copy, STAGING_OID) or 0) if copy.request() == request.identity else 0
     if oid != read_properties(swap.ask, request.base).get("oid"):
         _require_restorable(swap)
@@ -114,12 +124,24 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> s
 
         side_copy.restore(cluster, request, steps, agreed)
         side_copy.require_database(cluster, request, request.base)
+        held.enter_context(locks.holding(LOADER, locks.database(request.base), patient=True))
         # Hours may have passed, and the primary may have changed.
         if oid != read_properties(swap_of(cluster, request.base).ask, STAGING).get("oid"):
             oid = _load_staging(copy, request.base, steps)
+        held.enter_context(locks.holding(DECLARATIONS, patient=True))
+        swap = swap_of(cluster, request.base)
+        if (
+            _declaration(swap) != declaration
+            or read_properties(swap.ask, STAGING).get("oid") != oid
+        ):
+            raise CitadelleError(
+                f"Une autre commande a changé « {request.base} » pendant sa restauration. Rien "
+                "n'est remplacé : la même commande reprend."
+            )
         with steps.step("Sessions coupées, noms échangés"):
-            swap_of(cluster, request.base).run(STAGING, read_properties(copy.sql, request.base))
+            swap.run(STAGING, read_properties(copy.sql, request.base))
     else:
+        held.enter_context(locks.holding(DECLARATIONS))
         then = repository.format_time(
             datetime.fromtimestamp(copy.plan()["moment"], UTC), cluster.settings
         )
@@ -133,6 +155,10 @@ def run(cluster: Cluster, request: Request, confirm: Confirm, steps: Steps) -> s
         swap.reconcile(oid)
         restore_cron_jobs(swap, _read(copy, JOBS))
     return _read(copy, SKIPPED)
+
+
+def _declaration(swap: Swap) -> state.Spec | None:
+    return declared.observe(swap.topology, swap.leader).applied.get((DATABASE, swap.database.name))
 
 
 def _require_restorable(swap: Swap) -> None:
@@ -192,8 +218,9 @@ def revert(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None
         left = ", ".join(swap.kept()) or "aucun"
         raise CitadelleError(f"« {kept} » n'existe pas, ou sert déjà. États gardés : {left}.")
     confirm(name, swap.current().get("slots", []))
-    swap.run(kept, then | {"limit": -1})
-    swap.reconcile(then["oid"])
+    with locks.holding(locks.database(name)):
+        swap.run(kept, then | {"limit": -1})
+        swap.reconcile(then["oid"])
     return swap
 
 

@@ -11,7 +11,7 @@ from functools import partial
 from citadelle.backup import backups, export
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine, postgres
+from citadelle.clients import engine, locks, postgres
 from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.databases import collations
 from citadelle.deploy import compose, images
@@ -71,6 +71,8 @@ def restore(
             export.load(copy.source, request.export, steps)
         try:
             start(copy, request, steps, agreed)
+        except locks.DisplacedError:  # the copy may now be another command's
+            raise
         except BaseException:  # a rerun could not attach to a copy without a container
             drop(cluster)
             raise

@@ -15,7 +15,7 @@ def read_secrets(home):
 
 def file_contents(home):
     """Return the bytes of every file but the lock."""
-    paths = (path for path in home.path.rglob("*") if path.is_file() and path != home.lock)
+    paths = (path for path in home.path.rglob("*") if path.is_file() and path.suffix != ".lock")
     return {str(path.relative_to(home.path)): path.read_bytes() for path in paths}
 
 

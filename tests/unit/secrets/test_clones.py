@@ -241,7 +241,10 @@ def test_pushed_link_or_local_file_is_refused(cloned_home, home, name, tmp_path,
     team.git(home.path, "pull", "-q")
     monkeypatch.setenv("CITADELLE_HOME", str(home.path))
 
-    with pytest.raises(CitadelleError, match=f"git suit {name}"), shared.cluster_lock("secrets"):
+    with (
+        pytest.raises(CitadelleError, match=f"git suit {name}"),
+        shared.cluster_lock("secrets.set"),
+    ):
         encryption.encrypt(home, [])
     with pytest.raises(CitadelleError, match=f"git suit {name}"):
         Cluster.load(home)

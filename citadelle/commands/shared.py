@@ -12,6 +12,7 @@ import select
 import sys
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from pathlib import Path
 from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
@@ -239,13 +240,18 @@ def confirm(question: str, expected: str, refusal: str) -> None:
 
 
 def is_attended() -> bool:
-    """Tell whether somebody would see a question, and could answer it."""
+    """Tell whether somebody typed this command, would see a question, and could answer it."""
     if not (sys.stdin and sys.stdin.isatty() and sys.stdout.isatty()):
         return False
     try:
-        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
-    except OSError:  # this terminal has no background jobs
+        foreground = os.tcgetpgrp(sys.stdin.fileno())
+        typed = os.fsdecode(Path(f"/proc/{foreground}/cmdline").read_bytes())
+    except OSError:  # this terminal has no jobs
         return True
+    # A script that was started by hand has the terminal too, but its command line is another one.
+    task = "".join(sys.argv[1:2])
+    was_typed = foreground == os.getpid() or task in typed.replace("\0", " ").split()
+    return was_typed and foreground == os.getpgrp()
 
 
 def confirm_on_terminal(consequence: str, *, yes: bool) -> None:

@@ -238,3 +238,17 @@ def test_only_an_operator_on_a_terminal_is_asked(team, monkeypatch):
         assert len(stopped) == 2
         down(Context())
     assert len(stopped) == 3
+
+
+@pytest.mark.parametrize(("launcher", "asked"), [("exec ", True), ("", False)])
+def test_a_script_started_by_hand_is_not_asked(tmp_path, launcher, asked):
+    """`exec` gives the command the terminal's job, as an interactive shell and ./bootstrap do."""
+    program = "from citadelle.commands import shared; raise SystemExit(10 + shared.is_attended())"
+    script = tmp_path / "maintenance.sh"
+    script.write_text(f'{launcher}"$PYTHON" -c "{program}" down\nexit $?\n')
+    keyboard, terminal = pty.openpty()
+    with os.fdopen(keyboard), os.fdopen(terminal):
+        argv = ["setsid", "--ctty", "--wait", "sh", script]
+        variables = os.environ | {"PYTHON": sys.executable}
+        code = subprocess.call(argv, stdin=terminal, stdout=terminal, env=variables, cwd=ROOT)
+    assert code == 10 + asked

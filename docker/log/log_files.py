@@ -95,11 +95,20 @@ def audit_lines(lines: Iterable[bytes]) -> Iterator[bytes]:
     return (line for line in lines if TRAIL in line)
 
 
-def bound(directory: Path, days: int, size: int, keep: Keep = audit_lines) -> Iterator[str]:
+def bound(
+    directory: Path,
+    days: int,
+    size: int,
+    keep: Keep = audit_lines,
+    remove_repeats: Callable[[], int] | None = None,
+) -> Iterator[str]:
     """Delete files older than ``days``, then shrink to ``size`` bytes; yield a message for each.
 
     The largest day is pruned first, from its oldest file, so a flood costs no other day. That day's
     audit trail is deleted only if deleting its other lines was not enough.
+
+    ``remove_repeats`` is tried before any of that. It returns the bytes that it will only free once
+    the open file is closed, and nothing is deleted to make room for those.
     """
     oldest = (datetime.now(UTC) - timedelta(days)).date().isoformat()
     for path in sorted(directory.glob("[0-9]*")):
@@ -107,7 +116,10 @@ def bound(directory: Path, days: int, size: int, keep: Keep = audit_lines) -> It
             path.unlink()
             yield f"{path.name} supprimé : plus de {days} jours"
     while victim := _victim(directory, size):
-        if not victim.suffix:
+        if remove_repeats:
+            size += remove_repeats()
+            remove_repeats = None
+        elif not victim.suffix:
             victim.unlink()
             yield f"{victim.name} supprimé : journal plein"
         elif ".trail" in victim.suffixes:

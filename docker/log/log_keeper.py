@@ -24,6 +24,7 @@ from typing import NoReturn
 from log import journal, spool
 from log.intake import Intake
 from log.log_files import DIRECTORY, TRAIL, Reader, bound, names
+from log.repeats import Repeats, Waits
 
 SETTINGS = Path("/etc/citadelle/log.ini")
 TLS = Path("/etc/citadelle/tls")
@@ -150,21 +151,25 @@ def _unsent(link: ssl.SSLSocket) -> int:
 
 
 def show(directory: Path, node: str, denied: Counter[str]) -> NoReturn:
-    """Print new log lines, except the audit trail, and count the failed logins among them."""
+    """Print new log lines, except the audit trail and repeats, and count the failed logins."""
     last = max(names(directory), default="")
     reader = Reader(directory, last, (directory / last).stat().st_size)
+    waits = Waits()
     while True:
         if not (lines := reader.read()):
             time.sleep(IDLE_SECONDS)
         denied[node] += sum(FAILED_LOGIN in line for line in lines)
-        sys.stdout.buffer.writelines(line for line in lines if TRAIL not in line)
+        sys.stdout.buffer.writelines(
+            line for line in lines if TRAIL not in line and waits.admit(line)
+        )
         sys.stdout.buffer.flush()
 
 
 def tidy(directory: Path, settings: configparser.SectionProxy) -> NoReturn:
     """Keep the files within their bounds, for ever."""
+    days, size, repeats = settings.getint("days"), settings.getint("mib") << 20, Repeats(directory)
     while True:
-        for words in bound(directory, settings.getint("days"), settings.getint("mib") << 20):
+        for words in bound(directory, days, size, remove_repeats=repeats.remove):
             say(words)
         time.sleep(IDLE_SECONDS)
 

@@ -270,7 +270,7 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
         stale = (
             None
             if mixed
-            else pool.submit(collations.outdated_databases, collations.on_primary(cluster))
+            else pool.submit(collations.may_be_outdated, collations.on_primary(cluster))
         )
         state = pool.submit(status.observe, cluster, health)
         tidied = pool.submit(disk_moves.clean_up, cluster)

@@ -6,8 +6,7 @@ Each ``*_command`` function returns the command with which an auditor repeats a 
 from __future__ import annotations
 
 import functools
-import shlex
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -17,7 +16,9 @@ from citadelle.audit.control import Finding
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import every_database
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import shell_word
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -104,14 +105,7 @@ def inside(cluster: Cluster, name: str, *argv: str) -> str:
 def inside_command(cluster: Cluster, name: str, *argv: str, user: str = "") -> str:
     """Return the `docker exec` command with which an auditor repeats `inside`."""
     where = (*(("--user", user) if user else ()), cluster.topology.container(name))
-    return " ".join(map(_quoted, ("docker", "exec", *where, *argv)))
-
-
-def _quoted(word: str) -> str:
-    """Quote a word for a shell, with double quotes where that keeps SQL literals readable."""
-    if "'" in word and not set(word) & set('"$`\\!'):
-        return f'"{word}"'
-    return shlex.quote(word)
+    return " ".join(map(shell_word, ("docker", "exec", *where, *argv)))
 
 
 @cached
@@ -127,6 +121,29 @@ def sql(cluster: Cluster, node: str, query: str, database: str = "postgres") -> 
             raise
         silent.add(node)
     raise CitadelleError(f"{node} : état inconnu, PostgreSQL n'y répond pas (« invoke status »)")
+
+
+def in_databases(
+    cluster: Cluster, node: str, query: str, only: Collection[str] | None = None
+) -> every_database.Answers:
+    """Run a query in all the databases of a node, or in some."""
+    sql(cluster, node, "SELECT;")  # names a node that does not answer
+    return every_database.read(every_database.on_node(cluster.topology, node), query, only)
+
+
+def conclude_databases(
+    faults: list[str], unread: Collection[every_database.Unread], good: str, command: str
+) -> Finding:
+    """Conclude a control that goes over databases, and name those that were not read.
+
+    Raises:
+        CitadelleError: if the others have no fault, so that the result depends on an unread one.
+    """
+    named = [*map(str, unread)]
+    if not faults and any(one.has_data for one in unread):
+        raise CitadelleError("\n".join(named))
+    found = conclude(faults, good, command)
+    return replace(found, seen="\n".join([found.seen, *named]))
 
 
 def sql_command(cluster: Cluster, node: str, query: str, database: str = "postgres") -> str:

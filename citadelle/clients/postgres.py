@@ -22,6 +22,8 @@ OPTIONS = (
 )
 # This gives a client the first line of its input as password, which no command line then holds.
 WITH_PASSWORD = ("sh", "-c", 'IFS= read -r PGPASSWORD; export PGPASSWORD; exec "$@"', "sh")
+# A database's own settings could also change the superuser's role, or refuse its login.
+SUPERUSER_OPTIONS = f"{OPTIONS} -crole=none -csession_preload_libraries= -clocal_preload_libraries="
 
 # The primary is asked, because on a replica ``now() - pg_last_xact_replay_timestamp()`` grows while
 # nothing is written. ``replay_lag`` dates from the standby's last reply, so the time since is
@@ -38,20 +40,21 @@ FROM pg_stat_replication WHERE state = 'streaming';
 LAG_QUERY_SECONDS = 6
 
 
-def psql_argv(topology: Topology, *, database: str = "postgres") -> list[str]:
-    """Return the superuser's psql command for a PostgreSQL container (peer, local socket).
+def psql_argv(topology: Topology, *, database: str = "postgres", user: str = "") -> list[str]:
+    """Return the psql command of the superuser, or of ``user``, for a container's local socket.
 
     In an application's database, search_path is empty so that an unqualified name always means a
     system object (manual, 5.10.6). ``up`` also gives the role the same setting.
     """
     s = topology.settings
-    other = f"dbname={quoting.conninfo(database)} client_encoding=UTF8 options='{OPTIONS}'"
+    options = OPTIONS if user else SUPERUSER_OPTIONS
+    other = f"dbname={quoting.conninfo(database)} client_encoding=UTF8 options='{options}'"
     dbname = database if database == "postgres" else other
     return [
         "psql",
         "--host=/run/postgresql",
         f"--port={s.pg_port}",
-        f"--username={s.postgres_user}",
+        f"--username={user or s.postgres_user}",
         f"--dbname={dbname}",
         "--no-psqlrc",
     ]

@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
-from citadelle.clients import postgres
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import every_database
+from citadelle.databases.every_database import RunSql
 from citadelle.model.cluster import Cluster
 
-# Runs SQL as the superuser in a database, and returns its rows.
-RunSql = Callable[[str, str], str]
-
-AT_ONCE = 4
 # The timeout of one call, long enough to rebuild an index of a large database.
 SECONDS = 7 * 24 * 3600
 # Overrides the database's own settings: limits meant for applications must not stop this work.
@@ -24,7 +18,6 @@ SESSION = """
 SET search_path = pg_catalog, pg_temp; SET temp_file_limit = -1; SET statement_timeout = 0;
 SET transaction_timeout = 0; SET lock_timeout = 0; SET default_transaction_read_only = off;
 """
-DATABASES = "SELECT json_agg(datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2;"
 DEFAULT_CHANGED = """(SELECT datcollversion <> pg_database_collation_actual_version(oid)
   FROM pg_database WHERE datname = current_database())"""
 NAMED_CHANGED = """(k.collencoding IN (-1, pg_char_to_encoding(getdatabaseencoding()))
@@ -67,26 +60,29 @@ COMMIT;
 
 def on_primary(cluster: Cluster) -> RunSql:
     """Return a function that runs long SQL statements on the primary."""
-    topology, leader = cluster.topology, Patroni(cluster).require_leader()
-    return lambda sql, name: postgres.run_sql(topology, leader, sql, database=name, seconds=SECONDS)
+    return every_database.on_node(cluster.topology, Patroni(cluster).require_leader(), SECONDS)
 
 
-def databases(run: RunSql) -> list[str]:
-    """Return the databases that accept connections."""
-    return list(json.loads(run(DATABASES, "postgres")))
+def may_be_outdated(run: RunSql) -> bool:
+    """Tell whether a database has other collation versions than the library, or cannot say."""
+    found = every_database.read(run, CHANGED)
+    return bool(found.unread or _outdated(found))
 
 
-def outdated_databases(run: RunSql) -> list[str]:
-    """Return the databases whose recorded collation versions differ from the library's."""
-    names = databases(run)
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        answers = pool.map(partial(run, SESSION + CHANGED), names)
-    return [name for name, answer in zip(names, answers, strict=True) if answer.strip() == "t"]
+def _outdated(found: every_database.Answers) -> list[str]:
+    return [name for name, answer in found.outputs.items() if answer.strip() == "t"]
 
 
 def ensure(run: RunSql, steps: Steps) -> None:
-    """Rebuild the affected indexes in every database; raise CitadelleError if one fails."""
-    if names := outdated_databases(run):
+    """Rebuild the affected indexes in every database; raise CitadelleError if one fails.
+
+    A database that cannot be read is named. It keeps its versions, so a later run takes it up.
+    """
+    found = every_database.read(run, CHANGED)
+    for one in found.unread:
+        unchecked = " Ses index de textes ne sont pas vérifiés." if one.has_data else ""
+        console.print(f"[yellow]⚠[/] {plain(str(one))}{unchecked}", soft_wrap=True)
+    if names := _outdated(found):
         with steps.step("Index de textes refaits : ICU ou la libc a changé") as report:
             failed = [reason for name in names for reason in rebuild(run, name, report)]
             raise_if_failed(failed, "invoke up")
@@ -100,6 +96,15 @@ def rebuild(
     Pass ``upgraded`` after pg_upgrade, which loses the version of named collations that the indexes
     were built with.
     """
+    try:
+        return _rebuild(run, database, report, upgraded)
+    except CitadelleError as error:
+        return [f"{database} : {every_database.reason(error)}"]
+
+
+def _rebuild(
+    run: RunSql, database: str, report: Callable[[str], None], upgraded: bool
+) -> list[str]:
     run(SESSION + LEFTOVERS, database)
     indexes = [int(oid) for oid in run(SESSION + INDEXES.format(upgraded), database).split()]
     failed = []
@@ -118,7 +123,7 @@ def try_statements(run: RunSql, database: str, statements: Iterable[str]) -> Ite
         try:
             run(SESSION + statement, database)
         except CitadelleError as error:
-            yield f"{database} : {str(error).rpartition('ERROR: ')[2].strip().splitlines()[0]}"
+            yield f"{database} : {every_database.reason(error)}"
 
 
 def raise_if_failed(failed: list[str], command: str) -> None:

@@ -9,7 +9,14 @@ from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import extensions, kept_databases, role_settings, slots, state
+from citadelle.databases import (
+    every_database,
+    extensions,
+    kept_databases,
+    role_settings,
+    slots,
+    state,
+)
 from citadelle.databases.state import DATABASE, ROLE, SLOT, Difference, Key, Spec, State
 from citadelle.deploy import render
 from citadelle.model.catalog import (
@@ -143,7 +150,10 @@ def ensure(
     sql = "".join(f"CREATE ROLE {identifier(name)};\n" for name in roles if name not in found.roles)
     # A database that is declared closed stays so, but upgrades and base.sql need to enter it.
     run(sql + "".join(CLOSE.format(literal(d.name)) for d in databases if not d.connection_limit))
-    for one in databases:
+    unread = every_database.read(every_database.on_node(topology, leader), only=existing).unread
+    problems += map(str, unread)
+    unusable = {one.name for one in unread}
+    for one in (one for one in databases if one.name not in unusable):
         report(one.name)
         try:
             before = differences[DATABASE, one.name].before

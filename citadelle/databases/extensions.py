@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients import engine
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import collations
+from citadelle.databases import collations, every_database
 from citadelle.deploy import images, render
 from citadelle.deploy.images import packages
 from citadelle.model.catalog import FILE, Extension
@@ -152,18 +151,17 @@ def update(topology: Topology, leader: str, database: str, name: str) -> tuple[s
 
 
 def require_libraries(topology: Topology, leader: str, new: Topology) -> None:
-    """Raise CitadelleError when the image of ``new`` lacks a library that a database uses now."""
+    """Raise CitadelleError when the image of ``new`` lacks a library that a database may use."""
     running = engine.containers.get(topology.container(leader)).image_id
     lost = packages.library_names(topology.there(running, leader), topology.settings.pg_major)
     lost -= packages.library_names(images.name(new, "pg"), new.settings.pg_major)
-
-    def run(sql: str, database: str) -> str:
-        return run_sql(topology, leader, collations.SESSION + sql, database=database)
-
+    if not lost:
+        return
+    found = every_database.read(every_database.on_node(topology, leader), LIBRARIES)
     used = [
         printable(f"{library} (extension {extension}, base {database})")
-        for database in (collations.databases(run) if lost else ())
-        for extension, library in json.loads(run(LIBRARIES, database))
+        for database, output in found.outputs.items()
+        for extension, library in json.loads(output)
         if library in lost
     ]
     if used:
@@ -172,18 +170,20 @@ def require_libraries(topology: Topology, leader: str, new: Topology) -> None:
             f"{', '.join(used)}. Aucun nœud n'a été touché. Si son paquet a quitté PG_EXTENSIONS, "
             "remettez-le ; sinon, exportez ses données et supprimez l'extension (DROP EXTENSION)."
         )
+    if unknown := [str(one) for one in found.unread if one.has_data]:
+        raise CitadelleError(
+            f"La nouvelle image de PostgreSQL n'a plus {', '.join(sorted(lost))}, dont une base se "
+            "sert peut-être. Aucun nœud n'a été touché.\n" + "\n".join(unknown)
+        )
 
 
 def broken(topology: Topology, leader: str) -> Iterator[str]:
-    """Yield, in French, each installed extension whose library the running image lacks."""
-
-    def run(sql: str, database: str) -> str:
-        return run_sql(topology, leader, collations.SESSION + sql, database=database)
-
-    for database in collations.databases(run):
-        with suppress(CitadelleError):  # `doctor` names a database that cannot be read
-            for name in run(BROKEN, database).splitlines():
-                yield broken_message(topology.settings, database, name)
+    """Yield, in French, each extension whose library the image lacks, and each unread database."""
+    found = every_database.read(every_database.on_node(topology, leader), BROKEN)
+    for database, output in found.outputs.items():
+        for name in output.splitlines():
+            yield broken_message(topology.settings, database, name)
+    yield from map(str, found.unread)
 
 
 def broken_message(s: Settings, database: str, name: str) -> str:

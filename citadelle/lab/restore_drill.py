@@ -7,6 +7,7 @@ assumed to be lost: the repository, as it is then, must restore everything but t
 from __future__ import annotations
 
 import contextlib
+import json
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
@@ -18,6 +19,7 @@ from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, pgbackrest
+from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import labels
 from citadelle.lab.load.ledger import Entry, WriteOutcome
 from citadelle.lab.load.ledger_table import LedgerTable
@@ -32,7 +34,7 @@ from citadelle.recovery.restore.copies import REPLAYED, RESTORED, Copy
 # The load is light, because the cluster goes on serving its applications.
 LOAD = LoadPlan(threads=2, rate=50)
 # pg_amcheck reads the tables and indexes of every database.
-AMCHECK = ("--all", "--install-missing", "--jobs=2")
+AMCHECK = jobs.program_command("backup/amcheck.py")
 CHECK_SECONDS = 7 * 24 * 3600
 SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
 ROWS = "SELECT client, sequence FROM public.citadelle_ledger WHERE run ="
@@ -140,7 +142,8 @@ def _restore(copy: Copy, written: Written, drill: Drill, steps: Steps) -> None:
         drill.problems += _late(drill.loss_seconds, s.backup_archive_seconds)
     with steps.step("Tables et index relus (pg_amcheck)"):
         where = ("--host=/run/postgresql", f"--port={s.pg_port}", f"--username={s.postgres_user}")
-        engine.execute(copy.name, f"{s.pg_bin}/pg_amcheck", *where, *AMCHECK, seconds=CHECK_SECONDS)
+        output = engine.execute(copy.name, *AMCHECK, s.pg_bin, *where, seconds=CHECK_SECONDS)
+        drill.problems += json.loads(output)
     with steps.step("Somme de contrôle de chaque page (pg_checksums)"):
         copy.stop()
         copy.run(f"{s.pg_bin}/pg_checksums", "--check", f"--pgdata={PGDATA}", seconds=CHECK_SECONDS)

@@ -22,6 +22,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.clients import engine
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
+from citadelle.databases import every_database
+from citadelle.databases.every_database import Unread
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import quoting
 
@@ -30,7 +32,7 @@ EVERYTHING = "tout"
 CLUSTER = """
 SELECT json_build_object(
   'hba', pg_read_file(current_setting('hba_file')),
-  'databases', (SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn),
+  'databases', (SELECT json_agg(datname ORDER BY datname) FROM pg_database),
   'accounts', (SELECT json_agg(json_build_object('oid', r.oid::int8, 'name', rolname,
       'password', rolpassword IS NOT NULL, 'expired', coalesce(rolvaliduntil < now(), false),
       'until', to_char(nullif(rolvaliduntil, 'infinity') AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI'),
@@ -151,14 +153,23 @@ class Account:
     accesses: list[Access]
 
 
-def review(cluster: Cluster, leader: str, on_database: Callable[[str], None]) -> list[Account]:
-    """Return every account, sorted by name; ``on_database`` is called before each database."""
+def review(
+    cluster: Cluster, leader: str, on_database: Callable[[str], None]
+) -> tuple[list[Account], list[Unread]]:
+    """Return every account, sorted by name, and the databases that could not be read.
+
+    ``on_database`` is called before each database.
+    """
     found = json.loads(run_sql(cluster.topology, leader, CLUSTER))
     sources = _Sources(cluster, parse_hba(found["hba"]), _pooler_lines(cluster))
-    held = {}
+    run = every_database.on_node(cluster.topology, leader, CHECKPOINT_SECONDS)
+    held: dict[str, dict[int, list[Right]]] = {}
+    unread = []
     for database in found["databases"]:
         on_database(database)
-        held[database] = _rights(cluster, leader, database)
+        answers = every_database.read(run, DATABASE, [database])
+        held |= {name: _rights(output) for name, output in answers.outputs.items()}
+        unread += answers.unread
     accounts = []
     for one in found["accounts"]:
         everything = [Right(KINDS[0], "", "", EVERYTHING)] if "SUPERUSER" in one["powers"] else []
@@ -169,12 +180,10 @@ def review(cluster: Cluster, leader: str, on_database: Callable[[str], None]) ->
         ]
         until = one["until"] or ""
         accounts.append(Account(one["name"], one["powers"], one["groups"], until, accesses))
-    return accounts
+    return accounts, unread
 
 
-def _rights(cluster: Cluster, leader: str, database: str) -> dict[int, list[Right]]:
-    topology = cluster.topology
-    output = run_sql(topology, leader, DATABASE, database=database, seconds=CHECKPOINT_SECONDS)
+def _rights(output: str) -> dict[int, list[Right]]:
     found: dict[int, list[Right]] = {}
     for row in filter(None, output.split("\n")):
         account, kind, schema, name, siblings, rights = json.loads(row)
@@ -303,10 +312,17 @@ def describe_rules(line: HbaRule) -> str:
     return f"{source} ({proof}{' et certificat' if line.certificate else ''})"
 
 
-def write(folder: Path, cluster: str, node: str, accounts: Sequence[Account]) -> list[Path]:
+def write(
+    folder: Path,
+    cluster: str,
+    node: str,
+    accounts: Sequence[Account],
+    unread: Sequence[Unread] = (),
+) -> list[Path]:
     """Write the review as HTML, JSON and CSV, and return the paths of the page and the CSV."""
     bases = {access.database for one in accounts for access in one.accesses}
     summary = f"{quantity(len(accounts), 'compte')}, {quantity(len(bases), 'base')}."
+    summary = " ".join([summary, *map(str, unread)])
     head = pages.Head("revue des droits", datetime.now(UTC), None, summary, cluster)
     page = pages.render("observe/rights.html.j2", head, node=node, accounts=accounts)
     files.replace(sheet := folder / f"{STEM}.csv", as_csv(accounts))

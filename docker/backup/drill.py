@@ -22,7 +22,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from backup import dump_maker, restore_plan
+from backup import amcheck, dump_maker, restore_plan
+from backup.amcheck import UnusableError
 from backup.archives import info, replace, state
 from backup.keeper import DRILL_RESULT, next_due
 from backup.restore import Restore, RestoreError
@@ -42,10 +43,6 @@ RETRY_SECONDS = 3600
 # ROOM is the space for replayed WAL; RESERVE always stays free for other users of the disk.
 ROOM, RESERVE = 2 * 2**30, 2**30
 REASON_WIDTH = 240
-
-
-class UnusableError(Exception):
-    """The backup cannot be restored; the message is in French."""
 
 
 class UntriedError(Exception):
@@ -96,12 +93,14 @@ def drill(user: str) -> dict[str, object]:
         restore.files()
         with restore.served("--listen-addresses=", "--ssl=off", f"--port={PORT}"):
             serving = time.monotonic() - start
-            run(program("pg_amcheck"), *login(user), "--all", "--install-missing")
-        run(program("pg_checksums"), "--check", f"--pgdata={DATA}")
+            problems = [*amcheck.problems(run, programs(), login(user))]
+        run(f"{programs()}/pg_checksums", "--check", f"--pgdata={DATA}")
     except (UnusableError, RestoreError, OSError) as error:
-        problems = [textwrap.shorten(str(error), 2 * REASON_WIDTH)]
+        problems.append(textwrap.shorten(str(error), 2 * REASON_WIDTH))
         if reached := getattr(error, "reached", None):
-            problems[0] += f" ; dernier moment restaurable : {datetime.fromtimestamp(reached, UTC)}"
+            problems[-1] += (
+                f" ; dernier moment restaurable : {datetime.fromtimestamp(reached, UTC)}"
+            )
     finally:
         erase()
     return {"date": time.time(), "seconds": serving, "problems": problems}
@@ -139,9 +138,9 @@ def require_reserve() -> None:
         raise UntriedError("interrompu : la place manque pour la copie")
 
 
-def program(name: str) -> str:
-    """Return a program of the data's version: the image may have a later one too."""
-    return f"/usr/lib/postgresql/{(DATA / 'PG_VERSION').read_text().strip()}/bin/{name}"
+def programs() -> str:
+    """Return the programs' folder for the data's version: the image may have a later one."""
+    return f"/usr/lib/postgresql/{(DATA / 'PG_VERSION').read_text().strip()}/bin"
 
 
 def login(user: str) -> Sequence[str]:

@@ -32,6 +32,10 @@ REASON_LENGTH = 400
 SESSION = {
     "search_path": "pg_catalog,pg_temp",
     "role": "none",
+    "session_preload_libraries": "",
+    "local_preload_libraries": "",
+    # A prepared transaction that has locked a catalog would block the login for ever.
+    "lock_timeout": "5min",
     "statement_timeout": "0",
     "transaction_timeout": "0",
     "idle_session_timeout": "0",

@@ -83,4 +83,5 @@ class Counters:
             if done := len(tables) - left:
                 logging.info("base %r : compteurs de %d tables refaits", database, done)
             return bool(left)
+        logging.warning("base %r : illisible, ses compteurs ne sont pas refaits", database)
         return True

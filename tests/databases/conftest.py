@@ -2,7 +2,9 @@
 
 import pytest
 
+from tests import standalone
 from tests.arena import raised
+from tests.databases._server import Server
 from tests.databases._site import Site
 
 
@@ -21,3 +23,19 @@ def site(arena):
         yield found
     finally:
         found.clear()
+
+
+@pytest.fixture(scope="module")
+def lone_server(request):
+    """Yield a PostgreSQL of the module's own; with CITADELLE_PG_IMAGE, it needs no cluster."""
+    with standalone.postgresql(standalone.pg_image(request)) as name:
+        found = Server(name, 5433)
+        found.create()
+        yield found
+
+
+@pytest.fixture
+def server(lone_server):
+    """Return that PostgreSQL, with one empty database."""
+    lone_server.reset()
+    return lone_server

@@ -32,7 +32,7 @@ from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, post
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Database
-from citadelle.databases import slots
+from citadelle.databases import every_database, slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import routes, translate
@@ -66,7 +66,7 @@ SHOWN_TABLES, SHOWN_PAUSES = 20, 30
 # The databases that contain an init fork, which only UNLOGGED relations have.
 UNLOGGED_DATABASES = """
 SELECT coalesce(json_agg(datname ORDER BY datname), '[]') FROM pg_database
-WHERE datallowconn AND datconnlimit <> -2
+WHERE datconnlimit <> -2
   AND EXISTS (SELECT FROM pg_ls_dir('base/' || oid, true, false) AS f WHERE f LIKE '%\\_init');
 """
 # A table is judged by its file's size, which takes no lock and runs no application function.
@@ -402,15 +402,14 @@ def show(outcome: Switchover) -> None:
 def unlogged_warning(topology: Topology, leader: str) -> str:
     """Name, in French, the UNLOGGED tables that a change of primary would empty, if any."""
     try:
-        found = [
-            f"{table} (base {name})"
-            for name in json.loads(postgres.run_sql(topology, leader, UNLOGGED_DATABASES))
-            for table in json.loads(
-                postgres.run_sql(topology, leader, UNLOGGED_TABLES, database=name)
-            )
-        ]
+        run = every_database.on_node(topology, leader)
+        having = json.loads(run(UNLOGGED_DATABASES, "postgres"))
+        answers = every_database.read(run, UNLOGGED_TABLES, having)
     except CitadelleError:
         return f"les tables UNLOGGED seront vidées ; {leader} n'a pas dit s'il en a"
+    found = [f"celles de la base {one.name} (non lue : {one.reason})" for one in answers.unread]
+    for name, tables in answers.outputs.items():
+        found += [f"{table} (base {name})" for table in json.loads(tables)]
     more = (
         f" et {quantity(len(found) - SHOWN_TABLES, 'autre')}" if len(found) > SHOWN_TABLES else ""
     )

@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import conclude, leader, no_answer, sql, sql_command
+from citadelle.audit.reads import (
+    conclude,
+    conclude_databases,
+    in_databases,
+    leader,
+    no_answer,
+    sql,
+    sql_command,
+)
 from citadelle.databases import drift as catalog_drift
 from citadelle.databases.drift import internal
 from citadelle.model.catalog import DBA, DBA_PREDEFINED_ROLES
@@ -22,7 +30,6 @@ STATISTICS = "extension pg_stat_statements"
 # This function exists only in databases with audited tables (config/postgresql/base.sql.j2).
 AUDIT_TRIGGER_FUNCTION = "citadelle_keep_audited search_path=pg_catalog, pg_temp"
 
-DATABASES = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1;"
 SUPERUSERS = "SELECT rolname FROM pg_roles WHERE rolsuper;"
 POWERS = """
 SELECT rolname || ' : ' || concat_ws(', ', CASE WHEN rolcreaterole THEN 'CREATEROLE' END,
@@ -53,7 +60,7 @@ AND m.rolname <> '{DBA}' AND (g.oid < 16384 OR g.rolname = 'citadelle_audit'
 PUBLIC_DATABASES = """
 SELECT d.datname || ' : ' || a.privilege_type
 FROM pg_database d, aclexplode(coalesce(d.datacl, acldefault('d', d.datdba))) a
-WHERE a.grantee = 0 AND d.datallowconn;
+WHERE a.grantee = 0 AND d.datallowconn AND d.datconnlimit <> -2;
 """
 PUBLIC_SCHEMAS = """
 SELECT n.nspname || ' : CREATE' FROM pg_namespace n, aclexplode(n.nspacl) a
@@ -186,16 +193,19 @@ def _in_every_database(
 
     def check(cluster: Cluster) -> Finding:
         node, application = leader(cluster), cluster.settings.app_database
-        databases = [name for name in sql(cluster, node, DATABASES) if name]
+        answers = in_databases(cluster, node, query)
+        databases, unread = answers.outputs, {one.name for one in answers.unread}
         found = {
-            (name, row) for name in databases for row in sql(cluster, node, query, name) if row
+            (name, row) for name, rows in databases.items() for row in rows.splitlines() if row
         }
-        wanted = set(ours(cluster))
+        wanted = {(name, row) for name, row in ours(cluster) if name not in unread}
         faults = [f"{database} : {row}" for database, row in sorted(found - wanted)]
         faults += [f"{name} : base non lue" for name in {application, "postgres"} - set(databases)]
         faults += [f"{database} : absent : {row}" for database, row in sorted(wanted - found)]
         command = _command(cluster, node, query, application)
-        return conclude(faults, f"{', '.join(databases)} : {good}", command)
+        return conclude_databases(
+            faults, answers.unread, f"{', '.join(databases)} : {good}", command
+        )
 
     return check
 

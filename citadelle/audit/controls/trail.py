@@ -8,8 +8,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import conclude, inside_command, leader, on_each, sql, sql_command
+from citadelle.audit.reads import (
+    conclude,
+    conclude_databases,
+    in_databases,
+    inside_command,
+    leader,
+    on_each,
+    sql,
+    sql_command,
+)
 from citadelle.clients import engine
+from citadelle.databases.every_database import PROBE, Unread
 from citadelle.deploy import context
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import literal
@@ -51,8 +61,13 @@ def _classes(cluster: Cluster) -> Finding:
 
 def _tables(cluster: Cluster) -> Finding:
     node, faults, count = leader(cluster), [], 0
+    unread: list[Unread] = []
     command = sql_command(cluster, node, TRIGGER_ENABLED, cluster.settings.app_database)
     for one in (one for one in cluster.settings.catalog.databases if one.audited):
+        probe = in_databases(cluster, node, PROBE, [one.name])
+        if not probe.outputs:
+            unread += probe.unread or [Unread(one.name, "elle n'existe pas")]
+            continue
         wanted = [(table, right) for table, rights in one.audited for right in rights.split(", ")]
         query = UNAUDITED.format(", ".join(f"({literal(t)}, '{right}')" for t, right in wanted))
         missing = sql(cluster, node, query, one.name)
@@ -61,7 +76,7 @@ def _tables(cluster: Cluster) -> Finding:
             faults.append(f"{one.name} : le propriétaire d'une table peut arrêter sa trace")
         count, command = count + len(wanted), sql_command(cluster, node, query, one.name)
     good = f"{count} droits tracés" if count else "aucune table nommée"
-    return conclude(sorted(faults), good, command)
+    return conclude_databases(sorted(faults), unread, good, command)
 
 
 def forwarded(cluster: Cluster) -> Finding:

@@ -11,7 +11,14 @@ from invoke.tasks import task
 from citadelle.base.numbers import quantity, size
 from citadelle.base.progress import Steps, console, plain, table
 from citadelle.base.workspace import SITE
-from citadelle.commands.shared import JSON, current_cluster, handle_errors, write_json
+from citadelle.commands.shared import (
+    JSON,
+    current_cluster,
+    exit_with,
+    handle_errors,
+    warn,
+    write_json,
+)
 
 TITLES = {
     "session": "Par PgBouncer, pour tout logiciel",
@@ -90,6 +97,7 @@ def db_rights(_c: Context) -> None:
     """
     from citadelle.base import pages
     from citadelle.clients.patroni import Patroni
+    from citadelle.databases.every_database import CLOSED, INVALID
     from citadelle.observe import rights
 
     with handle_errors():
@@ -99,7 +107,11 @@ def db_rights(_c: Context) -> None:
         cluster = current_cluster()
         leader = Patroni(cluster).require_leader()
         with Steps().step("Lecture des droits") as report:
-            accounts = rights.review(cluster, leader, report)
-        written = rights.write(pages.REPORTS, cluster.name, leader, accounts)
+            accounts, unread = rights.review(cluster, leader, report)
+        written = rights.write(pages.REPORTS, cluster.name, leader, accounts, unread)
         names = ", ".join(str(path.relative_to(SITE)) for path in written)
         console.print(plain(f"Rapport : {names}"))
+        warn(map(str, unread))
+        # Where nobody can connect, no privilege can be used, and the review lacks nothing.
+        if any(one.reason not in (CLOSED, INVALID) for one in unread):
+            exit_with(1)

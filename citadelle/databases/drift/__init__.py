@@ -12,15 +12,14 @@ from dataclasses import replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import state
+from citadelle.databases import every_database, state
 from citadelle.databases.drift import internal, live
 from citadelle.databases.drift.describe import DEFINITION, REAPPLY, describe
 from citadelle.databases.drift.expected import Expected
 from citadelle.databases.drift.live import YES, Fact, Live, Topic
 from citadelle.databases.state import DATABASE, Key, Spec, State
 from citadelle.deploy import render
-from citadelle.model.drift import Drift, Repair
-from citadelle.model.parsing.quoting import conninfo, literal
+from citadelle.model.drift import Drift, Effect, Repair
 from citadelle.model.topology import Topology
 
 APPLIED_SCHEMA = r"""
@@ -29,12 +28,9 @@ WHERE to_regclass('citadelle.schema_version') IS NOT NULL \gexec
 """
 # Prints three sections, with an empty line between them.
 QUERY = f"{APPLIED_SCHEMA}\n\\echo\n{live.QUERY}\n\\echo\n{state.QUERY}"
-TRIGGER = """
-SELECT {name} AS name \\gset
-\\connect -reuse-previous=on :name
-SELECT pg_catalog.count(*) FROM pg_catalog.pg_event_trigger
-WHERE evtname OPERATOR(pg_catalog.=) 'citadelle_audit' AND evtenabled OPERATOR(pg_catalog.=) 'O';
-"""
+TRIGGER = (
+    "SELECT count(*) FROM pg_event_trigger WHERE (evtname, evtenabled) = ('citadelle_audit', 'O')"
+)
 # A repair must commit even if the drift has made sessions read-only or stopped the standbys.
 SESSION = "SET default_transaction_read_only = off; SET synchronous_commit = local;\n"
 # Undoing one drift may reveal another: a new owner takes the former one's privileges with it.
@@ -54,7 +50,8 @@ def of(
 ) -> list[Drift]:
     """Return the drift that a result of :func:`parse` shows."""
     digest, catalog, found = reading
-    changed = compare(topology, _with_triggers(topology, leader, catalog, found), found, wanted)
+    catalog, unknown = _with_triggers(topology, leader, catalog, found)
+    changed = compare(topology, catalog, found, wanted) + unknown
     # Until `up` applies this version's schema.sql, the cluster's objects are expected to differ.
     current = digest == internal.schema_digest(topology.settings)
     return [one for one in changed if current or one.repair is not Repair.UP]
@@ -66,19 +63,33 @@ def parse(output: str) -> tuple[str, Live, State]:
     return digest.strip(), Live.parse(catalog), State.parse(rest)
 
 
-def _with_triggers(topology: Topology, leader: str, catalog: Live, found: State) -> Live:
-    """Add whether the audit trigger is active, in each database that has audited tables."""
+def _with_triggers(
+    topology: Topology, leader: str, catalog: Live, found: State
+) -> tuple[Live, list[Drift]]:
+    """Add whether the audit trigger is active, in each database that has audited tables.
+
+    Also return a line for each open database that does not say; a closed one has its own drift.
+    """
     traced = [n for (kind, n), one in found.applied.items() if kind == DATABASE and "trace" in one]
     names = [name for name in traced if found.databases.get(name, {}).get("open")]
-    sql = "".join(TRIGGER.format(name=literal(f"dbname={conninfo(name)}")) for name in names)
-    try:
-        counts = dict(
-            zip(names, run_sql(topology, leader, sql).split() if sql else (), strict=True)
+    counts = every_database.read(every_database.on_node(topology, leader), TRIGGER, names)
+    inactive = {name for name, count in counts.outputs.items() if not int(count)}
+    active = {Fact(Topic.TRIGGER, place=name): YES for name in traced if name not in inactive}
+    attribute = "déclencheur de la trace actif"
+    unknown = [
+        Drift(
+            "database",
+            one.name,
+            attribute,
+            f"inconnu ({one.reason})",
+            YES,
+            Effect.NONE,
+            Repair.MANUAL,
+            "voyez « invoke doctor »",
         )
-    except CitadelleError:  # one database that refuses sessions must not hide the other drift
-        counts = {}
-    active = {Fact(Topic.TRIGGER, place=name): YES for name in traced if counts.get(name) != "0"}
-    return replace(catalog, facts=catalog.facts | active)
+        for one in counts.unread
+    ]
+    return replace(catalog, facts=catalog.facts | active), unknown
 
 
 def compare(

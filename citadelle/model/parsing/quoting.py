@@ -1,9 +1,10 @@
-"""Quote database and role names, and other values, for SQL, libpq and PgBouncer."""
+"""Quote database and role names, and other values, for SQL, libpq, PgBouncer and a shell."""
 
 from __future__ import annotations
 
 import hashlib
 import re
+import shlex
 from collections.abc import Iterable
 
 # PostgreSQL's NAMEDATALEN - 1, and PgBouncer's MAX_DBNAME - 1.
@@ -44,6 +45,13 @@ def literal(text: str) -> str:
 def conninfo(value: str) -> str:
     """Quote a value for libpq's ``key=value`` strings."""
     return "'" + value.replace("\\", "\\\\").replace("'", "\\'") + "'"
+
+
+def shell_word(word: str) -> str:
+    """Quote a word for a shell, with double quotes where that keeps SQL literals readable."""
+    if "'" in word and not set(word) & set('"$`\\!'):
+        return f'"{word}"'
+    return shlex.quote(word)
 
 
 def pooler_value(value: str) -> str:

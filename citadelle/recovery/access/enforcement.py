@@ -111,7 +111,7 @@ def _databases_sql(
     for name, keys in change.different.items():
         key = (DATABASE, name)
         yield declared.record_sql(key, state.accepting(change.found, key, specs[key], keys))
-        if specs[key].get("connection_limit") == "0":
+        if specs[key].get("connection_limit") == "0" and change.found.databases[name]["open"]:
             yield f"ALTER DATABASE {identifier(name)} CONNECTION LIMIT 0;\n"
 
 
@@ -134,7 +134,8 @@ def _create_extra_accounts(topology: Topology, server: str, change: Comparison) 
         with suppress(CitadelleError):
             accounts.create_reader_role(topology, server, owner)
             for database in change.readable_databases(name):
-                accounts.create_reader_account(topology, server, database)
+                with suppress(CitadelleError):
+                    accounts.create_reader_account(topology, server, database)
 
 
 def _set_accounts(

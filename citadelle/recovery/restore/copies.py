@@ -255,8 +255,7 @@ class Copy:
 
         Read an application's tables as its own role: their code runs with the reader's privileges.
         """
-        argv = postgres.psql_argv(self.cluster.topology, database=database)
-        argv += [f"--username={user}"] if user else []
+        argv = postgres.psql_argv(self.cluster.topology, database=database, user=user)
         argv += ["--quiet", "--tuples-only", "--no-align", "--set=ON_ERROR_STOP=1", "--file=-"]
         return engine.execute(self.name, *argv, stdin=sql.encode(), seconds=seconds)
 

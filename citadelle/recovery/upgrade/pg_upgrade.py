@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Mount, Tmpfs, Volume, labels
-from citadelle.databases import collations, state
-from citadelle.databases.collations import RunSql
+from citadelle.databases import collations, every_database, state
+from citadelle.databases.every_database import RunSql
 from citadelle.databases.extensions import update_sql
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import DATA, PGDATA
@@ -46,9 +46,10 @@ chown --reference={PGDATA} {NEXT}
 # connections. The last three must be the cluster's: Patroni never starts with less than the control
 # file says. $8 lists the libraries that must be preloaded. TimescaleDB's jobs are disabled; pg_cron
 # is not loaded, since pg_upgrade does not need it, and so runs no job. credcheck must accept the
-# roles' verifiers.
+# roles' verifiers. PGOPTIONS overrides a database's settings that would refuse the login.
 UPGRADE = f"""
 cd /tmp
+export PGOPTIONS='-crole=none -csession_preload_libraries= -clocal_preload_libraries='
 echo 'local all all trust' > hba
 printf '%s\\n' "hba_file = '/tmp/hba'" "shared_preload_libraries = '$8'" \\
   'timescaledb.max_background_workers = 0' 'credcheck.encrypted_password_allowed = on' \\
@@ -80,13 +81,20 @@ WHERE r.rolsuper AND e.extversion <> a.default_version;
 """
 
 
-def drop_triggers(ask: collations.RunSql) -> None:
+def drop_triggers(ask: RunSql) -> None:
     """Drop the audit event trigger of every database; audited tables stay audited.
 
     pg_upgrade would recreate it without its function, which is in pg_catalog (base.sql.j2).
+
+    Raises:
+        CitadelleError: before any change, for a database on which pg_upgrade would fail.
     """
-    for name in collations.databases(ask):
-        if ask(TRIGGER, name).strip():
+    found = every_database.read(ask, TRIGGER)
+    if found.unread:
+        refusal = "pg_upgrade doit entrer dans chaque base. Rien n'a été touché."
+        raise CitadelleError("\n".join([refusal, *map(str, found.unread)]))
+    for name, trigger in found.outputs.items():
+        if trigger.strip():
             ask(STALE.format(literal(state.DATABASE), literal(name)), "postgres")
             ask("DROP EVENT TRIGGER citadelle_audit;", name)
 
@@ -170,11 +178,12 @@ def reindex_and_analyze(ask: RunSql, report: Callable[[str], None]) -> tuple[lis
     Returns:
         The failures in French: those of the indexes, then the others.
     """
-    indexes: list[str] = []
-    others: list[str] = []
-    for name in collations.databases(ask):
+    found = every_database.read(ask, EXTENSIONS)
+    indexes = [str(one) for one in found.unread if one.has_data]
+    others = [str(one) for one in found.unread if not one.has_data]
+    for name, outdated in found.outputs.items():
         indexes += collations.rebuild(ask, name, report, upgraded=True)
-        extensions = (update_sql(int(number)) for number in ask(EXTENSIONS, name).split())
+        extensions = (update_sql(int(number)) for number in outdated.split())
         # ANALYZE also calls index functions, and may fail. Autovacuum covers the skipped tables.
         others += collations.try_statements(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
     return indexes, others

@@ -6,6 +6,7 @@ import pytest
 
 from citadelle.audit import reads
 from citadelle.audit.controls import parameters, roles
+from citadelle.databases.every_database import LIST, Answers
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
 from tests.unit import factory
@@ -154,7 +155,7 @@ def test_data_that_another_may_read_are_seen(
 S = TOPOLOGY.settings
 INTERNAL = (S.replicator_user, S.rewind_user, S.pgbouncer_auth_user)
 RIGHTS: dict[tuple[str, str], list[str]] = {
-    (roles.DATABASES, ""): ["app", "postgres", "template1"],
+    (LIST, ""): ["app", "postgres", "template1"],
     (roles.SUPERUSERS, ""): [TOPOLOGY.settings.postgres_user],
     (roles.POWERS, ""): [f"{TOPOLOGY.settings.replicator_user} : REPLICATION"],
     (roles.VERIFIERS, ""): ["citadelle_backup : sans mot de passe"],
@@ -178,6 +179,11 @@ def wrong_rights(
     def sql(_cluster: Cluster, _node: str, query: str, database: str = "") -> tuple[str, ...]:
         return tuple(answers.get((query, database), ()))
 
+    def in_databases(cluster, node, query):
+        names = answers[LIST, ""]
+        return Answers({name: "\n".join(sql(cluster, node, query, name)) for name in names})
+
+    monkeypatch.setattr(roles, "in_databases", in_databases)
     monkeypatch.setattr(roles, "leader", lambda _: "pg1")
     monkeypatch.setattr(roles, "sql", sql)
     cluster = factory.cluster()
@@ -222,7 +228,7 @@ def test_database_that_was_not_read_is_no_success(
     monkeypatch: pytest.MonkeyPatch, listed: list[str]
 ) -> None:
     """The controls must not pass unless they have read the application's database."""
-    found = wrong_rights(monkeypatch, {(roles.DATABASES, ""): listed})
+    found = wrong_rights(monkeypatch, {(LIST, ""): listed})
 
     assert found == {"PG-35", "PG-36", "PG-37", "PG-39"}
 

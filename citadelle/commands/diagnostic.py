@@ -53,7 +53,7 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
     Sans terminal, les liste une fois. Exemple : invoke top --base app
     """
     from citadelle.clients.patroni import Patroni
-    from citadelle.observe import activity
+    from citadelle.observe import activity, notify_queue
 
     with handle_errors("rien n'a été changé"):
         cluster = current_cluster()
@@ -62,13 +62,19 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
         node = node or Patroni(cluster).require_leader()
         try:
             found = activity.sessions(cluster.topology, node, base)
+            warnings = notify_queue.warnings(cluster.topology, node)
         except CitadelleError as error:
             raise CitadelleError(
                 f"{node} ne répond pas : voir « invoke status ».\n{error}"
             ) from None
         if base:
             activity.require_database(cluster.topology, node, base)
+        for warning in warnings:
+            console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
         if sys.stdin.isatty() and sys.stdout.isatty():
+            if warnings:  # pg_activity takes the whole screen
+                console.print("Tapez Entrée pour voir les sessions.")
+                sys.stdin.readline()
             console.print(f"{node} : {KEYS}")
             exit_with(activity.follow(cluster, node, base))
         listing = "\n".join(map(str, found)) or f"{node} : aucune session active."

@@ -11,9 +11,12 @@ from rich.markup import escape
 
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, printable
+from citadelle.databases.every_database import CLOSED
 from citadelle.model.drift import Effect, Repair
-from citadelle.model.parsing.quoting import entry, identifier
+from citadelle.model.parsing.quoting import entry, identifier, literal
+from citadelle.observe import notify_queue
 from citadelle.observe.doctor_facts import Facts, Row
+from citadelle.observe.remedies import as_owner, as_superuser, terminate
 from citadelle.observe.snapshot import Status
 
 GIB = 1024**3
@@ -25,7 +28,9 @@ OLD_XID_AGE, CRITICAL_XID_AGE = 500_000_000, 1_200_000_000
 # This is a quarter of the WAL that a slot may retain by default (config/patroni/patroni.yml.j2).
 RETAINED_BYTES = GIB // 2
 LONG_TRANSACTION_SECONDS = HOUR // 4
-FEEDBACK_XID_AGE = 1_000_000
+# VACUUM is said to be held back by what is older than this many transactions.
+HELD_XID_AGE = 1_000_000
+USED_NOTIFY_QUEUE = 0.5
 USED_CONNECTIONS = 0.8
 # Autovacuum starts at 20% of dead rows; twice as many means that it is not keeping up.
 BLOATED, BLOATED_ROWS = 0.4, 50_000
@@ -90,8 +95,17 @@ def show(found: list[Advice]) -> None:
     console.print(f"\n{quantity(len(found), 'conseil')} ; {looked}.")
 
 
-def _psql(row: Row) -> str:
-    return f"par « invoke psql --base {shlex.quote(row['base'])} »"
+def _as_owner(sql: str, row: Row) -> str:
+    return as_owner(sql, row["base"], declared=row["declared"])
+
+
+def _drop(database: str) -> str:
+    return f"« invoke db.drop {shlex.quote(database)} »"
+
+
+def _admit_superuser(database: str) -> str:
+    sql = f"ALTER DATABASE {identifier(database)} ALLOW_CONNECTIONS true CONNECTION LIMIT 0"
+    return f"pour ne l'ouvrir qu'au superutilisateur : {as_superuser(sql)}"
 
 
 def _lost(facts: Facts) -> Iterator[Advice]:
@@ -100,34 +114,59 @@ def _lost(facts: Facts) -> Iterator[Advice]:
 
 def _unexamined(facts: Facts) -> Iterator[Advice]:
     for row in facts["unseen"]:
+        remedy = "levez cette cause, puis relancez « invoke doctor »"
+        if row["reason"] == CLOSED:
+            remedy = _admit_superuser(row["base"])
+        elif pids := [one["pid"] for one in facts["catalog_locks"] if one["base"] == row["base"]]:
+            remedy = f"une session verrouille son catalogue ; pour l'annuler, {terminate(pids)}"
         yield Advice(
             Urgency.SOON,
             f"Base {row['base']} : pas examinée ({row['reason']})",
             "Rien n'est dit ici de ses tables, de ses index ni de ses séquences.",
-            "levez cette cause, puis relancez « invoke doctor »",
+            remedy,
         )
+
+
+def _half_dropped(facts: Facts) -> Iterator[Advice]:
     for row in facts["databases"]:
-        if row["kept_from"] == row["name"] and not row["declared"]:
+        # A declared one is reported as drift, with the way to bring it back.
+        if row["invalid"] and not row["declared"]:
+            yield Advice(
+                Urgency.SOON,
+                f"Base {row['name']} : un DROP DATABASE a été interrompu",
+                "Personne ne peut plus y entrer, mais ses fichiers occupent encore les disques.",
+                f"finissez de la supprimer : {_drop(row['name'])}",
+            )
+
+
+def _undeclared(facts: Facts) -> Iterator[Advice]:
+    for row in facts["databases"]:
+        if row["declared"] or row["invalid"]:
+            continue
+        if row["kept_from"] == row["name"]:
             yield Advice(
                 Urgency.SOON,
                 f"Base {row['name']} : ramenée par une restauration, et absente de databases.yml",
                 "Elle est fermée, mais ses données sont de nouveau répliquées et sauvegardées.",
                 "déclarez-la dans databases.yml pour la rouvrir ; si elle ne sert plus : "
-                f"invoke db.drop {shlex.quote(row['name'])}",
+                + _drop(row["name"]),
             )
-        elif row["kept_from"] and not row["declared"]:
+        elif row["kept_from"]:
             yield Advice(
                 Urgency.LATER,
                 f"Base {row['name']} : état de {row['kept_from']} gardé par une restauration",
                 "Elle pèse sur les disques et sur les sauvegardes.",
-                f"si elle ne sert plus : invoke db.drop {shlex.quote(row['name'])}",
+                f"si elle ne sert plus : {_drop(row['name'])}",
             )
-        elif row["closed"] and not row["declared"]:
+        elif row["closed"]:
+            remedy = "« invoke trace --about 'ALTER DATABASE' » dit qui l'a fermée"
+            if not row["reachable"]:
+                remedy += f" ; {_admit_superuser(row['name'])}"
             yield Advice(
                 Urgency.LATER,
                 f"Base {row['name']} : fermée aux applications et absente de databases.yml",
                 "Elle n'est pas examinée, et rien ici ne dit à quoi elle sert.",
-                "« invoke trace --about 'ALTER DATABASE' » dit qui l'a fermée",
+                remedy,
             )
 
 
@@ -137,7 +176,7 @@ def _put_aside(facts: Facts) -> Iterator[Advice]:
             Urgency.SOON,
             f"{nodes} : les données d'avant la dernière restauration sont encore de côté",
             "Elles occupent le disque, et une autre restauration du cluster serait refusée.",
-            "une fois les données restaurées vérifiées : invoke restore.forget",
+            "une fois les données restaurées vérifiées : « invoke restore.forget »",
         )
 
 
@@ -156,25 +195,74 @@ def _stopped_archiving(facts: Facts) -> Iterator[Advice]:
 def _wraparound(facts: Facts) -> Iterator[Advice]:
     for row in facts["identifiers"]:
         if row["age"] > OLD_XID_AGE:
+            freeze = as_superuser("VACUUM (FREEZE)", row["name"])
             yield Advice(
                 Urgency.NOW if row["age"] > CRITICAL_XID_AGE else Urgency.SOON,
                 f"Base {row['name']} : {count(row['age'] / 1e6)} millions de transactions sans gel",
                 "À 2 milliards, PostgreSQL refuse toute écriture. Une vieille transaction ou un "
                 "slot retient sans doute l'autovacuum.",
-                "traitez d'abord les transactions et les slots nommés ici, puis VACUUM (FREEZE)",
+                "traitez d'abord les transactions et les slots nommés ici, puis "
+                + (freeze if row["reachable"] else "attendez l'autovacuum"),
             )
+
+
+def _prepared(facts: Facts) -> Iterator[Advice]:
+    blocked = {row["base"] for row in _long_lock_waits(facts) if not row["pid"]}
+    for row in facts["prepared"]:
+        blocks = row["blocks"] and row["base"] in blocked
+        if blocks or row["seconds"] > LONG_TRANSACTION_SECONDS or row["age"] > HELD_XID_AGE:
+            commit = as_superuser(f"COMMIT PREPARED {literal(row['gid'])}", row["base"])
+            rollback = as_superuser(f"ROLLBACK PREPARED {literal(row['gid'])}", row["base"])
+            yield Advice(
+                Urgency.NOW if blocks else Urgency.SOON,
+                f"Base {row['base']} : la transaction préparée {literal(row['gid'])}, de "
+                f"{row['owner']}, attend depuis {duration(row['seconds'])} et "
+                f"{quantity(row['age'], 'transaction')}",
+                "Des sessions attendent ses verrous, et elle retient VACUUM."
+                if blocks
+                else "Elle retient VACUUM et garde ses verrous, même après un redémarrage.",
+                f"selon ce que son application a décidé, {commit} ou {rollback}",
+            )
+
+
+def _notifications(facts: Facts) -> Iterator[Advice]:
+    for row in facts["notifications"]:
+        yield Advice(
+            Urgency.NOW if row["used"] >= USED_NOTIFY_QUEUE else Urgency.SOON,
+            notify_queue.describe(row),
+            notify_queue.CONSEQUENCE,
+            notify_queue.remedy(row),
+        )
 
 
 def _feedback(facts: Facts) -> Iterator[Advice]:
     for row in facts["feedback"]:
-        if row["age"] > FEEDBACK_XID_AGE:
-            yield Advice(
-                Urgency.SOON,
-                f"{row['name']} retient VACUUM depuis {count(row['age'])} transactions",
-                "Un rapport y dure, ou il est arrêté : aucune ligne morte n'est rendue "
-                "(hot_standby_feedback).",
-                "cherchez-y la plus vieille transaction (pg_stat_activity), ou relancez-le",
-            )
+        if row["age"] <= HELD_XID_AGE:
+            continue
+        cause, remedy = "Une transaction y dure", "terminez-y la plus vieille transaction"
+        if not row["active"]:
+            cause, remedy = "Il ne réplique plus", _unread_slot_remedy(row)
+        elif row.get("node"):
+            remedy += f", que montre « invoke top --node {row['name']} »"
+        yield Advice(
+            Urgency.SOON,
+            f"{row['name']} retient VACUUM depuis {count(row['age'])} transactions",
+            f"{cause} : aucune ligne morte n'est rendue (hot_standby_feedback).",
+            remedy,
+        )
+
+
+def _drop_slot(name: str) -> str:
+    return as_superuser(f"SELECT pg_drop_replication_slot({literal(name)})")
+
+
+def _unread_slot_remedy(row: Row) -> str:
+    if row.get("node"):
+        return f"« invoke status » dit pourquoi {row['name']} ne réplique plus"
+    drop = _drop_slot(row["name"])
+    if row.get("declared"):
+        drop = f"ôtez-le de databases.yml, puis « invoke db.slot {row['name']} --drop »"
+    return f"relancez qui le lit ; si son consommateur est abandonné, {drop}"
 
 
 def _slots(facts: Facts) -> Iterator[Advice]:
@@ -185,15 +273,14 @@ def _slots(facts: Facts) -> Iterator[Advice]:
                 f"Slot {row['name']} : il a perdu le journal qu'il devait garder",
                 "Qui s'en sert ne peut plus reprendre : un réplica se répare seul, un abonnement "
                 "se refait.",
-                "par « invoke psql --path superuser » : "
-                f"SELECT pg_drop_replication_slot('{row['name']}')",
+                _drop_slot(row["name"]),
             )
         elif (row["bytes"] or 0) > RETAINED_BYTES and not row["active"]:
             yield Advice(
                 Urgency.SOON,
                 f"Slot {row['name']} : personne ne le lit, il retient {row['bytes'] // 2**20} Mio",
                 "Le journal s'accumule sur le disque du primaire, jusqu'à max_slot_wal_keep_size.",
-                "relancez qui le lit ; ne le supprimez que si son consommateur est abandonné",
+                _unread_slot_remedy(row),
             )
 
 
@@ -210,14 +297,13 @@ def _imports(facts: Facts) -> Iterator[Advice]:
 
 def _transactions(facts: Facts) -> Iterator[Advice]:
     for row in facts["transactions"]:
-        if row["seconds"] > LONG_TRANSACTION_SECONDS:
+        if row["seconds"] > LONG_TRANSACTION_SECONDS or row["age"] > HELD_XID_AGE:
             yield Advice(
                 Urgency.SOON,
                 f"Transaction ouverte depuis {duration(row['seconds'])} : {row['name']}, processus "
-                f"{row['pid']}, {row['state']}",
+                f"{row['pid']}, base {row['base']}, {row['state']}",
                 "Tant qu'elle dure, aucune ligne morte n'est rendue dans aucune table.",
-                "si elle est oubliée, par « invoke psql --path superuser » : "
-                f"SELECT pg_terminate_backend({row['pid']})",
+                f"si elle est oubliée, {terminate([row['pid']])}",
             )
 
 
@@ -228,13 +314,9 @@ def _connections(facts: Facts) -> Iterator[Advice]:
             Urgency.SOON,
             f"{row['used']} connexions à PostgreSQL sur {row['most']}",
             "Les suivantes seront refusées.",
-            "augmentez PG_MAX_CONNECTIONS, ou passez des applications en mode transaction",
+            f"PG_MAX_CONNECTIONS={row['most'] * 3 // 2} dans .env, puis « invoke up » ; ou "
+            "passez des applications en mode transaction",
         )
-
-
-def _terminate(pids: list[int]) -> str:
-    calls = ", ".join(f"pg_terminate_backend({pid})" for pid in pids)
-    return f"par « invoke psql --path superuser » : SELECT {calls}"
 
 
 def _idle_transactions(facts: Facts) -> Iterator[Advice]:
@@ -252,24 +334,28 @@ def _idle_transactions(facts: Facts) -> Iterator[Advice]:
                 f"{row['application'] or '(sans nom)'}",
                 "Chacune garde une connexion, alors que d'autres clients en manquent.",
                 "faites-lui finir ses transactions ; pour annuler les plus anciennes, "
-                + _terminate(row["pids"]),
+                + terminate(row["pids"]),
             )
 
 
-def _blockers(facts: Facts) -> Iterator[Advice]:
+def _long_lock_waits(facts: Facts) -> Iterator[Row]:
+    """Yield the blockers that matter, each with whether clients also wait at a pooler."""
     waiting = {row["base"] for row in facts["pools"] if int(row["maxwait"]) >= WAITING_SECONDS}
     for row in facts["blockers"]:
         if row["seconds"] >= LOCK_WAIT_SECONDS or row["base"] in waiting:
-            who = f"le processus {row['pid']} ({row['name']}, {row['state']})"
+            yield row | {"pool_is_full": row["base"] in waiting}
+
+
+def _blockers(facts: Facts) -> Iterator[Advice]:
+    for row in _long_lock_waits(facts):
+        if row["pid"]:  # a prepared transaction has its own rule
             yield Advice(
-                Urgency.NOW if row["base"] in waiting else Urgency.SOON,
-                f"Base {row['base']} : {who if row['pid'] else 'une transaction préparée'} retient "
-                f"{quantity(row['sessions'], 'session')} par un verrou, depuis "
+                Urgency.NOW if row["pool_is_full"] else Urgency.SOON,
+                f"Base {row['base']} : le processus {row['pid']} ({row['name']}, {row['state']}) "
+                f"retient {quantity(row['sessions'], 'session')} par un verrou, depuis "
                 f"{duration(row['seconds'])}",
                 "Chaque session retenue garde sa connexion.",
-                f"attendez sa fin ; pour l'annuler, {_terminate([row['pid']])}"
-                if row["pid"]
-                else "terminez-la (pg_prepared_xacts) par COMMIT PREPARED ou ROLLBACK PREPARED",
+                f"attendez sa fin ; pour l'annuler, {terminate([row['pid']])}",
             )
 
 
@@ -293,7 +379,8 @@ def _pools(facts: Facts) -> Iterator[Advice]:
                 "Toutes les connexions du pool servent : requêtes lentes, ou pool trop petit.",
                 "réduisez le pool de l'application, ou augmentez PG_MAX_CONNECTIONS"
                 if row.get("shares_sessions")
-                else "cherchez les requêtes lentes (pg_stat_activity), puis PGBOUNCER_POOL_SIZE",
+                else "« invoke top » montre les requêtes lentes ; sinon, augmentez "
+                "PGBOUNCER_POOL_SIZE",
             )
 
 
@@ -354,7 +441,7 @@ def _serializable(facts: Facts) -> Iterator[Advice]:
             "Un réplica refuse ce niveau : toute lecture par le port des lectures, ou par une base "
             "_ro de PgBouncer, échoue.",
             "lisez-y par un autre compte, ou après BEGIN ISOLATION LEVEL REPEATABLE READ ; sinon, "
-            f"ALTER {target} RESET default_transaction_isolation",
+            + as_superuser(f"ALTER {target} RESET default_transaction_isolation"),
         )
 
 
@@ -390,7 +477,7 @@ def _tables(facts: Facts) -> Iterator[Advice]:
                 f"Base {row['base']}, {row['name']} : {count(row['dead'])} lignes mortes pour "
                 f"{count(row['live'])}",
                 "L'autovacuum ne suit pas, ou une vieille transaction le retient.",
-                f"{_psql(row)} : VACUUM (ANALYZE) {row['name']}",
+                as_superuser(f"VACUUM (ANALYZE) {row['name']}", row["base"]),
             )
         elif row["live"] > UNANALYZED_ROWS and not row["analyzed"]:
             yield Advice(
@@ -398,44 +485,94 @@ def _tables(facts: Facts) -> Iterator[Advice]:
                 f"Base {row['base']}, {row['name']} : {count(row['live'])} lignes, jamais "
                 "analysées",
                 "Le planificateur choisit sans rien savoir d'elles.",
-                f"{_psql(row)} : ANALYZE {row['name']}",
+                as_superuser(f"ANALYZE {row['name']}", row["base"]),
             )
 
 
 def _indexes(facts: Facts) -> Iterator[Advice]:
     for row in facts["indexes"]:
+        drop = as_superuser(f"DROP INDEX CONCURRENTLY {row['name']}", row["base"])
+        if row["leftover"]:
+            cause, remedy = "C'est le reste d'un REINDEX ou d'un DROP INDEX interrompu", drop
+        else:
+            # The catalog does not say which of the two statements it was.
+            cause = "Un CREATE INDEX ou un DROP INDEX CONCURRENTLY n'a pas abouti"
+            remedy = as_superuser(f"REINDEX INDEX CONCURRENTLY {row['name']}", row["base"])
+            if row["unique"]:
+                remedy = f"ôtez les doublons s'il y en a, puis {remedy}"
+            if not row["attached"]:  # PostgreSQL refuses to drop a part of a partitioned index
+                remedy = f"s'il doit servir, {remedy} ; sinon, {drop}"
         yield Advice(
             Urgency.SOON,
             f"Base {row['base']}, index invalide : {row['name']}",
-            "Un CREATE INDEX CONCURRENTLY a échoué : il coûte à chaque écriture et ne sert à rien.",
-            f"{_psql(row)} : REINDEX INDEX CONCURRENTLY {row['name']}",
+            f"{cause} : aucune requête ne s'en sert, et il peut ralentir les écritures.",
+            remedy,
+        )
+
+
+def _partitioned_indexes(facts: Facts) -> Iterator[Advice]:
+    for row in facts["partitioned_indexes"]:
+        yield Advice(
+            Urgency.SOON,
+            f"Base {row['base']}, index partitionné incomplet : {row['name']}",
+            "Au moins une partition n'a pas d'index valide qui lui soit attaché.",
+            "attachez ceux qui manquent (ALTER INDEX … ATTACH PARTITION) ; ou refaites-le, ce qui "
+            f"bloque la table jusqu'à la fin : {_as_owner(row['rebuild'], row)}",
+        )
+
+
+def _detachments(facts: Facts) -> Iterator[Advice]:
+    for row in facts["detachments"]:
+        yield Advice(
+            Urgency.SOON,
+            f"Base {row['base']} : la partition {row['name']} est à moitié détachée",
+            f"Un DETACH PARTITION CONCURRENTLY a été interrompu : {row['parent']} ne montre plus "
+            "ses lignes, et refuse un autre détachement de ce genre.",
+            _as_owner(f"ALTER TABLE {row['parent']} DETACH PARTITION {row['name']} FINALIZE", row),
+        )
+
+
+def _extensions(facts: Facts) -> Iterator[Advice]:
+    for row in facts["extensions"]:
+        words = ("invoke", "db.extension", row["name"], "--base", row["base"], "--update")
+        yield Advice(
+            Urgency.LATER,
+            f"Base {row['base']} : l'extension {row['name']} est en version {row['installed']}, "
+            f"et l'image a la {row['available']}",
+            "Ses objets SQL n'ont pas les corrections de cette version.",
+            f"« {shlex.join(words)} »",
         )
 
 
 def _collations(facts: Facts) -> Iterator[Advice]:
     for row in facts["collations"]:
+        refresh = f"ALTER DATABASE {identifier(row['name'])} REFRESH COLLATION VERSION"
         yield Advice(
             Urgency.NOW,
             f"Base {row['name']} : ses index de textes suivent l'ordre d'une autre version d'ICU",
             "Une recherche peut manquer des lignes, une contrainte d'unicité laisser des doublons.",
-            f"par « invoke psql --path superuser --base {shlex.quote(row['name'])} » : REINDEX "
-            f"DATABASE; ALTER DATABASE {identifier(row['name'])} REFRESH COLLATION VERSION",
+            f"{as_superuser('REINDEX DATABASE', row['name'])}, puis {as_superuser(refresh)}",
         )
 
 
 def _sequences(facts: Facts) -> Iterator[Advice]:
     # A serial column overflows together with its sequence: one piece of advice is enough.
     narrow = {(r["base"], r["name"], r["used"]) for r in facts["sequences"] if r["column"]}
+    sequences = {
+        (r["base"], r["name"], r["used"]): r for r in facts["sequences"] if not r["column"]
+    }
     for row in facts["sequences"]:
         if row["used"] <= USED_SEQUENCE:
             continue
         source = f"séquence {row['name']}" if row["name"] else "clé étrangère"
-        numbers, remedy = "des numéros", "passez-la en bigint, ou relevez son MAXVALUE"
+        numbers, remedy = "des numéros", _as_owner(row["widen"], row)
         if row["column"]:
             numbers += f" de la colonne {row['column']}"
-            remedy = (
-                "passez la colonne en bigint, avant que la table soit trop grande pour attendre"
-            )
+            statements = [row["widen"]]
+            if sequence := sequences.get((row["base"], row["name"], row["used"])):
+                statements.append(sequence["widen"])
+            remedy = "passez la colonne en bigint, ce qui bloque la table pendant sa réécriture : "
+            remedy += _as_owner("; ".join(statements), row)
         elif (row["base"], row["name"], row["used"]) in narrow:
             continue
         yield Advice(
@@ -452,7 +589,11 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _stopped_archiving,
     _idle_transactions,
     _blockers,
+    _prepared,
+    _notifications,
     _unexamined,
+    _half_dropped,
+    _undeclared,
     _put_aside,
     _wraparound,
     _collations,
@@ -469,6 +610,9 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _serializable,
     _tables,
     _indexes,
+    _partitioned_indexes,
+    _detachments,
+    _extensions,
     _sequences,
     _temporary_files,
     _cache_hit_ratio,

@@ -6,16 +6,15 @@ Only system views and functions are read, whatever names the application gave to
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
-from citadelle.clients import engine, pgbackrest, postgres
-from citadelle.databases import declared, drift, extensions, kept_databases, state
+from citadelle.clients import pgbackrest, postgres
+from citadelle.databases import declared, drift, every_database, extensions, kept_databases, state
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
-from citadelle.model.parsing import quoting
 from citadelle.model.topology import Topology
-from citadelle.observe import pooling
+from citadelle.observe import notify_queue, pooling
 from citadelle.observe.operations import restore_state
 
 Row = dict[str, Any]
@@ -24,13 +23,31 @@ Facts = dict[str, list[Row]]
 
 SERVER = {
     "databases": """
-        SELECT datname AS name, datconnlimit IN (0, -2) OR NOT datallowconn AS closed,
-            datallowconn AND datconnlimit <> -2 AS reachable
-        FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY 1""",
-    "identifiers": "SELECT datname AS name, age(datfrozenxid) AS age FROM pg_database",
+        SELECT datname AS name, datconnlimit = 0 OR NOT datallowconn AS closed,
+            datconnlimit = -2 AS invalid, datistemplate AS template, datallowconn AS reachable
+        FROM pg_database WHERE datname NOT IN ('postgres', 'template0') ORDER BY 1""",
+    "identifiers": """
+        SELECT datname AS name, age(datfrozenxid) AS age, datallowconn AS reachable
+        FROM pg_database WHERE datconnlimit <> -2""",
+    # A healthy standby sends back the oldest transaction of the primary, and is not its cause.
     "feedback": """
-        SELECT slot_name AS name, age(xmin) AS age
-        FROM pg_replication_slots WHERE xmin IS NOT NULL""",
+        SELECT slot_name AS name, active, age(xmin) AS age FROM pg_replication_slots
+        WHERE age(xmin) > age(pg_snapshot_xmin(pg_current_snapshot())::xid)""",
+    # A prepared transaction's locks have no PID; one of them is on its own transaction ID.
+    "prepared": """
+        WITH locks AS MATERIALIZED (
+            SELECT *, (locktype, database, relation, transactionid, classid, objid)::text AS target
+            FROM pg_locks WHERE pid IS NULL OR NOT granted)
+        SELECT gid, database AS base, owner, age(transaction) AS age,
+            extract(epoch FROM now() - prepared)::bigint AS seconds,
+            EXISTS (SELECT FROM locks own JOIN locks held USING (virtualtransaction)
+                JOIN locks wanted ON wanted.target = held.target AND NOT wanted.granted
+                WHERE own.transactionid = transaction AND own.granted) AS blocks
+        FROM pg_prepared_xacts ORDER BY prepared""",
+    "catalog_locks": """
+        SELECT DISTINCT datname AS base, pid FROM pg_locks JOIN pg_database d ON d.oid = database
+        WHERE relation < 16384 AND mode = 'AccessExclusiveLock' AND granted AND pid IS NOT NULL""",
+    "notifications": notify_queue.QUERY,
     "slots": """
         SELECT slot_name AS name, active, wal_status AS status,
             pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint AS bytes
@@ -45,7 +62,7 @@ SERVER = {
             LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.worker_type = 'apply'
             LEFT JOIN pg_stat_activity a ON a.pid = w.pid""",
     "transactions": """
-        SELECT pid, usename AS name, state,
+        SELECT pid, usename AS name, datname AS base, state, coalesce(age(backend_xid), 0) AS age,
             extract(epoch FROM now() - xact_start)::bigint AS seconds
         FROM pg_stat_activity WHERE backend_type = 'client backend'
             AND xact_start IS NOT NULL AND pid <> pg_backend_pid()
@@ -81,25 +98,60 @@ SERVER = {
         WHERE EXISTS (SELECT FROM unnest(setconfig) AS one
             WHERE lower(one) = 'default_transaction_isolation=serializable') ORDER BY 1, 2""",
     "collations": """
-        SELECT datname AS name FROM pg_database
-        WHERE datcollversion <> pg_database_collation_actual_version(oid)""",
+        SELECT datname AS name FROM pg_database WHERE datallowconn AND datconnlimit <> -2
+            AND datcollversion <> pg_database_collation_actual_version(oid)""",
     "reads": """
         SELECT sum(blks_hit)::bigint AS cached, sum(blks_read)::bigint AS read
         FROM pg_stat_database""",
 }
+# A statement that runs CONCURRENTLY keeps this lock until it ends. Autovacuum takes it too.
+BEING_CHANGED = """
+    SELECT relation FROM pg_locks JOIN pg_stat_activity USING (pid)
+    WHERE locktype = 'relation' AND mode = 'ShareUpdateExclusiveLock'
+        AND datname = current_database() AND backend_type <> 'autovacuum worker'"""
 DATABASE = {
     "tables": """
         SELECT format('%I.%I', schemaname, relname) AS name, n_live_tup AS live, n_dead_tup AS dead,
             coalesce(last_analyze, last_autoanalyze) IS NOT NULL AS analyzed
-        FROM pg_stat_user_tables ORDER BY n_dead_tup + n_live_tup DESC LIMIT 100""",
+        FROM pg_stat_user_tables WHERE schemaname !~ '^pg_temp_'
+        ORDER BY n_dead_tup + n_live_tup DESC LIMIT 100""",
     "libraries": extensions.BROKEN,
-    "indexes": """
-        SELECT format('%I.%I', n.nspname, c.relname) AS name
-        FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-            JOIN pg_namespace n ON n.oid = c.relnamespace
-        WHERE NOT i.indisvalid AND NOT EXISTS
-            (SELECT FROM pg_stat_progress_create_index p WHERE p.index_relid = i.indexrelid)
-        ORDER BY 1 LIMIT 3""",
+    "extensions": """
+        SELECT name, installed_version AS installed, default_version AS available
+        FROM pg_available_extensions WHERE CASE WHEN installed_version <> default_version
+            THEN EXISTS (SELECT FROM pg_extension_update_paths(name) WHERE path IS NOT NULL
+                AND (source, target) = (installed_version, default_version)) END ORDER BY 1""",
+    # REINDEX CONCURRENTLY leaves a copy beside the index, and names it so (manual, REINDEX). An
+    # index that is not live was being dropped.
+    "indexes": f"""
+        SELECT indexrelid::regclass::text AS name, indisunique AS unique,
+            relispartition AS attached,
+            NOT indislive OR relname ~ '_cc(new|old)[0-9]*$' AND EXISTS (SELECT FROM pg_index o
+                WHERE (o.indrelid, o.indkey) = (i.indrelid, i.indkey) AND o.indexrelid <> c.oid)
+            AS leftover
+        FROM pg_index i JOIN pg_class c ON c.oid = indexrelid
+        WHERE NOT indisvalid AND relkind = 'i' AND indrelid NOT IN ({BEING_CHANGED})
+            AND indexrelid NOT IN ({BEING_CHANGED})
+        ORDER BY 1 LIMIT 20""",  # noqa: S608  # a constant
+    # No REINDEX completes an index that was created ON ONLY a partitioned table.
+    "partitioned_indexes": f"""
+        SELECT indexrelid::regclass::text AS name, CASE WHEN k.oid IS NULL
+            THEN format('DROP INDEX %s; %s', indexrelid::regclass,
+                replace(pg_get_indexdef(indexrelid), format('INDEX %I ON ONLY ', relname),
+                    format('INDEX %I ON ', relname)))
+            ELSE format('ALTER TABLE %s DROP CONSTRAINT %2$I, ADD CONSTRAINT %2$I %3$s',
+                indrelid::regclass, conname, pg_get_constraintdef(k.oid)) END AS rebuild
+        FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+            LEFT JOIN pg_constraint k ON conindid = c.oid AND contype IN ('p', 'u', 'x')
+        WHERE NOT indisvalid AND relkind = 'I' AND NOT relispartition AND NOT EXISTS
+            (SELECT FROM pg_partition_tree(indrelid) WHERE relid IN ({BEING_CHANGED}))
+        ORDER BY 1 LIMIT 20""",  # noqa: S608  # a constant
+    # DETACH PARTITION CONCURRENTLY holds no lock while it waits for older transactions.
+    "detachments": """
+        SELECT inhparent::regclass::text AS parent, inhrelid::regclass::text AS name
+        FROM pg_inherits WHERE inhdetachpending AND NOT EXISTS (SELECT FROM pg_stat_activity
+            WHERE CASE WHEN datname = current_database() AND wait_event_type = 'Lock'
+                THEN query ~* 'detach[[:space:]]+partition' END) ORDER BY 2""",
     # A column's type may overflow before its sequence does. A sequence feeds the column that owns
     # it or whose default calls it, and then every foreign key to that column. A key without a
     # sequence is judged by its statistics: reading the table could run the application's functions.
@@ -134,9 +186,14 @@ DATABASE = {
                 FROM fed JOIN link ON (confrelid, parent) = (relation, number)
         )
         SELECT * FROM (
-            SELECT name, '' AS "column", reached / nullif(bound, 0)::float AS used FROM sequence
+            SELECT name, '' AS "column", reached / nullif(bound, 0)::float AS used,
+                format('ALTER SEQUENCE %s AS bigint NO %s', name,
+                    CASE WHEN bound > 0 THEN 'MAXVALUE' ELSE 'MINVALUE' END) AS widen
+            FROM sequence
             UNION ALL (SELECT DISTINCT ON (2) name, format('%s.%I', relation::regclass, attname),
-                abs(reached::float) / CASE attlen WHEN 2 THEN 32767 ELSE 2147483647 END
+                abs(reached::float) / CASE attlen WHEN 2 THEN 32767 ELSE 2147483647 END,
+                format('ALTER TABLE %s ALTER %I TYPE bigint',
+                    coalesce(pg_partition_root(relation), relation::regclass), attname)
             FROM fed JOIN pg_attribute ON (attrelid, attnum) = (relation, number)
                 JOIN pg_type t ON t.oid = atttypid
             WHERE reached IS NOT NULL
@@ -146,27 +203,22 @@ DATABASE = {
 }
 QUERY_SECONDS = 30
 # The lock timeout avoids waiting for a sequence that a migration has locked.
-TIMEOUTS = f"SET statement_timeout = '{QUERY_SECONDS}s'; SET lock_timeout = '2s';"
-# psql's output is used even when it stops at an error.
-IGNORE_EXIT_CODE = ("sh", "-c", '"$@" 2>&1 || true', "sh")
+TIMEOUTS = f"SET statement_timeout = '{QUERY_SECONDS}s'; SET lock_timeout = '2s'; SET jit = off;"
 
 
 def read(cluster: Cluster, primary: str) -> Facts:
     """Return all the statistics; raise CitadelleError if the primary does not answer."""
     topology, s = cluster.topology, cluster.settings
-    found: Facts = json.loads(postgres.run_sql(topology, primary, _query(SERVER)))
+    found = of_postgresql(topology, primary, s.databases)
     there = declared.observe(topology, primary)
     found["lost"] = [{"text": t} for t in (*state.lost(s, there), *state.conflicts(s, there))]
     # A declared slot that is lost has its own remedy.
     own = {slot.name for slot in s.catalog.slots}
     found["slots"] = [r for r in found["slots"] if r["status"] != "lost" or r["name"] not in own]
-    kept = kept_databases.read(topology, primary)
-    for row in found["databases"]:
-        row.update(declared=row["name"] in s.databases, kept_from=kept.get(row["name"], ""))
+    for row in (*found["slots"], *found["feedback"]):
+        row.update(node=row["name"] in cluster.pg, declared=row["name"] in own)
     found["drift"] = [{"drift": one} for one in drift.read(topology, primary)]
     found["stopped"] = [{"text": text} for text in pgbackrest.stopped(topology, cluster.pg)]
-    reachable = (row for row in found["databases"] if row["reachable"])
-    names = [row["name"] for row in reachable if row["declared"] or not row["closed"]]
     found["pools"] = list(pooling.pool_rows(cluster))
     served = {one.name: one.database for one in pools.entries(topology)}
     found["pools"] = [row | {"base": served.get(row["database"])} for row in found["pools"]]
@@ -174,10 +226,34 @@ def read(cluster: Cluster, primary: str) -> Facts:
     found["logins"] = list(pooling.frequent_logins(topology, found["pools"]))
     found["tunnelled"] = list(pooling.tunnelled(topology))
     found["needs"] = [row for row in pooling.session_needs(cluster) if row["base"] in s.databases]
-    found |= _per_database(topology, primary, names)
     for row in found["libraries"]:
         found["lost"].append({"text": extensions.broken_message(s, row["base"], row["name"])})
     found["put_aside"] = [{"node": node} for node in restore_state.keeping_former(cluster)]
+    return found
+
+
+def of_postgresql(topology: Topology, primary: str, known: Collection[str]) -> Facts:
+    """Return the rows of the server and of its databases, of which ``known`` are declared.
+
+    Each row of a database has its ``base``, and ``unseen`` has the databases that gave none.
+    """
+    found: Facts = json.loads(postgres.run_sql(topology, primary, _query(SERVER)))
+    kept = kept_databases.read(topology, primary)
+    for row in found["databases"]:
+        row.update(declared=row["name"] in known, kept_from=kept.get(row["name"], ""))
+    # The others have their own advice, and a session in a template would keep it from being copied.
+    names = [
+        row["name"]
+        for row in found["databases"]
+        if not row["invalid"] and (row["declared"] or not (row["closed"] or row["template"]))
+    ]
+    run = every_database.on_node(topology, primary, QUERY_SECONDS * (len(names) + 1))
+    answers = every_database.read(run, _query(DATABASE), names)
+    found |= {kind: [] for kind in DATABASE}
+    for name, output in answers.outputs.items():
+        for kind, rows in json.loads(output).items():
+            found[kind] += [row | {"base": name, "declared": name in known} for row in rows]
+    found["unseen"] = [{"base": one.name, "reason": one.reason} for one in answers.unread]
     return found
 
 
@@ -188,32 +264,3 @@ def _query(queries: Mapping[str, str]) -> str:
         for name, query in queries.items()
     )
     return f"{TIMEOUTS} SELECT jsonb_build_object({parts});\n"
-
-
-def _per_database(topology: Topology, primary: str, names: list[str]) -> Facts:
-    """Return the rows of these databases, each with its ``base``; ``unseen`` has the failures."""
-    found: Facts = {kind: [] for kind in (*DATABASE, "unseen")}
-    while names:
-        lines = _query_databases(topology, primary, names).split("\n")
-        answers = [json.loads(line) for line in lines if line.startswith('{"tables"')]
-        for name, answer in zip(names, answers, strict=False):
-            for kind, rows in answer.items():
-                found[kind] += [{**row, "base": name} for row in rows]
-        if names := names[len(answers) :]:
-            errors = [line for line in lines if "ERROR:" in line or "FATAL:" in line]
-            reason = errors[-1].rpartition(":  ")[2] if errors else "pas de réponse"
-            found["unseen"].append({"base": names.pop(0), "reason": reason})
-    return found
-
-
-def _query_databases(topology: Topology, primary: str, names: list[str]) -> str:
-    """Run the queries in each database with a single psql, until one fails; return its output."""
-    argv = [*postgres.psql_argv(topology, database=names[0]), "--quiet", "--tuples-only"]
-    argv += ["--no-align", "--set=ON_ERROR_STOP=1", "--file=-"]
-    sql = query = _query(DATABASE)
-    for number, name in enumerate(names[1:]):
-        argv.append(f"--set=base{number}=dbname={quoting.conninfo(name)}")
-        sql += f'\\connect -reuse-previous=on :"base{number}"\n{query}'
-    seconds = QUERY_SECONDS * (len(names) + 1)
-    container = topology.container(primary)
-    return engine.execute(container, *IGNORE_EXIT_CODE, *argv, stdin=sql.encode(), seconds=seconds)

@@ -11,7 +11,7 @@ from citadelle.audit.controls import roles
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.databases import collations, every_database, extensions
+from citadelle.databases import collations, drift, every_database, extensions, state
 from citadelle.lab import restore_drill
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.observe import rights
@@ -102,6 +102,19 @@ def test_image_loses_no_library_that_an_unread_database_may_use(server, monkeypa
         extensions.require_libraries(topology, "pg1", topology)
     FAULTS["invalid"](server)
     extensions.require_libraries(topology, "pg1", topology)
+
+
+def test_unread_database_does_not_hide_the_missing_audit_trigger_of_another(server):
+    server.sql(f"{LAST}; {LOGIN_TRIGGER}")
+    found = state.State(
+        databases={name: {"open": True} for name in (BASE, "z")},
+        applied={(state.DATABASE, name): {"trace": ["t"]} for name in (BASE, "z")},
+    )
+
+    catalog, [unknown] = drift._with_triggers(server, "pg1", drift.Live({}, {}, (), ()), found)
+
+    assert "z" not in {fact.place for fact in catalog.facts}
+    assert (unknown.name, unknown.found) == (BASE, "inconnu (no)")
 
 
 def test_probe_sees_a_locked_catalog_that_a_login_does_not_read(server):

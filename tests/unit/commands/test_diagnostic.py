@@ -13,7 +13,7 @@ from citadelle.base import pages
 from citadelle.clients import postgres
 from citadelle.commands import diagnostic
 from citadelle.deploy import containers
-from citadelle.observe import pgbadger
+from citadelle.observe import notify_queue, pgbadger
 from tests.unit import factory
 
 BLOCKED = {
@@ -35,6 +35,8 @@ def report(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     """Simulate one blocked session and one line in each log, and return the report's path."""
 
     def answer(_topology: object, _node: str, sql: str) -> str:
+        if notify_queue.QUERY in sql:
+            return ""
         return json.dumps(["DPI-Prod", "app"] if "pg_database" in sql else BLOCKED) + "\n"
 
     monkeypatch.setattr(diagnostic, "current_cluster", factory.cluster)
@@ -43,6 +45,13 @@ def report(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     monkeypatch.setattr(pgbadger, "read", lambda *_: [{"message": "checkpoint starting: time"}])
     monkeypatch.setattr(pgbadger, "report", lambda *_: b"page")
     return tmp_path / "pgbadger.html"
+
+
+def test_top_begins_with_the_warning_on_the_notify_queue(monkeypatch, capsys):
+    monkeypatch.setattr(notify_queue, "warnings", lambda *_: ["La file de NOTIFY"])
+    diagnostic.top(Context(), node="pg1")
+
+    assert "La file de NOTIFY" in capsys.readouterr().out.splitlines()[0]
 
 
 def test_without_a_terminal_sessions_are_listed(capsys: pytest.CaptureFixture[str]) -> None:

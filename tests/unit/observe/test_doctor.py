@@ -15,8 +15,23 @@ from tests.unit.observe.test_status import status_with
 
 # These are the figures of a healthy, idle server.
 QUIET: Facts = {
-    "databases": [{"name": "app", "closed": False, "declared": True, "kept_from": ""}],
+    "databases": [
+        {
+            "name": "app",
+            "closed": False,
+            "invalid": False,
+            "reachable": True,
+            "declared": True,
+            "kept_from": "",
+        }
+    ],
     "drift": [],
+    "prepared": [],
+    "catalog_locks": [],
+    "notifications": [],
+    "partitioned_indexes": [],
+    "detachments": [],
+    "extensions": [],
     "stopped": [],
     "put_aside": [],
     "holders": [],
@@ -28,17 +43,28 @@ QUIET: Facts = {
     "tunnelled": [],
     "shortage": [],
     "unseen": [],
-    "identifiers": [{"name": "app", "age": 150_000_000}],
+    "identifiers": [{"name": "app", "age": 150_000_000, "reachable": True}],
     "feedback": [],
     "collations": [],
     "slots": [{"name": "pg2", "active": True, "status": "reserved", "bytes": 16_000_000}],
     "arrivals": [{"name": "dossiers", "follows": True}],
-    "transactions": [{"pid": 7, "name": "app_owner", "state": "active", "seconds": 20}],
+    "transactions": [
+        {"pid": 7, "name": "app_owner", "state": "active", "seconds": 20, "base": "app", "age": 0}
+    ],
     "connections": [{"used": 40, "most": 300}],
     "pools": [{"name": "pgbouncer1/app", "base": "app", "maxwait": "0", "cl_waiting": "0"}],
     "tables": [{"base": "app", "name": "t", "live": 10**6, "dead": 150_000, "analyzed": True}],
     "indexes": [],
-    "sequences": [{"base": "app", "name": "public.t_id_seq", "column": "", "used": 0.1}],
+    "sequences": [
+        {
+            "base": "app",
+            "name": "public.t_id_seq",
+            "column": "",
+            "used": 0.1,
+            "widen": "ALTER",
+            "declared": True,
+        }
+    ],
     "spills": [{"name": "app", "bytes": 10**9, "seconds": 86400}],
     "reads": [{"cached": 99, "read": 1}],
 }
@@ -64,7 +90,11 @@ def test_quiet_server_needs_nothing() -> None:
     [
         ({"identifiers": {"age": 600_000_000}}, "600 millions", Urgency.SOON),
         ({"identifiers": {"age": 1_300_000_000}}, "sans gel", Urgency.NOW),
-        ({"feedback": {"name": "pg2", "age": 2 * 10**6}}, "pg2 retient VACUUM", Urgency.SOON),
+        (
+            {"feedback": {"name": "pg2", "age": 2 * 10**6, "active": True}},
+            "pg2 retient VACUUM",
+            Urgency.SOON,
+        ),
         ({"collations": {"name": "app"}}, "ICU", Urgency.NOW),
         ({"slots": {"active": False, "bytes": 2**30}}, "1024 Mio", Urgency.SOON),
         ({"slots": {"status": "lost", "bytes": None}}, "a perdu", Urgency.SOON),
@@ -74,7 +104,11 @@ def test_quiet_server_needs_nothing() -> None:
         ({"pools": WAITING}, "12 clients", Urgency.SOON),
         ({"tables": {"dead": 900_000}}, "lignes mortes", Urgency.SOON),
         ({"tables": {"analyzed": False}}, "jamais analysées", Urgency.LATER),
-        ({"indexes": {"base": "DPI", "name": "i"}}, "DPI, index invalide : i", Urgency.SOON),
+        (
+            {"indexes": {"base": "DPI", "name": "i", "leftover": True}},
+            "DPI, index invalide : i",
+            Urgency.SOON,
+        ),
         ({"unseen": {"base": "DPI", "reason": "lock timeout"}}, "DPI : pas examinée", Urgency.SOON),
         ({"databases": {"closed": True, "declared": False}}, "app : fermée", Urgency.LATER),
         ({"sequences": {"used": 0.93}}, "93 %", Urgency.SOON),

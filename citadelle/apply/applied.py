@@ -47,8 +47,9 @@ CERTIFICATES = "certificats"
 HIDDEN = "secret:"
 # Variables that are not recorded: each workstation has its own, and the URL may hold a password.
 LOCAL = ("DEBIAN_MIRROR",)
-# A marker in the workstation's record: the operator chose to overwrite what others applied.
-OVERWRITE = "*"
+# In these folders, the running command may overwrite what others applied. No file records this
+# choice, since it must not outlive a command that is killed.
+_overwriting: set[Home] = set()
 CATCH_UP = (
     "Prenez ses fichiers : « invoke vault.export » là-bas, « invoke vault.import » ici dans un "
     "clone neuf de la même version."
@@ -271,11 +272,11 @@ def follow_pull(home: Home) -> None:
 @contextmanager
 def overwriting(home: Home) -> Iterator[None]:
     """Let a change made in the block replace whatever another workstation has applied."""
-    _remember(home, *_remembered(home), OVERWRITE)
+    _overwriting.add(home)
     try:
         yield
     finally:
-        _remember(home, *(one for one in _remembered(home) if one != OVERWRITE))
+        _overwriting.discard(home)
 
 
 def refuse_older(cluster: Cluster) -> None:
@@ -348,7 +349,9 @@ def conflict(
     """Describe in French what the local files would undo; None if they are up to date."""
     if known and (problem := older_tool_problem(known.version)):
         return problem
-    if known is None or {OVERWRITE, _identity(known.inputs)} & {*_remembered(cluster.home)}:
+    if known is None or cluster.home in _overwriting:
+        return None
+    if _identity(known.inputs) in _remembered(cluster.home):
         return None
     different = changes(known.inputs, inputs(cluster))
     # Certificates that expire later undo nothing.

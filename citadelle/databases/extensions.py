@@ -135,7 +135,7 @@ def update(topology: Topology, leader: str, database: str, name: str) -> tuple[s
             topology, leader, collations.SESSION + sql, database=database, seconds=SECONDS
         )
 
-    query = f"SET lock_timeout = '{WAIT_SECONDS}s';{VERSIONS.format(literal(name))}"
+    query = VERSIONS.format(literal(name))
     if not (answer := run(query).strip()):
         return None
     oid, before, offered, ordinary_owner = json.loads(answer)

@@ -11,7 +11,7 @@ from typing import Any
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases import collations, declared, state
+from citadelle.databases import collations, declared, every_database, state
 from citadelle.model.catalog import DBA, Profile
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
@@ -31,7 +31,6 @@ SELECT jsonb_build_object(
   'shared', ARRAY(SELECT pg_describe_object(classid, objid, 0) FROM pg_shdepend
     WHERE refobjid = r.oid AND dbid = 0 AND deptype = 'o'),
   'databases', ARRAY(SELECT jsonb_build_object('name', datname,
-      'usable', datallowconn AND datconnlimit <> -2,
       'creators', ARRAY(SELECT rolname FROM pg_roles c WHERE NOT rolsuper AND c.oid <> r.oid
         AND (c.oid = datdba OR c.oid IN (
           SELECT grantee FROM aclexplode(datacl) WHERE privilege_type = 'CREATE'))))
@@ -98,10 +97,13 @@ def plan(topology: Topology, leader: str, name: str) -> Removal:
     if not answer.strip():
         raise CitadelleError(f"PostgreSQL n'a pas de rôle « {name} » : voyez « invoke db.rights ».")
     role = json.loads(answer)
-    usable = [one for one in role["databases"] if one["usable"]]
+    names = [one["name"] for one in role["databases"]]
+    probed = every_database.read(every_database.on_node(topology, leader), only=names)
+    usable = [one for one in role["databases"] if one["name"] in probed.outputs]
     holdings = [_holding(topology, leader, role["oid"], one) for one in usable]
     grantees = {*role["grantees"], *(grantee for one in holdings for grantee in one.grantees)}
     obstacles = [*_duties(topology.settings, name)] or [*_obstacles(role, holdings)]
+    obstacles += map(str, probed.unread)
     return Removal(name, role["oid"], holdings, sorted(grantees), [*map(printable, obstacles)])
 
 
@@ -130,12 +132,6 @@ def _obstacles(role: dict[str, Any], holdings: list[Holding]) -> Iterator[str]:
         yield f"il a des membres, qui perdraient ses droits : retirez-lui d'abord {members}"
     for shared in role["shared"]:
         yield f"il possède « {shared} » : changez son propriétaire (ALTER … OWNER TO)"
-    for database in role["databases"]:
-        if not database["usable"]:
-            yield (
-                f"il a des objets ou des droits dans la base « {database['name']} », qui refuse "
-                "les connexions : rouvrez-la (ALLOW_CONNECTIONS), ou supprimez-la"
-            )
     for one in holdings:
         if one.objects and not one.new_owner:
             yield (

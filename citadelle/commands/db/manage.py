@@ -267,15 +267,16 @@ def db_extension(
 
 def _update_extension(cluster: Cluster, leader: str, name: str, base: str, schema: str) -> None:
     """Update an extension in one database or in all; a failure does not stop the others."""
-    from citadelle.databases import declared, extensions
+    from citadelle.databases import every_database, extensions
 
     if schema:
         raise CitadelleError("--schema ne va pas avec --update : l'extension reste où elle est.")
-    existing = sorted(declared.observe(cluster.topology, leader).databases.keys() - {"template0"})
-    if base and base not in existing:
-        raise CitadelleError(f"Pas une base : {base} (connues : {', '.join(existing)}).")
-    failures, installed = [], False
-    for database in [base] if base else existing:
+    run = every_database.on_node(cluster.topology, leader)
+    found = every_database.read(run, only=[base] if base else None)
+    if not (found.outputs or found.unread):
+        raise CitadelleError(f"Pas une base : {base} (voyez « invoke db.list »).")
+    failures, installed = [*map(str, found.unread)], False
+    for database in found.outputs:
         where = printable(f"Dans « {database} », {name}")
         try:
             versions = extensions.update(cluster.topology, leader, database, name)

@@ -26,14 +26,14 @@ def pg_image(request):
 
 
 @contextmanager
-def postgresql(image):
+def postgresql(image, start=START, more_mounts=()):
     """Yield the name of the container, which runs this checkout's docker/backup."""
     name = f"citadelle-standalone-{secrets.token_hex(4)}"
     code = Bind(str(ROOT / "docker/backup"), f"{PROGRAMS_FOLDER}/backup", read_only=True)
     memory = [Tmpfs(path, UID[Role.COPY]) for path in ("/tmp", "/run/postgresql")]
-    mounts = [code, Volume("", PGDATA), *memory]
+    mounts = [code, Volume("", PGDATA), *memory, *more_mounts]
     server = Confined(image, user="postgres", mounts=mounts, labels=UNLISTED)
-    server.detach(name, "sh", "-euc", START)
+    server.detach(name, "sh", "-euc", start)
 
     def starting():
         return engine.execute(name, "sh", "-c", "pg_isready -q || echo starting") or None

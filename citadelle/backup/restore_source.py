@@ -87,11 +87,18 @@ class Source:
         return Confined(self._image("mirror"), user=user, mounts=mounts)
 
     def survey(
-        self, to: datetime | None = None, *, fallback: bool = True, timeline: int = 0
+        self,
+        to: datetime | None = None,
+        *,
+        fallback: bool = True,
+        timeline: int = 0,
+        only: str = "",
     ) -> dict[str, Any]:
         """Return the state, with a ``plan`` or a ``refusal`` (docker/backup/restore_plan.py)."""
-        wanted = {"target": to.timestamp() if to else None, "fallback": fallback}
+        wanted: dict[str, Any] = {"target": to.timestamp() if to else None, "fallback": fallback}
         wanted |= {"timeline": timeline, "leader": self.leader()}
+        if only:
+            wanted["only"] = {"databases": [only], "superuser": self.cluster.settings.postgres_user}
         argv = (*pgbackrest.program("restore_plan"), json.dumps(wanted))
         found = dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
         if "other_key" in found:

@@ -112,6 +112,8 @@ def restore(
         request = replace(
             _request(cluster, to, from_), timeline=timeline, old_passwords=old_passwords
         )
+        if table or (base and not aside):
+            request = replace(request, reads=database)
         if plan:
             _preview(cluster, request, database if base else "", table, aside=aside)
         elif table:

@@ -16,11 +16,11 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
-from backup import dump_orders, restore_plan
+from backup import dump_orders, restore_plan, selection
 from backup.archives import state, stored
 from backup.dump_orders import ERROR, Order, require_room
 from backup.dump_store import DUMP
-from backup.restore import Restore, RestoreError
+from backup.restore import Restore, RestoreError, restored
 from backup.retention import sound
 from backup.sealed_dump import MANIFEST_SUFFIX, ROLES_SUFFIX, DumpError, SealedDump
 
@@ -99,7 +99,7 @@ class Maker:
         for instant, more in targets(known, orders[0]):
             if waiting := self._waiting(orders):
                 try:
-                    with self._copy(restore_plan.plan(known, instant) | more):
+                    with self._copy(restore_plan.plan(known, instant) | more, waiting):
                         for order in waiting:
                             self._dump(order, instant)
                     reason = "cette base n'est pas dans les sauvegardes de cette période"
@@ -109,21 +109,27 @@ class Maker:
         return reason
 
     @contextlib.contextmanager
-    def _copy(self, plan: dict[str, Any]) -> Iterator[None]:
-        """Serve a restored copy, then erase it."""
-        require_room(self.folder, plan["size"], self.reserve)
+    def _copy(self, whole: dict[str, Any], orders: Sequence[Order]) -> Iterator[None]:
+        """Serve a restored copy of the ordered databases, then erase it."""
+        plan = selection.narrow(whole, {order.database for order in orders}, self.user)
+        self._require_room(plan["size"])
         print(f"archives: restoring {plan['label']}", flush=True)
         place = self.folder / "copy"
         place.mkdir(0o700)
         try:
-            restore = Restore(
-                plan, place / "pgdata", place, lambda **_: require_room(place, 0, self.reserve)
-            )
-            restore.files()
-            with restore.served(*SERVER):
+            restore = Restore(plan, place / "pgdata", place, self._report)
+            with restored(restore, self._require_room, *SERVER):
                 yield
         finally:
             shutil.rmtree(place, ignore_errors=True)
+
+    def _report(self, phase: str, **details: object) -> None:
+        if phase == "widen":
+            print(f"archives: adding {details['databases']}: {details['reason']}", flush=True)
+        self._require_room(0)
+
+    def _require_room(self, size: int) -> None:
+        require_room(self.folder, size, self.reserve)
 
     def _dump(self, order: Order, instant: float) -> None:
         """Give an order its result, unless the copy lacks its database."""
@@ -143,7 +149,7 @@ class Maker:
             self._fail(order, str(error))
 
     def _write(self, file: IO[bytes], block: bytes) -> None:
-        require_room(self.folder, len(block), self.reserve)
+        self._require_room(len(block))
         file.write(block)
         if file.tell() % PROGRESS_BYTES < len(block):
             print(f"archives: {file.tell() >> 20} MiB written", flush=True)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import resource
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -20,10 +21,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from backup import restore_command, stanzas
-from backup.archives import copied, processes, replace
+from backup import restore_command, selection, stanzas
+from backup.archives import copied, processes, replace, stored
 from backup.restore_command import END, FAILED, OUTAGE, PLAN, OutageError
 from backup.restored_server import Server
+from backup.sealed_dump import DumpError
 from backup.timelines import MOST_SKIPPED
 from backup.wal_index import SEGMENT_BYTES, number
 
@@ -31,6 +33,10 @@ DATA = Path("/var/lib/citadelle/pgdata")
 FOLDER = Path("/var/lib/citadelle/restauration")
 POLL_SECONDS = 1
 TARGET_NOT_REACHED = "recovery ended before configured recovery target"
+# This file lists the excluded databases that a selective restore turned out to need.
+ADDED = "added.json"
+# Each addition replays the WAL again. After this many, a failed replay restores everything.
+MOST_ADDED = 3
 
 
 class RestoreError(Exception):
@@ -39,6 +45,18 @@ class RestoreError(Exception):
     def __init__(self, reason: str, reached: float | None = None) -> None:
         super().__init__(reason)
         self.reached = reached
+
+
+class StartError(RestoreError):
+    """PostgreSQL exited during its recovery; ``database`` is the OID that it blamed, if any."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(f"PostgreSQL ne démarre pas : {server.facts.get('fatal')}")
+        self.database = server.facts.get("database_with_invalid_page")
+
+
+class NoRoomError(RestoreError):
+    """The copy does not fit on its disk."""
 
 
 @dataclass(frozen=True)
@@ -59,6 +77,7 @@ class Restore:
         for path in (restored_plan, self.folder / END, self.data / "postmaster.pid"):
             path.unlink(missing_ok=True)
         restore_command.with_retries(self._run_pgbackrest, stanzas.of_plan(self.plan)[0])
+        selection.mark_excluded(self.data, self.plan.get("excluded", ()))
         self._reserve_used_timelines()
         replace(restored_plan, json.dumps(self.plan))
 
@@ -81,6 +100,7 @@ class Restore:
             processes(),
             f"--set={self.plan['label']}",
             f"--target-timeline={timeline}",
+            *(f"--db-exclude={oid}" for oid in self.plan.get("excluded", ())),
         ]
         with (
             tempfile.TemporaryFile("w+", errors="replace") as output,
@@ -114,7 +134,7 @@ class Restore:
         # The target is the very last commit, so the replay is told to stop at its last record.
         with self._replayed(*options, f"--recovery-target-lsn={server.facts['lsn']}") as again:
             if not again.ready:
-                raise RestoreError(f"PostgreSQL ne démarre pas : {again.facts.get('fatal')}")
+                raise StartError(again)
             yield again
 
     def _target_options(self) -> list[str]:
@@ -141,6 +161,10 @@ class Restore:
             while not server.ready_or_exited.wait(POLL_SECONDS):
                 self._report_replay(server)
             yield server
+        except Exception:
+            if not server.ready:
+                server.abort()  # the disk may be filling up
+            raise
         finally:
             server.stop()
 
@@ -157,7 +181,7 @@ class Restore:
         if (self.folder / OUTAGE).exists():
             raise OutageError((self.folder / OUTAGE).read_text())
         if not server.ready and TARGET_NOT_REACHED not in facts.get("fatal", ""):
-            raise RestoreError(f"PostgreSQL ne démarre pas : {facts.get('fatal')}")
+            raise StartError(server)
         reached = self.plan["stop"]
         if "commit" in facts:
             reached = max(reached, datetime.fromisoformat(facts["commit"]).timestamp())
@@ -176,18 +200,82 @@ class Restore:
         return f"le segment de WAL {last_segment} est abîmé"
 
 
+@contextlib.contextmanager
+def restored(
+    restore: Restore, require_room: Callable[[int], None], *options: str
+) -> Iterator[Server]:
+    """Restore and serve a plan, adding the excluded databases that turn out to be needed.
+
+    ``require_room`` is given the bytes of each addition, and may raise.
+    """
+    data, folder, report = restore.data, restore.folder, restore.report
+    added = stored(folder / ADDED).get("oids", [])
+    plan = selection.widen(restore.plan, added) if added else restore.plan
+    while plan.get("excluded"):
+        attempt = Restore(plan, data, folder, report)
+        attempt.files()
+        with contextlib.ExitStack() as running:
+            try:
+                server = running.enter_context(attempt.served(*selection.SERVER_OPTIONS, *options))
+                needed = selection.lacking(plan, data)
+                reason = "une base a été renommée ou copiée depuis la sauvegarde"
+            except (StartError, DumpError) as error:
+                if (folder / FAILED).exists():
+                    raise RestoreError(str(error)) from None  # the repository lacks a file
+                needed = _blamed(error, data) if len(added) < MOST_ADDED else set()
+                reason = f"la copie partielle ne s'ouvre pas ({error})"
+            else:
+                if not needed:
+                    yield server
+                    return
+        # When no excluded database is known to be the cause, they are all restored.
+        oids = sorted(needed & plan["excluded"].keys()) or sorted(plan["excluded"])
+        more = {oid: plan["excluded"][oid] for oid in oids}
+        report(phase="widen", reason=reason, databases=[one["name"] for one in more.values()])
+        require_room(selection.total_size(more))
+        added += oids
+        replace(folder / ADDED, json.dumps({"oids": added}))
+        plan = selection.widen(plan, oids)
+    whole = Restore(plan, data, folder, report)
+    whole.files()
+    with whole.served(*options) as server:
+        yield server
+
+
+def _blamed(error: Exception, data: Path) -> set[str]:
+    """Return the OID of the excluded database whose empty pages stopped the replay, if any.
+
+    A few WAL records read a page without holding its image, as when a hash index is vacuumed. See
+    https://github.com/pgbackrest/pgbackrest/issues/1782 for another case.
+    """
+    if isinstance(error, StartError) and error.database:
+        return selection.excluded_origins(data, error.database)
+    return set()
+
+
 def _print(**progress: object) -> None:
     print(json.dumps({"at": time.time(), **progress}), flush=True)
 
 
 def main(plan: dict[str, Any], options: list[str]) -> None:
     """Restore, then serve until the container is stopped."""
-    restore = Restore(plan, DATA, FOLDER, _print)
+
+    def require_room(size: int) -> None:
+        free = shutil.disk_usage(FOLDER).free
+        needed = size + plan.get("reserve", 0)
+        if free < needed:
+            raise NoRoomError(f"{free >> 20} Mio libres, {needed >> 20} nécessaires")
+
+    def report(**progress: object) -> None:
+        _print(**progress)
+        require_room(0)
+
     try:
-        restore.files()
-        with restore.served(*options) as server:
+        with restored(Restore(plan, DATA, FOLDER, report), require_room, *options) as server:
             _print(error="", peak_kib=resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
             server.process.wait()
+    except NoRoomError as error:
+        _print(error=str(error), reached=None, outage=False, full=True)
     except (RestoreError, OSError) as error:
         reached = getattr(error, "reached", None)
         _print(error=str(error), reached=reached, outage=isinstance(error, OutageError))

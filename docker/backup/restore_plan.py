@@ -1,6 +1,7 @@
 """Plan a restore: choose the backup, the timeline and the last segment to replay.
 
 ``restore_plan.py OPTIONS`` (those of `plan`, in JSON) prints the state and the plan, as JSON.
+With the option ``only``, which holds the arguments of `selection.narrow`, the plan is selective.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from backup import archives, integrity, stanzas, timelines, wal_index
+from backup import archives, integrity, selection, stanzas, timelines, wal_index
 from backup.restore import RestoreError
 from backup.timelines import Branch, Choice, Tree
 
@@ -229,8 +230,10 @@ def main(options: dict[str, Any]) -> None:
         return
     except OSError as error:
         sys.exit(str(error))
+    only = options.pop("only", None)
     try:
-        known["plan"] = plan(known, **options)
+        whole = plan(known, **options)
+        known["plan"] = selection.narrow(whole, **only) if only else whole
     except RestoreError as error:
         known |= {"refusal": str(error), "reached": error.reached}
     print(json.dumps(known))

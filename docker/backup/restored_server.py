@@ -23,6 +23,7 @@ FACTS = {
     "lsn": re.compile(r"LOG:  redo done at (\w+/\w+)"),
     "commit": re.compile(r"LOG:  last completed transaction was at log time (.+)"),
     "fatal": re.compile(r"(?:FATAL|PANIC):  (?!the database system is)(.+)"),
+    "database_with_invalid_page": re.compile(r"WARNING:  page \d+ of relation \S+/(\d+)/\w+ "),
     "ready": re.compile(r"LOG:  (database system is ready to accept connections)"),
 }
 
@@ -64,6 +65,11 @@ class Server:
             if "ready" in self.facts:
                 self.ready_or_exited.set()
         self.ready_or_exited.set()
+
+    def abort(self) -> None:
+        """Shut it down at once, even while it replays the copy of a large database."""
+        self.process.send_signal(signal.SIGQUIT)
+        self.process.wait()
 
     def stop(self) -> None:
         """Shut it down cleanly."""

@@ -11,6 +11,7 @@ import psycopg
 import pytest
 
 from citadelle.backup import backups
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
@@ -138,6 +139,24 @@ def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:
     assert done.returncode == 0, done.stderr
     asked = f'{PASSWORD}\nSELECT lit + 1 FROM "séjours";\n'
     assert " 43\n" in invoke(dpi.home, "psql", "--base", BASE, stdin=asked).stdout
+
+
+def test_copy_of_a_failed_table_is_completed_for_another_command(dpi: Cluster) -> None:
+    copy, other = side_copy.copy_of(dpi), dpi.settings.app_database
+    aside = ("restore", "--aside", "--to", datetime.now(UTC).isoformat())
+    try:
+        failed = invoke(dpi.home, *aside, "--table", "public.absente")
+        assert failed.returncode == 2, failed.stdout + failed.stderr
+        assert copy.sql("SELECT 1;", other).strip() == "1"
+        with pytest.raises(CitadelleError, match="not a valid data directory"):
+            copy.sql("SELECT 1;", BASE)
+
+        done = invoke(dpi.home, *aside)
+
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert [(int(copy.sql("SELECT count(*) FROM public.patients;", BASE)),)] == run(dpi, COUNT)
+    finally:
+        side_copy.drop(dpi)
 
 
 def test_trace_of_one_database(dpi: Cluster) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 import textwrap
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -17,7 +18,7 @@ from pathlib import Path
 from citadelle.backup import repository
 from citadelle.backup.restore_source import Source
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, pgbackrest, postgres
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels, owned
@@ -35,6 +36,7 @@ TMPFS_PATHS = ("/tmp", "/run/postgresql")  # noqa: S108  # tmpfs mounts in the c
 STATE_FOLDER = f"{DATA}/restauration"
 RESET_STATE = f"rm -rf {STATE_FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {STATE_FOLDER}"
 RESTORED, REPLAYED = "Données rendues par le dépôt", "WAL rejoué"
+MAKE_ROOM = "Faites de la place : le cluster y écrit aussi."
 # The shutdown checkpoint can take a long time.
 STOP_SECONDS = 3600
 LAST_REPLAYED = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp());"
@@ -43,7 +45,7 @@ LAST_REPLAYED = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp());"
 INVALID_CONNLIMIT = -2
 HALF_DROPPED = f"""
 SELECT oid, pg_stat_file(format('base/%s/PG_VERSION', oid), true) IS NULL
-FROM pg_database WHERE datconnlimit = {INVALID_CONNLIMIT};
+FROM pg_database WHERE datconnlimit = {INVALID_CONNLIMIT}
 """  # noqa: S608  # a constant
 # The last line of the history file gives the replayed timeline and the LSN where it was left.
 HISTORY = """
@@ -84,6 +86,13 @@ class Request:
     timeline: int = 0
     # Whether the accounts get back their passwords of that time.
     old_passwords: bool = False
+    # The only database that is read from the copy, for a table or a dump.
+    reads: str = ""
+
+    @property
+    def only(self) -> str:
+        """The database that the copy needs, or "" if it needs them all."""
+        return self.base or self.reads
 
     @property
     def identity(self) -> str:
@@ -196,7 +205,8 @@ class Copy:
             FailedError: naming what is missing, and the latest restorable time.
             CitadelleError: if the restore was interrupted and can be resumed.
         """
-        with jobs.log_reports(self.name, follow=True) as rows:
+        with jobs.log_reports(self.name, follow=True) as log:
+            rows = _announcing_additions(log)
             for title, until in ((RESTORED, "wal"), (REPLAYED, "")):
                 with steps.step(title) as report:
                     self._refuse_failed(row := jobs.watch(rows, report, until))
@@ -206,6 +216,8 @@ class Copy:
         if not row or row.get("outage"):
             reason = row.get("error", f"plus de nouvelles de son conteneur ({self.name})")
             raise CitadelleError(f"Restauration interrompue : {reason}. La même commande reprend.")
+        if row.get("full"):
+            raise UnreachableTargetError(f"{self.volume} : {row['error']}. {MAKE_ROOM}")
         if row.get("error"):
             reason = textwrap.shorten(row["error"], 400, placeholder="…")
             raise UnreachableTargetError(
@@ -268,6 +280,15 @@ class Copy:
         engine.containers.stop(self.name, grace=STOP_SECONDS)
 
 
+def _announcing_additions(rows: Iterable[jobs.Row]) -> Iterator[jobs.Row]:
+    """Pass a restore's progress on, and say why it starts again with more databases."""
+    for row in rows:
+        if row.get("phase") == "widen":
+            names = ", ".join(f"« {name} »" for name in row["databases"])
+            console.print(plain(f"La restauration reprend en ajoutant {names} : {row['reason']}."))
+        yield row
+
+
 def preview(source: Source, request: Request, steps: Steps) -> datetime:
     """Return the moment that a restore would reach; raise CitadelleError if it cannot."""
     if request.export:
@@ -276,7 +297,7 @@ def preview(source: Source, request: Request, steps: Steps) -> datetime:
     source.prepare(steps)
     with steps.step("Ce moment est-il au dépôt ?"):
         target.archive_pending_wal(source.cluster, request.to)
-        plan = target.plan(source, request.to, timeline=request.timeline)
+        plan = target.plan(source, request.to, timeline=request.timeline, only=request.only)
     console.print(
         f"La restauration partirait de la sauvegarde {plan['label']} "
         f"({plan['size'] >> 20} Mio, PostgreSQL {plan['version']})."
@@ -302,7 +323,10 @@ def undo_replayed_drop(copy: Copy, steps: Steps) -> None:
 
 def _half_dropped(copy: Copy) -> list[tuple[int, bool]]:
     """Return the OID of each database whose DROP has begun, and whether its files are gone."""
-    rows = (row.split("|") for row in copy.sql(HALF_DROPPED).split())
+    query, plan = HALF_DROPPED, copy.plan()
+    if plan.get("excluded"):  # another database is not worth a second replay
+        query += f"AND datname IN ({', '.join(map(literal, plan['databases']))})"
+    rows = (row.split("|") for row in copy.sql(f"{query};").split())
     return [(int(oid), gone == "t") for oid, gone in rows]
 
 

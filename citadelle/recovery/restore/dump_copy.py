@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import datetime
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
@@ -39,7 +38,7 @@ def dump(
     if mask and not request.to and (leader := Patroni(cluster).leader()):
         Plan(mask, name, tables.read(Source.node(cluster.topology, leader, name))).require()
     key = job.site_key(cluster.home) if mask else ""
-    with _restored(copy, request.to, steps):
+    with _restored(copy, Request(request.to, reads=name), steps):
         copy.require_database(name)
         source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
         if removed := sealed_writer.remove_secrets(source, _secret_names(cluster)):
@@ -56,10 +55,10 @@ def dump(
 
 
 @contextmanager
-def _restored(copy: Copy, to: datetime | None, steps: Steps) -> Iterator[None]:
+def _restored(copy: Copy, request: Request, steps: Steps) -> Iterator[None]:
     try:
         try:
-            side_copy.start(copy, Request(to), steps)
+            side_copy.start(copy, request, steps)
             copy.wait(steps)
             copies.undo_replayed_drop(copy, steps)
         except CitadelleError as error:  # its advice names the option of `restore`

@@ -1,6 +1,6 @@
 """Restore one database to a point in time while the others keep serving.
 
-A copy of the cluster is restored aside, and the database is loaded from it into the primary under a
+The database is restored in a copy beside the cluster, and loaded from it into the primary under a
 staging name. One transaction then swaps the names, and the replaced database is kept, closed to
 connections. The copy is removed last, because its volume records the progress.
 """

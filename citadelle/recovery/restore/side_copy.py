@@ -62,7 +62,7 @@ def restore(
     copy = replace(copy_of(cluster), exported=bool(request.export))
     if copy.request() == request.identity and not _delivered(copy):
         agreed(copy.plan())
-        copy.resume()
+        _resume(copy, request)
     elif exists(cluster):
         raise CitadelleError("Une copie est déjà là : « invoke restore.drop » la supprime d'abord.")
     else:
@@ -86,6 +86,18 @@ def restore(
     return port(cluster)
 
 
+def _resume(copy: Copy, request: Request) -> None:
+    """Attach to an earlier restore, and complete it if it left out what this request needs."""
+    earlier = copy.plan()
+    plan = target.including(earlier, request.only)
+    if plan != earlier:
+        console.print("La copie déjà commencée n'a pas toutes les bases : elle est complétée.")
+        copy.refuse_full(plan["size"] - earlier["size"], copies.MAKE_ROOM)
+        copy.run("rm", "-f", TABLE_FAILED)
+        copy.start(plan, request.identity, fresh=False)
+    copy.resume()
+
+
 def start(
     copy: Copy, request: Request, steps: Steps, agreed: Callable[[Plan], None] = lambda _: None
 ) -> None:
@@ -96,7 +108,7 @@ def start(
     with steps.step("Ce moment est-il au dépôt ?"):
         if not request.export:
             target.archive_pending_wal(cluster, request.to)
-        plan = target.plan(copy.source, request.to, timeline=request.timeline)
+        plan = target.plan(copy.source, request.to, timeline=request.timeline, only=request.only)
         # The images of any major version also contain Debian's default version.
         known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
         target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
@@ -104,7 +116,7 @@ def start(
     engine.volumes.create(copy.volume, labels(cluster))
     if copy.network != "none":
         engine.networks.create_closed(copy.network, labels(cluster))
-    copy.refuse_full(plan["size"], "Faites de la place : le cluster y écrit aussi.")
+    copy.refuse_full(plan["size"] + plan.get("reserve", 0), copies.MAKE_ROOM)
     copy.start(plan, request.identity)
 
 
@@ -185,8 +197,8 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
         cause = from_first_error(load_errors if taken.returncode else dump_errors)
         raise CitadelleError(
             f"{table} n'est pas revenue : {cause or 'sans raison'}\nLa copie "
-            f"restaurée reste en marche, sur 127.0.0.1:{port(cluster)} : la même commande la "
-            "réutilise pendant une heure ; « invoke restore.drop » la supprime."
+            f"de « {database} » reste en marche, sur 127.0.0.1:{port(cluster)} : la même commande "
+            "la réutilise pendant une heure ; « invoke restore.drop » la supprime."
         )
 
 

@@ -73,14 +73,21 @@ def _lacking_since(cluster: Cluster, leader: str) -> datetime | None:
 
 
 def plan(
-    source: Source, to: datetime | None = None, *, fallback: bool = True, timeline: int = 0
+    source: Source,
+    to: datetime | None = None,
+    *,
+    fallback: bool = True,
+    timeline: int = 0,
+    only: str = "",
 ) -> Plan:
     """Return the plan that restores to ``to``, or to the end of the archive.
+
+    With ``only``, it leaves out the other databases (docker/backup/selection.py).
 
     Raises:
         CitadelleError: naming the missing segment or backup, or the nearest restorable times.
     """
-    found = source.survey(to, fallback=fallback, timeline=timeline)
+    found = source.survey(to, fallback=fallback, timeline=timeline, only=only)
     settings = source.cluster.settings
     known = repository.read(found)
     if "refusal" in found and (not to or any(one.stop <= to for one in known.backups)):
@@ -99,6 +106,18 @@ def plan(
         console.print(f"[yellow]⚠[/] {line}.")
     latest = max(found["archived"] or 0, found["plan"]["stop"])
     return {**found["plan"], "moment": to.timestamp() if to else latest}
+
+
+def including(plan: Plan, database: str) -> Plan:
+    """Return a plan of the same moment that also has this database, or all of them for ""."""
+    if not plan.get("excluded") or database in plan["databases"]:
+        return plan
+    databases, excluded = [], {}
+    if database:
+        databases = [*plan["databases"], database]
+        excluded = {oid: one for oid, one in plan["excluded"].items() if one["name"] != database}
+    added_size = sum(one["size"] for oid, one in plan["excluded"].items() if oid not in excluded)
+    return plan | {"databases": databases, "excluded": excluded, "size": plan["size"] + added_size}
 
 
 def refuse_version(plan: Plan, versions: Collection[str], advice: str) -> None:

@@ -1,7 +1,8 @@
 """Declare what each command needs. Options that change those needs have a row of their own.
 
-`--plan` and `update --check` need nothing. A command that works on one database also names it to
-`cluster_lock`, and long work takes the declarations only for its last step (`locks.holding`).
+`update --check` and a `--plan` without a row need nothing. A command that works on one database
+also names it to `cluster_lock`, and long work takes the declarations only for its last step
+(`locks.holding`).
 """
 
 from __future__ import annotations
@@ -110,6 +111,8 @@ NEEDS: dict[str, Needs | None] = {
     # These commands enter every database, and must not meet a half-loaded one.
     "db.extension --update": Needs((DECLARATIONS, LOADER), any_version=True),
     "db.role --drop": Needs((DECLARATIONS, LOADER)),
+    # It holds nothing, but creates missing volumes and delivers the repository's key.
+    "restore --plan": Needs(),
     # These commands run beside any other.
     "airgap.export": NOTHING,
     "airgap.rpms": NOTHING,

@@ -98,8 +98,7 @@ def restore(
     after = (
         f"ce qui est commencé continue : la même commande s'y rattache, « invoke {undo} » y renonce"
     )
-    command = "restore --base" if base else "restore"
-    with handle_errors(after), cluster_lock("restore --aside" if aside else command, when=not plan):
+    with handle_errors(after), cluster_lock(_needs_row(base, aside=aside, plan=plan)):
         _check_scope(base, table, aside=aside, old_passwords=old_passwords)
         cluster = current_cluster()
         # A script that passes an empty --base must not restore the whole cluster.
@@ -132,6 +131,14 @@ def restore(
             confirmed = partial(_confirm, cluster, agreed=agreed)
             report.show(in_place.run(cluster, request, confirmed, steps))
             bootstrap.show_summary(cluster, steps)
+
+
+def _needs_row(base: str, *, aside: bool, plan: bool) -> str:
+    if plan:
+        return "restore --plan"
+    if aside:
+        return "restore --aside"
+    return "restore --base" if base else "restore"
 
 
 def _check_scope(base: str, table: str, *, aside: bool, old_passwords: bool) -> None:

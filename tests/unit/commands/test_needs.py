@@ -115,6 +115,7 @@ def test_long_work_only_excludes_what_uses_the_same_resource(team):
         for home in (team.here, team.there):
             assert refused_by(team.hold(command, home=home)) is None
     assert refused_by(team.hold_as_1_3_0("failover")) is None
+    assert refused_by(team.hold("restore --plan")) is None
     assert refused_by(team.hold("db.drop", "autre")) is None
     assert refused_by(team.hold("db.drop", "dpi")) == "db.load"
     assert refused_by(team.hold("db.clone")) == "db.load"
@@ -124,7 +125,7 @@ def test_long_work_only_excludes_what_uses_the_same_resource(team):
 
 def test_changes_of_the_nodes_exclude_each_other_until_one_is_killed(team):
     first = team.start("restart")
-    for command in ("failover", "chaos.run", "db.password", "db.load"):
+    for command in ("failover", "chaos.run", "db.password", "db.load", "restore --plan"):
         assert refused_by(team.hold(command)) == "restart"
     assert refused_by(team.hold_as_1_3_0("up")) == "restart"
 

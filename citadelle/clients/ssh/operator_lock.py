@@ -40,7 +40,7 @@ HANDOVER_SECONDS = 120
 # last holder removes the directory, so a lock only counts if its directory is still there.
 FUNCTIONS = r"""
 umask 022; set -C; export LC_ALL=C
-own=$(id -u).$$ records= held= queued=
+own=$(id -u).$$ records= held= queued= waiter=
 
 lock() {  # descriptor, directory, -s or -x, seconds
   for try in 1 2 3; do
@@ -97,7 +97,11 @@ exclude_earlier_release() {  # name, whether to keep it
     read_holder "$1"
     task=${holder#*invoke }
     case " $tolerated " in *" ${task%% *} "*) [ -n "$task" ] || refuse ;; *) refuse ;; esac
-    if [ "$2" = yes ]; then queued=$folder queued_record=citadelle-conduit$1.$own; fi
+    if [ "$2" = yes ]; then
+      # This locks our descriptor as soon as that task ends, before the next one can start.
+      flock -s 9 >/dev/null 2>&1 &
+      waiter=$! queued=$folder queued_record=citadelle-conduit$1.$own
+    fi
   fi
   if [ "$2" = yes ]; then held="9:$folder"; else unlock 9 "$folder"; fi
 }
@@ -108,8 +112,11 @@ write_records() {
   done
 }
 poll() {
-  if [ -n "$queued" ] && lock 9 "$queued" -s 0; then
-    queued= records="$records $queued_record"; write_records
+  if [ -n "$queued" ] && flock -sn 9; then
+    waiter=
+    if [ "$queued" -ef /dev/fd/9 ] || lock 9 "$queued" -s 0; then
+      queued= records="$records $queued_record"; write_records
+    fi
   fi
   for name in $records; do
     [ -s "$place/demande-$name" ] || continue
@@ -130,6 +137,7 @@ serve() {
   done
 }
 release() {
+  if [ -n "$waiter" ]; then kill "$waiter" 2>/dev/null; fi
   for name in $records; do rm -f "$place/$name"; done
   for one in $held; do unlock "${one%%:*}" "${one#*:}"; done
   echo ended 2>/dev/null

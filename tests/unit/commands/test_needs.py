@@ -164,6 +164,20 @@ def test_1_3_0_is_excluded_on_several_machines():
         assert refused_by(operator_lock.acquire([HERE], request)) == "roll"
 
 
+@pytest.mark.usefixtures("team")
+def test_next_task_of_1_3_0_is_excluded_as_soon_as_its_backup_ends(monkeypatch):
+    """In `invoke backup roll`, the second task starts before the holder's next poll."""
+    monkeypatch.setattr(operator_lock, "MAIN", operator_lock.MAIN.replace("echo poll", "false"))
+    request = operator_lock.Request("up", ["-nodes"], keep_earlier=True, tolerated=["backup"])
+    with ExitStack() as held:
+        with _lock_1_3_0.acquire([HERE], "backup"):
+            holder = held.enter_context(operator_lock.acquire([HERE], request))
+        assert refused_by(_lock_1_3_0.acquire([HERE], "roll")) is not None
+        assert holder.set_state(request.state)
+        assert refused_by(_lock_1_3_0.acquire([HERE], "roll")) == "up"
+    assert refused_by(_lock_1_3_0.acquire([HERE], "roll")) is None
+
+
 def test_nodes_are_locked_when_no_directory_can_be_created(team):
     """An outage may come from a full disk."""
     (team.place / "citadelle-verrou-nodes").symlink_to("absent/absent")

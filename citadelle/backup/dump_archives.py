@@ -52,9 +52,11 @@ def damage_warnings(repository: Repository) -> Iterator[str]:
     """Yield, in French, the archives that are known to be damaged."""
     for one in repository.archives:
         if one["damage"]:
+            folder = PurePosixPath(one["path"]).parent.name
             yield (
-                f"l'{_named(one)} est abîmée ({one['damage']}) : reprenez "
-                f"{PurePosixPath(one['path']).parent.name} d'une copie (docs/archives.md)"
+                f"l'{_named(one)} est abîmée ({one['damage']}) : "
+                f"« invoke backup.fetch --repair » reprend {folder} "
+                "d'une copie SFTP ou S3 ; sans copie, voir docs/archives.md"
             )
 
 

@@ -1,15 +1,17 @@
-"""Recover a lost backup repository from its copy on an SFTP server or in an S3 bucket."""
+"""Recover a lost backup repository, or its lost and damaged files, from its SFTP or S3 copy."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 
 from citadelle.backup import backups, repository
 from citadelle.backup.restore_source import REPOSITORY_PATH, Source, UnusableError
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain
-from citadelle.clients import engine
+from citadelle.clients import engine, pgbackrest
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Volume, labels, owned
 from citadelle.deploy import delivery, images
@@ -19,7 +21,7 @@ from citadelle.model.network import dns_names
 from citadelle.model.topology.roles import Role
 
 ROLES = {"sftp": Role.MIRROR, "s3": Role.S3}
-PROGRAM = (*jobs.program_command("backup/mirror.py"), "fetch")
+PROGRAM = jobs.program_command("backup/mirror.py")
 
 
 def run(
@@ -38,28 +40,14 @@ def run(
             copy cannot be restored.
     """
     kind, source = _kind(cluster, kind), Source(cluster)
-    options = {"from": kind, "name": name, "at": typed or at}
-    request = " ".join(f'--{option} "{value}"' for option, value in options.items() if value)
+    request = _request(kind, name, typed or at)
     source.prepare(steps)
     container = cluster.topology.container(f"{source.node}-fetch")
     if container not in owned(cluster, "container", [container.machine]):
         refuse_filled(source)
-        _start(source, container, kind, name, str(at.timestamp()) if at else "", request=request)
+        _start(source, container, kind, "fetch", name, _epoch(at), request=request)
     work = engine.containers.get(container)
-    if (other := work.labels["request"]) != request:
-        raise CitadelleError(
-            f"Une autre copie est commencée : « invoke backup.fetch {other} » la termine, "
-            f"« docker rm --force {container} » l'arrête."
-        )
-    with steps.step("Copie rendue par le second dépôt") as report:
-        with jobs.log_reports(container, follow=True) as rows:
-            end = jobs.watch(rows, report)
-        if end or not engine.containers.get(container).running:
-            engine.containers.remove(container)
-        if error := end.get(
-            "error", "plus de nouvelles de son conteneur ; la même commande reprend"
-        ):
-            raise CitadelleError(f"Copie impossible : {error}.")
+    _follow(container, request, steps, "Copie rendue par le second dépôt")
     try:
         show_restorable(source)
     except UnusableError as error:
@@ -70,6 +58,66 @@ def run(
             f"{error}\nSi cette copie a été altérée : « invoke backup.fetch --at MOMENT » la rend "
             "telle qu'elle était avant."
         ) from None
+
+
+def repair(
+    cluster: Cluster, steps: Steps, kind: str = "", at: datetime | None = None, *, typed: str = ""
+) -> repository.Repository:
+    """Take back from a copy what the repository has lost or found damaged; return its new state.
+
+    Raises:
+        CitadelleError: when .env names no such copy, or the copy or the repository is unreachable.
+    """
+    kind, source, topology = _kind(cluster, kind), Source(cluster), cluster.topology
+    request = f"--repair {_request(kind, '', typed or at)}"
+    backups.require_running(cluster)
+    source.prepare(steps)
+    container = topology.container(f"{source.node}-fetch")
+    if container not in owned(cluster, "container", [container.machine]):
+        # This check fails if an info file is lost, which the repair then puts back.
+        with suppress(CitadelleError), steps.step("Recherche des fichiers de chaque sauvegarde"):
+            pgbackrest.check(topology)
+        _start(source, container, kind, "repair", _epoch(at), request=request)
+    end = _follow(container, request, steps, "Reprise de ce qui manque ou est abîmé")
+    console.print(
+        f"Repris de la copie : {quantity(end['archives'], 'archive')}, "
+        f"{quantity(end['files'], 'fichier')} de sauvegarde ou de WAL."
+    )
+    for name in end["failed"]:
+        console.print(f"[yellow]⚠[/] Cette copie n'a pas l'archive {plain(name)} intacte.")
+    # An interrupted command may have put files back without verifying them.
+    if end["files"] or repository.read(pgbackrest.state(topology)).has_damaged_files():
+        with steps.step("Lecture de tout le dépôt (pgbackrest verify)") as report:
+            backups.verify(cluster, report)
+    return repository.read(pgbackrest.state(topology))
+
+
+def _request(kind: str, name: str, at: str | datetime | None) -> str:
+    """Return the options with which the operator attaches to this work again."""
+    options = {"from": kind, "name": name, "at": at}
+    return " ".join(f'--{option} "{value}"' for option, value in options.items() if value)
+
+
+def _epoch(at: datetime | None) -> str:
+    return str(at.timestamp()) if at else ""
+
+
+def _follow(container: str, request: str, steps: Steps, title: str) -> jobs.Row:
+    """Show the container's progress until it ends, and return its last report."""
+    if (other := engine.containers.get(container).labels["request"]) != request:
+        raise CitadelleError(
+            f"Une autre copie est commencée : « invoke backup.fetch {other} » la termine, "
+            f"« docker rm --force {container} » l'arrête."
+        )
+    with steps.step(title) as report:
+        with jobs.log_reports(container, follow=True) as rows:
+            end = jobs.watch(rows, report)
+        if end or not engine.containers.get(container).running:
+            engine.containers.remove(container)
+        error = end.get("error", "plus de nouvelles de son conteneur ; la même commande reprend")
+        if error:
+            raise CitadelleError(f"Copie impossible : {error}.")
+    return end
 
 
 def _kind(cluster: Cluster, wanted: str) -> str:
@@ -107,7 +155,8 @@ def refuse_filled(source: Source) -> None:
             "même celles de la copie : « invoke down », « docker rm » du conteneur "
             f"{source.cluster.name}_garde-…, puis « docker volume rm "
             f"{' '.join(source.volumes.values())} ». Ces volumes portent aussi les archives "
-            "mensuelles et annuelles : copiez-les d'abord (docs/archives.md)."
+            "mensuelles et annuelles : copiez-les d'abord (docs/archives.md). Pour ne reprendre "
+            "que ce qui manque ou est abîmé : « invoke backup.fetch --repair »."
         )
 
 

@@ -1,4 +1,4 @@
-"""Report the age of the repository's SFTP and S3 copies, and the state of S3's object lock."""
+"""Report the age of the SFTP and S3 copies, how the repository differs from them, and S3's lock."""
 
 from __future__ import annotations
 
@@ -30,6 +30,38 @@ def warnings(topology: Topology, repository: Repository | None) -> Iterator[str]
             yield f"{name} a une copie d'il y a {duration(age)} : {advice}"
         if kind == "s3" and copy["date"]:
             yield from _unlocked(copy)
+        yield from _differences(kind, copy)
+    yield from repair_advice(topology, repository)
+
+
+def repair_advice(topology: Topology, repository: Repository) -> Iterator[str]:
+    """Yield, in French, how to take damaged backups and WAL back from a copy, if there is one."""
+    commands = " ou ".join(map(_repair_command, topology.settings.backup_copies))
+    if commands and repository.has_damaged_files():
+        yield f"les fichiers abîmés du dépôt se reprennent de sa copie : {commands}"
+
+
+def _repair_command(kind: str) -> str:
+    return f"« invoke backup.fetch --repair --from {kind} »"
+
+
+def _differences(kind: str, copy: dict[str, Any]) -> Iterator[str]:
+    """Yield the files that a copy keeps unchanged; release 1.3.0 reports none."""
+    name, repair = NAMES[kind][0], _repair_command(kind)
+    if lost := copy.get("lost"):
+        yield f"le dépôt a perdu {_first(lost)}, que {name} garde : {repair}"
+    if suspects := copy.get("suspects"):
+        yield (
+            f"le dépôt et {name} diffèrent sur {_first(suspects)} : « invoke backup.verify » dit "
+            "si le dépôt est abîmé (docs/sauvegardes.md, « Un fichier abîmé ou perdu »)"
+        )
+    for file in copy.get("damaged_info", ()):
+        rewrite = ", ou à défaut « invoke backup »" if file.endswith("backup.info") else ""
+        yield f"{file} ou son double est abîmé, et {name} ne les reçoit plus : {repair}{rewrite}"
+
+
+def _first(files: list[str]) -> str:
+    return f"{files[0]} et d'autres fichiers" if len(files) > 1 else files[0]
 
 
 def summary(topology: Topology, repository: Repository | None) -> Iterator[str]:
@@ -38,6 +70,9 @@ def summary(topology: Topology, repository: Repository | None) -> Iterator[str]:
         if copy["date"] and kind in topology.settings.backup_copies:
             lock = f" ; verrou {copy['lock']} de {copy['days']:.0f} j" if copy["days"] else ""
             yield f"Copie {kind.upper()} il y a {duration(time.time() - copy['date'])}{lock}."
+            # Release 1.3.0 sends everything in one pass, and reports one date.
+            if copy.get("complete", copy["date"]) < copy["date"] - OLD_SECONDS:
+                yield "Cette date est celle de son WAL : le reste de la copie est encore en cours."
 
 
 def _unlocked(copy: dict[str, Any]) -> Iterator[str]:

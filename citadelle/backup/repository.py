@@ -101,6 +101,10 @@ class Repository:
     archives: tuple[dict[str, Any], ...] = ()
     missing_archives: tuple[dict[str, Any], ...] = ()
 
+    def has_damaged_files(self) -> bool:
+        """Tell whether a backup or a WAL segment is known to be damaged."""
+        return bool(self.damaged_wal) or any(one.damage for one in self.backups)
+
     def spans(self) -> list[Span]:
         """Return the restorable periods, oldest first, merging those that overlap."""
         found: list[Span] = []

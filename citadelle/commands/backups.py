@@ -117,26 +117,48 @@ def backup_list(_c: Context, json: bool = False) -> None:
         "name": "Lequel, s'il y en a plusieurs à cette adresse.",
         "from_": "sftp, s3, ou le dossier d'un export ; inutile si .env n'a qu'une copie.",
         "at": "La copie telle qu'elle était à ce moment, avant un effacement : « hier 18 h ».",
+        "repair": "Ne reprendre que ce qui manque ou est abîmé, dans le dépôt en service.",
     },
 )
-def backup_fetch(_c: Context, name: str = "", from_: str = "", at: str = "") -> None:
+def backup_fetch(
+    _c: Context, name: str = "", from_: str = "", at: str = "", repair: bool = False
+) -> None:
     """Reprendre les sauvegardes d'une copie, quand le dépôt est perdu.
 
     Ensuite : « invoke up » si PostgreSQL vit encore ; « invoke restore --to dernier » si tout est
-    perdu.
+    perdu. Après --repair, il n'y a rien d'autre à lancer.
     """
     from citadelle.backup import export, fetch
     from citadelle.backup.restore_source import Source
 
     with handle_errors(export.RESUME), cluster_lock("backup.fetch"):
         cluster = current_cluster()
-        if from_.lower() in ("", *fetch.ROLES):
+        from_copy = from_.lower() in ("", *fetch.ROLES)
+        if repair and (name or not from_copy):
+            raise CitadelleError("--repair lit la copie de ce dépôt : sftp ou s3, et sans --name.")
+        if repair:
+            _repair(cluster, from_.lower(), at)
+        elif from_copy:
             then = parse_moment(cluster, "--at", at) if at else None
             fetch.run(cluster, Steps(), name, from_.lower(), then, typed=at)
         elif name or at:
             raise CitadelleError("--name et --at vont avec sftp ou s3 : un export ne change pas.")
         else:
             export.load(Source(cluster), Path(from_).expanduser(), Steps())
+
+
+def _repair(cluster: Cluster, kind: str, at: str) -> None:
+    """Repair the repository from a copy, and exit with 1 if something is still damaged."""
+    from citadelle.backup import backups, dump_archives, fetch
+
+    then = parse_moment(cluster, "--at", at) if at else None
+    found = fetch.repair(cluster, Steps(), kind, then, typed=at)
+    damaged = [*backups.damage_warnings(found), *dump_archives.damage_warnings(found)]
+    if damaged:
+        advice = "essayez un état antérieur de la copie (--at MOMENT), ou une autre copie (--from)"
+        _exit_on_problems([*damaged, advice])
+    warn(backups.gap_warnings(found, cluster.settings))
+    console.print("Le dépôt ne signale aucun fichier abîmé.")
 
 
 @task(name="export", help={"to": "Dossier, sur le disque amovible."})
@@ -194,7 +216,7 @@ def _check(cluster: Cluster, steps: Steps) -> list[str]:
 @task(name="verify")
 def backup_verify(_c: Context) -> None:
     """Relire toutes les sauvegardes et tout le WAL ; code 1 si quelque chose est abîmé."""
-    from citadelle.backup import backups, dump_archives, repository
+    from citadelle.backup import backups, dump_archives, mirror, repository
     from citadelle.clients import pgbackrest
 
     with handle_errors(GOES_ON):
@@ -204,6 +226,7 @@ def backup_verify(_c: Context) -> None:
             backups.verify(cluster, report)
         found = repository.read(pgbackrest.state(cluster.topology))
         damaged = [*backups.damage_warnings(found), *dump_archives.damage_warnings(found)]
+        damaged += mirror.repair_advice(cluster.topology, found)
         _exit_on_problems([*damaged, *backups.gap_warnings(found, cluster.settings)])
         console.print("Rien n'est abîmé.")
 

@@ -31,6 +31,9 @@ CHECKED, VERIFIED = BACKUPS / "checked.json", BACKUPS / "verified.json"
 PAGES = BACKUPS / "pages.json"
 # mirror.py writes the status of the off-site copies here.
 COPIES = Path("/var/lib/copies")
+# A name in that status is kept only if it has this form, and this many files are shown.
+COPIED_NAME = re.compile(r"\w[\w.-]{0,200}(/\w[\w.-]{0,200}){0,9}", re.ASCII)
+SHOWN_FILES = 10
 STORED_LENGTH = 2**24
 LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
 # Each process opens a connection, which the packet filters count (citadelle/deploy/context.py).
@@ -339,7 +342,42 @@ def _copy_status(told: dict[str, Any]) -> dict[str, Any]:
         return value if isinstance(value, int | float) and 0 < value <= time.time() else 0
 
     texts = {name: ascii(told.get(name, "")).strip("'\"")[:400] for name in ("lock", "error")}
-    return texts | {"date": bounded("date"), "days": bounded("days")}
+    numbers = {name: bounded(name) for name in ("date", "complete", "days")}
+    # The next pass may be minutes away, so what has been repaired since the last one is left out.
+    lost = [name for name in _reported(told, "lost") if not _changed_at(name)]
+    suspects = [n for n, at in _reported(told, "suspects").items() if 0 < _changed_at(n) < at]
+    damaged_info = [
+        name
+        for name, at in _reported(told, "damaged_info").items()
+        if max(_changed_at(name), _changed_at(f"{name}.copy")) < at
+    ]
+    return {
+        **texts,
+        **numbers,
+        "lost": lost[:SHOWN_FILES],
+        "suspects": suspects[:SHOWN_FILES],
+        "damaged_info": damaged_info[:SHOWN_FILES],
+        "lost_archives": list(_reported(told, "lost_archives")),
+    }
+
+
+def _reported(told: dict[str, Any], field: str) -> dict[str, float]:
+    """Return the valid names that a copy's workers list in a field, with their time if any."""
+    found = {}
+    with contextlib.suppress(AttributeError, TypeError, ValueError, OverflowError):
+        for worker in told.get("workers", {}).values():
+            names = worker.get(field, [])
+            for name in filter(COPIED_NAME.fullmatch, names):
+                found[name] = float(names[name]) if isinstance(names, dict) else 0
+    return found
+
+
+def _changed_at(name: str) -> float:
+    """Return when a file of the repository last changed, or 0 if it is absent."""
+    try:
+        return (stanzas.ROOT / name).lstat().st_ctime
+    except OSError:
+        return 0
 
 
 def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]) -> dict[str, Any]:

@@ -28,6 +28,8 @@ from backup.sealed_dump import DumpError
 
 # The missing archives, each with its last failure.
 MISSING = BACKUPS / "dumps-missing.json"
+# These archives are only in an off-site copy, where their rule still applies to them.
+LOST = BACKUPS / "dumps-lost.json"
 MEASURES = BACKUPS / "dumps.prom"
 THREAD = "archives"
 # PITR needs a later commit in the repository, so a month's archive waits this long.
@@ -51,25 +53,31 @@ def start(settings: ConfigParser, known: dict[str, Any], now: datetime) -> None:
     busy = any(thread.name == THREAD for thread in threading.enumerate())
     if (section or dump_store.STORE.exists() or MEASURES.exists()) and not busy:
         declared = {name: json.loads(value) for name, value in section}
-        work = Pass(known["backups"], now.timestamp(), now.tzinfo or UTC, **declared)
+        copied = [name for copy in known["copies"].values() for name in copy["lost_archives"]]
+        zone = now.tzinfo or UTC
+        work = Pass(known["backups"], now.timestamp(), zone, only_in_copies=copied, **declared)
         threading.Thread(target=work.run, name=THREAD, daemon=True).start()
 
 
 @dataclass
 class Pass:
-    """One pass over the archives; the fields with defaults come from schedule.ini."""
+    """One pass over the archives."""
 
     backups: Sequence[dict[str, Any]]
     now: float
     zone: tzinfo
+    # These three fields come from schedule.ini.
     databases: Mapping[str, Sequence[int]] = field(default_factory=dict)
     recipients: Sequence[str] = ()
     citadelle: str = ""
+    # The off-site copies have these archives, and did not find them in the store.
+    only_in_copies: Sequence[str] = ()
 
     def run(self) -> None:
         """Do the pass, then write the orders, what is missing and the metrics."""
         archives = dump_store.listed()
-        rules, months = self._rules(archives), _sound_months(archives)
+        dump_store.cancel_expiry(archives)
+        rules, months = self._rules(), _sound_months(archives)
         before = stored(MISSING)
         missing, orders = {}, []
         # No archive of a database expires while the one of its current period is awaited.
@@ -103,7 +111,11 @@ class Pass:
                     print(f"archive {name}: {error}", flush=True)
                     row |= {"error": str(error), "failed": self.now}
                 missing[name] = row
-        self._expire([one for one in archives if one.key not in awaited], rules)
+        everywhere = [*archives, *dump_store.lost(self.only_in_copies)]
+        self._expire([one for one in everywhere if one.key not in awaited], rules)
+        lost = dump_store.not_remade(dump_store.lost(self.only_in_copies), archives)
+        damaged = [one for one in (*archives, *lost) if one.damage]
+        replace(LOST, json.dumps({"archives": [one.folder.name for one in lost]}))
         shared = {"recipients": self.recipients, "citadelle": self.citadelle}
         replace(MISSING, json.dumps(missing))
         replace(
@@ -112,19 +124,16 @@ class Pass:
         replace(
             MEASURES,
             f"citadelle_dump_archives_overdue {sum(bool(r['late']) for r in missing.values())}\n"
-            f"citadelle_dump_archives_damaged {sum(bool(one.damage) for one in archives)}\n",
+            f"citadelle_dump_archives_damaged {len(damaged)}\n",
         )
 
-    def _rules(self, archives: Sequence[Archive]) -> dict[str, Rule]:
-        """Record and return the rules of the databases that declare or still have archives."""
-        before, keys = dump_store.rules(), {one.key for one in archives}
-        rules = {
-            name: rule
-            for name, rule in dump_calendar.updated(before, self.databases, int(self.now)).items()
-            if name in self.databases or dump_store.key(name) in keys
-        }
+    def _rules(self) -> dict[str, Rule]:
+        """Record and return the rules. None is dropped, since a copy may have a lost archive."""
+        before = dump_store.rules()
+        rules = dump_calendar.updated(before, self.databases, int(self.now))
         if rules != before:
-            dump_store.record(rules)
+            with dump_store.scratch() as folder:
+                dump_store.record(rules, folder)
         return rules
 
     def _backup_times(self, rule: Rule, period: Period) -> list[float]:
@@ -177,7 +186,7 @@ class Pass:
         settled = {name: r for name, r in rules.items() if now >= r.changed + GRACE_SECONDS}
         for one, month in _expiries(archives, settled):
             if month is not None and month <= dump_calendar.month_of(now, self.zone):
-                dump_store.delete(one)
+                dump_store.expire(one)
                 print(f"archive {one.folder.name}: expired", flush=True)
 
 
@@ -202,16 +211,20 @@ def _expiries(
 
 def report() -> dict[str, Any]:
     """Return the stored and the missing archives, for `invoke backup.list`."""
+    rules = dump_store.rules()
+    databases = {dump_store.key(name): name for name in rules}
+    archives = [*dump_store.listed(), *dump_store.lost(stored(LOST).get("archives", ()))]
+    archives.sort(key=lambda one: one.folder)
     rows = [
         {
-            "database": one.manifest.get("database", one.key),
+            "database": one.manifest.get("database") or databases.get(one.key, one.key),
             "period": dump_calendar.label(one.month),
             **{name: one.manifest.get(name) for name in ("instant", "size", "sha256")},
             "path": str(one.folder / dump_store.DUMP),
             "expires": f"{dump_calendar.label(month)}-01" if month else None,
             "damage": one.damage,
         }
-        for one, month in _expiries(dump_store.listed(), dump_store.rules())
+        for one, month in _expiries(archives, rules)
     ]
     missing = [
         {name: row[name] for name in ("database", "period", "error", "late")}

@@ -14,7 +14,7 @@ import re
 import shutil
 import time
 import unicodedata
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -27,7 +27,10 @@ from backup.sealed_dump import FORMAT, MANIFEST_SUFFIX, ROLES_SUFFIX, Checksum, 
 STORE = Path("/var/lib/pgbackrest/backup/archives")
 # What the last verification found wrong, by folder.
 VERIFIED = BACKUPS / "dumps-verified.json"
+# The off-site copies remove an archive only if this file names it.
+EXPIRED = BACKUPS / "dumps-expired.json"
 RULES, DUMP = "regles", "base.dump.age"
+MANIFEST = DUMP + MANIFEST_SUFFIX
 FOLDER = re.compile(r"([\w-]+)\.(\d{4})-(0[1-9]|1[0-2])\.[0-9a-f]{8}", re.ASCII)
 VERSION, SHA256 = r"[\w.+-]{1,40}", r"[0-9a-f]{64}"
 
@@ -89,11 +92,28 @@ def listed() -> list[Archive]:
     found, verified = [], stored(VERIFIED)
     for folder in sorted(STORE.glob("*")):
         if name := FOLDER.fullmatch(folder.name):
-            manifest = checked(stored(folder / (DUMP + MANIFEST_SUFFIX)))
+            manifest = checked(stored(folder / MANIFEST))
             damage = _incomplete(folder, manifest) or verified.get(folder.name, "")
-            month = int(name[2]) * YEAR + int(name[3]) - 1
-            found.append(Archive(folder, name[1], month, manifest, damage))
+            found.append(_archive(name, manifest, damage))
     return [one for one in found if one.folder.exists()]  # one may expire meanwhile
+
+
+def _archive(name: re.Match[str], manifest: dict[str, Any], damage: str) -> Archive:
+    month = int(name[2]) * YEAR + int(name[3]) - 1
+    return Archive(STORE / name[0], name[1], month, manifest, damage)
+
+
+def lost(copied: Iterable[str]) -> list[Archive]:
+    """Return those archives of a copy that are not in the store, although they have not expired."""
+    present = {folder.name for folder in STORE.glob("*")}
+    names = map(FOLDER.fullmatch, sorted(set(copied) - present - expired()))
+    return [_archive(name, {}, "son dossier manque au dépôt") for name in names if name]
+
+
+def not_remade(lost_archives: Iterable[Archive], archives: Iterable[Archive]) -> list[Archive]:
+    """Return the lost archives whose month has no sound archive of the same database."""
+    sound = {(one.key, one.month) for one in archives if not one.damage}
+    return [one for one in lost_archives if (one.key, one.month) not in sound]
 
 
 def _incomplete(folder: Path, manifest: Mapping[str, Any]) -> str:
@@ -138,6 +158,22 @@ def verify(tell: Callable[..., None]) -> None:
         replace(VERIFIED, json.dumps(damaged))
 
 
+def checksum_of(path: Path) -> Checksum:
+    """Return the checksum of a file; it is empty if the file cannot be read."""
+    try:
+        with path.open("rb") as file:
+            return checksum(file, lambda _: None)
+    except OSError:
+        return {}
+
+
+def clear_damage(archive: Archive) -> None:
+    """Forget what the last verification found in an archive that has been repaired."""
+    damaged = stored(VERIFIED)
+    if damaged.pop(archive.folder.name, None):
+        replace(VERIFIED, json.dumps(damaged))
+
+
 @contextlib.contextmanager
 def scratch() -> Iterator[Path]:
     """Yield an empty folder on the same disk, which the copies of the repository do not carry."""
@@ -153,25 +189,45 @@ def scratch() -> Iterator[Path]:
 
 def add(folder: Path, manifest: Mapping[str, Any], month: int) -> None:
     """Make an archive of a scratch folder that has its encrypted files."""
-    replace(folder / (DUMP + MANIFEST_SUFFIX), json.dumps(manifest, indent=2) + "\n")
-    _sync(folder)
+    replace(folder / MANIFEST, json.dumps(manifest, indent=2) + "\n")
+    sync(folder)
     folder.rename(STORE / f"{key(manifest['database'])}.{label(month)}.{manifest['sha256'][:8]}")
-    _sync(STORE)
+    sync(STORE)
 
 
-def delete(archive: Archive) -> None:
-    """Delete an archive; an interruption leaves no part of it listed."""
-    with scratch() as folder:
-        archive.folder.rename(folder / "expired")
+def expired() -> set[str]:
+    """Return the names of the archives that their rule has expired."""
+    return set(stored(EXPIRED).get("archives", ()))
+
+
+def _record_expired(names: set[str]) -> None:
+    if names != expired():
+        replace(EXPIRED, json.dumps({"archives": sorted(names)}))
+
+
+def expire(archive: Archive) -> None:
+    """Delete an archive, and let the copies do so; an interruption leaves no part of it listed."""
+    _record_expired(expired() | {archive.folder.name})
+    if archive.folder.exists():
+        with scratch() as folder:
+            archive.folder.rename(folder / "expired")
+
+
+def cancel_expiry(archives: Iterable[Archive]) -> None:
+    """Forget the expiry of archives that are in the store, such as one put back from an export."""
+    _record_expired(expired() - {one.folder.name for one in archives})
 
 
 def rules() -> dict[str, Rule]:
     """Return the last rule of each database; an archive without a readable one never expires."""
     newest = max(STORE.glob(f"{RULES}/*.json"), default=None)
-    if newest is None:
-        return {}
+    return read_rules(newest) if newest else {}
+
+
+def read_rules(path: Path) -> dict[str, Rule]:
+    """Return the valid rules of a file."""
     found = {}
-    for name, fields in stored(newest).items():
+    for name, fields in stored(path).items():
         with contextlib.suppress(TypeError):
             rule = Rule(**fields)
             if all(isinstance(n, int) and n >= 0 for n in fields.values()):
@@ -179,21 +235,21 @@ def rules() -> dict[str, Rule]:
     return found
 
 
-def record(new: Mapping[str, Rule]) -> None:
-    """Replace the rules."""
+def record(new: Mapping[str, Rule], scratch_folder: Path) -> None:
+    """Replace the rules, by way of a folder on the same disk."""
     before = [*STORE.glob(f"{RULES}/*.json")]
-    with scratch() as folder:
-        file = folder / f"{time.time_ns()}.json"
-        replace(file, json.dumps({name: rule._asdict() for name, rule in new.items()}, indent=2))
-        (STORE / RULES).mkdir(0o750, exist_ok=True)
-        file.rename(STORE / RULES / file.name)
-    _sync(STORE / RULES)
+    file = scratch_folder / f"{time.time_ns()}.json"
+    replace(file, json.dumps({name: rule._asdict() for name, rule in new.items()}, indent=2))
+    (STORE / RULES).mkdir(0o750, parents=True, exist_ok=True)
+    file.rename(STORE / RULES / file.name)
+    sync(STORE / RULES)
     for path in before:
         path.unlink()
 
 
-def _sync(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY)
+def sync(path: Path) -> None:
+    """Write a file or a folder to its disk."""
+    descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:

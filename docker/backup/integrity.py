@@ -80,6 +80,7 @@ def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
 
     With ``only_current``, the former stanzas keep the result of the last complete verification.
     """
+    started = time.time()
     tell(phase="verify")
     check()
     names = []
@@ -89,6 +90,7 @@ def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
     if not names:
         names = [stanzas.current()]
     found = [_verify(name, tell) for name in names]
+    sound = [name for name, damage in zip(names, found, strict=True) if not any(damage.values())]
     before = stored(VERIFIED) if only_current else {"date": time.time()}
     found.append(before)
     record = {
@@ -96,6 +98,8 @@ def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
         "backups": {label: why for one in found for label, why in one.get("backups", {}).items()},
         "wal": sorted({segment for one in found for segment in one.get("wal", ())}),
         "unexplained": any(one.get("unexplained") for one in found),
+        # A file of these stanzas may replace an off-site copy from which it differed by then.
+        "sound": dict.fromkeys(sound, started),
     }
     replace(VERIFIED, json.dumps(record))
 

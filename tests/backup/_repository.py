@@ -58,14 +58,14 @@ def refused(cluster, *task, code=2, stdin=""):
 
 
 def copied(cluster, kind):
-    """Trigger a pass of the offsite copy, and return its new state."""
-    before = pgbackrest.state(cluster.topology)["copies"][kind]["date"]
+    """Trigger a pass of each worker of the offsite copy, and return its new state."""
+    before = float(shell(cluster, "date +%s.%N"))
     name = f"{cluster.topology.backup[0]}-{'s3' if kind == 's3' else 'mirror'}"
     engine.cli.docker("restart", cluster.topology.container(name))
 
     def missing():
         found = pgbackrest.state(cluster.topology)["copies"][kind]
-        return None if found["date"] > before else str(found)
+        return None if found["complete"] > before else str(found)
 
     wait_until(missing, "Copie", 180)
     return pgbackrest.state(cluster.topology)["copies"][kind]

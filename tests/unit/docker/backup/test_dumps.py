@@ -33,6 +33,7 @@ class Site:
         self.now = datetime(2027, 3, 15, 4, tzinfo=PARIS)
         self.databases = {"dpi": (3, 2)}
         self.failing, self.free = set(), 2**36
+        self.copied = []
 
     def state(self):
         """Return what the archives need of the repository's state."""
@@ -55,7 +56,8 @@ class Site:
     def keep(self, ahead=0):
         """Run a pass of the keeper, whose clock may be some seconds ahead."""
         now = self.now.timestamp() + ahead
-        dump_keeper.Pass(self.state()["backups"], now, PARIS, self.databases, ["k"], "1.3").run()
+        backups = self.state()["backups"]
+        dump_keeper.Pass(backups, now, PARIS, self.databases, ["k"], "1.3", self.copied).run()
 
     def on(self, day):
         """Run both containers on a day, until no order is left."""
@@ -77,8 +79,8 @@ class Site:
 def site(tmp_path, monkeypatch):
     """A site that declared its archives on 15 March 2027, and got the first one the next day."""
     found = Site()
-    paths = {dump_store: "STORE VERIFIED", dump_orders: "ORDERS RESULTS"}
-    for module, names in (paths | {dump_keeper: "MISSING MEASURES"}).items():
+    paths = {dump_store: "STORE VERIFIED EXPIRED", dump_orders: "ORDERS RESULTS"}
+    for module, names in (paths | {dump_keeper: "MISSING MEASURES LOST"}).items():
         for name in names.split():
             monkeypatch.setattr(module, name, tmp_path / name)
     monkeypatch.setattr(dump_maker, "state", found.state)
@@ -179,7 +181,57 @@ def test_undeclared_database_keeps_its_last_rule(site):
     site.until("2027-08")
     assert (archive_values(), alerts()) == (["2027-03", "2027-06"], (0, 0))
     site.until("2029-01")
-    assert (archive_values(), dump_store.rules()) == ([], {})
+    assert archive_values() == []
+
+
+def lose_first_archive(site):
+    """Delete March's archive. The keeper runs before a copy reports that it still has it."""
+    folder = dump_store.listed()[0].folder
+    shutil.rmtree(folder)
+    site.keep()
+    site.copied = [folder.name]
+    return folder.name
+
+
+def test_lost_archive_is_reported_until_its_rule_expires_it(site):
+    """It was the last archive of a database that is no longer declared."""
+    site.databases = {}
+    name = lose_first_archive(site)
+    site.on("2028-12-31")
+    assert (archive_values(), alerts(), dump_store.expired()) == (["2027-03"], (0, 1), set())
+    assert f"--repair » reprend {name}" in next(dump_archives.warnings(repository_state()))
+
+    site.on("2029-01-01")
+    assert (archive_values(), alerts(), dump_store.expired()) == ([], (0, 0), {name})
+
+
+def test_lost_archive_that_was_made_again_raises_no_alert_and_still_expires(site):
+    name = lose_first_archive(site)
+    site.on("2027-03-17")
+    assert (archive_values(), alerts(), dump_store.expired()) == (["2027-03"], (0, 0), set())
+    site.on("2029-01-01")
+    assert name in dump_store.expired()
+
+
+def test_names_from_a_copy_expire_no_stored_archive(site):
+    """An archive of January would take the place of March's as the yearly one."""
+    march = dump_store.listed()[0]
+    site.copied = [f"{march.key}.2027-01.00000000", march.folder.name, "../main", "regles"]
+    site.on("2027-12-01")
+
+    assert (march in dump_store.listed(), dump_store.expired()) == (True, set())
+
+
+def test_archive_put_back_under_a_longer_rule_is_no_longer_expired(site, tmp_path):
+    folder = dump_store.listed()[0].folder
+    exported = shutil.copytree(folder, tmp_path / "export")
+    site.on("2029-01-01")
+    assert dump_store.expired() == {folder.name}
+    site.databases["dpi"] = (3, 10)
+    exported.rename(folder)
+    site.keep()
+
+    assert dump_store.expired() == set()
 
 
 def test_changed_rule_deletes_only_after_a_week(site):

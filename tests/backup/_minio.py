@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import json
 import os
 import secrets
 import shutil
@@ -21,9 +22,10 @@ from tests.operator import change_env
 
 NAME, USER = "s3.example.test", "citadelle"
 PACKAGE = "minio-server=2025.01.20.14.49.07"
+CLIENT_PACKAGE = "minio-client=2025.08.13.08.35.41"
 LOCK = (
     "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>"
-    "<DefaultRetention><Mode>{}</Mode><Days>60</Days></DefaultRetention>"
+    "<DefaultRetention><Mode>{}</Mode><Days>{}</Days></DefaultRetention>"
     "</Rule></ObjectLockConfiguration>"
 )
 
@@ -35,7 +37,7 @@ def program():
 
 @dataclass(frozen=True)
 class Minio:
-    """A MinIO server, whose only account has every right and is also used by the cluster."""
+    """A MinIO server, whose first account has every right and is also used by the cluster."""
 
     address: str
     port: int
@@ -63,9 +65,34 @@ class Minio:
         values |= {"CA": "s3.crt", "BUCKET": bucket, "KEY": USER, "SECRET": self.secret}
         change_env(home, **{f"BACKUP_S3_{name}": value for name, value in values.items()})
 
-    def lock(self, bucket, mode):
+    def lock(self, bucket, mode, days=60):
         """Set a bucket's default retention."""
-        assert self.ask("PUT", f"{bucket}?object-lock=", LOCK.format(mode)) == (200, "")
+        assert self.ask("PUT", f"{bucket}?object-lock=", LOCK.format(mode, days)) == (200, "")
+
+    def add_account(self, name, rights):
+        """Create an account with the same secret, which has only these rights."""
+        folder = self.authority.parents[1] / "mc"
+        (folder / "certs/CAs").mkdir(parents=True, exist_ok=True)
+        shutil.copy(self.authority, folder / "certs/CAs")
+        actions = [f"s3:{right}" for right in rights]
+        allowed = {"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]}
+        policy = folder / f"{name}.json"
+        policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
+        url = f"https://{USER}:{self.secret}@{self.address}:{self.port}"
+        # Midnight Commander is also named mc, so the machine's own program is never taken.
+        client = conda.installed("mc", CLIENT_PACKAGE)
+        for words in (
+            ("user", "add", "own"),
+            ("policy", "create", "own", name, policy),
+            ("policy", "attach", "own", name, "--user", name),
+        ):
+            subprocess.run(
+                [client, "--config-dir", folder, "admin", *words],
+                input=f"{name}\n{self.secret}\n",
+                env={"MC_HOST_own": url, "MC_UPDATE": "off", "HOME": str(folder)},
+                text=True,
+                check=True,
+            )
 
     def versions(self, bucket):
         """Return the path and the identifier of each version."""
@@ -94,7 +121,7 @@ def running(folder, address=""):
         port = free.getsockname()[1]
     (certs := folder / "certs").mkdir()
     make = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={NAME} -keyout private.key"
-    make += f" -out public.crt -addext subjectAltName=DNS:{NAME}"
+    make += f" -out public.crt -addext subjectAltName=DNS:{NAME},IP:{address}"
     subprocess.run(make.split(), cwd=certs, check=True, capture_output=True)
     server = Minio(address, port, secrets.token_hex() + "/+", certs / "public.crt")
     variables = {

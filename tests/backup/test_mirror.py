@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime
-from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from citadelle.backup import backups, fetch
 from citadelle.base.errors import CitadelleError
@@ -21,37 +17,10 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place
 from citadelle.recovery.restore.copies import Request
-from tests.backup._repository import PLACE, burn, copied, shell
-from tests.confined import Confined, labels
+from tests.backup import _sftp
+from tests.backup._repository import PLACE, burn, copied, refused, segment_file, shell, take
+from tests.busy._operations import succeed
 from tests.operator import change_env, invoke
-
-PORT = 2022
-CONFIGURATION = """
-[copie]
-type = sftp
-host = {address}
-port = {port}
-user = citadelle
-key_file = /etc/citadelle/id_ed25519
-known_hosts_file = /etc/citadelle/known_hosts
-shell_type = none
-"""
-Key = Ed25519PrivateKey | ec.EllipticCurvePrivateKey
-# A server has a host key of each kind, and any of them may be negotiated.
-HOST_KEYS: dict[str, Callable[[], Key]] = {
-    "ed25519": Ed25519PrivateKey.generate,
-    "ecdsa": lambda: ec.generate_private_key(ec.SECP256R1()),
-}
-
-
-def _write(path: Path, key: Key) -> str:
-    """Write an SSH key; return its public half, as `authorized_keys` has it."""
-    shape = serialization.PrivateFormat.OpenSSH
-    pem = key.private_bytes(serialization.Encoding.PEM, shape, serialization.NoEncryption())
-    path.write_bytes(pem)
-    path.chmod(0o600)
-    public = serialization.PublicFormat.OpenSSH
-    return key.public_key().public_bytes(serialization.Encoding.OpenSSH, public).decode()
 
 
 @pytest.fixture(scope="module")
@@ -63,31 +32,16 @@ def sftp_root(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def mirrored(arena: Cluster, sftp_root: Path) -> Iterator[Cluster]:
     """Yield the cluster with a second repository on an SFTP server."""
-    # This address of the host remains when the cluster's networks are removed.
-    (bridge,) = engine.api.inspect("network", "bridge")
-    address = str(ip_network(bridge["IPAM"]["Config"][0]["Subnet"])[1])
     way = arena.home.mirror
     way.mkdir()
-    known = [_write(sftp_root / kind, new()) for kind, new in HOST_KEYS.items()]
-    (way / "known_hosts").write_text("".join(f"[{address}]:{PORT} {key}\n" for key in known))
-    (way / "rclone.conf").write_text(CONFIGURATION.format(address=address, port=PORT))
-    allowed = _write(way / "id_ed25519", Ed25519PrivateKey.generate())
-    (sftp_root / "authorized_keys").write_text(allowed)
-    name = arena.topology.container("sftp")
-    options = ["--detach", f"--name={name}", *labels(arena), f"--volume={sftp_root}:/house"]
-    server = Confined(
-        images.name(arena.topology, "mirror"), network="host", user=0, options=options
-    )
-    keys = [f"--key=/house/{kind}" for kind in HOST_KEYS]
-    # Tests write in its folder too: it must not answer from its cache.
-    keys += ["--authorized-keys=/house/authorized_keys", "--dir-cache-time=0s"]
-    server.run("rclone", "serve", "sftp", "/house", f"--addr={address}:{PORT}", *keys)
-    change_env(arena.home, BACKUP_COPY_ADDRESS=address, BACKUP_COPY_PORT=str(PORT))
-    _up(arena)
-    yield Cluster.load(arena.home)
-    change_env(arena.home, BACKUP_COPY_ADDRESS="")
-    _up(arena)
-    engine.cli.docker("rm", "--force", name)
+    with _sftp.running(images.name(arena.topology, "mirror"), sftp_root) as server:
+        server.describe(way, server.port)
+        port = str(server.port)
+        change_env(arena.home, BACKUP_COPY_ADDRESS=server.address, BACKUP_COPY_PORT=port)
+        _up(arena)
+        yield Cluster.load(arena.home)
+        change_env(arena.home, BACKUP_COPY_ADDRESS="")
+        _up(arena)
     for path in way.iterdir():
         path.unlink()
     way.rmdir()
@@ -110,13 +64,32 @@ def test_interrupted_upload_is_not_under_its_name(mirrored, sftp_root):
     copied(mirrored, "sftp")
     shell(mirrored, f"truncate --size={size} {PLACE}/{name}")
     engine.cli.docker("restart", mirror)
-    wait_until(lambda: None if [*sftp_root.glob(f"*/{name}")] else "rien", "Envoi", 60, poll=0.01)
+    incoming = f"*.en-cours/*/{name}"
+    wait_until(lambda: None if [*sftp_root.glob(incoming)] else "rien", "Envoi", 60, poll=0.01)
     engine.cli.docker("stop", mirror)
 
     assert [path.stat().st_size for path in sftp_root.glob(f"*[0-9]/{name}")] in ([], [size])
     copied(mirrored, "sftp")
-    assert [path.stat().st_size for path in sftp_root.glob(f"*/{name}")] == [size]
+    assert [path.stat().st_size for path in sftp_root.glob(f"**/{name}")] == [size]
     shell(mirrored, f"rm {PLACE}/{name}")
+
+
+def test_damaged_files_are_reported_and_repaired_from_the_copy(mirrored):
+    """The segment precedes the last backup, so that its damage starts no other backup."""
+    segment = segment_file(mirrored, backups.flush(mirrored))
+    label = take(mirrored, "incr")["label"]
+    bundle = shell(mirrored, f"ls {PLACE}/backup/main/{label}/bundle/*").split()[0]
+    before = shell(mirrored, 'sha256sum "$@"', segment, bundle)
+    copied(mirrored, "sftp")
+    shell(mirrored, 'truncate --size=-32 "$1"; rm "$2"', segment, bundle)
+    found = copied(mirrored, "sftp")
+    assert [f"{PLACE}/{name}" for name in found["suspects"]] == [segment]
+    assert bundle.removeprefix(f"{PLACE}/") in found["lost"]
+    assert "backup.fetch --repair --from sftp" in refused(mirrored, "backup.verify", code=1)
+
+    succeed(mirrored, "backup.fetch", "--repair")
+
+    assert shell(mirrored, 'sha256sum "$@"', segment, bundle) == before
 
 
 def test_everything_burnt_and_the_repository_too(mirrored: Cluster, sftp_root: Path) -> None:

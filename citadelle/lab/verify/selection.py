@@ -56,7 +56,7 @@ MINUTES: Mapping[str, tuple[float, float]] = {
     "chaos": (1, 62),
     "databases": (38, 38),
     "busy": (6, 26),
-    "backup": (2, 30),
+    "backup": (2, 38),
     "site": (26, 26),
     "lifecycle": (42, 42),
     "life": (45, 45),

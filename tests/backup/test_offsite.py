@@ -1,0 +1,339 @@
+"""Test what the off-site copies send, keep and give back, on real SFTP and S3 servers.
+
+With CITADELLE_MIRROR_IMAGE, these tests need no cluster.
+"""
+
+import json
+import os
+import re
+import shutil
+import time
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime
+from urllib.parse import quote
+from xml.etree import ElementTree
+
+import pytest
+
+from citadelle.base.progress import wait_until
+from citadelle.deploy import images
+from tests.backup import _minio, _sftp
+from tests.backup._offsite import COPY, FOLDER, SECONDS, Site, encrypted
+
+# The manual of release 1.3.0 asked for these rights.
+RIGHTS = [
+    *("ListBucket", "ListBucketVersions", "GetObject", "GetObjectVersion"),
+    *("GetObjectRetention", "PutObject", "DeleteObject", "AbortMultipartUpload"),
+]
+FIRST, SECOND = "20200101-020000F", "20200108-020000F"
+BUNDLE = f"backup/main/{FIRST}/bundle/1"
+MEBI = 2**20
+VERIFY_ARCHIVES = "from backup import dump_store; dump_store.verify(lambda **_: None)"
+only_s3 = pytest.mark.parametrize("site", ["s3"], indirect=True)
+only_sftp = pytest.mark.parametrize("site", ["sftp"], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def image(request):
+    """The image of the copies."""
+    given = os.environ.get("CITADELLE_MIRROR_IMAGE")
+    return given or images.name(request.getfixturevalue("arena").topology, "mirror")
+
+
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory):
+    """A server with an account that may extend locks, and one that may not."""
+    with _minio.running(tmp_path_factory.mktemp("minio")) as server:
+        server.add_account("basic", RIGHTS)
+        server.add_account("extending", [*RIGHTS, "PutObjectRetention"])
+        yield server
+
+
+@pytest.fixture(params=["sftp", "s3"])
+def site(request, image, tmp_path, tmp_path_factory):
+    """A repository with one backup, three segments and a rule of three monthly archives."""
+    with ExitStack() as stack:
+        if request.param == "s3":
+            server = request.getfixturevalue("minio")
+        else:
+            server = stack.enter_context(_sftp.running(image, tmp_path_factory.mktemp("sftp")))
+        found = Site(image, tmp_path, request.param, server)
+        stack.enter_context(closing(found.link))
+        found.add_info("archive")
+        found.add_backup(FIRST)
+        found.segments = [found.add_segment(number) for number in (1, 2, 3)]
+        rule = {"monthly": 3, "yearly": 0, "since": 0, "changed": 0}
+        found.write("backup/archives/regles/1.json", json.dumps({"dpi": rule}).encode())
+        yield found
+
+
+def record_verification(site, **fields):
+    """Stand for `pgbackrest verify`, which test_mirror.py runs."""
+    site.write("backup/main/verified.json", json.dumps(fields).encode())
+
+
+def keep_archives(site, day):
+    """Run the keeper of the archives on a day, and return the damage of each listed month."""
+    now = datetime.fromisoformat(day).replace(tzinfo=UTC).timestamp()
+    script = f"""
+import datetime, json
+from backup import dump_keeper
+backups, lost = [{{"stop": {now}, "stored": 0}}], {site.status()["lost_archives"]}
+dump_keeper.Pass(backups, {now}, datetime.UTC, only_in_copies=lost).run()
+print(json.dumps(dump_keeper.report()["archives"]))
+"""
+    rows = json.loads(site.python(script).splitlines()[-1])
+    return {row["period"]: row["damage"] for row in rows}
+
+
+def repair(site, at=""):
+    """Return the numbers of files and archives put back, and the archives that were not."""
+    end = site.command("repair", at)
+    assert not end["error"]
+    return end["files"], end["archives"], end["failed"]
+
+
+def folder(site, dump):
+    """Return the folder of an archive."""
+    return (site.root / dump).parent
+
+
+def test_whole_repository_comes_back_and_nothing_is_sent_twice(site):
+    site.add_archive("2020-01", MEBI)
+    before = site.local()
+    site.write(f"backup/main/{SECOND}/bundle/1", encrypted())  # this backup is not finished
+    site.copy()
+    sent = site.link.sent
+    site.copy()
+    assert site.link.sent - sent < MEBI
+    for part in ("archive", "backup"):
+        shutil.rmtree(site.root / part)
+
+    assert "sans --repair" in site.command("repair", "")["error"]
+    assert site.command("fetch", "", "")["error"] == ""
+    assert site.local() == before
+
+
+def test_damaged_files_leave_the_copy_intact_and_are_repaired(site):
+    dumps = [site.add_archive(f"2020-0{month}") for month in (1, 2, 3, 4)]
+    site.copy()
+    before = site.local()
+    record_verification(site, sound={"main": time.time()})
+    for name in (dumps[0], f"{dumps[1]}.json", BUNDLE, site.segments[0]):
+        os.truncate(site.root / name, 16)
+    for name in (dumps[2], site.segments[1], "backup/main/backup.info"):
+        site.flip(name)
+    (site.root / f"{dumps[3]}.roles.age").unlink()
+    site.write("archive/main/archive.info.copy", b"")
+
+    site.copy()
+
+    assert site.copied() == before
+    found = site.status()
+    assert set(found["suspects"]) == {site.segments[0], BUNDLE}
+    assert found["damaged_info"] == ["archive/main/archive.info", "backup/main/backup.info"]
+    wal = [name.removeprefix("archive/main/") for name in site.segments[:2]]
+    record_verification(site, wal=wal, backups={FIRST: "invalid"})
+    site.python(VERIFY_ARCHIVES)
+    assert repair(site) == (5, 4, [])
+    assert site.local() == before
+    found = site.status()
+    assert (found["suspects"], found["damaged_info"]) == ([], [])
+    assert set(keep_archives(site, "2020-03-02").values()) == {""}
+
+
+def test_lost_files_stay_in_the_copy_and_are_repaired(site):
+    dump = site.add_archive("2020-01")
+    site.copy()
+    before, arrived = site.local(), (site.root / site.segments[1]).stat().st_mtime
+    shutil.rmtree(folder(site, dump))
+    for name in (site.segments[1], BUNDLE):
+        (site.root / name).unlink()
+
+    site.copy()
+
+    assert site.copied() == before
+    assert site.status()["lost"] == [site.segments[1], BUNDLE]
+    assert keep_archives(site, "2020-03-02") == {"2020-01": "son dossier manque au dépôt"}
+    assert repair(site) == (2, 1, [])
+    assert (site.local(), site.status()["lost"]) == (before, [])
+    assert (site.root / site.segments[1]).stat().st_mtime == pytest.approx(arrived, abs=1)
+
+
+def test_what_expires_leaves_the_copy(site):
+    """January's archive is gone without a record, as when it is lost or 1.3.0 expired it."""
+    january, _, march = (site.add_archive(f"2020-0{month}") for month in (1, 2, 3))
+    site.copy()
+    shutil.rmtree(folder(site, january))
+    site.add_backup(SECOND)
+    shutil.rmtree(site.root / "backup/main" / FIRST)
+    (site.root / site.segments[0]).unlink()
+    site.copy()
+
+    assert keep_archives(site, "2020-05-02") == {"2020-03": ""}
+    assert repair(site) == (0, 0, [])
+    site.copy()
+    assert site.copied() == site.local()
+    assert march in site.local()
+
+
+@only_sftp
+def test_lost_rules_come_back_with_their_archives(site):
+    site.add_archive("2020-01")
+    site.copy()
+    shutil.rmtree(site.root / "backup/archives")
+    site.copy()
+
+    assert repair(site) == (0, 1, [])
+    (rules,) = site.root.glob("backup/archives/regles/*")
+    assert json.loads(rules.read_text())["dpi"]["monthly"] == 3
+
+
+@only_sftp
+def test_archive_with_a_wrong_checksum_is_not_sent(site):
+    damaged, sound = site.add_archive("2020-02"), site.add_archive("2020-01")
+    site.flip(damaged)
+
+    site.copy()
+
+    assert site.copied().keys() & {damaged, sound} == {sound}
+    assert damaged in site.status()["suspects"]
+
+
+@only_sftp
+def test_copy_keeps_its_backups_while_their_new_list_is_damaged(site):
+    site.copy()
+    before = site.local()
+    site.add_backup(SECOND)
+    shutil.rmtree(site.root / "backup/main" / FIRST)
+    site.flip("backup/main/backup.info")
+    damaged = site.local()
+
+    site.copy()
+
+    assert before.items() <= site.copied().items()
+    # The list of the copy is older, and would make the repository forget its new backup.
+    assert (repair(site), site.local()) == ((0, 0, []), damaged)
+
+
+@only_sftp
+def test_expired_stanza_and_unfinished_uploads_of_1_3_0_are_removed(site):
+    site.copy()
+    leftover = site.server.root / f"{FOLDER}.en-cours/backup/archives"
+    leftover.mkdir(parents=True)
+    for part in ("archive", "backup"):
+        site.add_info(part, "main-20200201-000000")
+    site.python("from backup import retention as r; r._mark_expired('main'); r._erase('main')")
+
+    site.copy()
+
+    assert site.copied() == site.local()
+    assert not leftover.exists()
+
+
+def test_damaged_copy_is_replaced_only_by_verified_files(site):
+    dump = site.add_archive("2020-01")
+    site.copy()
+    before = site.local()
+    for name in (dump, BUNDLE, "backup/main/backup.info"):
+        site.rclone("rcat", f"{COPY}/{name}", stdin=encrypted(128))
+    assert (repair(site), site.local()) == ((0, 0, []), before)
+
+    site.copy()
+    assert [name for name, digest in site.copied().items() if digest != before[name]] == [BUNDLE]
+    record_verification(site, sound={"main": time.time()})
+    site.copy()
+
+    assert (site.copied(), site.status()["suspects"]) == (before, [])
+
+
+def test_archive_that_1_3_0_damaged_in_the_copy_comes_from_an_earlier_state(site):
+    dump = site.add_archive("2020-01")
+    site.copy()
+    before, at = site.local(), time.time() + 1
+    time.sleep(2)  # versions are dated to the second
+    site.flip(dump)
+    site.python(
+        "from backup.copy_target import Target; from backup.stanzas import ROOT\n"
+        f"Target('{site.kind}', '{COPY}', 'dumps').overwrite(ROOT, ['{dump}'])\n{VERIFY_ARCHIVES}"
+    )
+    time.sleep(2)  # the repaired file must be newer than that upload, beyond any rounding
+
+    assert repair(site) == (0, 0, [folder(site, dump).name])
+    assert repair(site, str(at)) == (0, 1, [])
+    site.copy()
+    assert site.local() == site.copied() == before
+
+
+def test_wal_waits_for_neither_an_archive_nor_a_backup(site):
+    """Meanwhile the copy keeps its earlier backup restorable, and it ends after being killed."""
+    site.copy()
+    expected, sent = site.local(), site.link.sent
+    site.add_archive("2020-01", 16 * MEBI)
+    site.add_backup(SECOND, 16 * MEBI)
+    shutil.rmtree(site.root / "backup/main" / FIRST)
+    (site.root / site.segments[0]).unlink()
+    site.link.rate = MEBI / 8
+
+    with site.copying():
+        wait_until(lambda: None if site.link.sent > sent + MEBI else "rien", "Envoi", SECONDS)
+        before = site.local()
+        site.add_segment(4)
+        for part in ("archive", "backup"):
+            site.add_info(part, "main-20200201-000000")
+        site.add_segment(5, "main-20200201-000000")
+        expected.update(site.local().items() - before.items())
+        site.wait_for("date", time.time())
+    site.link.rate = float("inf")
+
+    assert site.copied() == expected
+    site.copy()
+    assert site.copied() == site.local()
+
+
+def lock(site, name):
+    """Return the mode of a file's lock, and the days that are left of it."""
+    answer = site.server.ask("GET", f"{site.bucket}/{FOLDER}/{name}?retention=")[1]
+    found = ElementTree.fromstring(answer)  # noqa: S314  # the test's own server
+    left = datetime.fromisoformat(found.findtext("{*}RetainUntilDate")) - datetime.now(UTC)
+    return found.findtext("{*}Mode"), round(left.total_seconds() / 86400)
+
+
+@only_s3
+@pytest.mark.parametrize(("account", "versions"), [("extending", 1), ("basic", 2)])
+def test_locks_are_renewed_without_any_local_file(site, account, versions):
+    """A lock of one day is near its end once the bucket's retention is 60 days."""
+    site.use_account(account)
+    damaged, lost = site.add_archive("2020-01", 11 * MEBI), site.add_archive("2020-02")
+    site.write(f"backup/main/{FIRST}/pg_data/été 100% [a+b].zst", encrypted())
+    site.copy()
+    times = ("lsf", "--recursive", "--files-only", "--format=pt", "--exclude=/verrou/**", COPY)
+    before, dated, sent = site.local(), set(site.rclone(*times).splitlines()), site.link.sent
+    for name in (damaged, BUNDLE, site.segments[0]):
+        site.flip(name)
+    shutil.rmtree(folder(site, lost))
+    site.server.lock(site.bucket, "COMPLIANCE")
+
+    site.copy()
+    site.copy()
+
+    assert site.link.sent - sent < MEBI
+    assert (site.copied(), set(site.rclone(*times).splitlines())) == (before, dated)
+    assert {lock(site, quote(name)) for name in before} == {("COMPLIANCE", 60)}
+    paths = [path for path, _ in site.server.versions(site.bucket)]
+    assert paths.count(f"{site.bucket}/{FOLDER}/{damaged}") == versions
+
+
+@only_s3
+@pytest.mark.parametrize("account", ["extending", "basic"])
+def test_earlier_files_get_a_stronger_lock(site, account):
+    site.use_account(account)
+    no_retention = re.sub("<Rule>.*</Rule>", "", _minio.LOCK)
+    assert site.server.ask("PUT", f"{site.bucket}?object-lock=", no_retention)[0] == 200
+    site.copy()
+    assert site.status()["days"] == 0
+    for mode in ("GOVERNANCE", "COMPLIANCE"):
+        site.server.lock(site.bucket, mode)
+        site.copy()
+
+    assert {lock(site, name) for name in site.local()} == {("COMPLIANCE", 60)}

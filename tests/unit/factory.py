@@ -72,6 +72,7 @@ VALUES = {
     "TRANSACTION_POOLING": "oui",
     "POOLED_PATH_BETWEEN_MACHINES": "direct",
     "PROXY_THREADS": "1",
+    "LOAD_MASKED_ONLY": "non",
     "POOLING": "souple",
     "CANCEL_REQUESTS": "souple",
     "CLIENT_TLS_MIN": "1.3",

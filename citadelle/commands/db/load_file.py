@@ -76,6 +76,8 @@ class Request:
 def open_dump(cluster: Cluster, path: Path, key_file: str, *, script: bool) -> DumpFile:
     """Return the file to load; an encrypted one is first checked from end to end."""
     key = None
+    if cluster.settings.load_masked_only == "oui":
+        _require_masked(path)
     if encrypted.is_encrypted(path):
         if not (key_file or identity.is_set()):
             raise CitadelleError(
@@ -93,6 +95,23 @@ def open_dump(cluster: Cluster, path: Path, key_file: str, *, script: bool) -> D
     elif key_file:
         warn([f"{path} n'est pas chiffré : --identity ne sert pas."])
     return DumpFile(cluster.topology, Patroni(cluster).require_leader(), path, script, key)
+
+
+def _require_masked(path: Path) -> None:
+    """Refuse a file unless its manifest says that it is masked; its checksum is verified next."""
+    if not encrypted.is_encrypted(path):
+        reason = "n'est pas un dump chiffré de Citadelle"
+    elif not (manifest := encrypted.Manifest.beside(path)):
+        reason = f"n'a pas son manifeste, {path.name}{encrypted.MANIFEST_SUFFIX}"
+    elif not manifest.masked:
+        reason = "a été écrit sans --mask, et contient les vraies données"
+    else:
+        return
+    raise CitadelleError(
+        f"{path} {reason}. Rien n'est chargé, car ce site n'accepte que des dumps pseudonymisés "
+        "(LOAD_MASKED_ONLY=oui) : copiez ici les fichiers qu'écrit « invoke db.dump --recipient "
+        "CLÉ --mask MASQUE »."
+    )
 
 
 def try_schema(job: LoadJob) -> list[str]:

@@ -202,6 +202,8 @@ class Settings:
     import_address: str = network_variables.server()
     import_port: int = variables.port("ancien serveur", low=1)
 
+    load_masked_only: str = variables.choice("non", "oui")
+
     # This field is not a variable: it holds the content of databases.yml.
     declared: Catalog = dataclasses.field(default_factory=Catalog, repr=False)
 

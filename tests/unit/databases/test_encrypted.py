@@ -4,6 +4,9 @@ import gzip
 import hashlib
 import json
 import threading
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pyrage
 import pytest
@@ -11,6 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from citadelle.base.errors import CitadelleError
+from citadelle.commands.db import load_file
 from citadelle.databases.dump import encrypted, left_out, obstacles, reader
 from citadelle.databases.dump.dump_text import Rows
 from citadelle.databases.dump.obstacles import Failure
@@ -115,3 +119,30 @@ def test_skipped_rows_are_not_written_in_clear(tmp_path):
 
     assert index in (written := (tmp_path / "x").read_text())
     assert "Dupont" not in written
+
+
+def test_a_preproduction_opens_only_a_dump_that_its_own_manifest_calls_masked(
+    certified_cluster, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(load_file, "Patroni", Mock())
+    settings = replace(certified_cluster.settings, load_masked_only="oui")
+    site, key = SimpleNamespace(settings=settings, topology=None), new_key(tmp_path)
+    path, manifest = tmp_path / "dump", tmp_path / "dump.json"
+
+    def opened():
+        return load_file.open_dump(site, path, str(tmp_path / "key"), script=False)
+
+    path.write_bytes(b"SELECT 1;")
+    with pytest.raises(CitadelleError, match="pas un dump chiffré"):
+        opened()
+    sealed(tmp_path, key, b"SELECT 1;")
+    with pytest.raises(CitadelleError, match="pas son manifeste"):
+        opened()
+    sealed(tmp_path, key, b"SELECT 1;", manifest=True)
+    with pytest.raises(CitadelleError, match="écrit sans --mask"):
+        opened()
+    manifest.write_text(manifest.read_text().replace("false", "true"))
+    assert opened().path == path
+    sealed(tmp_path, key, b"SELECT 2;")
+    with pytest.raises(CitadelleError, match="d'après son manifeste"):
+        opened()

@@ -1,8 +1,10 @@
-"""Compute the keyed substitutes of a mask, on values in PostgreSQL's text form.
+"""Compute the pseudonyms of the rule `substitute`, on values in PostgreSQL's text form.
 
 Each function is a permutation of the values that have the same format, so two values never get the
 same substitute, and a substitute fits wherever its original did. The result depends on the key and
 the value alone. Changing this module changes the pseudonyms of every pre-production.
+
+All columns share these permutations, so the rule remains only for the masks written for 1.3.0.
 """
 
 from __future__ import annotations
@@ -25,8 +27,9 @@ BOUNDS = sorted(
     {0, *(10**n for n in range(PIECE + 1)), *(2**n + end for n in (15, 31, 63) for end in (0, 1))}
 )
 INTEGER = re.compile(rf"(-?)([0-9]{{1,{PIECE}}})(?:\.0+)?")
-DIGITS = re.compile(rf"[0-9]{{1,{PIECE}}}")
-UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+DIGITS = re.compile(rf"-?[0-9]{{1,{PIECE}}}")
+LOWER_UUID = "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+UUID = re.compile(f"{LOWER_UUID}|{LOWER_UUID.upper()}")
 MOMENT = re.compile(r"(\d+)-(\d\d)-(\d\d)(?: (\d\d):(\d\d):(\d\d))?(.*)")
 DAY_SECONDS = 86400
 # A character is replaced within its block of code points, which keeps its script.
@@ -68,8 +71,9 @@ class Substitutes:
         leap = calendar.isleap(1 - year if value.endswith("BC") else year)
         # PostgreSQL has more years than Python, so a year of the same length stands in.
         first = date(2000 if leap else 2001, 1, 1)
+        days = 366 if leap else 365
         rank = (first.replace(month=month, day=day) - first).days
-        new = first + timedelta(self._permute(rank, 365 + leap, b"day %d" % year))
+        new = first + timedelta(self._permute(rank, days, b"day %d" % year))
         if time := hours * 3600 + minutes * 60 + seconds:
             time = 1 + self._permute(time - 1, DAY_SECONDS - 1, b"time %d %d" % (year, rank))
         clock = f" {time // 3600:02}:{time // 60 % 60:02}:{time % 60:02}" if found[4] else ""
@@ -94,7 +98,7 @@ class Substitutes:
         if DIGITS.fullmatch(text):
             text = self.integer(text).zfill(len(text))
         elif UUID.fullmatch(text):
-            text = self.uuid(text)
+            text = self.uuid(text).upper() if text.isupper() else self.uuid(text)
         else:
             text = self._letters(text)
             while UUID.fullmatch(text):  # these results belong to the branch above
@@ -105,7 +109,7 @@ class Substitutes:
         """Permute a text as one number, whose digits are the ranks of its characters."""
         pieces, before = [], hashlib.sha256(b"text")
         for start in range(0, len(text), PIECE):
-            places = [_place(one, self._codec) for one in text[start : start + PIECE]]
+            places = [alphabet_and_rank(one, self._codec) for one in text[start : start + PIECE]]
             number, size, letters = 0, 1, []
             for alphabet, rank in reversed(places):
                 number, size = number * len(alphabet) + rank, size * len(alphabet)
@@ -131,7 +135,7 @@ class Substitutes:
 
 
 @cache
-def _place(character: str, codec: str) -> tuple[str, int]:
+def alphabet_and_rank(character: str, codec: str) -> tuple[str, int]:
     """Return the characters that may replace this one, and its rank among them.
 
     Both cases of a letter have the same rank, so that citext and lower() keep their equalities.
@@ -141,7 +145,7 @@ def _place(character: str, codec: str) -> tuple[str, int]:
     if not character.isalnum():
         return character, 0
     if (kind := _kind(character, codec)) == "upper":
-        alphabet, rank = _place(character.lower(), codec)
+        alphabet, rank = alphabet_and_rank(character.lower(), codec)
         return alphabet.upper(), rank
     alphabet = _alphabet(ord(character) // BLOCK, kind, codec)
     return alphabet, alphabet.index(character)

@@ -40,6 +40,8 @@ def test_an_integer_fits_its_type(bits):
 
 def test_equal_values_of_different_types_stay_equal():
     assert ONE.text("004711") == f"00{ONE.integer('4711.00')}"
+    assert ONE.text("-4711") == ONE.integer("-4711")
+    assert ONE.text(TOKEN.upper()) == ONE.uuid(TOKEN).upper()
     assert ONE.text("Dupont  ") == f"{ONE.text('Dupont')}  "
     assert ONE.text("Hélène Œuf").upper() == ONE.text("HÉLÈNE ŒUF")
     assert ONE.text(TOKEN) == ONE.uuid(TOKEN) != TOKEN

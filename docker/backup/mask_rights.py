@@ -26,7 +26,7 @@ SETTINGS = {
     "temp_file_limit": "-1",
     "default_transaction_read_only": "off",
     "synchronous_commit": "off",
-    # With these, a value's text is read back as it was, and has the form that substitutes.py reads.
+    # With these, a value's text is read back as it was, and has the form that the rules expect.
     "datestyle": "ISO",
     "intervalstyle": "postgres",
     "timezone": "UTC",
@@ -45,7 +45,7 @@ WITH schemas AS (
 ), relations AS (
   SELECT oid::regclass AS name, relkind, relowner::regrole AS owner FROM pg_class
   WHERE relnamespace IN (TABLE schemas))
-SELECT format('GRANT CONNECT ON DATABASE %I TO {ROLE}', current_database()), NULL
+SELECT format('GRANT CONNECT, TEMPORARY ON DATABASE %I TO {ROLE}', current_database()), NULL
 UNION ALL SELECT format('GRANT USAGE ON SCHEMA %s TO {ROLE}', oid::regnamespace), NULL FROM schemas
 UNION ALL SELECT format('ALTER TABLE %s OWNER TO {ROLE}', name),
   format('ALTER TABLE %s OWNER TO %s', name, owner) FROM relations WHERE relkind IN ('r', 'p', 'v')

@@ -5,7 +5,6 @@ With CITADELLE_PG_IMAGE, which names a pg image, these tests need no cluster.
 
 import json
 import re
-import secrets
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,15 +13,11 @@ import pytest
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.databases import sealed_writer
-from citadelle.databases.dump.source import Source
-from citadelle.databases.masking import job, mask_file, skeleton, tables
-from citadelle.databases.masking.plan import Plan
+from citadelle.databases.masking import mask_file, skeleton, tables
 from citadelle.databases.sealed_writer import SealedWriter
-from citadelle.machines.data_volumes import PGDATA
-from tests import standalone
+from tests import masks
+from tests.masks import KEY, apply
 
-KEY = "k3y" * 16
 SCHEMA = Path(__file__).with_name("_masking.sql").read_text(encoding="utf-8")
 MASK = """
 patients:
@@ -51,27 +46,14 @@ OPEN = 'age --decrypt --identity /tmp/identity | "$@"'
 
 
 @pytest.fixture(scope="module")
-def server(request):
-    with standalone.postgresql(standalone.pg_image(request)) as name:
-        engine.execute(name, "age-keygen", "--output=/tmp/identity")
-        (found := Source(name, "postgres")).ask("CREATE ROLE app LOGIN PASSWORD 'x';")
-        yield found
+def server(copy_server):
+    engine.execute(copy_server.container, "age-keygen", "--output=/tmp/identity")
+    copy_server.ask("CREATE ROLE app LOGIN PASSWORD 'x';")
+    return copy_server
 
 
 def database(server, sql=SCHEMA, options=""):
-    """Return a new database without its secrets; a failed mask has left its role in the last."""
-    name = f"DPI é={secrets.token_hex(3)}"
-    server.ask(f'CREATE DATABASE "{name}" {options};')
-    if server.ask("SELECT to_regrole('citadelle_mask');"):
-        server.ask(f'ALTER ROLE citadelle_mask RENAME TO "{name}";')
-    (copy := replace(server, database=name)).ask(f"SET search_path = public; {sql}")
-    sealed_writer.remove_secrets(copy, {"app.code"})
-    return copy
-
-
-def apply(copy, text):
-    plan = Plan(mask_file.parse(Path("m.yml"), text), copy.database, tables.read(copy))
-    job.run(copy, plan, KEY, PGDATA, print)
+    return masks.database(server, sql, options)
 
 
 def definitions(copy):
@@ -133,11 +115,11 @@ def test_no_definition_changes(server):
 @pytest.mark.parametrize(
     ("column", "rule", "cause"),
     [
-        ("nom", "nomm", 'column "nomm" does not exist'),
+        ("nom", "(SELECT nomm)", 'column "nomm" does not exist'),
         ("nom", "unnest(ARRAY[nom, nom])", "set-returning"),
         ("nom", "repeat(nom, 3)", "trop longue (colonne nom,"),
-        ("nom", "nom::int", "règle sql de nom, dossier : une valeur n'a pas le type"),
-        ("mail", "note", "doublons (contrainte patients_mail_key"),
+        ("nom", "nom::int", "patients.nom : une valeur n'a pas le type"),
+        ("mail", "lower(note)", "doublons (contrainte patients_mail_key"),
         ("ipp", "left(nom, 6)", "contrainte ipp_check"),
         ("poids", "0", "contrainte positif"),
         ("mere", "-1", "contrainte patients_mere_fkey"),

@@ -32,11 +32,7 @@ FROM generate_series(1, 50) AS n;
 INSERT INTO sejours SELECT id, (dossier->'lit')::int FROM patients;
 CREATE MATERIALIZED VIEW noms AS SELECT nom FROM patients;
 """
-RULES = {
-    **dict.fromkeys(("id", "nom", "patient"), "substitute"),
-    **dict.fromkeys(("scan", "lit"), "keep"),
-    "dossier": "{sql: \"dossier - 'nom'\"}",
-}
+RECORD_RULE = "dossier: {sql: \"dossier - 'nom'\"}"
 JOINED = """SELECT id, nom FROM patients JOIN noms USING (nom)
 JOIN sejours ON patient = id AND lit = (dossier->'lit')::int ORDER BY lit"""
 
@@ -64,8 +60,9 @@ def write_dumps(production, folder):
 
     succeed(production, "db.mask", "soins", f"--to={folder}")
     assert "public.patients.nom" in refused(production, *dump, f"--to={first}")
-    for column, rule in RULES.items():
-        mask.write_text(mask.read_text().replace(f" {column}: todo", f" {column}: {rule}"))
+    mask.write_text(mask.read_text().replace("dossier: todo", RECORD_RULE))
+    succeed(production, "db.mask", "soins", f"--to={mask}", "--accept=*")
+    succeed(production, "db.mask", "soins", f"--to={mask}", "--check")
     succeed(production, "restore", "--aside", "--to=dernier")
     with started(production.home, *dump, f"--to={first}") as killed:
         killed.until(copies.RESTORED)
@@ -96,7 +93,7 @@ def preproduction(arena, dumps):
     """Another cluster, which runs while the production is stopped."""
     teardown.down(arena)
     try:
-        with raised("recette", EXTRA_DATABASES="recette") as cluster:
+        with raised("recette", EXTRA_DATABASES="recette", LOAD_MASKED_ONLY="oui") as cluster:
             yield cluster
     finally:
         bootstrap.up(arena)
@@ -111,6 +108,8 @@ def test_a_second_refresh_replaces_the_first_and_neither_has_a_name(preproductio
     account = {"dbname": "recette", "user": owner, "password": PASSWORD}
     options = ("--base=recette", "--replace", "--yes", f"--identity={identity}")
 
+    (clear := tmp_path / "clair.sql").write_text("SELECT 1;\n")
+    assert "LOAD_MASKED_ONLY" in refused(cluster, "db.load", str(clear), *options)
     for path in dumps:
         succeed(cluster, "db.load", str(path), *options)
 

@@ -1,4 +1,4 @@
-"""Benchmark the encrypted dump against plain `pg_dump | age`, and a mask, in one container.
+"""Benchmark the encrypted dump against plain `pg_dump | age`, in one container.
 
 It prints figures and asserts no timing: python -m tests.databases.bench_sealed_dump PG_IMAGE MB…
 """
@@ -16,10 +16,7 @@ import pyrage
 
 from citadelle.clients import engine
 from citadelle.databases.dump.source import Source
-from citadelle.databases.masking import job, mask_file, tables
-from citadelle.databases.masking.plan import Plan
 from citadelle.databases.sealed_writer import SealedWriter
-from citadelle.machines.data_volumes import PGDATA
 from tests import standalone
 
 # Rows of 200 bytes.
@@ -27,7 +24,6 @@ ROWS_PER_MB, RUNS = 5000, 3
 ROWS = """DROP TABLE IF EXISTS public.t; CREATE TABLE public.t AS
 SELECT n, left(md5(n::text), 12) AS nom, repeat(md5(n::text), 6) AS note
 FROM generate_series(1, {}) AS n; ALTER TABLE public.t ADD PRIMARY KEY (n); VACUUM public.t;"""
-MASK = "t: {n: substitute, nom: substitute, note: keep}"
 PLAIN = 'pg_dump --format=custom postgres | age --recipient "$0"'
 # This prints the peak memory, in KiB, of each process that is not the server's.
 PEAKS = "grep -sh VmHWM /dev/null $(grep -sL '^Name:.postgres' /proc/[0-9]*/status) || true"
@@ -52,7 +48,7 @@ def measured(copy, work, *arguments):
 
 
 def bench(copy, megabytes, path):
-    """Print the medians of alternating runs, then one run of the mask."""
+    """Print the medians of alternating runs."""
     key, rows = str(pyrage.x25519.Identity.generate().to_public()), megabytes * ROWS_PER_MB
     copy.ask(ROWS.format(rows))
 
@@ -69,9 +65,6 @@ def bench(copy, megabytes, path):
         f"dump de {megabytes} Mo : {seconds:.1f} s, {memory} Mio dans le conteneur, {here} Mio "
         f"ici ; pg_dump | age : {reference:.1f} s ; rapport : {reference / seconds:.2f}"
     )
-    plan = Plan(mask_file.parse(path, MASK), copy.database, tables.read(copy))
-    seconds, memory = measured(copy, job.run, copy, plan, key, PGDATA, len)
-    print(f"masque de deux colonnes : {rows / seconds:.0f} lignes/s, {memory} Mio")
 
 
 if __name__ == "__main__":

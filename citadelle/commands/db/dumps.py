@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import shlex
 import stat
+from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
+from invoke.exceptions import Exit
 from invoke.tasks import task
 
 from citadelle.base import files
@@ -21,6 +24,9 @@ from citadelle.commands.shared import (
     parse_moment,
     warn,
 )
+
+if TYPE_CHECKING:
+    from citadelle.databases.masking.plan import Plan
 
 
 @task(
@@ -117,32 +123,71 @@ def _write_sealed(name: str, to: str, recipient: str, at: str, mask: str | None)
 @task(
     name="mask",
     positional=["name"],
-    help={"name": "La base.", "to": "Le fichier à écrire ou à compléter ; NOM.masque.yml sinon."},
+    help={
+        "name": "La base.",
+        "to": "Le fichier à écrire ou à compléter ; NOM.masque.yml sinon.",
+        "check": "Le vérifier d'après le schéma, sans rien écrire ; code 1 s'il est à revoir.",
+        "accept": "Accepter les règles que le fichier propose pour ces tables : a,b ou '*'.",
+    },
 )
-def db_mask(_c: Context, name: str, to: str = "") -> None:
+def db_mask(_c: Context, name: str, to: str = "", check: bool = False, accept: str = "") -> None:
     """Écrire le masque de « db.dump --mask », ou y ajouter les nouvelles colonnes.
 
-    La commande ne lit que le catalogue de la base. Exemple : invoke db.mask dpi
+    La commande ne lit que le catalogue de la base. Exemples : invoke db.mask dpi
+    invoke db.mask dpi --accept patients,sejours
     """
     from citadelle.clients.patroni import Patroni
     from citadelle.databases.dump.source import Source
-    from citadelle.databases.masking import mask_file, skeleton, tables
+    from citadelle.databases.masking import mask_file, tables
     from citadelle.databases.masking.plan import Plan
     from citadelle.observe import show
 
     with handle_errors("le fichier n'est pas à moitié écrit"):
-        name = show.declared_database((cluster := current_cluster()).settings, name)
-        exists = (path := _destination(to, name, ".masque.yml")).exists()
-        mask = mask_file.load(path) if exists else mask_file.parse(path, "")
+        if check and accept:
+            raise CitadelleError("--check n'écrit rien : lancez d'abord --accept seul.")
+        cluster = current_cluster()
+        name = show.declared_database(cluster.settings, name)
+        path = _destination(to, name, ".masque.yml")
+        if (check or accept) and not path.exists():
+            command = shlex.join(["invoke", "db.mask", name, "--to", str(path)])
+            raise CitadelleError(f"{path} n'existe pas : écrivez-le par « {command} ».")
+        mask = mask_file.load(path) if path.exists() else mask_file.parse(path, "")
         found = tables.read(Source.node(cluster.topology, Patroni(cluster).require_leader(), name))
-        mask, added = skeleton.completed(mask, found)
-        if added or not exists:
-            mode = stat.S_IMODE(path.stat().st_mode) if exists else 0o644
-            files.replace(path.resolve(), mask.text.encode(), mode)
-        plan = Plan(mask, name, found)
-        warn([*plan.problems(), *plan.warnings()])
-        left = len(plan.undecided())
-        todo = f"Remplacez todo par une règle pour {quantity(left, 'colonne')}."
-        summary = f"{path} : {quantity(added, 'colonne ajoutée')}."
-        advice = todo if left else "Chaque colonne a sa règle."
-        console.print(plain(f"{summary} {advice}"), soft_wrap=True)
+        if check:
+            _check_mask(Plan(mask, name, found))
+        else:
+            _write_mask(Plan(mask, name, found), accept)
+
+
+def _check_mask(plan: Plan) -> None:
+    from citadelle.databases.masking import checks
+
+    faults = checks.problems(plan) + checks.missing_rules(plan) + checks.risks(plan)
+    warn(faults + checks.warnings(plan) + checks.unproven(plan))
+    if faults:
+        raise Exit(f"{plan.mask.path} est à revoir (voir ci-dessus).", code=1)
+    summary = f"{plan.mask.path} convient au schéma de « {plan.database} »."
+    console.print(plain(f"{summary} db.dump vérifiera les valeurs."), soft_wrap=True)
+
+
+def _write_mask(plan: Plan, accept: str) -> None:
+    from citadelle.databases.masking import checks, skeleton
+
+    path = plan.mask.path
+    # The columns that this run adds are not accepted, since nobody has read their suggestions.
+    mask, accepted = skeleton.accepted(plan.mask, accept) if accept else (plan.mask, 0)
+    mask, added = skeleton.completed(mask, plan.tables)
+    if added or accepted or not path.exists():
+        mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
+        files.replace(path.resolve(), mask.text.encode(), mode)
+    plan = replace(plan, mask=mask)
+    warn(checks.problems(plan) + checks.risks(plan) + checks.warnings(plan))
+    summary = f"{path} : {quantity(added, 'colonne ajoutée')}"
+    if accept:
+        summary += f", {quantity(accepted, 'règle acceptée')}"
+    advice = "Chaque colonne a sa règle."
+    if undecided := plan.undecided():
+        advice = f"Remplacez todo par une règle pour {quantity(len(undecided), 'colonne')}."
+    if suggested := len(skeleton.SUGGESTED.findall(mask.text)):
+        advice += f" Le fichier en propose {suggested} : relisez-le, puis ajoutez --accept TABLE."
+    console.print(plain(f"{summary}. {advice}"), soft_wrap=True)

@@ -5,51 +5,28 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from enum import StrEnum
-from itertools import accumulate
 from pathlib import Path
 
-import postgast
 import yaml
 from yaml import MappingNode, Node, ScalarNode
 
 from citadelle.base import yaml_text
 from citadelle.base.errors import CitadelleError
+from citadelle.databases.masking import expressions
+from citadelle.databases.masking.rules import STYLES, UNDECIDED, WITH_DOMAIN, WORDS, Action, Rule
 from citadelle.databases.masking.tables import Name, shown
 from citadelle.model.parsing import spelling
 
-
-class Action(StrEnum):
-    """What a rule does. `TODO` is what a skeleton says, and stops the dump like a missing rule."""
-
-    KEEP = "keep"
-    EMPTY = "empty"
-    SUBSTITUTE = "substitute"
-    SQL = "sql"
-    TODO = "todo"
-
-
-WORDS = {
-    **dict.fromkeys(("keep", "garder"), Action.KEEP),
-    **dict.fromkeys(("empty", "vider"), Action.EMPTY),
-    **dict.fromkeys(("substitute", "substituer"), Action.SUBSTITUTE),
-    **dict.fromkeys(("todo", ""), Action.TODO),
-}
+EXPECTED = (
+    ", ".join(one for one in Action if one not in (Action.SQL, Action.SUBSTITUTE, Action.TODO))
+    + ' ou {sql: "expression"}'
+)
+INTENDED = ("intended", "voulu")
+BOOLEANS = {"true": True, "yes": True, "oui": True, "false": False, "no": False, "non": False}
 # A French keyboard or a word processor puts no-break spaces around a key and its colon.
 KEY = re.compile(r"^\s*[\w.]+\s*:\s", re.MULTILINE)
 PART = r'"(?:[^"]|"")+"|[^."]+'
 TABLE_NAME = re.compile(rf"(?:({PART})\.)?({PART})")
-
-
-@dataclass(frozen=True)
-class Rule:
-    """A rule, with its expression if it is `Action.SQL`."""
-
-    action: Action
-    sql: str = ""
-
-
-UNDECIDED = Rule(Action.TODO)
 
 
 @dataclass(frozen=True)
@@ -63,6 +40,7 @@ class Entry:
     columns: dict[str, Rule] = field(default_factory=dict)
     line: int = field(default=0, compare=False)
     indent: int = field(default=2, compare=False)
+    undecided_lines: tuple[int, ...] = field(default=(), compare=False)
 
     def rule(self, column: str) -> Rule:
         """Return the rule of a column."""
@@ -120,42 +98,67 @@ def _entries(top: Node) -> dict[Name, Entry]:
 
 def _entry(node: Node, line: int) -> Entry:
     expected = "keep, empty, ou une ligne « colonne: règle » par colonne"
-    if (action := _word(node)) and action is not Action.SUBSTITUTE:
+    action = WORDS.get(_word(node)) if isinstance(node, ScalarNode) else None
+    if action and action in (Action.KEEP, Action.EMPTY, Action.TODO):
         return Entry(Rule(action), line=line)
-    columns, indent = {}, 2
+    columns, indent, undecided_lines = {}, 2, []
     for key, value in _pairs(node, expected):
         if key.value in columns:
             raise _InvalidError(key, f"la colonne {key.value} a déjà une règle")
         columns[key.value], indent = _rule(value), key.start_mark.column
-    return Entry(UNDECIDED, columns, line, indent)
+        if columns[key.value] == UNDECIDED:
+            undecided_lines.append(key.start_mark.line + 1)
+    return Entry(UNDECIDED, columns, line, indent, tuple(undecided_lines))
 
 
 def _rule(node: Node) -> Rule:
-    expected = 'keep, empty, substitute ou {sql: "expression"}'
-    if action := _word(node):
-        return Rule(action)
-    pairs = [*_pairs(node, expected)]
-    if [key.value.lower() for key, _ in pairs] != ["sql"]:
-        raise _InvalidError(node, f"attendu {expected}, guillemets compris")
-    value = pairs[0][1]
-    # YAML would remove these quotes: 'nom' would copy the column instead of writing a constant.
-    if (
-        isinstance(value, ScalarNode)
-        and value.style == "'"
-        and not re.search("['\"(]", value.value)
-    ):
-        raise _InvalidError(
-            value, f'écrivez "\'{value.value}\'" pour ce texte, ou "{value.value}" pour du SQL'
-        )
-    if not isinstance(value, ScalarNode) or not _is_expression(value.value):
-        raise _InvalidError(value, "attendu une seule expression SQL complète, entre guillemets")
-    return Rule(Action.SQL, value.value)
+    """Read a word, or a mapping of that word to its argument, which may also say `intended`."""
+    if isinstance(node, ScalarNode):
+        action = WORDS.get(_word(node))
+        if action and action is not Action.SQL:
+            return Rule(action)
+    pairs = [(_word(key), value) for key, value in _pairs(node, EXPECTED)]
+    intended = any(_boolean(value) for word, value in pairs if word in INTENDED)
+    rules = [(word, value) for word, value in pairs if word not in INTENDED]
+    if len(rules) != 1 or rules[0][0] not in WORDS:
+        raise _InvalidError(node, f"attendu {EXPECTED}, guillemets compris")
+    word, value = rules[0]
+    return Rule(WORDS[word], _argument(WORDS[word], value), intended)
 
 
-def _word(node: Node) -> Action | None:
+def _argument(action: Action, node: Node) -> str:
+    if action is Action.SQL:
+        return _expression(node)
     if not isinstance(node, ScalarNode):
-        return None
-    return WORDS.get(spelling.folded(spelling.unquoted(node.value)))
+        raise _InvalidError(node, f"{action} ne prend pas de liste")
+    if action in (*WITH_DOMAIN, Action.SHIFT) or not node.value:
+        return str(node.value)
+    if action not in STYLES:
+        raise _InvalidError(node, f"{action} s'écrit seul")
+    if _word(node) != STYLES[action]:
+        raise _InvalidError(node, f"attendu {action} ou {{{action}: {STYLES[action]}}}")
+    return STYLES[action]
+
+
+def _expression(node: Node) -> str:
+    # YAML would remove these quotes: 'nom' would copy the column instead of writing a constant.
+    if isinstance(node, ScalarNode) and node.style == "'" and not re.search("['\"(]", node.value):
+        raise _InvalidError(
+            node, f'écrivez "\'{node.value}\'" pour ce texte, ou "{node.value}" pour du SQL'
+        )
+    if not isinstance(node, ScalarNode) or not expressions.is_expression(node.value):
+        raise _InvalidError(node, "attendu une seule expression SQL complète, entre guillemets")
+    return str(node.value)
+
+
+def _boolean(node: Node) -> bool:
+    if not isinstance(node, ScalarNode) or _word(node) not in BOOLEANS:
+        raise _InvalidError(node, "attendu intended: true, ou intended: false")
+    return BOOLEANS[_word(node)]
+
+
+def _word(node: ScalarNode) -> str:
+    return re.sub("[ -]", "_", spelling.folded(spelling.unquoted(node.value)))
 
 
 def _pairs(node: Node, expected: str) -> Iterator[tuple[ScalarNode, Node]]:
@@ -165,13 +168,3 @@ def _pairs(node: Node, expected: str) -> Iterator[tuple[ScalarNode, Node]]:
         if not isinstance(key, ScalarNode):
             raise _InvalidError(key, f"attendu {expected}")
         yield key, value
-
-
-def _is_expression(sql: str) -> bool:
-    """Tell whether SQL parses between parentheses, and never closes them itself."""
-    try:
-        postgast.parse(f"SELECT ({sql}\n)")
-        tokens = [sql.encode()[one.start : one.end] for one in postgast.scan(sql).tokens]
-    except (postgast.PgQueryError, ValueError):
-        return False
-    return "\0" not in sql and min(accumulate((t == b"(") - (t == b")") for t in tokens)) >= 0

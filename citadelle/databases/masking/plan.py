@@ -1,32 +1,41 @@
-"""Check a mask against a database's tables, and describe the work for mask_rows.py. Pure."""
+"""Match a mask with a database's tables: each column's rule, and the columns that go together."""
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from functools import cached_property
 
-from citadelle.base.errors import CitadelleError
-from citadelle.databases.comparison import listed
-from citadelle.databases.masking.mask_file import Action, Entry, Mask, Rule
-from citadelle.databases.masking.tables import Column, Table, shown
-from citadelle.model.parsing.quoting import identifier
+from citadelle.databases.masking.mask_file import Entry, Mask
+from citadelle.databases.masking.rules import WITH_DOMAIN, Action, Rule
+from citadelle.databases.masking.tables import Column, ForeignKey, Table, shown
 
-# These are values of pg_type.typcategory.
-STRING, ARRAY = "S", "A"
-# The methods of docker/backup/substitutes.py, for the types that are not strings.
-SUBSTITUTES = {
-    **dict.fromkeys(("smallint", "integer", "bigint", "numeric"), "integer"),
-    **dict.fromkeys(("date", "timestamp without time zone", "timestamp with time zone"), "moment"),
-    "uuid": "uuid",
-    "bytea": "binary",
-}
-# The value that empties a NOT NULL column, by type or by category.
-EMPTY = {
-    **dict.fromkeys((STRING, "bytea", "tsvector", "xml"), "''"),
-    **dict.fromkeys((ARRAY, "json", "jsonb"), "'{}'"),
-}
+
+@dataclass(frozen=True, eq=False)
+class Field:
+    """A column of a table, with its rule."""
+
+    table: Table
+    column: Column
+    rule: Rule
+
+    @property
+    def name(self) -> str:
+        """The column's name, after those of its schema and its table."""
+        return f"{shown(self.table.name)}.{self.column.name}"
+
+    @property
+    def expression(self) -> str:
+        """The SQL that the operator has written in the rule, if any."""
+        action, argument = self.rule.action, self.rule.argument
+        names_column = any(column.name == argument for column in self.table.columns)
+        if action is Action.SQL or (action is Action.SHIFT and not names_column):
+            return argument
+        return ""
+
+
+# A column, and the one from which it takes its values.
+Link = tuple[Field, Field]
 
 
 @dataclass(frozen=True)
@@ -37,123 +46,98 @@ class Plan:
     database: str
     tables: Sequence[Table]
 
-    def undecided(self) -> list[str]:
-        """Return the columns that have no rule."""
-        return [name for name, _, rule in self._rules() if rule.action is Action.TODO]
+    @cached_property
+    def roots(self) -> dict[int, Table]:
+        """The tables that take rules, which partitions do not, by OID."""
+        return {table.oid: table for table in self.tables if not table.is_partition}
 
-    def warnings(self) -> list[str]:
-        """Name the rules that apply to nothing, such as those of a dropped column."""
-        known = {table.name: {one.name for one in table.columns} for table in self.tables}
-        unused = [shown(name) for name in self.mask.entries if name not in known]
-        for name in known.keys() & self.mask.entries.keys():
-            absent = self.mask.entries[name].columns.keys() - known[name]
-            unused += [f"{shown(name)}.{column}" for column in absent]
-        title = "Ces règles ne visent aucune table ou colonne de la base"
-        return [f"{title} : {listed(unused)}."] if unused else []
+    @cached_property
+    def fields(self) -> dict[tuple[int, str], Field]:
+        """The columns that take a rule, by their table's OID and their name."""
+        return {
+            (table.oid, column.name): Field(table, column, self.entry(table).rule(column.name))
+            for table in self.roots.values()
+            for column in table.dumped
+        }
 
-    def problems(self) -> list[str]:
-        """Return the rules that the catalog alone shows to be wrong."""
-        return [*self._misplaced(), *self._mistyped(), *dict.fromkeys(self._broken_joins())]
-
-    def require(self) -> None:
-        """Raise CitadelleError unless every column has a rule that suits it."""
-        problems = self.problems()
-        if undecided := self.undecided():
-            command = shlex.join(["invoke", "db.mask", self.database, "--to", str(self.mask.path)])
-            problems += [
-                f"Ces colonnes n'ont pas de règle : {listed(undecided)}.",
-                f"« {command} » ajoute celles qui manquent ; remplacez ensuite chaque todo.",
-            ]
-        if problems:
-            title = f"{self.mask.path} ne convient pas à « {self.database} » :"
-            raise CitadelleError("\n".join([title, *problems, *self.warnings()]))
-
-    def work(self) -> list[dict[str, Any]]:
-        """Describe the tables that change; one without columns is emptied."""
-        self.require()
-        found = []
-        for table in (one for one in self.tables if not one.is_partition):
-            entry, sql = self._entry(table), ".".join(map(identifier, table.name))
-            emptied = entry.whole.action is Action.EMPTY
-            rules = [] if emptied else [(one, entry.rule(one.name)) for one in table.dumped]
-            if emptied or any(rule.action is not Action.KEEP for _, rule in rules):
-                found.append(
-                    {
-                        "oid": table.oid,
-                        "name": shown(table.name),
-                        "sql": sql,
-                        # A table that inherits from this one has rules of its own.
-                        "rows": sql if table.root else f"ONLY {sql}",
-                        "columns": [_column(*pair) for pair in rules],
-                    }
-                )
-        return found
-
-    def _entry(self, table: Table) -> Entry:
+    def entry(self, table: Table) -> Entry:
+        """Return what the mask says of a table."""
         return self.mask.entries.get(table.name, Entry())
 
-    def _rules(self) -> Iterator[tuple[str, Column, Rule]]:
-        """Yield the name, the description and the rule of each column whose rows remain."""
-        for table in (one for one in self.tables if not one.is_partition):
-            if (entry := self._entry(table)).whole.action is not Action.EMPTY:
-                for one in table.dumped:
-                    yield f"{shown(table.name)}.{one.name}", one, entry.rule(one.name)
+    def is_emptied(self, table: Table) -> bool:
+        """Tell whether a table loses all its rows."""
+        return self.entry(table).whole.action is Action.EMPTY
 
-    def _misplaced(self) -> Iterator[str]:
-        for table in (one for one in self.tables if one.name in self.mask.entries):
-            name, rules = shown(table.name), self._entry(table).columns
-            if table.is_partition:
-                yield f"{name} est une partition : seule sa table partitionnée prend des règles."
-            for one in table.columns:
-                if one.generated and one.name in rules and rules[one.name].action != Action.KEEP:
-                    yield f"{name}.{one.name} est générée : masquez les colonnes dont elle dépend."
+    def fields_of(self, table: Table, names: Iterable[str] | None = None) -> list[Field]:
+        """Return the columns of a table, or the named ones, except those that are generated."""
+        if names is None:
+            names = (column.name for column in table.dumped)
+        return [self.fields[table.oid, name] for name in names if (table.oid, name) in self.fields]
 
-    def _mistyped(self) -> Iterator[str]:
-        for name, one, rule in self._rules():
-            if rule.action is Action.SUBSTITUTE and not _substitute(one):
-                yield f"{name} : le type {one.type} n'a pas de substitut ; prenez empty ou sql."
-            if rule.action is Action.EMPTY and not _empty(one):
-                yield f"{name} est NOT NULL, et le type {one.type} n'a pas de vide : prenez sql."
+    def remaining(self) -> list[Field]:
+        """Return the columns of the tables that keep their rows."""
+        return [field for field in self.fields.values() if not self.is_emptied(field.table)]
 
-    def _broken_joins(self) -> Iterator[str]:
-        """Find keys substituted on one side only, which may stay valid and join the wrong rows."""
-        by_oid = {table.oid: table for table in self.tables}
-        for table in self.tables:
-            for here, oid, there in table.references:
-                ends = [(by_oid[table.root or table.oid], here), (by_oid.get(oid), there)]
-                actions = {
-                    self._entry(one).rule(column).action: f"{shown(one.name)}.{column}"
-                    for one, column in ends
-                    if one
-                }
-                if actions.keys() == {Action.KEEP, Action.SUBSTITUTE}:
-                    yield (
-                        f"Une clé étrangère lie {actions[Action.KEEP]} (keep) et "
-                        f"{actions[Action.SUBSTITUTE]} (substitute) : donnez-leur la même règle."
-                    )
+    def undecided(self) -> list[str]:
+        """Return the columns that have no rule."""
+        return [field.name for field in self.remaining() if field.rule.action is Action.TODO]
 
+    def foreign_keys(self) -> Iterator[tuple[Table, ForeignKey, list[Link]]]:
+        """Yield each foreign key of a table that keeps its rows, with its pairs of columns."""
+        for table in (table for table in self.roots.values() if not self.is_emptied(table)):
+            for key in table.foreign_keys:
+                pairs = [
+                    (self.fields.get((table.oid, here)), self.fields.get((key.target, there)))
+                    for here, there in zip(key.columns, key.target_columns, strict=True)
+                ]
+                yield table, key, [(child, parent) for child, parent in pairs if child and parent]
 
-def _substitute(column: Column) -> str:
-    return "text" if column.category == STRING else SUBSTITUTES.get(column.base, "")
+    def named_column(self, field: Field) -> Field | None:
+        """Return the column that a rule such as {key: patients.id} names."""
+        if field.rule.action not in WITH_DOMAIN:
+            return None
+        name = field.rule.argument
+        return self._by_name.get(name) or self._by_name.get(f"public.{name}")
 
+    def group(self, field: Field) -> list[Field]:
+        """Return the columns that are tied to this one; the first is the one that they refer to."""
+        return self._groups[field]
 
-def _empty(column: Column) -> str:
-    return EMPTY.get(column.base, EMPTY.get(column.category, "")) if column.required else "NULL"
+    def named_domains(self, field: Field) -> set[str]:
+        """Return the names that the mask gives to a column's domain; only one is allowed."""
+        return {
+            one.rule.argument
+            for one in self.group(field)
+            if one.rule.action in WITH_DOMAIN and one.rule.argument and not self.named_column(one)
+        }
 
+    def domain(self, field: Field) -> str:
+        """Return a column's domain, which a new table that refers to it does not change."""
+        return min(self.named_domains(field), default=self.group(field)[0].name)
 
-def _column(column: Column, rule: Rule) -> dict[str, Any]:
-    values = {
-        Action.EMPTY: _empty(column),
-        # A cast to varchar(n) would truncate in silence. COALESCE refuses a function that returns
-        # a set, which would change the number of rows.
-        Action.SQL: f"COALESCE(CAST(({rule.sql}\n) AS {column.base}))",
-    }
-    return {
-        "name": column.name,
-        "number": column.number,
-        "sql": identifier(column.name),
-        "value": values.get(rule.action, identifier(column.name)),
-        "custom": rule.action is Action.SQL,
-        "substitute": _substitute(column) if rule.action is Action.SUBSTITUTE else "",
-        "renumbered": rule.action is not Action.KEEP and _substitute(column) == "integer",
-    }
+    @cached_property
+    def _by_name(self) -> dict[str, Field]:
+        return {field.name: field for field in self.fields.values()}
+
+    @cached_property
+    def _groups(self) -> dict[Field, list[Field]]:
+        links = [(child, parent) for child, parent in self._links() if child is not parent]
+        children = {child for child, _ in links}
+        groups = {field: [field] for field in self.fields.values()}
+        for child, parent in links:
+            if groups[child] is not groups[parent]:
+                merged = groups[child] + groups[parent]
+                merged.sort(key=lambda field: (field in children, field.name))
+                groups.update(dict.fromkeys(merged, merged))
+        return groups
+
+    def _links(self) -> Iterator[Link]:
+        """Yield the ties that foreign keys, inheritance and the mask itself make."""
+        for _, _, links in self.foreign_keys():
+            yield from links
+        for field in self.fields.values():
+            if named := self.named_column(field):
+                yield field, named
+            for oid in field.table.parents:
+                if inherited := self.fields.get((oid, field.column.name)):
+                    yield field, inherited

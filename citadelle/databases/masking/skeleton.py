@@ -1,4 +1,7 @@
-"""Write a mask's skeleton, or add to a mask the tables and columns that it lacks."""
+"""Write a mask's draft, add to a mask the columns that it lacks, and accept its suggestions.
+
+A suggestion is a comment after `todo`, so that it never counts as a rule.
+"""
 
 from __future__ import annotations
 
@@ -6,21 +9,31 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from fnmatch import fnmatchcase
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.databases.masking import mask_file
-from citadelle.databases.masking.mask_file import UNDECIDED, Action, Entry, Mask
-from citadelle.databases.masking.tables import Column, Table, shown
+from citadelle.databases.masking.mask_file import Entry, Mask
+from citadelle.databases.masking.plan import Field, Plan
+from citadelle.databases.masking.rules import UNDECIDED, Action
+from citadelle.databases.masking.suggestions import Suggestions, spelled
+from citadelle.databases.masking.tables import Name, Table, shown
 
 HEADER = """\
-# Masque de « invoke db.dump --mask » (docs/recette.md). Remplacez chaque todo par une règle :
+# Masque de « invoke db.dump --mask » (docs/recette.md). Remplacez chaque todo par une règle, ou relisez
+# les règles proposées, puis acceptez-les par « invoke db.mask BASE --accept TABLE ».
 #   keep                 la valeur est gardée
 #   empty                elle devient NULL, ou vide si la colonne est NOT NULL
-#   substitute           elle devient un pseudonyme du même type, le même dans toutes les tables
+#   key                  elle devient une autre clé, la même des deux côtés d'une clé étrangère
+#   {shift: patient_id}  la date recule d'un nombre de jours propre à cette personne
+#   last_name, first_name, full_name, address, city, postal_code, nir, iban, phone, email
+#                        elle devient une valeur française vraisemblable
+#   label                elle devient douze lettres sans rapport avec elle
 #   {sql: "expression"}  elle est calculée à partir de la ligne d'origine
 # « schéma.table: keep » ou « schéma.table: empty » vaut pour toute la table, colonnes futures comprises.
 """  # noqa: E501  # the file's own lines
+SUGGESTED = re.compile(r"todo(?P<comment>\s+#.*?)\s;\sproposé\s:\s(?P<rule>.*\S)")
 
 
 def completed(mask: Mask, tables: Sequence[Table]) -> tuple[Mask, int]:
@@ -28,34 +41,63 @@ def completed(mask: Mask, tables: Sequence[Table]) -> tuple[Mask, int]:
 
     The operator's lines and comments stay as they are.
     """
+    plan = Plan(mask, "", tables)
+    suggestions = Suggestions(plan)
     lines = [f"{line}\n" for line in (mask.text or HEADER).removesuffix("\n").split("\n")]
-    expected, added = dict(mask.entries), dict[str, list[Column]]()
-    for table in (one for one in tables if not one.is_partition):
-        entry = mask.entries.get(table.name, Entry())
-        missing = [one for one in table.dumped if one.name not in entry.columns]
+    expected, additions, added = dict(mask.entries), [], 0
+    for table in plan.roots.values():
+        entry = plan.entry(table)
+        missing = [one for one in plan.fields_of(table) if one.column.name not in entry.columns]
         if entry.whole != UNDECIDED or not missing:
             continue
-        added[name := shown(table.name)] = missing
-        expected[table.name] = Entry(columns=entry.columns | {c.name: UNDECIDED for c in missing})
+        added += len(missing)
+        undecided = {field.column.name: UNDECIDED for field in missing}
+        expected[table.name] = Entry(columns=entry.columns | undecided)
+        additions.append(f"{_key(shown(table.name))}:\n{_lines(suggestions, missing, 2)}")
         if entry.line:
-            lines[entry.line - 1] += _lines(missing, entry.indent)
+            lines[entry.line - 1] += _lines(suggestions, missing, entry.indent)
         else:
-            lines.append(f"\n{_key(name)}:\n{_lines(missing, entry.indent)}")
+            lines.append(f"\n{additions[-1]}")
     with suppress(CitadelleError):
-        if (new := mask_file.parse(mask.path, "".join(lines))).entries == expected:
-            return new, sum(map(len, added.values()))
-    listed = "".join(f"{_key(name)}:\n{_lines(columns, 2)}" for name, columns in added.items())
+        new = mask_file.parse(mask.path, "".join(lines))
+        if new.entries == expected:
+            return new, added
     raise CitadelleError(
-        f"{mask.path} n'a pas une ligne par colonne, et n'a pas été modifié. Ajoutez-y :\n{listed}"
+        f"{mask.path} n'a pas une ligne par colonne, et n'a pas été modifié. Ajoutez-y :\n"
+        + "".join(additions)
     )
 
 
-def _lines(columns: Iterable[Column], indent: int) -> str:
-    return "".join(
-        f"{' ' * indent}{_key(one.name)}: {Action.TODO}  # {printable(one.type)}"
-        f"{', NOT NULL' * one.required}\n"
-        for one in columns
-    )
+def accepted(mask: Mask, patterns: str) -> tuple[Mask, int]:
+    """Turn into rules the suggestions that the file has for some tables; return their number."""
+    lines, count = mask.text.split("\n"), 0
+    for pattern in map(str.strip, patterns.split(",")):
+        entries = [entry for name, entry in mask.entries.items() if _is_named(name, pattern)]
+        if not entries:
+            raise CitadelleError(
+                f"--accept : {mask.path} n'a pas de table « {pattern} ». Nommez-en une, ou "
+                "écrivez '*' pour toutes."
+            )
+        for number in (number for entry in entries for number in entry.undecided_lines):
+            lines[number - 1], replaced = SUGGESTED.subn(r"\g<rule>\g<comment>", lines[number - 1])
+            count += replaced
+    return mask_file.parse(mask.path, "\n".join(lines)), count
+
+
+def _is_named(name: Name, pattern: str) -> bool:
+    spellings = (shown(name), shown(name).removeprefix("public."))
+    return any(one == pattern or fnmatchcase(one, pattern) for one in spellings)
+
+
+def _lines(suggestions: Suggestions, fields: Iterable[Field], indent: int) -> str:
+    lines = []
+    for field in fields:
+        column = field.column
+        comment = f"{column.type}, NOT NULL" if column.required else column.type
+        if rule := suggestions.rule(field):
+            comment += f" ; proposé : {spelled(rule)}"
+        lines.append(f"{' ' * indent}{_key(column.name)}: {Action.TODO}  # {printable(comment)}\n")
+    return "".join(lines)
 
 
 def _key(name: str) -> str:

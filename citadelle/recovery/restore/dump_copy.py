@@ -12,7 +12,7 @@ from citadelle.base.signals import uninterrupted
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import sealed_writer
 from citadelle.databases.dump.source import Source
-from citadelle.databases.masking import job, tables
+from citadelle.databases.masking import checks, job, tables
 from citadelle.databases.masking.mask_file import Mask
 from citadelle.databases.masking.plan import Plan
 from citadelle.model.catalog.secret_settings import SecretSetting
@@ -34,9 +34,13 @@ def dump(
     """Write the encrypted dump of ``request.base``. The caller holds the operator's lock."""
     s, name, steps = cluster.settings, request.base, Steps()
     (copy := copy_of(cluster)).remove()  # a killed command leaves one, perhaps half masked
+    warned: list[str] = []
     # A restore may take hours, and its tables will be those that the primary has now.
     if mask and not request.to and (leader := Patroni(cluster).leader()):
-        Plan(mask, name, tables.read(Source.node(cluster.topology, leader, name))).require()
+        plan = Plan(mask, name, tables.read(Source.node(cluster.topology, leader, name)))
+        checks.require(plan)
+        warned = checks.risks(plan) + checks.warnings(plan)
+        _warn(warned)
     key = job.site_key(cluster.home) if mask else ""
     with _restored(copy, Request(request.to, reads=name), steps):
         copy.require_database(name)
@@ -45,13 +49,20 @@ def dump(
             console.print(plain(f"Réglages secrets non repris : {', '.join(removed)}."))
         if mask:
             plan = Plan(mask, name, tables.read(source))
+            checks.require(plan)
+            _warn([warning for warning in checks.warnings(plan) if warning not in warned])
             with steps.step("Pseudonymisation") as report:
-                job.run(source, plan, key, copies.STATE_FOLDER, report)
-            for warning in plan.warnings():
-                console.print(f"[yellow]⚠[/] {plain(warning)}")
+                found = job.run(source, plan, key, copies.STATE_FOLDER, report, zone=s.time_zone)
+            console.print(job.COMPARED)
+            _warn(found)
         writer = sealed_writer.SealedWriter(source, recipients, copy.plan()["moment"], bool(mask))
         with steps.step(f"Dump chiffré de « {plain(name)} »") as report:
             writer.write(path, report)
+
+
+def _warn(warnings: Sequence[str]) -> None:
+    for warning in warnings:
+        console.print(f"[yellow]⚠[/] {plain(warning)}")
 
 
 @contextmanager

@@ -8,18 +8,19 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
-from citadelle.databases.masking import job, mask_file, skeleton
+from citadelle.databases.masking import checks, job, mask_file, skeleton, suggestions
 from citadelle.databases.masking.plan import Plan
-from citadelle.databases.masking.tables import Column, Table
+from citadelle.databases.masking.tables import Column, Constraint, ForeignKey, Table
 from citadelle.model.env import private_files
 
-ID = Column("id", 1, "integer", "integer", "N", required=True)
-NAME = Column("prénom", 2, "text", "text", "S")
+ID = Column("id", 1, "integer", "integer", "N", required=True, element="integer")
+NAME = Column("prénom", 2, "text", "text", "S", element="text", length=20)
 FLAG = Column("no", 3, "boolean", "boolean", "B")
+TO_A = ForeignKey("vers_a", ("id",), 1, ("id",))
 TABLES = [
     Table(1, ("public", "a"), (ID, NAME, FLAG, replace(NAME, name="g", generated=True))),
-    Table(2, ("public", "b"), (ID,), root=2),
-    Table(3, ("public", "part"), (ID,), root=2, references=(("id", 1, "id"),)),
+    Table(2, ("public", "b"), (ID,), root=2, foreign_keys=(TO_A,)),
+    Table(3, ("public", "part"), (ID,), root=2),
 ]
 TEXT = "a:  # relu\n    id: keep\n    prénom: substitute\n    no: empty\nb: keep"
 
@@ -50,7 +51,15 @@ def test_a_file_from_windows_with_french_words_means_the_same(tmp_path, encoding
         ("b: keep", "b: substitute", "ligne 5 : attendu keep, empty,"),
         ("b: keep", "b: keep\npart: empty", "est une partition"),
         ("empty", "empty\n    g: empty", "est générée"),
-        ("empty", "substitute", "boolean n'a pas de substitut"),
+        ("empty", "substitute", "ne convient pas au type boolean"),
+        ("substitute", "iban", "iban écrit 27 caractères"),
+        ("substitute", "{phone: upper}", "{phone: international}"),
+        ("substitute", "{key, label}", "attendu keep"),
+        ("substitute", "{key, intended: peut-être}", "intended: true"),
+        ("substitute", "{key: a.id}", "Le masque lie public.a.prénom (key) et public.a.id (keep)"),
+        ("substitute", '{sql: "upper(prenom)"}', "pas de colonne prenom"),
+        ("substitute", '{sql: "b.id + 1"}', "pas de colonne b.id"),
+        ("substitute", '{sql: "a.*"}', "toute la vraie ligne"),
         ("id: keep", "id: empty", "est NOT NULL"),
         ("id: keep", "id: substitute", "lie public.b.id (keep) et public.a.id (substitute)"),
         ("empty", "{sql: 'prénom'}", "pour ce texte"),
@@ -61,14 +70,14 @@ def test_a_file_from_windows_with_french_words_means_the_same(tmp_path, encoding
 )
 def test_a_wrong_mask_is_refused(old, new, cause):
     with pytest.raises(CitadelleError, match=re.escape(cause)):
-        Plan(parse(TEXT.replace(old, new)), "dpi", TABLES).work()
+        checks.require(Plan(parse(TEXT.replace(old, new)), "dpi", TABLES))
 
 
 def test_a_rule_for_a_dropped_table_is_only_a_warning():
     plan = Plan(parse(f"{TEXT}\nancienne: empty"), "dpi", TABLES)
 
-    assert [one["name"] for one in plan.work()] == ["public.a"]
-    assert "public.ancienne" in plan.warnings()[0]
+    assert checks.problems(plan) == []
+    assert "public.ancienne" in checks.warnings(plan)[0]
 
 
 @pytest.mark.parametrize("name", ["x", 'a."b', "#: é\n", " null", "<<", "\u2028", "😀"])
@@ -82,6 +91,51 @@ def test_new_columns_are_added_and_the_operators_lines_stay(name):
     assert skeleton.completed(mask, found) == (mask, 0)
 
 
+def test_a_new_table_does_not_change_the_domain_of_the_key_that_it_refers_to():
+    first = Table(4, ("archives", "a"), (ID,), foreign_keys=(TO_A,))
+    plan = Plan(parse(""), "dpi", [first, *TABLES])
+
+    assert {plan.domain(plan.fields[oid, "id"]) for oid in (1, 2, 4)} == {"public.a.id"}
+
+
+def test_tied_columns_cannot_have_two_domains():
+    plan = Plan(parse("a: {id: {key: x}}\nb: {id: {Clé: y}}"), "dpi", TABLES)
+
+    assert "plusieurs domaines (x ; y)" in checks.problems(plan)[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [("a: empty\nb: keep", "qui est vidée"), ('a: {id: {sql: "1"}}', "la même valeur")],
+)
+def test_a_likely_failure_is_named_from_the_schema(text, cause):
+    keyed = replace(TABLES[0], constraints=(Constraint("a_pkey", "primary", ("id",)),))
+    (risk,) = checks.risks(Plan(parse(text), "dpi", [keyed, TABLES[1]]))
+
+    assert cause in risk
+
+
+@pytest.mark.parametrize(
+    ("column", "name", "expected"),
+    [
+        (NAME, "adresseMail2", "email"),
+        (NAME, "NOM_NAISSANCE", "last_name"),
+        (NAME, "type_telephone", "keep"),
+        (NAME, "mot_de_passe", "empty"),
+        (NAME, "hotel", None),
+        (NAME, "user_id", None),
+        (ID, "telephone", None),
+        (ID, "ville_id", "keep"),
+        (FLAG, "mail_valide", "keep"),
+    ],
+)
+def test_a_rule_is_suggested_from_the_name_and_the_type(column, name, expected):
+    plan = Plan(parse(""), "dpi", [Table(1, ("public", "t"), (replace(column, name=name),))])
+    rule = suggestions.Suggestions(plan).rule(plan.fields[1, name])
+
+    assert (suggestions.spelled(rule) if rule else None) == expected
+
+
 def test_a_table_on_one_line_is_left_for_the_operator_to_complete():
     with pytest.raises(CitadelleError, match="prénom: todo"):
         skeleton.completed(parse("a: {id: keep}"), TABLES)
@@ -90,7 +144,7 @@ def test_a_table_on_one_line_is_left_for_the_operator_to_complete():
 def test_the_manuals_example_is_valid():
     page = (ROOT / "docs/recette.md").read_text(encoding="utf-8")
 
-    assert len(parse(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]).entries) == 4
+    assert len(parse(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1]).entries) == 5
 
 
 def test_the_key_is_a_secret_file_that_is_drawn_once(tmp_path, capsys):

@@ -1,0 +1,121 @@
+"""Describe a plan for the program that applies it; docker/backup/mask_work.py has the fields."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Any
+
+from citadelle.databases.masking import checks, expressions, suggestions
+from citadelle.databases.masking.plan import Field, Link, Plan
+from citadelle.databases.masking.rules import DRAWN, PERSONAL, STYLES, Action, empty_value
+from citadelle.databases.masking.tables import Table, shown
+from citadelle.model.parsing.quoting import identifier
+
+# In a database of another encoding, French values lose their accents.
+FRENCH_ENCODINGS = ("UTF8", "LATIN1", "LATIN9", "WIN1252")
+
+
+def describe(plan: Plan, encoding: str) -> dict[str, Any]:
+    """Return the tables, and the foreign keys to compare; raise CitadelleError for a wrong mask."""
+    checks.require(plan)
+    return {
+        "tables": [_table(plan, table, encoding) for table in plan.roots.values()],
+        "foreign_keys": [
+            asdict(key) | {"table": table.oid}
+            for table, key, links in plan.foreign_keys()
+            if len(links) == len(key.columns) and _may_lead_elsewhere(plan, links)
+        ],
+    }
+
+
+def _may_lead_elsewhere(plan: Plan, links: list[Link]) -> bool:
+    """Tell whether a key's rules depend on the row. The others depend on the value alone."""
+    if any(child.rule.intended or plan.is_emptied(parent.table) for child, parent in links):
+        return False
+    return any(field.rule.action in (Action.SQL, Action.SHIFT) for link in links for field in link)
+
+
+def _table(plan: Plan, table: Table, encoding: str) -> dict[str, Any]:
+    fields, sql = plan.fields_of(table), ".".join(map(identifier, table.name))
+    if plan.is_emptied(table):
+        action = "empty"
+    elif all(field.rule.action is Action.KEEP for field in fields):
+        action = "keep"
+    else:
+        action = "rewrite"
+    return {
+        "oid": table.oid,
+        "name": shown(table.name),
+        "sql": sql,
+        # A table that inherits from this one has rules of its own.
+        "rows": sql if table.root else f"ONLY {sql}",
+        "order": ", ".join(map(identifier, table.primary_key)) or "tableoid, ctid",
+        "action": action,
+        "columns": [_column(plan, field, encoding) for field in fields],
+    }
+
+
+def _column(plan: Plan, field: Field, encoding: str) -> dict[str, Any]:
+    column, rule, group = field.column, field.rule, plan.group(field)
+    styles = [rule.argument] if rule.action in STYLES and rule.argument else []
+    if encoding not in FRENCH_ENCODINGS:
+        styles.append("ascii")
+    alike = [one.column for one in group if one.rule.action is rule.action]
+    is_unique = field.table.in_unique_key(column.name) and not column.is_array
+    # The dump has the values of a foreign key anyway if it keeps those of the key.
+    refers_to_kept = field.table.in_foreign_key(column.name) and group[0].rule.action is Action.KEEP
+    secret = rule.action is not Action.KEEP and not refers_to_kept
+    return {
+        "name": column.name,
+        "number": column.number,
+        "sql": identifier(column.name),
+        "base": column.base,
+        "kind": column.kind,
+        "is_array": column.is_array,
+        "rule": rule.action,
+        "value": _value(field),
+        "person": _person(field) if rule.action is Action.SHIFT else "",
+        "expression": field.expression,
+        "selected": _selected(plan, field) if rule.action is Action.SQL else [],
+        "domain": plan.domain(field),
+        "length": min((one.length for one in alike if one.length), default=None),
+        "styles": styles,
+        "ignore_case": group[0].column.ignores_case,
+        "must_be_unique": rule.action in DRAWN and is_unique,
+        "secret": secret,
+        "personal": secret and _is_personal(field),
+        "intended": rule.intended,
+    }
+
+
+def _selected(plan: Plan, field: Field) -> list[str]:
+    pairs = expressions.selected(field.expression)
+    return [
+        one.name for one in plan.fields.values() if (one.table.name[1], one.column.name) in pairs
+    ]
+
+
+def _is_personal(field: Field) -> bool:
+    if field.rule.action is Action.SUBSTITUTE and field.column.kind == "text":
+        return True
+    return field.rule.action in PERSONAL or suggestions.by_name(field) in PERSONAL
+
+
+def _value(field: Field) -> str:
+    column, action = field.column, field.rule.action
+    if action is Action.EMPTY:
+        return empty_value(column)
+    if action is Action.SQL:
+        # A cast to varchar(n) would truncate in silence. COALESCE refuses a function that returns
+        # a set, which would change the number of rows.
+        return f"COALESCE(CAST(({field.expression}\n) AS {column.base}))"
+    if column.base in ("bpchar", "bpchar[]") and action in (Action.KEY, *DRAWN):
+        # The cast removes the padding of char(n).
+        return f"{identifier(column.name)}::{column.base.replace('bpchar', 'text')}"
+    return identifier(column.name)
+
+
+def _person(field: Field) -> str:
+    if field.expression:
+        return f"COALESCE(({field.expression}\n))"
+    return identifier(field.rule.argument) if field.rule.argument else "NULL"

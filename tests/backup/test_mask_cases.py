@@ -1,0 +1,149 @@
+"""Test the cases of masks/, where 1.3.0 let real values through or gave unusable rows.
+
+Each has its rows, its mask for 1.3.0, and queries after "-- check:".
+"""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from citadelle.databases.masking import checks
+from tests import masks
+from tests.masks import apply, ask, refusal
+
+FOLDER = Path(__file__).with_name("masks")
+
+
+class Case:
+    """A case, loaded in a database of its own."""
+
+    def __init__(self, server, name):
+        self.sql = (FOLDER / f"{name}.sql").read_text(encoding="utf-8")
+        self.old_mask = (FOLDER / f"{name}.masque.yml").read_text(encoding="utf-8")
+        self.copy = masks.database(server, self.sql)
+
+    def advised_mask(self):
+        """Return the mask with the rules that the warning about `substitute` says to write."""
+        (warning,) = checks.warnings(masks.plan(self.copy, self.old_mask))
+        text = self.old_mask
+        for column, rule in re.findall(r"^  \S+\.(\w+): (.*)", warning, re.MULTILINE):
+            text = re.sub(rf"\b{column}: substitute", f"{column}: {rule}", text)
+        return text
+
+    def checked(self, mask=None):
+        """Apply a mask, by default the advised one, and return the rows of the checks."""
+        apply(self.copy, mask or self.advised_mask())
+        return ask(self.copy, "\n".join(re.findall("-- check: (.*)", self.sql)))
+
+
+def test_a_constant_without_its_quotes_is_refused_from_the_schema(copy_server):
+    case = Case(copy_server, "constant-copies-row")
+    row, first_name, city = checks.problems(masks.plan(case.copy, case.old_mask))
+
+    assert "toute la vraie ligne ; pour un texte, écrivez {sql: \"'Patient'\"}" in row
+    assert "recopie la vraie valeur de prenom" in first_name
+    assert "recopie la vraie valeur de ville" in city
+
+
+def test_the_same_copies_are_found_in_the_rows_behind_a_cast(copy_server):
+    case = Case(copy_server, "constant-copies-row")
+    said = refusal(case.copy, case.old_mask.replace('"}', '::text"}'))
+
+    assert re.findall(r"(\w+) laisse passer", said) == ["nom", "prenom", "ville"]
+    assert "patient.nir (1 ligne)" in said
+    assert not re.search("zorglub|quitterine|28403|plouzanec", said.lower())
+
+
+def test_a_serial_decodes_no_other_column(copy_server):
+    (row,) = Case(copy_server, "serial-decodes-numbers").checked()
+    total, postal_codes, weights = map(int, row.split("|"))
+
+    assert total == 1000
+    assert postal_codes < 3
+    assert weights < 50
+
+
+def test_a_label_has_not_the_shape_of_its_diagnosis(copy_server):
+    assert Case(copy_server, "shape-names-diagnosis").checked() == []
+
+
+def test_a_note_never_goes_to_another_author(copy_server):
+    case = Case(copy_server, "fk-sql-wrong-patient")
+    hidden = case.old_mask.replace("THEN auteur", "THEN tag")
+
+    assert "note.auteur (sql) et fk_sql_wrong_patient.agent.id" in refusal(case.copy, case.old_mask)
+    assert "note_auteur_fkey ne mène plus à la même ligne" in refusal(case.copy, hidden)
+
+
+def test_keys_keep_each_note_with_its_author_and_its_readers(copy_server):
+    case = Case(copy_server, "fk-sql-wrong-patient")
+    mask = re.sub(r"\{sql: .*?\}", "key", case.advised_mask())
+    mask = mask.replace("lecteurs: keep", "lecteurs: {key: fk_sql_wrong_patient.agent.id}")
+
+    assert case.checked(mask) == ["1000|0"]
+    readers = "SELECT bool_and(lecteurs = ARRAY[auteur]) FROM fk_sql_wrong_patient.note;"
+    assert ask(case.copy, readers) == ["t"]
+
+
+@pytest.mark.parametrize("rule", ["substitute", "{key: k}"])
+def test_keys_join_whatever_their_type(copy_server, rule):
+    case = Case(copy_server, "text-key-joins")
+    (row,) = case.checked(case.old_mask.replace("substitute", rule))
+
+    assert row.split("|")[:4] == ["100"] * 4
+
+
+@pytest.mark.parametrize("rule", ["shift", "{shift: naissance}"])
+def test_dates_keep_their_order_and_their_sentinels(copy_server, rule):
+    case = Case(copy_server, "dates-lose-order")
+    (row,) = case.checked(case.old_mask.replace("substitute", rule))
+    inverted, open_ended, _, agreeing = row.split("|")
+
+    assert (inverted, open_ended, agreeing) == ("0", "9999-12-31", "1000")
+    stays = "SELECT DISTINCT sortie - entree, ne_le < current_date FROM dates_lose_order.sejour;"
+    assert ask(case.copy, stays) == ["3|t"]
+
+
+def test_sequences_have_room_to_go_on(copy_server):
+    (row,) = Case(copy_server, "sequence-exhausted").checked()
+    bed, patient = map(int, row.split("|"))
+
+    assert 12000 < bed < 30000
+    assert 140000 < patient < 900000
+
+
+def test_a_sequence_that_substitute_exhausts_is_named(copy_server):
+    case = Case(copy_server, "sequence-exhausted")
+    (warning,) = apply(case.copy, case.old_mask)
+
+    assert "lit.id : sa séquence est presque épuisée" in warning
+
+
+def test_french_values_are_valid_and_reach_nobody(copy_server):
+    case = Case(copy_server, "french-formats")
+    row, counts = case.checked()
+    _, name, upper_name, _, _, iban, *phones, _, mail, _ = row.split("|")
+
+    assert counts.split("|")[0] == "1000"
+    assert name == upper_name
+    assert int(f"{iban[4:]}1527{iban[2:4]}") % 97 == 1
+    assert phones == [phones[0]] * 3
+    assert mail.endswith("@example.org")
+    assert ask(case.copy, "SELECT DISTINCT left(tel, 6) FROM french_formats.p;") == ["063998"]
+
+
+def test_every_check_is_named_from_the_schema_and_then_from_the_rows(copy_server):
+    case = Case(copy_server, "checks-one-by-one")
+    names = ["a_sejour_check", "b_assure_nir_check", "c_rib_iban_check"]
+    risks = " ".join(checks.risks(masks.plan(case.copy, case.old_mask)))
+
+    assert re.findall(r"contrainte (\w+)", risks) == names
+    assert re.findall(r"contrainte (\w+)", refusal(case.copy, case.old_mask)) == names
+
+
+def test_the_advised_rules_satisfy_the_checks(copy_server):
+    case = Case(copy_server, "checks-one-by-one")
+
+    assert checks.risks(masks.plan(case.copy, case.advised_mask())) == []
+    assert apply(case.copy, case.advised_mask()) == []

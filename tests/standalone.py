@@ -26,12 +26,15 @@ def pg_image(request):
 
 
 @contextmanager
-def postgresql(image, start=START, more_mounts=()):
-    """Yield the name of the container, which runs this checkout's docker/backup."""
+def postgresql(image, start=START, more_mounts=(), sockets=None):
+    """Yield the name of the container, which runs this checkout's docker/backup.
+
+    ``sockets`` is a volume for /run/postgresql, through which another container can connect.
+    """
     name = f"citadelle-standalone-{secrets.token_hex(4)}"
     code = Bind(str(ROOT / "docker/backup"), f"{PROGRAMS_FOLDER}/backup", read_only=True)
-    memory = [Tmpfs(path, UID[Role.COPY]) for path in ("/tmp", "/run/postgresql")]
-    mounts = [code, Volume("", PGDATA), *memory, *more_mounts]
+    sockets = sockets or Tmpfs("/run/postgresql", UID[Role.COPY])
+    mounts = [code, Volume("", PGDATA), Tmpfs("/tmp", UID[Role.COPY]), sockets, *more_mounts]
     server = Confined(image, user="postgres", mounts=mounts, labels=UNLISTED)
     server.detach(name, "sh", "-euc", start)
 

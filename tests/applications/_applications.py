@@ -159,13 +159,21 @@ class Tryton(Application):
 
     def install(self, login: Login) -> None:
         """Initialise the database, start Tryton and log in."""
-        conf, self.path = f"{self.home}/trytond.conf", f"/{login.database}/"
-        lines = ("[database]", f"uri = {login.uri('')}", f"path = {self.home}")
-        self.server.write(conf, "\n".join((*lines, "[web]", f"listen = 127.0.0.1:{self.port}")))
+        conf = self._configure(login)
         self.server.write(f"{self.home}/password", PASSWORD)
         admin = ("env", f"TRYTONPASSFILE={self.home}/password", "trytond-admin", "-c", conf)
         self.server.run(*admin, "-d", login.database, "--all", "--email=admin@example.org")
-        self.serve("trytond", "-c", conf)
+        self.start(login)
+
+    def _configure(self, login: Login) -> str:
+        conf, self.path = f"{self.home}/trytond.conf", f"/{login.database}/"
+        lines = ("[database]", f"uri = {login.uri('')}", f"path = {self.home}")
+        self.server.write(conf, "\n".join((*lines, "[web]", f"listen = 127.0.0.1:{self.port}")))
+        return conf
+
+    def start(self, login: Login) -> None:
+        """Start Tryton on a database that has its tables, and log in."""
+        self.serve("trytond", "-c", self._configure(login))
         user, key = self.call(self.path, "common.db.login", "admin", {"password": PASSWORD})[:2]
         session = base64.b64encode(f"admin:{user}:{key}".encode()).decode()
         self.session = {"Authorization": f"Session {session}"}

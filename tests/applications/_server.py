@@ -12,6 +12,7 @@ import httpx
 
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import Mount
 from tests.confined import Confined
 
 # This allows for four applications that create their tables beside a cluster, on two cores.
@@ -66,12 +67,13 @@ def free_port() -> int:
 
 
 @contextmanager
-def running(name: str, image: str, ca: Path) -> Iterator[Server]:
+def running(name: str, image: str, ca: Path, *mounts: Mount) -> Iterator[Server]:
     """Run the container during the block, replacing any that an interrupted run left."""
     options = ("--init", "--tmpfs=/tmp", "--env=HOME=/tmp")
     engine.cli.docker("rm", "--force", name)
     try:
-        Confined(image, "host", "nobody", options=options).detach(name, "sleep", "infinity")
+        container = Confined(image, "host", "nobody", mounts=mounts, options=options)
+        container.detach(name, "sleep", "infinity")
         server = Server(name)
         server.write(CA, ca.read_text())
         yield server

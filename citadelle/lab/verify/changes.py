@@ -89,7 +89,10 @@ TABLE = {
     "citadelle/databases/dump/*": "databases backup:one_database",
     "citadelle/databases/comparison/*": "databases backup:one_database current:import",
     "citadelle/databases/copying.py": "databases backup:one_database",
-    "citadelle/databases/masking/*": "backup:masking backup:preproduction",
+    "citadelle/databases/masking/*": (
+        "backup:masking backup:mask_cases backup:mask_rules backup:preproduction "
+        "applications:masked_copy"
+    ),
     "citadelle/databases/sealed_writer.py": "backup:masking backup:preproduction",
     "citadelle/databases/imports.py": "current:import",
     "citadelle/databases/*": "databases",

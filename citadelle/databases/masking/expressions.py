@@ -7,6 +7,7 @@ from typing import Any
 
 import postgast
 from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import DecodeError
 
 
 def is_expression(sql: str) -> bool:
@@ -14,7 +15,8 @@ def is_expression(sql: str) -> bool:
     try:
         postgast.parse(f"SELECT ({sql}\n)")
         tokens = [sql.encode()[one.start : one.end] for one in postgast.scan(sql).tokens]
-    except (postgast.PgQueryError, ValueError):
+    # protobuf cannot decode a tree of more than about fifty nested operators.
+    except (postgast.PgQueryError, DecodeError, ValueError):
         return False
     depth = 0
     for token in tokens:

@@ -147,7 +147,9 @@ def _expression(node: Node) -> str:
             node, f'écrivez "\'{node.value}\'" pour ce texte, ou "{node.value}" pour du SQL'
         )
     if not isinstance(node, ScalarNode) or not expressions.is_expression(node.value):
-        raise _InvalidError(node, "attendu une seule expression SQL complète, entre guillemets")
+        raise _InvalidError(
+            node, "attendu une seule expression SQL complète et peu imbriquée, entre guillemets"
+        )
     return str(node.value)
 
 

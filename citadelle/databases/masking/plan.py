@@ -19,7 +19,7 @@ class Field:
     column: Column
     rule: Rule
 
-    @property
+    @cached_property
     def name(self) -> str:
         """The column's name, after those of its schema and its table."""
         return f"{shown(self.table.name)}.{self.column.name}"
@@ -108,7 +108,7 @@ class Plan:
         return {
             one.rule.argument
             for one in self.group(field)
-            if one.rule.action in WITH_DOMAIN and one.rule.argument and not self.named_column(one)
+            if one.rule.argument and one.rule.action in WITH_DOMAIN and not self.named_column(one)
         }
 
     def domain(self, field: Field) -> str:
@@ -126,9 +126,11 @@ class Plan:
         groups = {field: [field] for field in self.fields.values()}
         for child, parent in links:
             if groups[child] is not groups[parent]:
-                merged = groups[child] + groups[parent]
-                merged.sort(key=lambda field: (field in children, field.name))
-                groups.update(dict.fromkeys(merged, merged))
+                smaller, larger = sorted((groups[child], groups[parent]), key=len)
+                larger.extend(smaller)
+                groups.update(dict.fromkeys(smaller, larger))
+        for group in [group for field, group in groups.items() if group[0] is field]:
+            group.sort(key=lambda field: (field in children, field.name))
         return groups
 
     def _links(self) -> Iterator[Link]:

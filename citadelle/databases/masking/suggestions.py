@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import NAMES, Action, Rule
@@ -109,7 +109,7 @@ class Suggestions:
         if action := by_name(field):
             return Action.LABEL if action is Action.EMPTY and is_unique else action
         if table.primary_key == (column.name,) and table.oid in self._people:
-            if not self._has_undeclared_references(table):
+            if table.oid in self._fully_declared:
                 return Action.KEY
             # A reference that no foreign key declares would lead to another person.
             return None if column.kind == "text" else Action.KEEP
@@ -165,6 +165,12 @@ class Suggestions:
                 found.add(table.oid)
         return found
 
+    @cached_property
+    def _fully_declared(self) -> set[int]:
+        """The tables of people to which only foreign keys seem to refer."""
+        people = (self.plan.roots[oid] for oid in self._people)
+        return {table.oid for table in people if not self._has_undeclared_references(table)}
+
     def _has_undeclared_references(self, table: Table) -> bool:
         singular = re.escape(_words(table.name[1]).removesuffix("s"))
         return any(
@@ -190,6 +196,7 @@ def _seems_harmless(field: Field) -> bool:
     return bool(column.length and column.length <= CODE_LENGTH)
 
 
+@cache
 def _words(name: str) -> str:
     """Return the words of a name in snake case or in camel case, without digits or accents."""
     spaced = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name)

@@ -65,6 +65,7 @@ def test_a_file_from_windows_with_french_words_means_the_same(tmp_path, encoding
         ("empty", "{sql: 'prénom'}", "pour ce texte"),
         ("empty", "{sql: left(prénom, 1)}", "guillemets compris"),
         ("empty", '{sql: "1); SELECT (2"}', "une seule expression"),
+        ("empty", f'{{sql: "{"1+" * 99}1"}}', "peu imbriquée"),
         ("empty", '{sql: ""}', "une seule expression"),
     ],
 )

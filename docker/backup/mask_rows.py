@@ -10,6 +10,7 @@ all tables. A sample is then compared (mask_leaks.py), and the files are loaded 
 
 from __future__ import annotations
 
+import gc
 import json
 import sqlite3
 import sys
@@ -103,6 +104,8 @@ class Masking:
 
 def main() -> None:
     """Apply the mask of the standard input."""
+    # A batch creates thousands of objects and no cycle, so frequent collections would find nothing.
+    gc.set_threshold(100_000)
     fields = json.load(sys.stdin)
     fields["tables"] = [Table.of(table) for table in fields["tables"]]
     fields["foreign_keys"] = [ForeignKey(**key) for key in fields["foreign_keys"]]

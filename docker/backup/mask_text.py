@@ -46,5 +46,7 @@ def unaccented(text: str) -> str:
 
 def normalised(text: str) -> str:
     """Return only the letters and digits of a text, in lower case and without accents."""
-    folded = unaccented(text.casefold()).replace(" ", "")
-    return folded if folded.isalnum() else PUNCTUATION.sub("", folded)
+    text = text.replace(" ", "")
+    if text.isascii() and text.isalnum():
+        return text.lower()
+    return PUNCTUATION.sub("", unaccented(text.casefold()))

@@ -45,12 +45,19 @@ FROM pg_shdepend WHERE refobjid = {oid} AND deptype = 'o'
   AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
   AND classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass)
 """
+# These functions would gain the new owner's rights, which their author did not have.
+DEFINERS = """
+FROM pg_proc WHERE proowner = {oid} AND prosecdef AND NOT EXISTS (
+  SELECT FROM pg_roles r WHERE rolname = {owner} AND pg_has_role(proowner, r.oid, 'USAGE'))
+"""
+MAKE_INVOKERS = r"""
+SELECT format('ALTER ROUTINE %s SECURITY INVOKER', oid::regprocedure) {definers} \gexec
+"""
 IN_DATABASE = """
 SELECT jsonb_build_object(
   'objects', (SELECT count(*) {objects}),
-  'with_owner_rights', ARRAY(
-    SELECT oid::regprocedure::text FROM pg_proc WHERE proowner = {oid} AND prosecdef
-    UNION ALL SELECT oid::regclass::text FROM pg_class
+  'definers', ARRAY(SELECT oid::regprocedure::text {definers} ORDER BY 1),
+  'views', ARRAY(SELECT oid::regclass::text FROM pg_class
     WHERE relowner = {oid} AND relkind IN ('v', 'm') ORDER BY 1),
   'grantees', ARRAY(
     SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(grantee) END FROM (
@@ -74,8 +81,9 @@ class Holding:
     # This is empty if the database has no evident owner other than a superuser.
     new_owner: str
     objects: int
-    # These views and SECURITY DEFINER functions run with the rights of whoever owns them.
-    with_owner_rights: list[str]
+    definers: list[str]
+    # A view reads its tables with the rights of whoever owns it.
+    views: list[str]
     # These roles hold privileges that the role passed on, and that go with it.
     grantees: list[str]
 
@@ -110,7 +118,8 @@ def plan(topology: Topology, leader: str, name: str) -> Removal:
 def _holding(topology: Topology, leader: str, oid: int, database: dict[str, Any]) -> Holding:
     name, creators = database["name"], database["creators"]
     owner = topology.settings.databases.get(name, creators[0] if len(creators) == 1 else "")
-    sql = IN_DATABASE.format(oid=oid, objects=OBJECTS.format(oid=oid))
+    definers = DEFINERS.format(oid=oid, owner=literal(owner))
+    sql = IN_DATABASE.format(oid=oid, definers=definers, objects=OBJECTS.format(oid=oid))
     found = json.loads(run_sql(topology, leader, SESSION + sql, database=name))
     return Holding(name, owner, **found)
 
@@ -149,11 +158,10 @@ def describe(removal: Removal) -> Iterator[str]:
             yield f"Objets de « {removal.name} » dans la base « {one.database} » : {one.objects}."
         if one.objects and not removal.obstacles:
             yield f"  À sa suppression, ils passent à « {one.new_owner} »."
-        if one.with_owner_rights and not removal.obstacles:
-            yield (
-                "  Relisez ces vues et ces fonctions, qui s'exécuteront alors avec les droits de "
-                f"« {one.new_owner} » : {', '.join(one.with_owner_rights)}."
-            )
+        if one.views and not removal.obstacles:
+            yield f"  Relisez ces vues, qui auront alors ses droits : {', '.join(one.views)}."
+        if one.definers and not removal.obstacles:
+            yield f"  Ces fonctions perdront SECURITY DEFINER : {', '.join(one.definers)}."
     if removal.grantees:
         yield f"Les droits qu'il a transmis partent avec lui : {', '.join(removal.grantees)}."
 
@@ -167,7 +175,8 @@ def drop(topology: Topology, leader: str, removal: Removal, report: Callable[[st
     scripts = []
     for one in removal.holdings:
         give = f"REASSIGN OWNED BY {role} TO {identifier(one.new_owner)};" if one.objects else ""
-        scripts.append((one.database, give + revoke))
+        definers = DEFINERS.format(oid=removal.oid, owner=literal(one.new_owner))
+        scripts.append((one.database, MAKE_INVOKERS.format(definers=definers) + give + revoke))
     forget = declared.forget_sql((state.ROLE, removal.name))
     scripts.append(("postgres", f"{revoke}DROP ROLE {role};\n{forget}"))
     for database, script in scripts:

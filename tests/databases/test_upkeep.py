@@ -43,6 +43,7 @@ def test_a_dropped_role_leaves_its_data_to_the_owners(site):
             LEAVER,
             "CREATE TABLE etude.t AS SELECT lo_from_bytea(0, 'texte') AS document;"
             "CREATE VIEW etude.v AS SELECT count(*) FROM etude.t;"
+            "CREATE FUNCTION etude.qui() RETURNS name SECURITY DEFINER RETURN current_user;"
             "GRANT USAGE ON SCHEMA etude TO paul; GRANT SELECT ON etude.v TO paul;"
             "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO paul",
         )
@@ -58,7 +59,7 @@ def test_a_dropped_role_leaves_its_data_to_the_owners(site):
 
     for base in ("dpi", "labo"):
         assert site.run(base, base, "SELECT lo_get(document) FROM etude.t") == [(b"texte",)]
-    assert site.run("dpi", "paul", "TABLE etude.v") == [(1,)]
+    assert site.run("dpi", "paul", "SELECT *, etude.qui() FROM etude.v") == [(1, "paul")]
     assert LEAVER not in site.sql("SELECT rolname FROM pg_roles;")
     assert site.home.databases.read_text() == WITHOUT_LEAVER
     assert '"actions": []' in site.task("plan", "--json")

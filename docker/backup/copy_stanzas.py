@@ -61,6 +61,10 @@ def _outdated_info(local: Mapping[str, bytes], copied: Mapping[str, bytes]) -> s
     return {name for name in changed if name not in copied or is_sound_info(name, local)}
 
 
+def _has_backup(names: Collection[str]) -> bool:
+    return any(name.endswith(f"/{MANIFEST}") for name in names)
+
+
 def _send_info(target: Target, contents: Mapping[str, bytes], names: Collection[str]) -> None:
     with tempfile.TemporaryDirectory() as folder:
         for name in names:
@@ -99,10 +103,7 @@ class StanzaCopier:
         # The info files are read after the search for expired files, and before that for new ones.
         # So they list no backup that this pass removes, and none that it does not send.
         filters = rclone.only_below(repository_files.folders([*usable, *expired_stanzas]))
-        absent = copy_rules.absent(
-            copied=rclone.listing(target.folder, *filters),
-            local=rclone.listing(REPOSITORY, *filters),
-        )
+        absent = self._compare(target, filters)
         info = {name: text for name, text in _local_info().items() if stanza_of(name) in usable}
         damaged = [n for one in usable for n in info_files(one) if not is_sound_info(n, info)]
         self._status.update(
@@ -122,6 +123,15 @@ class StanzaCopier:
             target.remove(absent.expired)
         target.purge_incoming()
         target.purge_deleted(self._keep_days)
+
+    def _compare(self, target: Target, filters: list[str]) -> copy_rules.Absent:
+        """Return the files that only the copy has, and report a copy that has no backup yet."""
+        copied = rclone.listing(target.folder, *filters)
+        local = rclone.listing(REPOSITORY, *filters)
+        if _has_backup(local) and not _has_backup(copied):
+            # The stored date may be that of another server, or of a former repository's folder.
+            self._status.update(BACKUPS, date=0)
+        return copy_rules.absent(local, copied)
 
     def _list_backups(self, target: Target, info: Mapping[str, bytes], names: set[str]) -> None:
         """Send the WAL that the new backups need, then the info files that list them."""

@@ -92,8 +92,11 @@ class StanzaCopier:
             self._send_files(target, rclone.only_below([f"archive/{one}" for one in usable]))
             # A new key or major version changes archive.info, and backup.info must agree with it.
             # It may then list a backup that is still being sent, which a restore skips.
-            outdated = _outdated_info(info, copied_info(target.folder))
-            changed = [one for one in usable if info_file("archive", one) in outdated]
+            copied = copied_info(target.folder)
+            outdated = _outdated_info(info, copied)
+            changed = {one for one in usable if info_file("archive", one) in outdated}
+            # An interruption may have left archive.info alone, and a fetch refuses such a copy.
+            changed |= {one for one in usable if info_file("backup", one) not in copied}
             _send_info(target, info, [name for name in outdated if stanza_of(name) in changed])
             target.purge_incoming(*FORMER_INCOMING)
 

@@ -48,3 +48,16 @@ def test_copy_has_a_date_during_an_upload_only_if_it_has_a_backup(site, tmp_path
     site.copier.copy_backups(Mock(worker=BACKUPS, add=upload))
 
     assert dates == {now if files else 0}
+
+
+@pytest.mark.parametrize("absent", [True, False])
+def test_wal_pass_sends_a_missing_backup_info_but_not_a_changed_one(site, absent):
+    name, target = "backup/main/backup.info", Mock(worker=WAL)
+    if absent:
+        del site.info[name]
+    else:
+        site.info[name] = b"an earlier list"
+
+    site.copier.copy_wal(target)
+
+    assert target.overwrite.call_args.args[1] == ([name] if absent else [])

@@ -55,6 +55,17 @@ def _differences(kind: str, copy: dict[str, Any]) -> Iterator[str]:
             f"le dépôt et {name} diffèrent sur {_first(suspects)} : « invoke backup.verify » dit "
             "si le dépôt est abîmé (docs/sauvegardes.md, « Un fichier abîmé ou perdu »)"
         )
+    yield from _damaged_info(kind, copy)
+
+
+def info_warnings(topology: Topology, repository: Repository) -> Iterator[str]:
+    """Yield, in French, the repository's info files that a copy has found damaged."""
+    for kind in topology.settings.backup_copies:
+        yield from _damaged_info(kind, repository.copies.get(kind, {}))
+
+
+def _damaged_info(kind: str, copy: dict[str, Any]) -> Iterator[str]:
+    name, repair = NAMES[kind][0], _repair_command(kind)
     for file in copy.get("damaged_info", ()):
         rewrite = ", ou à défaut « invoke backup »" if file.endswith("backup.info") else ""
         yield f"{file} ou son double est abîmé, et {name} ne les reçoit plus : {repair}{rewrite}"

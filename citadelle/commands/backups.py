@@ -149,11 +149,12 @@ def backup_fetch(
 
 def _repair(cluster: Cluster, kind: str, at: str) -> None:
     """Repair the repository from a copy, and exit with 1 if something is still damaged."""
-    from citadelle.backup import backups, dump_archives, fetch
+    from citadelle.backup import backups, dump_archives, fetch, mirror
 
     then = parse_moment(cluster, "--at", at) if at else None
     found = fetch.repair(cluster, Steps(), kind, then, typed=at)
     damaged = [*backups.damage_warnings(found), *dump_archives.damage_warnings(found)]
+    damaged += mirror.info_warnings(cluster.topology, found)
     if damaged:
         advice = "essayez un état antérieur de la copie (--at MOMENT), ou une autre copie (--from)"
         _exit_on_problems([*damaged, advice])

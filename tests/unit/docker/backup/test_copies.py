@@ -8,8 +8,10 @@ from backup import archives, copy_repair, copy_rules, copy_target, object_lock, 
 from backup.copy_status import BACKUPS, DUMPS, LOCKS, WAL, Status
 from backup.object_lock import Lock
 from backup.rclone import File
+from invoke import Exit
 
-from citadelle.backup import mirror, repository
+from citadelle.backup import fetch, mirror, repository
+from citadelle.commands import backups as commands
 from tests.unit.factory import CLUSTER
 
 LABEL = "20270103-020000F"
@@ -198,3 +200,14 @@ def test_each_difference_is_told_with_its_command():
     assert segment(1, 2) in lost
     assert f"{BUNDLE} : « invoke backup.verify »" in suspect
     assert all("backup.fetch --repair --from sftp" in line for line in (lost, info, damaged))
+
+
+def test_repair_fails_while_an_info_file_is_still_damaged(monkeypatch):
+    started().update(BACKUPS, damaged_info={"backup/main/backup.info": time.time()})
+    found = repository.Repository((), (), None, copies={"sftp": reported()})
+    monkeypatch.setattr(fetch, "repair", lambda *_, **__: found)
+
+    with pytest.raises(Exit) as ended:
+        commands._repair(CLUSTER.with_settings(backup_copy_address="192.0.2.30"), "", "")
+
+    assert ended.value.code == 1

@@ -2,7 +2,8 @@
 
 Three things stop the dump: a column whose values are often unchanged, an SQL rule that repeats a
 part of a masked value of its row, and one that brings masked values from other rows. A name in a
-kept column is only a warning, because many names are ordinary words too.
+kept column is only a warning, because many names are ordinary words too. So is a hash or a fixed
+offset, because its salt or its number of days may be secret.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
+from backup.mask_derived import Pair, has_fragment, has_one_offset, tells_originals_apart
 from backup.mask_text import normalised, unaccented
 from backup.mask_work import Column, Table
 
@@ -33,6 +35,8 @@ EMAIL = re.compile(r"(?<![\w.+-])[\w.+-]+@[\w-]+(?:\.[\w-]+)+")
 WORD = re.compile(r"(?=[0-9-]{0,20}[a-f])[0-9a-f][0-9a-f-]{19,}|[^\W\d_]{4,}|\d(?:[ ./-]?\d){5,}")
 # A shorter number, such as a date, is often equal in two unrelated rows.
 SHORT_NUMBER = re.compile(r"\d{1,8}")
+FRENCH_DATE = re.compile(r"\b(\d\d)[/.-](\d\d)[/.-](\d{4})\b")
+DATE_WORD = re.compile(r"(?:19|20)\d\d[01]\d[0-3]\d")
 TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d[.\d]*")
 JSON_SYNTAX = re.compile(r'"[^"]*"\s*:|\b(?:true|false|null)\b|\\[nrt]')
 
@@ -60,7 +64,7 @@ class Comparison:
             if not sources and _writes_text(column):
                 sources = self._repeated(table, index) or self._borrowed(table, index)
             if not sources and column.rule == "sql":
-                sources = self._looked_up(table, index)
+                sources = self._looked_up(table, index) or self._fragments(table, index)
             if sources:
                 yield (
                     f"{table.name}.{column.name} laisse passer de vraies valeurs de "
@@ -68,6 +72,27 @@ class Comparison:
                 )
 
     def warnings(self) -> Iterator[str]:
+        """Name the columns from which real values may be learnt."""
+        yield from self._weak_rules()
+        yield from self._revealing_kept_columns()
+
+    def _weak_rules(self) -> Iterator[str]:
+        """Name each SQL rule whose results lead back to the masked values that it reads."""
+        for table, index, column in self._columns():
+            if column.intended:
+                continue
+            for source, pairs in self._read_values(table, index):
+                if source.kind == "moment" and has_one_offset(pairs):
+                    fault = f"garde le jour de {source.name}, ou le décale d'autant pour tous"
+                    advice = "{shift: personne}"
+                elif source.identifying and tells_originals_apart(pairs):
+                    fault = f"est calculée à partir de {source.name}, et peut le faire retrouver"
+                    advice = "key, label ou une valeur fictive"
+                else:
+                    continue
+                yield f"{table.name}.{column.name} {fault}. Prenez {advice}, {ACCEPT}."
+
+    def _revealing_kept_columns(self) -> Iterator[str]:
         """Name each kept column that holds a masked name, address or number."""
         for table, index, column in self._columns():
             if column.rule != "keep" or column.intended or not _may_hold_words(column):
@@ -128,7 +153,8 @@ class Comparison:
                 }
                 if found:
                     sources[f"{table.name}.{source.name}"] += 1
-                    has_hidden_word |= bool(found - self._published)
+                    # A date that is rounded to its year or its month is sometimes the real one.
+                    has_hidden_word |= not all(map(DATE_WORD.fullmatch, found - self._published))
         # A rule that draws from a kept list of names draws the real one now and then.
         return sources if has_hidden_word or _is_most(sources, rows) else Counter()
 
@@ -162,6 +188,24 @@ class Comparison:
                 if len(found) >= MIN_VARIETY or any(len(one) >= MIN_LENGTH for one in found):
                     sources[f"{other.name}.{source.name}"] = sum(results[one] for one in found)
         return sources
+
+    def _fragments(self, table: Table, index: int) -> Counter[str]:
+        """Find a name or a key of which most results have a part, as left() or reverse() gives."""
+        constants = _constants(table.columns[index])
+        sources: Counter[str] = Counter()
+        for source, pairs in self._read_values(table, index):
+            if source.identifying:
+                rows = sum(has_fragment(original, result, constants) for original, result in pairs)
+                if 2 * rows > len(pairs):
+                    sources[f"{table.name}.{source.name}"] = rows
+        return sources
+
+    def _read_values(self, table: Table, index: int) -> Iterator[tuple[Column, list[Pair]]]:
+        """Yield each masked column that a rule reads, with its values and the rule's results."""
+        for n, source in _secrets(table):
+            if source.name in table.columns[index].reads:
+                pairs = ((row.original[n], row.masked[index]) for row in self.sample(table))
+                yield source, [pair for pair in pairs if all(pair)]
 
     @cached_property
     def _written(self) -> set[str]:
@@ -234,7 +278,11 @@ def _writes_text(column: Column) -> bool:
 
 def _constants(column: Column) -> str:
     """Return the text of a rule: what the operator has typed there is no leak."""
-    return normalised(column.expression)
+    return normalised(column.expression + _with_iso_dates(column.expression))
+
+
+def _with_iso_dates(text: str) -> str:
+    return FRENCH_DATE.sub(r"\3-\2-\1", text)
 
 
 def _readable(column: Column, value: str) -> str:
@@ -251,7 +299,7 @@ def _words(column: Column, value: str) -> set[str]:
     if column.kind == "integer":
         # The integer part of a rounded amount identifies nobody.
         return set(re.findall(r"(?<![.\d])\d{9,}", value))
-    text = unaccented(_readable(column, value).casefold())
+    text = _with_iso_dates(unaccented(_readable(column, value).casefold()))
     words = set(map(normalised, WORD.findall(TIME_OF_DAY.sub(",", text))))
     return words.union(EMAIL.findall(text)) if "@" in text else words
 

@@ -27,6 +27,8 @@ class Column:
     expression: str
     # The full names of the columns that this SQL may be a plain subquery on.
     selected: list[str]
+    # The columns of its own row whose values an `sql` rule uses.
+    reads: list[str]
     # Columns that foreign keys tie together have one domain, one length and the same styles.
     domain: str
     length: int | None
@@ -38,6 +40,8 @@ class Column:
     secret: bool
     # The originals name or reach a person, so they are searched in the kept columns.
     personal: bool
+    # The originals are personal or are keys, so no rule should derive its result from them.
+    identifying: bool
     # The operator accepts what the comparison finds in this column.
     intended: bool
 

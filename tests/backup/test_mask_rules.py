@@ -25,6 +25,11 @@ LEAKS = [
     ("nom", "lag(nom) OVER ()"),
     ("nom", "to_json(p)"),
     ("nom", "'né le ' || naissance"),
+    ("nom", "to_char(naissance, 'DD/MM/YYYY')"),
+    ("nom", "left(nom, 5)"),
+    ("nom", "substr(nom, 2, 7)"),
+    ("nom", "reverse(nom)"),
+    ("nir", "left(nir, 7) || '00000000'"),
     ("nom::bytea", "nom::bytea"),
     ("ARRAY[nom]", "ARRAY['x', nom]"),
     ("nir", "left(nir, 13) || '00'"),
@@ -35,7 +40,15 @@ LEAKS = [
     ("cp", "trim(cp)"),
     ("dossier", "dossier - 'nom'"),
 ]
+WEAK = [
+    ("nom", "md5(nom)"),
+    ("nom", "encode(nom::bytea, 'base64')"),
+    ("naissance", "naissance + 30"),
+    ("naissance::timestamp", "naissance + interval '1 hour'"),
+]
 HARMLESS = [
+    ("nom", "CASE WHEN nom IS NOT NULL THEN 'Patient ' || n END"),
+    ("naissance::text", "to_char(naissance, 'YYYY-MM-01')"),
     ("nom", "'Patient ' || n"),
     ("nom", "left(nom, 1) || '.'"),
     ("nom", "md5(n::text)"),
@@ -98,8 +111,15 @@ def test_every_leak_is_named_in_one_run_without_its_values(copy_server):
     assert not re.search(r"z[a-p]{4}|\d{5}", said.lower())
 
 
+def test_a_hash_or_a_fixed_offset_is_reported(copy_server):
+    rules = WEAK + HARMLESS
+    said = "\n".join(apply(*with_rules(copy_server, rules)))
+
+    assert [rules[int(n)] for n in re.findall(r"public.p.c(\d+)", said)] == WEAK
+
+
 def test_an_intended_leak_passes(copy_server):
-    assert apply(*with_rules(copy_server, LEAKS, ", intended: true")) == []
+    assert apply(*with_rules(copy_server, LEAKS + WEAK, ", intended: true")) == []
 
 
 def test_a_value_that_a_rule_takes_from_an_emptied_table_is_a_leak(copy_server):

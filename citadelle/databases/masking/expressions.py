@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
@@ -40,11 +41,14 @@ def is_constant(sql: str) -> bool:
 
 def names(sql: str, table: str) -> set[str]:
     """Return what an expression reads outside its subqueries, without its own table's prefix."""
-    found = set()
-    for reference in _nodes(_tree(sql), "column_ref"):
-        parts = _parts(reference)
-        found.add(parts[-1] if table in parts[-2:] else ".".join(parts))
-    return found
+    return set(_names(_tree(sql), table))
+
+
+def used_names(sql: str, table: str) -> set[str]:
+    """Return the same names, except those that only the conditions of a CASE read."""
+    tree = _tree(sql)
+    conditions = [branch["expr"] for branch in _nodes(tree, "case_when")]
+    return set(Counter(_names(tree, table)) - Counter(_names(conditions, table)))
 
 
 def selected(sql: str) -> set[tuple[str, str]]:
@@ -60,6 +64,11 @@ def _tree(sql: str) -> dict[str, Any]:
     select = postgast.parse(f"SELECT ({sql}\n)").stmts[0].stmt.select_stmt
     value = select.target_list[0].res_target.val
     return dict(MessageToDict(value, preserving_proto_field_name=True))
+
+
+def _names(tree: object, table: str) -> Iterator[str]:
+    for parts in map(_parts, _nodes(tree, "column_ref")):
+        yield parts[-1] if table in parts[-2:] else ".".join(parts)
 
 
 def _nodes(tree: object, kind: str) -> Iterator[dict[str, Any]]:

@@ -176,6 +176,10 @@ class Table:
         """The columns of its primary key, if it has one."""
         return next((one.columns for one in self.constraints if one.kind == "primary"), ())
 
+    def is_unique(self, column: str) -> bool:
+        """Tell whether a column is a unique key by itself."""
+        return any(one.is_unique and one.columns == (column,) for one in self.constraints)
+
     def in_unique_key(self, column: str) -> bool:
         """Tell whether a column is part of a unique key or of an exclusion constraint."""
         return any(one.is_unique and column in one.columns for one in self.constraints)

@@ -77,6 +77,7 @@ def _column(plan: Plan, field: Field, encoding: str) -> dict[str, Any]:
         "person": _person(field) if rule.action is Action.SHIFT else "",
         "expression": field.expression,
         "selected": _selected(plan, field) if rule.action is Action.SQL else [],
+        "reads": _reads(field) if rule.action is Action.SQL else [],
         "domain": plan.domain(field),
         "length": min((one.length for one in alike if one.length), default=None),
         "styles": styles,
@@ -84,6 +85,7 @@ def _column(plan: Plan, field: Field, encoding: str) -> dict[str, Any]:
         "must_be_unique": rule.action in DRAWN and is_unique,
         "secret": secret,
         "personal": secret and _is_personal(field),
+        "identifying": secret and (_is_personal(field) or _is_key(field)),
         "intended": rule.intended,
     }
 
@@ -93,6 +95,16 @@ def _selected(plan: Plan, field: Field) -> list[str]:
     return [
         one.name for one in plan.fields.values() if (one.table.name[1], one.column.name) in pairs
     ]
+
+
+def _reads(field: Field) -> list[str]:
+    return sorted(expressions.used_names(field.expression, field.table.name[1]))
+
+
+def _is_key(field: Field) -> bool:
+    if Action.KEY in (field.rule.action, suggestions.by_name(field)):
+        return True
+    return field.column.kind != "moment" and field.table.is_unique(field.column.name)
 
 
 def _is_personal(field: Field) -> bool:

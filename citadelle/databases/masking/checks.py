@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import listed
-from citadelle.databases.masking import expressions
+from citadelle.databases.masking import expressions, joins
 from citadelle.databases.masking.plan import Field, Plan
-from citadelle.databases.masking.rules import KINDS, STYLES, WITH_DOMAIN, Action
+from citadelle.databases.masking.rules import KINDS, STYLES, WITH_DOMAIN, Action, Rule
 from citadelle.databases.masking.suggestions import Suggestions, spelled
 from citadelle.databases.masking.tables import Constraint, Table, shown
 
@@ -86,7 +86,7 @@ def unproven(plan: Plan) -> list[str]:
 
 def warnings(plan: Plan) -> list[str]:
     """Name the weak rules, and those that apply to nothing, such as a dropped column's."""
-    found = []
+    found = list(_lost_joins(plan))
     if unused := _unused(plan):
         found.append(f"Ces règles ne visent aucune table ou colonne de la base : {listed(unused)}.")
     for field in plan.remaining():
@@ -98,6 +98,20 @@ def warnings(plan: Plan) -> list[str]:
         lines = [f"  {field.name}: {spelled(suggestions.pseudonym(field))}" for field in weak]
         found.append("\n".join([SUBSTITUTE, *lines]))
     return found
+
+
+def _lost_joins(plan: Plan) -> Iterator[str]:
+    """Find the columns that seem to refer to a masked key, and do not get its pseudonyms."""
+    for child, key in joins.undeclared(plan).items():
+        if key.rule.action is not Action.KEY or child.rule.intended:
+            continue
+        is_apart = child.rule.action is Action.KEY and plan.domain(child) != plan.domain(key)
+        if is_apart or child.rule.action in (Action.KEEP, Action.LABEL, Action.SUBSTITUTE):
+            yield (
+                f"{child.name} semble désigner {key.name}, mais n'aura pas ses pseudonymes : leur "
+                f"jointure sera fausse. Écrivez {spelled(Rule(Action.KEY, key.name))}, ou ajoutez "
+                "« intended: true » à la règle si ces colonnes sont sans rapport."
+            )
 
 
 def _unused(plan: Plan) -> list[str]:
@@ -125,6 +139,8 @@ def _wrong_expression(plan: Plan, field: Field) -> str:
         return ""
     if not expressions.is_expression(sql):
         return f"« {sql} » n'est ni une colonne de la table, ni une expression SQL"
+    if field.rule.action is Action.SHIFT and expressions.is_constant(sql):
+        return "shift choisit le nombre de jours ; nommez la personne, comme {shift: patient_id}"
     columns = {column.name for column in field.table.columns}
     copied = expressions.bare_name(sql) if field.rule.action is Action.SQL else ""
     advice = f" ; pour un texte, écrivez {{sql: \"'{sql}'\"}}" if copied else ""

@@ -7,6 +7,7 @@ import re
 from dataclasses import dataclass
 from functools import cache, cached_property
 
+from citadelle.databases.masking import joins
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import NAMES, Action, Rule
 from citadelle.databases.masking.tables import ForeignKey, Table
@@ -90,6 +91,8 @@ class Suggestions:
         for other in group:
             if other.rule.action not in (Action.TODO, Action.EMPTY, Action.SQL):
                 return Rule(other.rule.action, other.rule.argument)
+        if joined := self._joined_key(group[0]):
+            return joined
         action = self._action(group[0])
         return Rule(action) if action and not Rule(action).mismatch(field.column) else None
 
@@ -98,10 +101,23 @@ class Suggestions:
         if field.column.kind == "moment":
             return Rule(Action.SHIFT, self._person(field.table))
         first = self.plan.group(field)[0]
-        if (action := by_name(first)) and action is not Action.EMPTY:
-            return Rule(action)
-        is_key = first.table.in_unique_key(first.column.name) or first.column.kind != "text"
-        return Rule(Action.KEY if is_key else Action.LABEL)
+        return self._joined_key(first) or Rule(_instead_of_substitute(first))
+
+    def _joined_key(self, field: Field) -> Rule | None:
+        """Return the rule that follows a masked key, if the column seems to refer to one."""
+        if not (key := self._undeclared_joins.get(field)):
+            return None
+        action: Action | None = key.rule.action
+        if action is Action.TODO:
+            action = self._action(key)
+        elif action is Action.SUBSTITUTE and field.rule.action is Action.SUBSTITUTE:
+            action = _instead_of_substitute(key)
+        rule = Rule(Action.KEY, key.name)
+        return rule if action is Action.KEY and not rule.mismatch(field.column) else None
+
+    @cached_property
+    def _undeclared_joins(self) -> dict[Field, Field]:
+        return joins.undeclared(self.plan)
 
     def _action(self, field: Field) -> Action | None:
         column, table = field.column, field.table
@@ -179,6 +195,13 @@ class Suggestions:
             and _matches(f"{singular}s? ids?|id {singular}|^{singular}$", field.column.name)
             for field in self.plan.fields.values()
         )
+
+
+def _instead_of_substitute(field: Field) -> Action:
+    if (action := by_name(field)) and action is not Action.EMPTY:
+        return action
+    is_key = field.table.in_unique_key(field.column.name) or field.column.kind != "text"
+    return Action.KEY if is_key else Action.LABEL
 
 
 def _seems_harmless(field: Field) -> bool:

@@ -99,6 +99,43 @@ def test_a_new_table_does_not_change_the_domain_of_the_key_that_it_refers_to():
     assert {plan.domain(plan.fields[oid, "id"]) for oid in (1, 2, 4)} == {"public.a.id"}
 
 
+def without_foreign_key(text):
+    """Return the plan for patients, and for results that refer to them by two columns."""
+    ipp = replace(NAME, name="ipp")
+    keys = (Constraint("p", "primary", ("id",)), Constraint("u", "unique", ("ipp",)))
+    results = Table(1, ("public", "labo"), (ID, ipp, replace(ID, name="patient_id")))
+    patients = Table(2, ("public", "patients"), (ID, ipp), constraints=keys)
+    return Plan(parse(text), "dpi", [results, patients])
+
+
+@pytest.mark.parametrize(
+    ("key", "reference"), [("key", "key"), ("key", "keep"), ("substitute", "substitute")]
+)
+def test_a_join_without_a_foreign_key_is_given_its_domain(key, reference):
+    text = f"patients: {{id: {key}, ipp: {key}}}\n"
+    text += f"labo: {{id: {reference}, ipp: {reference}, patient_id: {reference}}}"
+    said = "\n".join(checks.warnings(without_foreign_key(text)))
+
+    advised = re.findall(r"labo\.(\w+).*\{key: public.patients.(\w+)\}", said)
+    assert advised == [("ipp", "ipp"), ("patient_id", "id")]
+
+
+def test_the_draft_keeps_a_join_without_a_foreign_key():
+    start = without_foreign_key("")
+    draft, _ = skeleton.completed(start.mask, start.tables)
+    plan = replace(start, mask=skeleton.accepted(draft, "*")[0])
+
+    assert plan.domain(plan.fields[1, "ipp"]) == "public.patients.ipp"
+    assert checks.problems(plan) + checks.warnings(plan) == []
+
+
+def test_shift_takes_no_number_of_days():
+    table = Table(1, ("public", "t"), (Column("jour", 1, "date", "date", "D", element="date"),))
+    (problem,) = checks.problems(Plan(parse("t: {jour: {shift: 30}}"), "dpi", [table]))
+
+    assert "nommez la personne" in problem
+
+
 def test_tied_columns_cannot_have_two_domains():
     plan = Plan(parse("a: {id: {key: x}}\nb: {id: {Clé: y}}"), "dpi", TABLES)
 

@@ -1,0 +1,40 @@
+"""Guess from the names of columns the joins that no foreign key declares."""
+
+from __future__ import annotations
+
+import re
+
+from citadelle.databases.masking.plan import Field, Plan
+from citadelle.model.parsing import spelling
+
+# These names mean the same identifier in every table, even if none has it as a unique key.
+SHARED_NAMES = ("ipp", "iep", "nda", "matricule", "rpps", "adeli")
+# These names mean something else in each table.
+GENERIC_NAMES = ("id", "uuid", "code", "n", "no", "num", "numero", "identifiant", "nom", "name")
+
+
+def undeclared(plan: Plan) -> dict[Field, Field]:
+    """Return the columns that seem to refer to a key of another table, each with that key."""
+    fields = [one for one in plan.remaining() if not one.table.in_foreign_key(one.column.name)]
+    keys: dict[str, Field] = {}
+    for field in sorted(fields, key=lambda one: not one.table.is_unique(one.column.name)):
+        for name in _referring_names(field):
+            keys.setdefault(name, field)
+    return {
+        field: key
+        for field in fields
+        if (key := keys.get(_letters(field.column.name))) and key.table is not field.table
+    }
+
+
+def _referring_names(field: Field) -> list[str]:
+    """Return the likely names of a column that refers to this one, such as patient_id."""
+    column, table = _letters(field.column.name), _letters(field.table.name[1]).removesuffix("s")
+    if column not in SHARED_NAMES and not field.table.is_unique(field.column.name):
+        return []
+    qualified = [f"{table}{column}", f"{table}s{column}", f"{column}{table}"]
+    return qualified if column in GENERIC_NAMES else [column, *qualified]
+
+
+def _letters(name: str) -> str:
+    return re.sub(r"[\W_]", "", spelling.folded(name))

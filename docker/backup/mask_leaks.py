@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
@@ -54,6 +54,8 @@ class Comparison:
 
     tables: Sequence[Table]
     sample: Callable[[Table], Iterable[SampledRow]]
+    # The columns that `problems` has named need no warning.
+    _refused: set[Column] = field(default_factory=set)
 
     def problems(self) -> Iterator[str]:
         """Name each masked column through which real values pass."""
@@ -66,6 +68,7 @@ class Comparison:
             if not sources and column.rule == "sql":
                 sources = self._looked_up(table, index) or self._fragments(table, index)
             if sources:
+                self._refused.add(column)
                 yield (
                     f"{table.name}.{column.name} laisse passer de vraies valeurs de "
                     f"{_counted(sources)}. Changez sa règle, {ACCEPT}."
@@ -79,7 +82,7 @@ class Comparison:
     def _weak_rules(self) -> Iterator[str]:
         """Name each SQL rule whose results lead back to the masked values that it reads."""
         for table, index, column in self._columns():
-            if column.intended:
+            if column.intended or column in self._refused:
                 continue
             for source, pairs in self._read_values(table, index):
                 if source.kind == "moment" and has_one_offset(pairs):

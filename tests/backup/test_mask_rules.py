@@ -108,6 +108,7 @@ def test_every_leak_is_named_in_one_run_without_its_values(copy_server):
     said = refusal(*with_rules(copy_server, rules))
 
     assert [rules[int(n)] for n in re.findall(r"c(\d+) laisse passer", said)] == LEAKS
+    assert "est calculée" not in said
     assert not re.search(r"z[a-p]{4}|\d{5}", said.lower())
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from citadelle.audit.controls import roles, trail
+from citadelle.databases.every_database import Answers
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
 from tests.unit import factory
@@ -27,6 +28,7 @@ def failing(
         return trigger if query == trail.TRIGGER_ENABLED else missing
 
     monkeypatch.setattr(trail, "sql", sql)
+    monkeypatch.setattr(trail, "in_databases", lambda *_: Answers({"app": ""}))
     monkeypatch.setattr(trail, "leader", lambda _: "pg1")
     cluster = Cluster(factory.topology(**NAMED), factory.NOWHERE)
     return {c.identifier for c in trail.CONTROLS if not c.check(cluster).ok}

@@ -3,6 +3,7 @@
 import inspect
 import os
 import pty
+import shlex
 import shutil
 import signal
 import subprocess
@@ -71,8 +72,9 @@ class Team:
 @pytest.fixture
 def team(certified_cluster, tmp_path, monkeypatch):
     found = Team(certified_cluster.home, tmp_path)
-    monkeypatch.setattr(operator_lock, "PLACE", f"place={found.place}")
-    earlier = _lock_1_3_0.HOLD.replace("/opt/citadelle/conduite", str(found.place))
+    place = shlex.quote(str(found.place))
+    monkeypatch.setattr(operator_lock, "PLACE", f"place={place}")
+    earlier = _lock_1_3_0.HOLD.replace("/opt/citadelle/conduite", place)
     monkeypatch.setattr(_lock_1_3_0, "HOLD", earlier)
     with found.stack:
         yield found

@@ -77,7 +77,7 @@ take() {  # descriptor, name
     rm -f "$request"
   fi
   rm -f "$place/citadelle-conduit$2".* 2>/dev/null
-  held="$held $1:$folder" records="$records citadelle-conduit$2.$own"
+  held="$held $1:${folder#"$place"}" records="$records citadelle-conduit$2.$own"
   write_records
 }
 require_free() {  # name
@@ -103,7 +103,7 @@ exclude_earlier_release() {  # name, whether to keep it
       waiter=$! queued=$folder queued_record=citadelle-conduit$1.$own
     fi
   fi
-  if [ "$2" = yes ]; then held="9:$folder"; else unlock 9 "$folder"; fi
+  if [ "$2" = yes ]; then held="9:${folder#"$place"}"; else unlock 9 "$folder"; fi
 }
 
 write_records() {
@@ -139,7 +139,7 @@ serve() {
 release() {
   if [ -n "$waiter" ]; then kill "$waiter" 2>/dev/null; fi
   for name in $records; do rm -f "$place/$name"; done
-  for one in $held; do unlock "${one%%:*}" "${one#*:}"; done
+  for one in $held; do unlock "${one%%:*}" "$place${one#*:}"; done
   echo ended 2>/dev/null
 }
 """

@@ -106,7 +106,6 @@ def test_point_in_time_restore(mixed):
     assert planner.make(Cluster.load(cluster.home)).actions == []
 
 
-@pytest.mark.essential
 def test_site_lost_then_back(mixed):
     """`dr.promote` loses no more than it announced; `dr.failback` loses nothing."""
     cluster = Cluster.load(mixed.cluster.home)

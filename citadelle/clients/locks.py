@@ -32,6 +32,7 @@ from citadelle.model.topology import inventory
 # A brief holder is waited for this long. It may be stuck on the very outage that an urgent command
 # will end, so such a command then goes on without the declarations.
 BRIEF_SECONDS = 60.0
+# A command tries again instead of queueing, so that it holds nothing while it waits.
 RETRY_SECONDS = 1.0
 # A holder has no record for a moment when it starts, ends or changes its state.
 UNNAMED_TRIES = 3

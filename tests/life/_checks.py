@@ -2,7 +2,9 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.life._model import database_of
+import psycopg
+
+from tests.life._model import APP, database_of
 
 # Of the passwords that an account had, the last ones are tried, and always the one in force.
 TRIED_PASSWORDS = 3
@@ -13,7 +15,7 @@ def differences(site, model):
     reader = site.reader()
     with ThreadPoolExecutor() as pool:
         status, plan = pool.submit(site.json, "status"), pool.submit(site.json, "plan")
-        found = [*_data(reader, model), *_logins(reader, model)]
+        found = [*_data(reader, model), *_logins(reader, model), *_trust(site, reader, model)]
     for answer, check in ((status, _status), (plan, _plan)):
         found += [str(answer.exception())] if answer.exception() else check(*answer.result(), model)
     return found
@@ -42,6 +44,21 @@ def _logins(reader, model):
                     yield f"{account}, {which}, {service}: {'gets in' if link else 'refused'}"
                 if link:
                     link.close()
+
+
+def _trust(site, reader, model):
+    """Check that the site's root is enough for a client exactly when the site has signed."""
+    login = (APP, APP, model.passwords[APP])
+    for service in ("rw", "pooled"):
+        try:
+            reader.connect(service, *login, sslrootcert=str(site.authority.root)).close()
+            is_trusted = True
+        except psycopg.OperationalError as error:
+            if "certificate verify failed" not in str(error):
+                raise
+            is_trusted = False
+        if is_trusted != model.site_authority:
+            yield f"{service}: the site's root is {'enough' if is_trusted else 'refused'}"
 
 
 def _status(code, status, model):

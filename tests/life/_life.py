@@ -12,7 +12,7 @@ import signal
 from collections import Counter
 from datetime import UTC, datetime
 
-from tests.life import _checks
+from tests.life import _checks, _equipment_steps  # noqa: F401  # it registers its steps
 from tests.life._model import APP, Model
 from tests.life._site import Interruption
 from tests.life._steps import KINDS

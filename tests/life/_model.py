@@ -45,6 +45,10 @@ class Model:
     major: int = 17
     fourth_node: bool = False
     encrypted: bool = False
+    site_authority: bool = False
+    # These nodes have a dedicated disk.
+    on_disk: set = field(default_factory=set)
+    updated: bool = False
     # None means that the last commands may or may not have changed what a vault holds.
     vault_outdated: bool | None = True
     # This is what the previous workstation declared when the operator left it.

@@ -11,7 +11,7 @@ import sys
 import tempfile
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,9 +23,11 @@ from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
-from tests import operator
+from tests import authority, operator
+from tests.site import _loops
 
 SECONDS = 1500
+DISK_MEGABYTES = 40_000
 ADVICE = re.compile(r"« invoke ([^»]+) »")
 # Debian's PostgreSQL 18 may lack the fixes that `upgrade` asks for, which is not tested here.
 ANY_18 = """
@@ -59,6 +61,16 @@ class Site:
         self.key_file.write_text(f"{key}\n")
         self.key_file.chmod(0o600)
         self.public_key = str(key.to_public())
+        self.authority = authority.Site(scratch / "autorite")
+        # This holds what must be undone once the cluster is gone.
+        self.cleanup, self._disks = ExitStack(), {}
+
+    def disk(self, node):
+        """Return the disk that is set aside for a node."""
+        if node not in self._disks:
+            made = _loops.disk(self.scratch, node, DISK_MEGABYTES)
+            self._disks[node] = self.cleanup.enter_context(made)
+        return self._disks[node]
 
     @property
     def cluster(self):
@@ -104,10 +116,10 @@ class Site:
         assert code == 0, f"invoke {shlex.join(task)}: code {code}\n{said}"
         return said
 
-    def run_interruptibly(self, *task):
+    def run_interruptibly(self, *task, stdin=""):
         """Run a command. If the step interrupts it, finish its work as the product advises."""
         interruption, self.interruption = self.interruption, None
-        code, said = self.call(*task, interruption=interruption)
+        code, said = self.call(*task, stdin=stdin, interruption=interruption)
         if code == 0:
             return said
         assert interruption, said
@@ -116,10 +128,11 @@ class Site:
             return said + self.follow(finish[0])
         if "« invoke up »" in said.rpartition("Interrompu ;")[2][:20]:
             said += self.run("up")
-        code, again = self.call(*task)
+        code, again = self.call(*task, stdin=stdin)
         if code == 2 and ADVICE.search(again):
             print(again)
-            return said + self.follow(again.rpartition("erreur :")[2]) + self.run(*task)
+            said += self.follow(again.rpartition("erreur :")[2])
+            return said + self.run(*task, stdin=stdin)
         assert code == 0, said + again
         return said + again
 

@@ -2,6 +2,7 @@
 
 import re
 import signal
+import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -22,6 +23,9 @@ QUICK, SLOW, VERY_SLOW = 6, 2, 0.5
 FORGET_COLUMN_VERSIONS = """
 SET allow_system_table_mods = on;
 UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '%pg_attver%';
+"""
+CITEXT_IS_CURRENT = """
+SELECT installed_version = default_version FROM pg_available_extensions WHERE name = 'citext';
 """
 
 
@@ -73,7 +77,7 @@ def instants_of(model, names):
     ]
 
 
-def _take_password(model, account, said):
+def take_password(model, account, said):
     model.give(account, re.findall(r"montré cette seule fois : (\S+)", said)[-1])
 
 
@@ -84,7 +88,7 @@ def _take_password(model, account, said):
 def db_add(site, model, name, locale):
     said = site.run_interruptibly("db.add", name, "--owner", name, "--locale", locale)
     model.add(name, Database(locale=locale))
-    _take_password(model, name, said)
+    take_password(model, name, said)
     model.vault_outdated = True
 
 
@@ -115,13 +119,13 @@ def _kept_states(model, name):
 
 @step(2 * QUICK, unlocked)
 def db_password(site, model, name):
-    _take_password(model, name, site.run("db.password", name))
+    take_password(model, name, site.run("db.password", name))
 
 
 @step(QUICK, lambda m: [f"{name} {one}" for name in unlocked(m) for one in ("second", "reader")])
 def db_account(site, model, name, kind):
     account = name + (SECOND if kind == "second" else READER)
-    _take_password(model, account, site.run("db.password", name, f"--{kind}"))
+    take_password(model, account, site.run("db.password", name, f"--{kind}"))
 
 
 @step(QUICK, lambda m: sorted(m.declared.keys() - {APP}))
@@ -135,6 +139,16 @@ def toggle_lock(site, model, name):
 @step(SLOW, lambda m: m.present)
 def db_extension(site, model, name):
     site.run("db.extension", "pg_trgm", "--base", name)
+
+
+@step(SLOW, lambda m: m.present)
+def db_extension_update(site, model, name):
+    site.run("db.extension", "citext", "--base", name)
+    older = "DROP EXTENSION citext; CREATE EXTENSION citext SCHEMA public VERSION '1.5';"
+    site.reader().sql(older, name)
+    site.run("db.extension", "citext", "--base", name, "--update")
+    version = site.reader().sql(CITEXT_IS_CURRENT, name).strip()
+    return [] if version == "t" else ["citext is still behind"]
 
 
 @step(SLOW, lambda m: m.present)
@@ -171,7 +185,7 @@ def archives(site, model, name):
 @step(SLOW, unlocked)
 def db_clone(site, model, source):
     name = f"copy{len(model.given)}"
-    _take_password(model, name, site.run_interruptibly("db.clone", source, name))
+    take_password(model, name, site.run_interruptibly("db.clone", source, name))
     model.add(name, model.databases[source])
 
 
@@ -185,7 +199,7 @@ def _dump(site, name):
 @step(SLOW, lambda m: [f"{source} {name}" for source in unlocked(m) for name in free_names(m)])
 def db_load(site, model, source, name):
     said = site.run_interruptibly("db.load", _dump(site, source), "--base", name, "--owner", name)
-    _take_password(model, name, said)
+    take_password(model, name, said)
     model.add(name, model.databases[source])
 
 
@@ -307,6 +321,27 @@ def restore_aside(site, model, number):
     site.run("restore.drop")
 
 
+def _dumps_at_an_instant(model):
+    names = free_names(model)
+    return [f"{one} {name}" for one in instants_of(model, unlocked(model)) for name in names]
+
+
+@step(SLOW, _dumps_at_an_instant)
+def db_dump_at(site, model, source, number, name):
+    """A past state comes from the backups as an encrypted dump, and becomes a new database."""
+    then, folder = model.instants[number], tempfile.mkdtemp(dir=site.scratch)
+    place = ("--to", folder, "--recipient", site.public_key)
+    site.run_interruptibly("db.dump", source, "--at", then.moment, *place)
+    target = ("--base", name, "--owner", name, "--identity", str(site.key_file))
+    take_password(model, name, site.run("db.load", f"{folder}/{source}.dump.age", *target))
+    model.add(name, then.databases[source])
+
+
+@step(SLOW, when(lambda m: not m.before_upgrade))
+def drill_restore(site, model):
+    site.run_interruptibly("drill.restore")
+
+
 # Keys
 
 
@@ -385,6 +420,12 @@ def toggle_fourth_node(site, model):
         site.run_interruptibly("certs", "up")
     else:
         site.run("node.remove", "pg4", "--yes")
+
+
+@step(VERY_SLOW)
+def tune(site, model):
+    site.run("tune", "--write")
+    site.run_interruptibly("up")
 
 
 @step(VERY_SLOW)
@@ -509,15 +550,36 @@ def outdated_workstation(site, model, command):
     site.leaves_unchanged(2, command, *options[command], home=site.previous_home)
 
 
-@step(0, lambda _: ["latest-vault", "same-vault"])
-def total_loss(site, model, vault):
-    if vault == "latest-vault":
-        _export_vault_if_told(site, model)
+def _lose_everything(site):
+    """Keep only the vault and an export of the backups, and return that export."""
     disk = site.scratch / "disque"
     disk.mkdir(exist_ok=True)
     said = site.run("backup.export", "--to", str(disk))
     site.run("destroy", "--yes")
     _import_vault(site)
-    export = re.findall(r"Export écrit et relu : (.+)", said)[-1]
-    site.run("certs", "restore", "--from", export, "--to", "dernier", "--confirm", site.name)
+    return re.findall(r"Export écrit et relu : (.+)", said)[-1]
+
+
+def _recovered(model):
     model.data_put_aside, model.before_upgrade, model.vault_outdated = False, None, None
+    model.declared_elsewhere = None
+
+
+@step(0, lambda _: ["latest-vault", "same-vault"])
+def total_loss(site, model, vault):
+    if vault == "latest-vault":
+        _export_vault_if_told(site, model)
+    export = _lose_everything(site)
+    site.run("certs", "restore", "--from", export, "--to", "dernier", "--confirm", site.name)
+    _recovered(model)
+
+
+@step(VERY_SLOW, when(lambda m: not m.before_upgrade))
+def total_loss_and_fetch(site, model):
+    """The repository is filled again, so the site goes on with all its instants."""
+    _export_vault_if_told(site, model)
+    export = _lose_everything(site)
+    site.run("certs")
+    site.run_interruptibly("backup.fetch", "--from", export)
+    site.run("restore", "--to", "dernier", "--confirm", site.name)
+    _recovered(model)

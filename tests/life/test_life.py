@@ -5,6 +5,7 @@ CONTRIBUTING.md says how to choose a seed, and how to replay and shorten a list 
 
 import os
 import shutil
+from contextlib import ExitStack
 
 import pytest
 
@@ -37,9 +38,10 @@ KNOWN = {
 @pytest.fixture
 def life(tmp_path, monkeypatch):
     REPORTS.mkdir(exist_ok=True)
-    with arena.raised("life", APP_LOCALE="fr-FR") as cluster:
+    with ExitStack() as cleanup, arena.raised("life", APP_LOCALE="fr-FR") as cluster:
         # The steps work on a copy, so the folder that removes the cluster is never encrypted.
         site = Site(cluster, tmp_path)
+        cleanup.enter_context(site.cleanup)
         site.move()
         shutil.copytree(cluster.home.path, site.home.path, dirs_exist_ok=True)
         monkeypatch.setenv("CITADELLE_IDENTITY", str(site.key_file))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import re
 import subprocess
@@ -282,6 +283,11 @@ def state(leader: int = 0) -> dict[str, Any]:
         row["abandoned"] = not any(branch.holds(*end) for branch in branches[row["database"]])
     verified = stored(VERIFIED)
     damaged = verified.get("backups", {}) | stored(CHECKED).get("backups", {})
+    copies = {}
+    for kind in ("sftp", "s3"):
+        told = stored(COPIES / f"{kind}.json")
+        copies[kind] = _copy_status(told)
+        copies[kind]["date"] = min(copies[kind]["date"], _replayable_until(told, rows, holes))
     unreadable = [found for name in verified.get("wal", ()) for found in arrived(offsets, name)]
     for version, path, at in unreadable:
         where = place(number(path.name), at, returned, version)
@@ -307,7 +313,7 @@ def state(leader: int = 0) -> dict[str, Any]:
         "locked": {name: _last_arrival(name) for name in known["locked"]},
         "rotating": stanzas.having(stanzas.ROTATING),
         "expired": stanzas.expired(),
-        "copies": {kind: _copy_status(stored(COPIES / f"{kind}.json")) for kind in ("sftp", "s3")},
+        "copies": copies,
     }
 
 
@@ -359,6 +365,22 @@ def _copy_status(told: dict[str, Any]) -> dict[str, Any]:
         "damaged_info": damaged_info[:SHOWN_FILES],
         "lost_archives": list(_reported(told, "lost_archives")),
     }
+
+
+def _replayable_until(
+    told: dict[str, Any], backups: list[dict[str, Any]], holes: list[dict[str, Any]]
+) -> float:
+    """Return when the gap began that a copy cannot cross, or infinity if there is none.
+
+    The WAL that follows a gap or a major upgrade is of no use until the next backup has arrived.
+    """
+    arrived_labels = _reported(told, "arrived")
+    copied = [one["last"] for one in backups if one["label"] in arrived_labels]
+    if not copied:
+        return math.inf
+    newest = max(one["last"] for one in backups)
+    starts = (gap["since"] for gap in holes if max(copied) < gap["next"] <= newest)
+    return min(starts, default=math.inf)
 
 
 def _reported(told: dict[str, Any], field: str) -> dict[str, float]:

@@ -88,6 +88,8 @@ class DumpCopier:
             return False
         expected = dump_store.files(archive.manifest)
         found = {name: dump_store.checksum_of(archive.folder / name) for name in expected}
+        if unread := [name for name, checksum in found.items() if not checksum]:
+            raise OSError(f"{unread[0]} ne se lit pas dans l'archive {archive.folder.name}")
         if found != expected:
             self._refused[archive.folder.name] = changed
         return found == expected

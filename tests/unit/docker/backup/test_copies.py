@@ -1,10 +1,15 @@
 """Test the decisions of the off-site copies; tests/backup/test_offsite.py has the real servers."""
 
+import errno
 import json
+import math
 import time
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
-from backup import archives, copy_repair, copy_rules, copy_target, object_lock, stanzas
+from backup import archives, copy_repair, copy_rules, copy_target, dump_store, object_lock, stanzas
+from backup.copy_dumps import DumpCopier
 from backup.copy_status import BACKUPS, DUMPS, LOCKS, WAL, Status
 from backup.object_lock import Lock
 from backup.rclone import File
@@ -167,6 +172,42 @@ def test_wal_alone_is_not_yet_a_copy():
     assert reported()["date"] == 0
     status.update(BACKUPS, date=now)
     assert reported()["date"] == now
+
+
+@pytest.mark.parametrize(
+    ("arrived", "kept", "until"),
+    [
+        (["before"], ["before", "after"], 1000),
+        (["before", "after"], ["before", "after", "later"], math.inf),
+        (["before"], ["before"], math.inf),
+        ([], ["before", "after"], math.inf),
+    ],
+)
+def test_wal_after_a_gap_counts_once_the_next_backup_has_arrived(arrived, kept, until):
+    """A gap with no later backup is the repository's own warning, and the copy may not have it."""
+    last_segments = {"before": 5, "after": 21, "later": 30}
+    backups = [{"label": label, "last": last_segments[label]} for label in kept]
+    gap = {"last": 9, "next": 20, "since": 1000, "until": 2000}
+    started().update(BACKUPS, arrived=arrived)
+
+    told = archives.stored(stanzas.ROOT / "s3.json")
+    assert archives._replayable_until(told, backups, [gap]) == until
+
+
+def test_archive_that_could_not_be_read_is_tried_again(monkeypatch):
+    """A read error says nothing of the archive's contents, and changes no file."""
+    write("dumps/one/dump", rows=1)
+    archive = SimpleNamespace(folder=stanzas.ROOT / "dumps/one", manifest={})
+    expected = {"dump": dump_store.checksum_of(archive.folder / "dump")}
+    monkeypatch.setattr(dump_store, "files", lambda _: expected)
+    copier = DumpCopier(started())
+
+    with monkeypatch.context() as failing:
+        failing.setattr(dump_store, "checksum", Mock(side_effect=OSError(errno.EIO, "")))
+        with pytest.raises(OSError, match="dump ne se lit pas"):
+            copier._is_sound(archive)
+
+    assert copier._is_sound(archive)
 
 
 def test_suspect_that_changes_needs_a_new_verification():

@@ -25,8 +25,8 @@ from citadelle.lab.load import load_plan
 @task(
     help={
         "clients": "Clients simultanés.",
-        "seconds": "Durée de chaque mesure ; avec --many, transactions de chaque client.",
-        "rounds": "Tours ; les médianes en sont prises.",
+        "seconds": "Tranches d'une seconde par tour ; avec --many, transactions de chaque client.",
+        "rounds": "Tours ; plus il y en a, plus l'intervalle de confiance est étroit.",
         "many": "2 000 clients de PgBouncer contre 100 connexions.",
         "backup": "Sauvegarde et restauration contre pgBackRest seul, avec tant de Mo de plus.",
         "yes": "Sur plusieurs machines, ne pas demander de confirmation.",

@@ -1,19 +1,28 @@
-"""Run the rounds of a benchmark; each round takes every path in turn, so a drift favours none."""
+"""Run the rounds of a benchmark.
+
+A round is cut into slices, and each slice takes every path in turn. A machine whose speed changes
+from one minute to the next therefore favours none.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from statistics import fmean
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose
 from citadelle.lab.bench import cpu, measure, peers, workloads
+from citadelle.lab.bench.measure import Measurement
 from citadelle.lab.bench.result import Measure
 from citadelle.lab.bench.workloads import BenchPlan, Path, Workload
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
+
+# What a path did during one slice, and the CPU time that each component used meanwhile (µs).
+_Slice = tuple[Measurement, dict[str, float]]
 
 
 def usual(
@@ -80,25 +89,33 @@ def _run(
 def _measures(
     topology: Topology, client: measure.Client, asked: BenchPlan, meter: cpu.Meter, steps: Steps
 ) -> Iterator[Measure]:
+    bound = topology.settings.connections_per_second
     for workload in asked.workloads:
+        # The peers' layout has no synchronous standby and no disk: its commits are free.
+        left_out = workloads.PEERS if workload is workloads.WRITES else None
+        paths = [path for path in asked.paths if path.name != left_out]
         for number in range(1, asked.rounds + 1):
             with steps.step(f"{workload.name}, tour {number}/{asked.rounds}"):
-                for path in asked.paths:
-                    # The reference has no synchronous standby and no disk: its commits are free.
-                    if (workload, path.name) == (workloads.WRITES, workloads.PEERS):
-                        continue
-                    bound = topology.settings.connections_per_second
-                    yield _measure(client, (workload, path, number), (asked.seconds, bound), meter)
+                runs = {path: measure.prepare(client, workload, path, bound) for path in paths}
+                slices: dict[Path, list[_Slice]] = {path: [] for path in paths}
+                for path in alternated(paths, asked.slices):
+                    before = meter.read()
+                    done = runs[path]()
+                    used = {part: after - before[part] for part, after in meter.read().items()}
+                    slices[path].append((done, used))
+                yield from (_added_up(workload, path, number, slices[path]) for path in paths)
 
 
-def _measure(
-    client: measure.Client,
-    what: tuple[Workload, Path, int],
-    bounds: tuple[int, int],
-    meter: cpu.Meter,
-) -> Measure:
-    workload, path, number = what
-    before = meter.read()
-    done = measure.run(client, workload, path, *bounds)
-    used = {part: (after - before[part]) / done.amount for part, after in meter.read().items()}
-    return Measure(workload.name, path.name, number, done.rate, done.latency_ms, used)
+def alternated(paths: Sequence[Path], slices: int) -> Iterator[Path]:
+    """Yield the paths of each slice; every other slice is reversed, to cancel a steady drift."""
+    for number in range(slices):
+        yield from reversed(paths) if number % 2 else paths
+
+
+def _added_up(workload: Workload, path: Path, number: int, slices: Sequence[_Slice]) -> Measure:
+    """Return the measure of one path over a round."""
+    rates = tuple(done.rate for done, _ in slices)
+    rate, amount = fmean(rates), sum(done.amount for done, _ in slices)
+    latency_ms = None if workload is workloads.COPY else 1000 * path.clients / rate
+    cpu_time = {part: sum(used[part] for _, used in slices) / amount for part in slices[0][1]}
+    return Measure(workload.name, path.name, number, rate, latency_ms, cpu_time, rates)

@@ -1,14 +1,16 @@
-"""Take one measure with pgbench or psql, and provide its client, tables and bare HAProxy.
+"""Measure one slice with pgbench or psql, and provide its client, tables and bare HAProxy.
 
 The containers end by themselves after ``LIFE_SECONDS``, so a killed command leaves none behind.
 """
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
@@ -25,13 +27,14 @@ MARGIN_SECONDS = 120.0
 # These rates bound a fixed number of transactions; no path was ever measured so slow.
 SLOWEST_PER_SECOND = 50.0
 SLOWEST_CONNECTIONS_PER_SECOND = 2.0
-# This start of a timed measure is left out: a session entry opens its backends one by one, at each
-# client's first query, and their caches are cold.
-WARM_SECONDS = 2
+SLICE_SECONDS = 1
+# The start of a timed slice is left out. It lasts until every client has had its first answer, and
+# this much longer, since the caches of new backends are cold.
+SETTLE_SECONDS = 0.4
+# A slice is run again, with a longer warm-up, when its logins leave less than this to measure.
 SHORTEST_SECONDS = 0.5
+ATTEMPTS = 3
 MEGA = 1_000_000
-# A copy in each direction, this many times: a second or so on the slowest path measured.
-COPIES = 5
 DATA = "/tmp/pgbench.copy"  # noqa: S108  # a tmpfs of the client's container
 # The copy out reads the whole table. The copy in fills a temporary table, neither logged nor
 # replicated, so that only the path is measured. Each is one transaction, as PgBouncer requires.
@@ -43,9 +46,8 @@ CREATE TEMPORARY TABLE pgbench_copy (LIKE pgbench_accounts) ON COMMIT DROP;
 \\timing off
 COMMIT;
 """
-COPY_SCRIPT = (
-    f"\\timing on\n{COPY_OUT * COPIES}\\timing off\n{COPY_IN * COPIES}\\! wc -c < {DATA}\n"
-)
+COPY_SCRIPT = f"\\timing on\n{COPY_OUT}\\timing off\n{COPY_IN}\\! wc -c < {DATA}\n"
+COPIES = 2
 
 # Longer than any run: rounds of minutes, a few dozen of them.
 LIFE_SECONDS = 4 * 3600
@@ -61,52 +63,77 @@ CONFIGURATION = "/tmp/haproxy.cfg"  # noqa: S108  # a tmpfs of this container
 
 @dataclass(frozen=True)
 class Measurement:
-    """A rate in the workload's unit, a mean latency, and what was done (transactions or MB)."""
+    """A rate in the workload's unit, and what was done (transactions or MB)."""
 
     rate: float
-    latency_ms: float | None
     amount: float
 
 
-def run(
-    client: Client, workload: Workload, path: Path, seconds: int, per_second: int
-) -> Measurement:
-    """Run a workload for ``seconds``; ``per_second`` is the connection limit of one address."""
-    work = path.clients * path.transactions / SLOWEST_PER_SECOND if path.transactions else seconds
-    limit = work + MARGIN_SECONDS
+def prepare(
+    client: Client, workload: Workload, path: Path, per_second: int
+) -> Callable[[], Measurement]:
+    """Return the function that runs a slice; ``per_second`` is an address's connection limit."""
     if workload is COPY:
-        return parse_copy(client.psql(path.target, COPY_SCRIPT, limit))
-    shared = (*workload.options, f"--client={path.clients}", f"--jobs={JOBS}", "--no-vacuum")
-    each = path.transactions
+        return lambda: parse_copy(client.psql(path.target, COPY_SCRIPT, MARGIN_SECONDS))
+    pgbench = partial(_pgbench, client, workload, path)
     if workload.connects:
         count = min(workloads.CONNECTION_SECONDS * per_second, workloads.MOST_CONNECTIONS)
-        each = max(1, count // path.clients)
-        limit = each * path.clients / SLOWEST_CONNECTIONS_PER_SECOND + MARGIN_SECONDS
-    timed = (f"--time={WARM_SECONDS + seconds}", "--progress=1")
-    length = (f"--transactions={each}",) if each else timed
-    output = client.pgbench(*shared, *length, path.target, seconds=limit)
-    return parse_pgbench(output) if each else after_warm_up(output, path.clients)
+        each = max(1, int(count) // path.clients)
+        seconds = each * path.clients / SLOWEST_CONNECTIONS_PER_SECOND
+    elif path.transactions:
+        each = path.transactions
+        seconds = each * path.clients / SLOWEST_PER_SECOND
+    else:
+        # A session entry opens its backends one by one, at each client's first query.
+        first_answers = _duration(pgbench(0, "--transactions=1"))
+        return partial(_timed_slice, pgbench, math.ceil(first_answers + SETTLE_SECONDS))
+    return lambda: parse_pgbench(pgbench(seconds, f"--transactions={each}"))
 
 
-def after_warm_up(text: str, clients: int) -> Measurement:
-    """Return the rate from a second after the logins on; the amount is the whole run's.
+def _pgbench(client: Client, workload: Workload, path: Path, seconds: float, *length: str) -> str:
+    """Run pgbench on a path; ``seconds`` is the longest that its work may take."""
+    options = (*workload.options, f"--client={path.clients}", f"--jobs={JOBS}", "--no-vacuum")
+    return client.pgbench(*options, *length, path.target, seconds=seconds + MARGIN_SECONDS)
 
-    pgbench's progress lines count from its start, whereas its summary leaves the logins out.
+
+def _timed_slice(pgbench: Callable[..., str], least_warm_up: int) -> Measurement:
+    for warm_up in range(least_warm_up, least_warm_up + ATTEMPTS):
+        seconds = warm_up + SLICE_SECONDS
+        if found := after_warm_up(pgbench(seconds, f"--time={seconds}", "--progress=1"), warm_up):
+            return found
+    raise CitadelleError(
+        "Les connexions de pgbench prennent un temps trop irrégulier pour rien mesurer : relancez "
+        "sur une machine moins occupée, ou baissez --clients."
+    )
+
+
+def after_warm_up(text: str, warm_up: int) -> Measurement | None:
+    """Return the rate after the warm-up, or None if the logins left too little to measure.
+
+    The amount is the whole run's. pgbench's progress lines count from its start, whereas its
+    summary leaves the logins out.
     """
     whole = parse_pgbench(text)
-    logins = re.search(r"^initial connection time = ([\d.]+) ms", text, re.MULTILINE)
-    connected = float(logins[1]) / 1000 if logins else 0.0
     start = done = 0.0
     for moment, tps in re.findall(r"^progress: ([\d.]+) s, ([\d.]+) tps", text, re.MULTILINE):
-        if start < max(WARM_SECONDS, connected + 1):
+        if start < warm_up:
             start, done = float(moment), done + float(tps) * (float(moment) - start)
-    seconds = connected + whole.amount / whole.rate - start
-    if start < connected + 1 or seconds < SHORTEST_SECONDS:
-        raise CitadelleError(
-            "La mise en route de pgbench a pris toute la mesure : augmentez --seconds."
-        )
-    rate = (whole.amount - done) / seconds
-    return Measurement(rate, 1000 * clients / rate if rate > 0 else None, whole.amount)
+    seconds = _duration(text) - start
+    is_warm = start >= max(warm_up, _login_seconds(text) + SETTLE_SECONDS)
+    if not is_warm or seconds < SHORTEST_SECONDS or done >= whole.amount:
+        return None
+    return Measurement((whole.amount - done) / seconds, whole.amount)
+
+
+def _login_seconds(text: str) -> float:
+    logins = re.search(r"^initial connection time = ([\d.]+) ms", text, re.MULTILINE)
+    return float(logins[1]) / 1000 if logins else 0.0
+
+
+def _duration(text: str) -> float:
+    """Return how long a run of pgbench took, with its logins."""
+    whole = parse_pgbench(text)
+    return _login_seconds(text) + whole.amount / whole.rate
 
 
 def parse_pgbench(text: str) -> Measurement:
@@ -116,21 +143,20 @@ def parse_pgbench(text: str) -> Measurement:
         CitadelleError: when it has none, or some clients were lost on the way.
     """
     rate = re.search(r"^tps = ([\d.]+)", text, re.MULTILINE)
-    latency = re.search(r"^latency average = ([\d.]+) ms", text, re.MULTILINE)
     done = re.search(r"^number of transactions actually processed: (\d+)", text, re.MULTILINE)
-    if rate is None or latency is None or done is None or not int(done[1]):
+    if rate is None or done is None or not int(done[1]):
         raise CitadelleError(f"pgbench n'a rien mesuré :\n{text[-500:]}")
-    return Measurement(float(rate[1]), float(latency[1]), int(done[1]))
+    return Measurement(float(rate[1]), int(done[1]))
 
 
 def parse_copy(text: str) -> Measurement:
     """Return the figures of psql's answers to ``COPY_SCRIPT``: both directions together."""
     times = [float(t) for t in re.findall(r"^Time: ([\d.]+) ms", text, re.MULTILINE)]
     size = re.search(r"^(\d+)$", text, re.MULTILINE)
-    if len(times) != 2 * COPIES or size is None:
-        raise CitadelleError(f"psql n'a pas fait {2 * COPIES} copies :\n{text[-500:]}")
-    volume = 2 * COPIES * int(size[1]) / MEGA
-    return Measurement(volume / (sum(times) / 1000), None, volume)
+    if len(times) != COPIES or size is None:
+        raise CitadelleError(f"psql n'a pas fait {COPIES} copies :\n{text[-500:]}")
+    volume = COPIES * int(size[1]) / MEGA
+    return Measurement(volume / (sum(times) / 1000), volume)
 
 
 class Client:

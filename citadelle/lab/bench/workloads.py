@@ -11,11 +11,11 @@ from citadelle.model.topology import Topology
 
 # The row count (scale × 100,000) fits in shared buffers.
 SCALE = 5
-# A measure of new connections makes this many seconds' worth of CONNECTIONS_PER_SECOND: below
-# HAProxy's window (ten) and nftables' reserve (five), so that neither bound decides the result.
-CONNECTION_SECONDS = 4
+# A slice of new connections makes this many seconds' worth of CONNECTIONS_PER_SECOND. The other
+# paths take longer than that, so neither HAProxy's bound nor that of nftables decides the result.
+CONNECTION_SECONDS = 0.5
 # More would only lengthen the run.
-MOST_CONNECTIONS = 400
+MOST_CONNECTIONS = 100
 # The pooler's benchmark compares many clients with the few connections that an application server
 # keeps.
 MANY, FEW = 2000, 100
@@ -74,6 +74,11 @@ class BenchPlan:
     paths: tuple[Path, ...]
     seconds: int
     rounds: int
+
+    @property
+    def slices(self) -> int:
+        """The number of slices in a round: one for each second, unless the work is fixed."""
+        return 1 if self.paths[0].transactions else self.seconds
 
 
 def chosen(words: str) -> tuple[Workload, ...]:

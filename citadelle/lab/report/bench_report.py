@@ -16,15 +16,43 @@ from citadelle.lab.bench.workloads import BALANCED, PEERS, POOLED, SESSION, Benc
 from citadelle.lab.report import writer
 from citadelle.model.topology import Topology
 
+# A wider interval than this share of its ratio, on either side, is too vague to tune with.
+PRECISION = 0.1
+
+
+def _interval(row: Row) -> str:
+    return " à ".join(decimal(bound, 2) for bound in row.interval or ())
+
+
+def _is_vague(row: Row) -> bool:
+    if row.interval is None:
+        return True
+    low, high = row.interval
+    return (high - low) / 2 > PRECISION * row.ratio
+
+
+def _precision(rows: list[Row]) -> str:
+    """Return the French sentence that says how far the ratios can be trusted."""
+    if not any(row.interval for row in rows):
+        return "Aucun intervalle de confiance : il faut six mesures par chemin (--rounds 6)."
+    said = f"Les intervalles de confiance sont à {result.CONFIDENCE * 100:.0f} %."
+    if vague := sum(map(_is_vague, rows)):
+        said += (
+            f" Ils dépassent ±{PRECISION * 100:.0f} % pour {quantity(vague, 'rapport')} sur "
+            f"{len(rows)} : augmentez --rounds pour les resserrer."
+        )
+    return said
+
+
 # The columns of two console tables, each with the function that fills its cells.
+POOLER: dict[str, Callable[[Row], str]] = {
+    "rapport": lambda row: decimal(row.ratio, 2),
+    "intervalle": _interval,
+}
 THROUGHPUT: dict[str, Callable[[Row], str]] = {
     "débit": lambda row: f"{amount(row.rate)} {row.unit}",
     "latence (ms)": lambda row: amount(row.latency_ms),
-    "rapport": lambda row: decimal(row.ratio, 2),
-}
-POOLER: dict[str, Callable[[Row], str]] = {
-    "rapport": THROUGHPUT["rapport"],
-    "étendue": lambda row: f"{decimal(row.lowest, 2)} à {decimal(row.highest, 2)}",
+    **POOLER,
 }
 
 
@@ -61,6 +89,9 @@ def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: st
     both = {BALANCED: pooled + sessions, PEERS: peers}
     compared = {reference: rows for reference, rows in both.items() if rows}
     _show(plan, found, compared)
+    relative = [row for row in found if row.path != plan.paths[0].name]
+    precision = _precision([*relative, *pooled, *sessions, *peers])
+    console.print(precision)
     content = {
         "title": plan.title,
         "seconds": plan.seconds,
@@ -75,6 +106,7 @@ def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: st
     head = Head(plan.title, writer.now(), None, verdict, topology.settings.cluster_name)
     parts = {part: LABELS.get(part, part) for part in found[0].cpu}
     values = {"plan": plan, "rows": found, "parts": parts, "compared": compared}
+    values |= {"interval": _interval, "precision": precision}
     path = writer.write(REPORTS, stem, "bench", head, content, **values)
     path = pages.keep(path, stem) if topology.several else path
     console.print(f"Rapport : reports/{path.name}")

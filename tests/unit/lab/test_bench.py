@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 from datetime import UTC, datetime
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.bench import cpu, measure, result, workloads
+from citadelle.lab.bench import benchmark, cpu, measure, result, workloads
 from citadelle.lab.bench.result import Measure
 from citadelle.lab.report import bench_report, writer
 from citadelle.model import env
@@ -49,7 +50,7 @@ def test_pgbench_summary_is_read() -> None:
     """The number of transactions is needed to compute the CPU time of each."""
     outcome = measure.parse_pgbench(PGBENCH)
 
-    assert (outcome.rate, outcome.latency_ms, outcome.amount) == (8246.801234, 1.94, 41234)
+    assert (outcome.rate, outcome.amount) == (8246.801234, 41234)
 
 
 @pytest.mark.parametrize(
@@ -67,9 +68,8 @@ def test_warm_up_is_left_out():
     rates = enumerate((500.0, 1500.0, 9.0), 1)
     text = PGBENCH + "".join(f"progress: {at}.0 s, {tps} tps, lat 1 ms\n" for at, tps in rates)
 
-    assert measure.after_warm_up(text, 16).rate == pytest.approx(39_234 / 3.105, rel=1e-3)
-    with pytest.raises(CitadelleError, match="augmentez --seconds"):
-        measure.after_warm_up(text.replace("105.225 ms", "2893.501 ms"), 16)
+    assert measure.after_warm_up(text, 2).rate == pytest.approx(39_234 / 3.105, rel=1e-3)
+    assert measure.after_warm_up(text.replace("105.225 ms", "1893.501 ms"), 2) is None
 
 
 def test_workloads_are_chosen_by_name():
@@ -81,16 +81,16 @@ def test_workloads_are_chosen_by_name():
 
 
 def test_copies_are_added_up() -> None:
-    """Ten copies of 50 MB in 2 s give 250 MB/s, both directions together."""
-    outcome = measure.parse_copy(timings(*[200.0] * 10))
+    """Two copies of 50 MB in 0.4 s give 250 MB/s, both directions together."""
+    outcome = measure.parse_copy(timings(150.0, 250.0))
 
-    assert (outcome.rate, outcome.latency_ms, outcome.amount) == (250.0, None, 500.0)
+    assert (outcome.rate, outcome.amount) == (250.0, 100.0)
 
 
-@pytest.mark.parametrize("text", ["", timings(*[200.0] * 9), timings(*[1.0] * 10)[:-10]])
+@pytest.mark.parametrize("text", ["", timings(200.0), timings(1.0, 1.0)[:-10]])
 def test_missing_copy_is_an_error(text: str) -> None:
     """A copy that failed must not make the path look fast."""
-    with pytest.raises(CitadelleError, match="psql n'a pas fait 10 copies"):
+    with pytest.raises(CitadelleError, match="psql n'a pas fait 2 copies"):
         measure.parse_copy(text)
 
 
@@ -132,6 +132,37 @@ def test_one_bad_round_does_not_decide() -> None:
 
     assert (tunnel.rate, tunnel.ratio, tunnel.cpu["primaire"]) == (600.0, 0.6, 40.0)
     assert (tunnel.lowest, tunnel.highest) == (0.1, 0.7)
+
+
+@pytest.mark.parametrize(
+    ("count", "ranks"), [(5, None), (6, (1, 6)), (9, (2, 8)), (15, (4, 12)), (100, (40, 61))]
+)
+def test_interval_has_the_ranks_of_the_sign_test(count, ranks):
+    assert result.median_interval(range(count, 0, -1)) == ranks
+
+
+def sliced_run(chance, true_ratio):
+    """Measure two paths on a machine whose speed drifts, and which sometimes stalls."""
+    speed, measures = 1000.0, []
+    for number in range(3):
+        rates = {"direct": [], "5000": []}
+        for path in benchmark.alternated([*rates], 5):
+            speed *= chance.lognormvariate(0, 0.05)
+            stall = 0.2 if chance.random() < 0.05 else 1
+            rates[path].append(speed * stall * (true_ratio if path == "5000" else 1))
+        measures += [
+            Measure("lectures", path, number, sum(some) / 5, None, {}, tuple(some))
+            for path, some in rates.items()
+        ]
+    return result.rows(measures, {"lectures": "transactions/s"})[1]
+
+
+def test_interval_holds_the_true_ratio_despite_drift_and_stalls():
+    chance = random.Random(1)  # noqa: S311  # a seeded test
+    intervals = [sliced_run(chance, 0.6).interval for _ in range(400)]
+
+    assert sum(low <= 0.6 <= high for low, high in intervals) >= 0.95 * len(intervals)
+    assert sum(high - low < 0.12 for low, high in intervals) >= 0.9 * len(intervals)
 
 
 V2 = "0::/system.slice/docker-abc.scope\n"
@@ -192,14 +223,14 @@ def test_fixed_work_has_the_time_that_it_needs() -> None:
             return PGBENCH
 
     for path in workloads.many(TOPOLOGY, "pg1", (20, 1)).paths:
-        measure.run(Client(), workloads.WRITES, path, 20, 300)  # type: ignore[arg-type]  # a client
+        measure.prepare(Client(), workloads.WRITES, path, 300)()
 
     # 234 per second were measured (docs/performances.md).
     assert min(limits) > 40_000 / 234
 
-    # The limit allows for 400 connections on a busy machine that opens five a second.
+    # The limit allows for every connection on a busy machine that opens five a second.
     direct = workloads.usual(TOPOLOGY, "pg1", "10.0.0.9", "host=reference", (4, 1, 1)).paths[0]
-    measure.run(Client(), workloads.CONNECTIONS, direct, 1, 300)
+    measure.prepare(Client(), workloads.CONNECTIONS, direct, 300)()
     assert limits[-1] > workloads.MOST_CONNECTIONS / 5
 
 
@@ -231,6 +262,7 @@ def test_page_says_what_was_measured(monkeypatch: pytest.MonkeyPatch, tmp_path: 
     html = (tmp_path / "bench.html").read_text(encoding="utf-8")
 
     assert "28/11/2026" in html
+    assert "Aucun intervalle de confiance" in html
     assert "<strong>0,67</strong>" in html.partition("PgBouncer rapporté à 5000")[2]
     peers = html.partition("PgBouncer rapporté à autobase, Pigsty")[2]
     assert re.findall("<strong>(0,..)</strong>", peers)[:2] == ["0,64", "0,80"]

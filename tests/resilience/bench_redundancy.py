@@ -1,0 +1,112 @@
+"""Benchmark how long `pod-tue` leaves the cluster without a synchronous standby, by size of WAL.
+
+It prints durations and asserts no timing: pytest -s tests/resilience/bench_redundancy.py
+Each case starts from the state that the previous one left, and the whole needs 40 GB of disk.
+"""
+
+import json
+
+import pytest
+
+from citadelle.apply import readiness
+from citadelle.backup import backups
+from citadelle.base.pages import REPORTS
+from citadelle.clients import postgres
+from citadelle.clients.patroni import Patroni
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import inventory
+from tests import arena, operator
+
+SMALL_MB, LARGE_MB = 500, 5000
+SECONDS = 1800
+# These are the largest sizes that `tune` proposes. Only the benchmark asks for checkpoints.
+SETTINGS = "max_wal_size=16GB; min_wal_size=4GB; checkpoint_timeout=1h"
+# A batch writes about 100 MB of WAL. The table is emptied each time, so that only the WAL grows.
+BATCH = """
+CREATE TABLE IF NOT EXISTS public.filler (line text STORAGE PLAIN);
+INSERT INTO public.filler SELECT repeat('x', 1000) FROM generate_series(1, 95000);
+TRUNCATE public.filler;
+"""
+SINCE_CHECKPOINT_MB = """
+SELECT ((pg_current_wal_lsn() - redo_lsn) / 1e6)::int FROM pg_control_checkpoint();
+"""
+FOLDER_MB = "SELECT (sum(size) / 1e6)::int FROM pg_ls_waldir();"
+
+
+@pytest.fixture(scope="module")
+def home():
+    with arena.raised("redundancy", PG_SETTINGS=SETTINGS) as cluster:
+        yield cluster.home
+
+
+def run(home, *task):
+    done = operator.invoke(home, *task, seconds=SECONDS)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def ask_primary(home, text):
+    cluster = Cluster.load(home)
+    return postgres.run_sql(cluster.topology, Patroni(cluster).require_leader(), text)
+
+
+def checkpoint(home):
+    """Take a checkpoint on the primary, then a restartpoint on each standby."""
+    cluster = Cluster.load(home)
+    ask_primary(home, "CHECKPOINT;")
+    readiness.wait_settled(cluster)
+    for node in cluster.pg:
+        postgres.checkpoint(cluster.topology, node)
+
+
+def write(home, megabytes):
+    """Write this much WAL after a checkpoint, and wait until it is replayed and archived."""
+    checkpoint(home)
+    while int(ask_primary(home, SINCE_CHECKPOINT_MB)) < megabytes:
+        ask_primary(home, BATCH)
+    readiness.wait_settled(Cluster.load(home))
+    backups.flush(Cluster.load(home))
+
+
+def measure(home, case):
+    recent, folder = (int(ask_primary(home, text)) for text in (SINCE_CHECKPOINT_MB, FOLDER_MB))
+    run(home, "chaos.run", "--fault", "pod-tue", "--yes")
+    [line] = json.loads((REPORTS / "chaos.json").read_text())["faults"]
+    print(
+        f"\n{case}: {line['without_standby']:.1f} s, with {folder} MB in pg_wal, of which {recent} "
+        f"since the checkpoint; {int(ask_primary(home, FOLDER_MB))} MB on the new primary"
+    )
+
+
+@pytest.mark.parametrize("megabytes", [SMALL_MB, LARGE_MB])
+def test_recent_wal(home, megabytes):
+    write(home, megabytes)
+    measure(home, "recent WAL")
+
+
+def test_recycled_wal(home):
+    checkpoint(home)
+    measure(home, "recycled WAL")
+
+
+def test_recent_wal_without_recycling(home):
+    operator.change_env(home, PG_SETTINGS=f"{SETTINGS}; wal_recycle=off")
+    run(home, "up")
+    write(home, LARGE_MB)
+    measure(home, "wal_recycle=off")
+
+
+def test_remote_standby_takes_over(home):
+    operator.change_env(home, PG_SETTINGS=SETTINGS, REMOTE_REPLICATION="secours")
+    run(home, "up")
+    write(home, LARGE_MB)
+    measure(home, "secours")
+
+
+def test_third_near_node(home):
+    checkpoint(home)
+    operator.change_env(home, REMOTE_REPLICATION="asynchrone")
+    fourth = {"pg4": {"datacenter": "dc1", "rack": "d", "priority": 80}}
+    home.machines.write_text(inventory.fill_example(home.machines.read_text(), fourth))
+    run(home, "certs", "up")
+    write(home, LARGE_MB)
+    measure(home, "third near node")

@@ -29,8 +29,8 @@ SLOWEST_PER_SECOND = 50.0
 SLOWEST_CONNECTIONS_PER_SECOND = 2.0
 SLICE_SECONDS = 1
 # The start of a timed slice is left out. It lasts until every client has had its first answer, and
-# this much longer, since the caches of new backends are cold.
-SETTLE_SECONDS = 0.4
+# this much longer. New backends need more, since their caches are cold.
+SETTLE_SECONDS, NEW_BACKEND_SECONDS = 0.4, 1.0
 # A slice is run again, with a longer warm-up, when its logins leave less than this to measure.
 SHORTEST_SECONDS = 0.5
 ATTEMPTS = 3
@@ -86,7 +86,8 @@ def prepare(
     else:
         # A session entry opens its backends one by one, at each client's first query.
         first_answers = _duration(pgbench(0, "--transactions=1"))
-        return partial(_timed_slice, pgbench, math.ceil(first_answers + SETTLE_SECONDS))
+        settling = SETTLE_SECONDS if path.reuses_backends else NEW_BACKEND_SECONDS
+        return partial(_timed_slice, pgbench, math.ceil(first_answers + settling))
     return lambda: parse_pgbench(pgbench(seconds, f"--transactions={each}"))
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from math import comb
-from statistics import median
+from itertools import combinations_with_replacement
+from math import sqrt
+from statistics import NormalDist, median
 
 from citadelle.lab.bench.workloads import BALANCED, POOLED
 
@@ -84,6 +85,7 @@ def _row(measures: Sequence[Measure], workload: str, unit: str, path: str) -> Ro
     round_ratios = [m.rate / reference[m.round].rate for m in mine]
     pairs = (zip(m.slices, reference[m.round].slices, strict=True) for m in mine)
     ratios = [rate / other for some in pairs for rate, other in some] or round_ratios
+    ratio, interval = estimate(ratios)
     latencies = [m.latency_ms for m in mine if m.latency_ms is not None]
     return Row(
         workload,
@@ -91,26 +93,24 @@ def _row(measures: Sequence[Measure], workload: str, unit: str, path: str) -> Ro
         path,
         rate=median(m.rate for m in mine),
         latency_ms=median(latencies) if latencies else None,
-        ratio=median(ratios),
+        ratio=ratio,
         lowest=min(round_ratios),
         highest=max(round_ratios),
         cpu={part: median(m.cpu[part] for m in mine) for part in mine[0].cpu},
-        interval=median_interval(ratios),
+        interval=interval,
     )
 
 
-def median_interval(values: Sequence[float]) -> tuple[float, float] | None:
-    """Return a confidence interval of the median, or None with fewer than six values.
+def estimate(ratios: Sequence[float]) -> tuple[float, tuple[float, float] | None]:
+    """Return the typical ratio and its confidence interval, which needs six ratios.
 
-    This is the sign test's interval, which assumes no distribution: each value has one chance in
-    two of being under the true median.
+    These are the Hodges-Lehmann estimate and the interval of Wilcoxon's signed-rank test, on a
+    logarithmic scale. They are nearly as precise as a mean, and a stalled slice hardly moves them.
     """
-    ordered, count = sorted(values), len(values)
-    found, ways = None, 0
-    for dropped in range(count // 2):
-        ways += comb(count, dropped)
-        chance_outside = 2 * ways / 2**count
-        if chance_outside > 1 - CONFIDENCE:
-            break
-        found = ordered[dropped], ordered[count - 1 - dropped]
-    return found
+    count = len(ratios)
+    means = sorted(sqrt(one * other) for one, other in combinations_with_replacement(ratios, 2))
+    deviation = sqrt(count * (count + 1) * (2 * count + 1) / 24)
+    rank = int(len(means) / 2 - NormalDist().inv_cdf((1 + CONFIDENCE) / 2) * deviation)
+    if rank < 1:
+        return median(ratios), None
+    return median(means), (means[rank - 1], means[-rank])

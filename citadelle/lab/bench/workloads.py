@@ -38,6 +38,7 @@ class Path:
     target: str
     clients: int
     transactions: int = 0
+    reuses_backends: bool = False
 
 
 @dataclass(frozen=True)
@@ -102,6 +103,7 @@ def usual(
     """
     clients, seconds, rounds = load
     s = topology.settings
+    pooled = _target(topology, topology.pgbouncer[:1], s.pgbouncer_port)
     paths: tuple[Path, ...] = (
         Path("direct (TLS)", _target(topology, (leader,), s.pg_port), clients),
         # PostgreSQL's own certificate answers: the name is the primary's.
@@ -110,9 +112,9 @@ def usual(
             f"{_target(topology, (leader,), s.haproxy_rw_port)} hostaddr={plain}",
             clients,
         ),
-        Path(PEERS, f"{peers} hostaddr={plain}", clients),
+        Path(PEERS, f"{peers} hostaddr={plain}", clients, reuses_backends=True),
         Path(BALANCED, _target(topology, topology.haproxy[:1], s.haproxy_rw_port), clients),
-        Path(POOLED, _target(topology, topology.pgbouncer[:1], s.pgbouncer_port), clients),
+        Path(POOLED, pooled, clients, reuses_backends=True),
     )
     # With more clients than session connections, pgbench would wait for ever.
     if clients <= pools.session_capacity(topology).ceiling:

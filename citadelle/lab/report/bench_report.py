@@ -21,6 +21,9 @@ PRECISION = 0.1
 
 
 def _interval(row: Row) -> str:
+    """Return the interval in French; a reference has none."""
+    if row.interval in (None, (1, 1)):
+        return ""
     return " à ".join(decimal(bound, 2) for bound in row.interval or ())
 
 
@@ -50,7 +53,7 @@ POOLER: dict[str, Callable[[Row], str]] = {
     "intervalle": _interval,
 }
 THROUGHPUT: dict[str, Callable[[Row], str]] = {
-    "débit": lambda row: f"{amount(row.rate)} {row.unit}",
+    "débit": lambda row: amount(row.rate),
     "latence (ms)": lambda row: amount(row.latency_ms),
     **POOLER,
 }
@@ -58,21 +61,22 @@ THROUGHPUT: dict[str, Callable[[Row], str]] = {
 
 def _show(plan: BenchPlan, found: list[Row], compared: dict[str, list[Row]]) -> None:
     """Print throughput, the CPU time of each workload, and PgBouncer relative to other paths."""
-
-    def by_path(title: str, rows: list[Row], columns: dict[str, Callable[[Row], str]]) -> None:
-        cells = ((r.workload, r.path, *(cell(r) for cell in columns.values())) for r in rows)
-        console.print(writer.table(title, ("Charge", "Chemin", *columns), (*columns,), cells))
-
-    by_path(plan.title, found, THROUGHPUT)
-    for workload in dict.fromkeys(row.workload for row in found if row.cpu):
-        _show_cpu([row for row in found if row.workload == workload])
+    for workload in dict.fromkeys(row.workload for row in found):
+        rows = [row for row in found if row.workload == workload]
+        title = f"{plan.title} : {workload}, en {rows[0].unit}"
+        cells = ((row.path, *(cell(row) for cell in THROUGHPUT.values())) for row in rows)
+        console.print(writer.table(title, ("Chemin", *THROUGHPUT), (*THROUGHPUT,), cells))
+        if rows[0].cpu:
+            _show_cpu(rows)
     for reference, rows in compared.items():
-        by_path(f"PgBouncer rapporté à {reference}", rows, POOLER)
+        title = f"PgBouncer rapporté à {reference}"
+        cells = ((r.workload, r.path, *(cell(r) for cell in POOLER.values())) for r in rows)
+        console.print(writer.table(title, ("Charge", "Chemin", *POOLER), (*POOLER,), cells))
 
 
 def _show_cpu(rows: list[Row]) -> None:
     """Print the CPU time of one workload, with a column per path so that it fits in 80 columns."""
-    paths = tuple(row.path for row in rows)
+    paths = tuple(row.path.replace(" ", "\n") for row in rows)
     one = rows[0].unit.removesuffix("/s").removesuffix("s")
     title = f"Temps processeur, {rows[0].workload} (µs par {one})"
     cells = [(LABELS.get(part, part), *(amount(r.cpu[part]) for r in rows)) for part in rows[0].cpu]

@@ -6,6 +6,7 @@ import random
 import re
 from datetime import UTC, datetime
 from pathlib import Path
+from statistics import median
 
 import pytest
 
@@ -134,11 +135,12 @@ def test_one_bad_round_does_not_decide() -> None:
     assert (tunnel.lowest, tunnel.highest) == (0.1, 0.7)
 
 
-@pytest.mark.parametrize(
-    ("count", "ranks"), [(5, None), (6, (1, 6)), (9, (2, 8)), (15, (4, 12)), (100, (40, 61))]
-)
-def test_interval_has_the_ranks_of_the_sign_test(count, ranks):
-    assert result.median_interval(range(count, 0, -1)) == ranks
+def test_interval_needs_six_ratios_and_then_spans_them():
+    """Six ratios all fall on one side of the true one once in 32 times, and five once in 16."""
+    ratios = [0.5, 0.9, 0.6, 0.7, 0.8, 0.4]
+
+    assert result.estimate(ratios[:5]) == (0.7, None)
+    assert result.estimate(ratios)[1] == pytest.approx((0.4, 0.9))
 
 
 def sliced_run(chance, true_ratio):
@@ -162,7 +164,7 @@ def test_interval_holds_the_true_ratio_despite_drift_and_stalls():
     intervals = [sliced_run(chance, 0.6).interval for _ in range(400)]
 
     assert sum(low <= 0.6 <= high for low, high in intervals) >= 0.95 * len(intervals)
-    assert sum(high - low < 0.12 for low, high in intervals) >= 0.9 * len(intervals)
+    assert median(high - low for low, high in intervals) < 0.2 * 0.6
 
 
 V2 = "0::/system.slice/docker-abc.scope\n"

@@ -10,7 +10,7 @@ from invoke.tasks import task
 from rich.table import Table
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import count, quantity
+from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, plain, table
 from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors
 
@@ -70,6 +70,13 @@ def _propose(cluster: Cluster) -> dict[str, str]:
         )
     for warning in (*tuning.memory_warnings(proposed), *_connection_warnings(cluster)):
         console.print(plain(f"Attention : {warning}."))
+    if seconds := sizing.rejoin_seconds(topology, proposed):
+        console.print(
+            "Après un failover, il n'y a plus de réplica synchrone avant le retour de l'ancien "
+            f"primaire. En pleine écriture, comptez jusqu'à {duration(seconds)} sur deux cœurs "
+            "(docs/pannes.md). Un troisième PostgreSQL dans le centre préféré, ou "
+            "REMOTE_REPLICATION=secours, évite cette attente."
+        )
     return sizing.variables(proposed, advice)
 
 

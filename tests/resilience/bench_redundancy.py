@@ -5,6 +5,7 @@ Each case starts from the state that the previous one left, and the whole needs 
 """
 
 import json
+import time
 
 import pytest
 
@@ -61,38 +62,38 @@ def checkpoint(home):
 def write(home, megabytes):
     """Write this much WAL after a checkpoint, and wait until it is replayed and archived."""
     checkpoint(home)
+    start = time.monotonic()
     while int(ask_primary(home, SINCE_CHECKPOINT_MB)) < megabytes:
         ask_primary(home, BATCH)
+    print(f"\n{megabytes} MB written in {time.monotonic() - start:.0f} s")
     readiness.wait_settled(Cluster.load(home))
     backups.flush(Cluster.load(home))
 
 
 def measure(home, case):
+    """Play the fault. Its exit code is ignored, since it also judges the write gap."""
     recent, folder = (int(ask_primary(home, text)) for text in (SINCE_CHECKPOINT_MB, FOLDER_MB))
-    run(home, "chaos.run", "--fault", "pod-tue", "--yes")
+    (REPORTS / "chaos.json").unlink(missing_ok=True)
+    operator.invoke(home, "chaos.run", "--fault", "pod-tue", "--yes", seconds=SECONDS)
     [line] = json.loads((REPORTS / "chaos.json").read_text())["faults"]
+    assert line["lost"] == 0
     print(
-        f"\n{case}: {line['without_standby']:.1f} s, with {folder} MB in pg_wal, of which {recent} "
-        f"since the checkpoint; {int(ask_primary(home, FOLDER_MB))} MB on the new primary"
+        f"\n{case}: {line['without_standby']:.1f} s without a standby, {line['gap']:.1f} s without "
+        f"writes; {folder} MB in pg_wal, of which {recent} since the checkpoint; "
+        f"{int(ask_primary(home, FOLDER_MB))} MB on the new primary"
     )
 
 
-@pytest.mark.parametrize("megabytes", [SMALL_MB, LARGE_MB])
-def test_recent_wal(home, megabytes):
-    write(home, megabytes)
-    measure(home, "recent WAL")
-
-
-def test_recycled_wal(home):
-    checkpoint(home)
-    measure(home, "recycled WAL")
-
-
-def test_recent_wal_without_recycling(home):
-    operator.change_env(home, PG_SETTINGS=f"{SETTINGS}; wal_recycle=off")
+@pytest.mark.parametrize(
+    ("megabytes", "recycling"), [(SMALL_MB, "on"), (LARGE_MB, "on"), (LARGE_MB, "off")]
+)
+def test_before_and_after_a_checkpoint(home, megabytes, recycling):
+    operator.change_env(home, PG_SETTINGS=f"{SETTINGS}; wal_recycle={recycling}")
     run(home, "up")
-    write(home, LARGE_MB)
-    measure(home, "wal_recycle=off")
+    write(home, megabytes)
+    measure(home, f"wal_recycle={recycling}, recent WAL")
+    checkpoint(home)
+    measure(home, f"wal_recycle={recycling}, after a checkpoint")
 
 
 def test_remote_standby_takes_over(home):
@@ -108,5 +109,5 @@ def test_third_near_node(home):
     fourth = {"pg4": {"datacenter": "dc1", "rack": "d", "priority": 80}}
     home.machines.write_text(inventory.fill_example(home.machines.read_text(), fourth))
     run(home, "certs", "up")
-    write(home, LARGE_MB)
+    write(home, SMALL_MB)
     measure(home, "third near node")

@@ -15,6 +15,10 @@ from citadelle.model.topology import Topology, disk_layout
 from citadelle.model.topology.inventory import Machine, kind_of
 
 GIB = 1024
+PRIMARY_AND_STANDBY = 2
+# A former primary takes this long to rejoin, and more for each GiB of WAL since its checkpoint.
+# tests/resilience/bench_redundancy.py measures these figures.
+REJOIN_SECONDS, SECONDS_PER_GIB, RECYCLED_SECONDS_PER_GIB = 20, 15, 30
 # This many MiB are left to each other node, and to each PostgreSQL's gateway, log and agent.
 BESIDE_MB = {"etcd": 256, "pg": 256, "haproxy": 128, "pgbouncer": 128, "backup": 512, "watch": 512}
 # These repeat the bounds of the variables in `Settings`.
@@ -25,7 +29,7 @@ DEFAULTS = {
     "work_mem": "4MB",
     "maintenance_work_mem": "64MB",
     "max_wal_size": "1GB",
-    "min_wal_size": "80MB",
+    "wal_recycle": "on",
     "max_slot_wal_keep_size": "2GB",
     "max_worker_processes": "8",
     "max_parallel_workers": "8",
@@ -43,7 +47,7 @@ WHY = {
     "work_mem": "la mémoire des sessions, à 4 tris par connexion des pools",
     "maintenance_work_mem": "un seizième de la mémoire : index, VACUUM",
     "max_wal_size": "un vingtième du disque du WAL, un cinquième s'il lui est réservé",
-    "min_wal_size": "un quart de max_wal_size",
+    "wal_recycle": "off au-delà de 1 Go : recyclé, le WAL allonge un failover",
     "max_slot_wal_keep_size": "le double de cette part, pour un réplica absent",
     "max_worker_processes": "ceux des requêtes parallèles, et 4 pour les abonnements",
     "max_parallel_workers": "un par processeur",
@@ -197,9 +201,24 @@ def _wal(room_mb: int) -> dict[str, str]:
     most = _clamp(1, room_mb // 4 // GIB, 16) * GIB
     return {
         "max_wal_size": _format_size(most),
-        "min_wal_size": _format_size(most // 4),
+        # A promotion deletes the recycled segments, and pg_rewind copies those that are left.
+        "wal_recycle": "off" if most > GIB else "on",
         "max_slot_wal_keep_size": _format_size(_clamp(2, room_mb // 2 // GIB, 256) * GIB),
     }
+
+
+def rejoin_seconds(topology: Topology, s: Settings) -> int:
+    """Return the longest that a failover leaves no synchronous standby, on the reference machine.
+
+    It is zero when another standby can become synchronous without waiting for the former primary.
+    """
+    candidates = [node for node in topology.pg if topology.sync_priority(node)]
+    if len(candidates) > PRIMARY_AND_STANDBY:
+        return 0
+    wal_mb = tuning.wal_limits(s, archived=bool(topology.backup)).max_wal_size
+    recycles = dict(s.pg_settings).get("wal_recycle", DEFAULTS["wal_recycle"]) != "off"
+    per_gib = RECYCLED_SECONDS_PER_GIB if recycles else SECONDS_PER_GIB
+    return REJOIN_SECONDS + per_gib * wal_mb // GIB
 
 
 def compared(current: Settings, proposed: Settings) -> Iterator[Advice]:

@@ -95,3 +95,27 @@ def test_proposal_is_valid_and_final(seed: int) -> None:
     assert kept <= {*after.settings.pg_settings}
     assert after.direct_connections >= before.direct_connections
     assert [*tuning.memory_warnings(after.settings)] == []
+
+
+def test_large_wal_is_not_recycled():
+    """A promotion deletes the recycled segments before it accepts a write."""
+    topology = factory.topology()
+
+    assert "wal_recycle=off" in changes(topology, LARGE)["PG_SETTINGS"]
+    assert "wal_recycle" not in changes(topology, Size(28 * 1024, 16, 20 * 1024))["PG_SETTINGS"]
+
+
+@pytest.mark.parametrize(
+    ("overrides", "seconds"),
+    [
+        ({}, 50),
+        ({"PG_SETTINGS": "max_wal_size=16GB; wal_recycle=off"}, 260),
+        ({"REMOTE_REPLICATION": "secours"}, 0),
+        ({"pg4": {"datacenter": "dc1", "rack": "d", "priority": 80}}, 0),
+        ({"pg4": {"datacenter": "dc2", "rack": "d", "priority": 5}}, 50),
+    ],
+)
+def test_rejoin_is_awaited_only_when_no_other_standby_can_be_synchronous(overrides, seconds):
+    topology = factory.topology(**overrides)
+
+    assert sizing.rejoin_seconds(topology, topology.settings) == seconds

@@ -22,9 +22,9 @@ PRECISION = 0.1
 
 def _interval(row: Row) -> str:
     """Return the interval in French; a reference has none."""
-    if row.interval in (None, (1, 1)):
+    if row.interval is None or row.interval == (1, 1):
         return ""
-    return " à ".join(decimal(bound, 2) for bound in row.interval or ())
+    return " à ".join(decimal(bound, 2) for bound in row.interval)
 
 
 def _is_vague(row: Row) -> bool:

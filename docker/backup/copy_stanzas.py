@@ -61,9 +61,8 @@ def _outdated_info(local: Mapping[str, bytes], copied: Mapping[str, bytes]) -> s
     return {name for name in changed if name not in copied or is_sound_info(name, local)}
 
 
-def _finished_backups(names: Collection[str]) -> list[str]:
-    """Return the labels of the backups whose manifest is among these files."""
-    return sorted(Path(name).parent.name for name in names if name.endswith(f"/{MANIFEST}"))
+def _has_backup(names: Collection[str]) -> bool:
+    return any(name.endswith(f"/{MANIFEST}") for name in names)
 
 
 def _send_info(target: Target, contents: Mapping[str, bytes], names: Collection[str]) -> None:
@@ -108,6 +107,7 @@ class StanzaCopier:
         # So they list no backup that this pass removes, and none that it does not send.
         filters = rclone.only_below(repository_files.folders([*usable, *expired_stanzas]))
         absent = self._compare(target, filters)
+        labels = sorted(path.parent.name for path in REPOSITORY.glob(f"backup/*/*/{MANIFEST}"))
         info = {name: text for name, text in _local_info().items() if stanza_of(name) in usable}
         damaged = [n for one in usable for n in info_files(one) if not is_sound_info(n, info)]
         self._status.update(
@@ -115,7 +115,7 @@ class StanzaCopier:
             lost=sorted(absent.lost)[:MOST_NAMES],
             damaged_info=dict.fromkeys(damaged, time.time()),
         )
-        sent = self._send_files(target, rclone.only_below([f"backup/{one}" for one in usable]))
+        self._send_files(target, rclone.only_below([f"backup/{one}" for one in usable]))
 
         with self._sending_wal:
             copied = copied_info(target.folder)
@@ -123,9 +123,9 @@ class StanzaCopier:
                 self._list_backups(target, info, outdated)
         # A backup.info that could not be sent leaves the copy with its earlier list of backups.
         if not any(name.endswith("/backup.info") for name in damaged):
+            self._status.update(BACKUPS, arrived=labels)
             target.remove([name for name in copied if stanza_of(name) in expired_stanzas])
             target.remove(absent.expired)
-        self._status.update(BACKUPS, arrived=_finished_backups(sent))
         target.purge_incoming()
         target.purge_deleted(self._keep_days)
 
@@ -133,7 +133,7 @@ class StanzaCopier:
         """Return the files that only the copy has, and report a copy that has no backup yet."""
         copied = rclone.listing(target.folder, *filters)
         local = rclone.listing(REPOSITORY, *filters)
-        if _finished_backups(local) and not _finished_backups(copied):
+        if _has_backup(local) and not _has_backup(copied):
             # The stored date may be that of another server, or of a former repository's folder.
             self._status.update(BACKUPS, date=0)
         return copy_rules.absent(local, copied)
@@ -149,8 +149,8 @@ class StanzaCopier:
                 still_valid.append(name)
         _send_info(target, info, still_valid)
 
-    def _send_files(self, target: Target, filters: list[str]) -> set[str]:
-        """Send the new files, and the differing ones once verified; return the copy's files."""
+    def _send_files(self, target: Target, filters: list[str]) -> None:
+        """Send the new files, and those that differ from their copy once they are verified."""
         # This comes before the listing, which would miss files of a backup that ends meanwhile.
         manifests = REPOSITORY.glob(f"backup/*/*/{MANIFEST}")
         finished = {str(path.parent.relative_to(REPOSITORY)) for path in manifests}
@@ -175,4 +175,3 @@ class StanzaCopier:
             sound = copy_rules.verified(self._status.record_suspects(target.worker, differing))
             target.overwrite(REPOSITORY, sound)
             self._status.record_suspects(target.worker, differing - sound)
-        return {*copied, *new}

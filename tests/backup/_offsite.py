@@ -227,6 +227,12 @@ class Site:
         script = "import json; from backup.archives import COPIES, _copy_status, stored"
         return json.loads(self.python(f"{script}; print(json.dumps({call}))"))
 
+    def arrived_backups(self):
+        """Return the labels of the backups from which the copy says that it can be restored."""
+        call = f"_reported(stored(COPIES / '{self.kind}.json'), 'arrived')"
+        script = "from backup.archives import COPIES, _reported, stored"
+        return self.python(f"{script}; print(*{call})").split()
+
     def copied(self):
         """Download the copy, and return the checksum of each file."""
         rows = self.rclone("hashsum", "sha256", "--download", "--exclude=/verrou/**", COPY)

@@ -212,6 +212,7 @@ def test_copy_keeps_its_backups_while_their_new_list_is_damaged(site):
     site.copy()
 
     assert before.items() <= site.copied().items()
+    assert site.arrived_backups() == [FIRST]
     # The list of the copy is older, and would make the repository forget its new backup.
     assert (repair(site), site.local()) == ((0, 0, []), damaged)
 

@@ -199,10 +199,11 @@ def _query_memory(s: Settings, poolers: int) -> dict[str, str]:
 def _wal(room_mb: int) -> dict[str, str]:
     """Size the WAL; crash recovery replays up to max_wal_size, so it is capped at 16 GB."""
     most = _clamp(1, room_mb // 4 // GIB, 16) * GIB
+    # A promotion deletes the recycled segments, and pg_rewind copies those that are left.
+    recycling = {"wal_recycle": "off"} if most > GIB else {}
     return {
         "max_wal_size": _format_size(most),
-        # A promotion deletes the recycled segments, and pg_rewind copies those that are left.
-        "wal_recycle": "off" if most > GIB else "on",
+        **recycling,
         "max_slot_wal_keep_size": _format_size(_clamp(2, room_mb // 2 // GIB, 256) * GIB),
     }
 

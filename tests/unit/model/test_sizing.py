@@ -105,6 +105,12 @@ def test_large_wal_is_not_recycled():
     assert "wal_recycle" not in changes(topology, Size(28 * 1024, 16, 20 * 1024))["PG_SETTINGS"]
 
 
+def test_recycling_is_never_turned_on_again():
+    chosen = factory.topology(PG_SETTINGS="wal_recycle=off")
+
+    assert "wal_recycle=off" in changes(chosen, Size(28 * 1024, 16, 20 * 1024))["PG_SETTINGS"]
+
+
 @pytest.mark.parametrize(
     ("overrides", "seconds"),
     [

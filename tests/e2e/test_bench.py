@@ -21,7 +21,7 @@ ON_THE_WAY = {
     "direct (TLS)": (),
     "HAProxy simple": ("HAProxy simple",),
     "5000": ("répartiteurs", "passerelle"),
-    "PgBouncer": ("PgBouncer", "répartiteurs", "passerelle"),
+    "PgBouncer": ("PgBouncer", "répartiteurs"),
 }
 
 

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import math
 import re
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
@@ -75,7 +76,7 @@ def prepare(
     """Return the function that runs a slice; ``per_second`` is an address's connection limit."""
     if workload is COPY:
         return lambda: parse_copy(client.psql(path.target, COPY_SCRIPT, MARGIN_SECONDS))
-    pgbench = partial(_pgbench, client, workload, path)
+    pgbench = partial(_pgbench, client, workload, path, per_second)
     if workload.connects:
         count = min(workloads.CONNECTION_SECONDS * per_second, workloads.MOST_CONNECTIONS)
         each = max(1, int(count) // path.clients)
@@ -91,17 +92,30 @@ def prepare(
     return lambda: parse_pgbench(pgbench(seconds, f"--transactions={each}"))
 
 
-def _pgbench(client: Client, workload: Workload, path: Path, seconds: float, *length: str) -> str:
-    """Run pgbench on a path; ``seconds`` is the longest that its work may take."""
+def _pgbench(
+    client: Client, workload: Workload, path: Path, per_second: int, seconds: float, *length: str
+) -> str:
+    """Run pgbench on a path; ``seconds`` is the longest that its work may take.
+
+    The call lasts long enough for the next one's connections to stay under ``per_second``.
+    """
     options = (*workload.options, f"--client={path.clients}", f"--jobs={JOBS}", "--no-vacuum")
-    return client.pgbench(*options, *length, path.target, seconds=seconds + MARGIN_SECONDS)
+    start = time.monotonic()
+    output = client.pgbench(*options, *length, path.target, seconds=seconds + MARGIN_SECONDS)
+    connections = parse_pgbench(output).amount if workload.connects else path.clients
+    time.sleep(max(0, start + connections / per_second - time.monotonic()))
+    return output
 
 
 def _timed_slice(pgbench: Callable[..., str], least_warm_up: int) -> Measurement:
+    """Run a slice. Its amount covers every attempt, as does the CPU time that it divides."""
+    amount = 0.0
     for warm_up in range(least_warm_up, least_warm_up + ATTEMPTS):
         seconds = warm_up + SLICE_SECONDS
-        if found := after_warm_up(pgbench(seconds, f"--time={seconds}", "--progress=1"), warm_up):
-            return found
+        output = pgbench(seconds, f"--time={seconds}", "--progress=1")
+        amount += parse_pgbench(output).amount
+        if found := after_warm_up(output, warm_up):
+            return replace(found, amount=amount)
     raise CitadelleError(
         "Les connexions de pgbench prennent un temps trop irrégulier pour rien mesurer : relancez "
         "sur une machine moins occupée, ou baissez --clients."

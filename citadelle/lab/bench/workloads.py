@@ -11,8 +11,8 @@ from citadelle.model.topology import Topology
 
 # The row count (scale × 100,000) fits in shared buffers.
 SCALE = 5
-# A slice of new connections makes this many seconds' worth of CONNECTIONS_PER_SECOND. The other
-# paths take longer than that, so neither HAProxy's bound nor that of nftables decides the result.
+# A slice of new connections makes this many seconds' worth of CONNECTIONS_PER_SECOND, and at least
+# one for each client. Neither HAProxy's bound nor that of nftables then decides the result.
 CONNECTION_SECONDS = 0.5
 # More would only lengthen the run.
 MOST_CONNECTIONS = 100

@@ -27,22 +27,20 @@ def _interval(row: Row) -> str:
     return " à ".join(decimal(bound, 2) for bound in row.interval)
 
 
-def _is_vague(row: Row) -> bool:
-    if row.interval is None:
-        return True
-    low, high = row.interval
-    return (high - low) / 2 > PRECISION * row.ratio
-
-
 def _precision(rows: list[Row]) -> str:
     """Return the French sentence that says how far the ratios can be trusted."""
-    if not any(row.interval for row in rows):
+    margins = [
+        (row.interval[1] - row.interval[0]) / 2 / row.ratio
+        for row in rows
+        if row.interval and _interval(row)
+    ]
+    if not margins:
         return "Aucun intervalle de confiance : il faut six mesures par chemin (--rounds 6)."
     said = f"Les intervalles de confiance sont à {result.CONFIDENCE * 100:.0f} %."
-    if vague := sum(map(_is_vague, rows)):
+    if vague := sum(margin > PRECISION for margin in margins):
         said += (
             f" Ils dépassent ±{PRECISION * 100:.0f} % pour {quantity(vague, 'rapport')} sur "
-            f"{len(rows)} : augmentez --rounds pour les resserrer."
+            f"{len(margins)} : augmentez --rounds pour les resserrer."
         )
     return said
 
@@ -93,8 +91,7 @@ def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: st
     both = {BALANCED: pooled + sessions, PEERS: peers}
     compared = {reference: rows for reference, rows in both.items() if rows}
     _show(plan, found, compared)
-    relative = [row for row in found if row.path != plan.paths[0].name]
-    precision = _precision([*relative, *pooled, *sessions, *peers])
+    precision = _precision([*found, *pooled, *sessions, *peers])
     console.print(precision)
     content = {
         "title": plan.title,

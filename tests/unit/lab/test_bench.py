@@ -7,6 +7,7 @@ import re
 from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median
+from unittest.mock import Mock
 
 import pytest
 
@@ -215,9 +216,26 @@ def test_every_component_is_counted_once() -> None:
     assert "pg2" not in parts["réplicas"]
 
 
-def test_fixed_work_has_the_time_that_it_needs() -> None:
+def test_runs_are_spaced_to_stay_under_a_low_connection_limit(monkeypatch):
+    """The first slice is run again, since its logins are slow, and both attempts count."""
+    pauses = []
+    monkeypatch.setattr(measure.time, "sleep", pauses.append)
+    progress = "".join(f"progress: {at}.0 s, 1000.0 tps, lat 1 ms\n" for at in (1, 2, 3))
+    probe = PGBENCH.replace("processed: 41234", "processed: 16")
+    client = Mock()
+    slow_logins = PGBENCH.replace("105.225", "1900")
+    client.pgbench.side_effect = [probe, slow_logins + progress, PGBENCH + progress]
+
+    done = measure.prepare(client, workloads.SHORT, workloads.Path("direct", "", 16), 4)()
+
+    assert done.amount == 2 * 41234
+    assert [0 < pause <= 16 / 4 for pause in pauses] == [True, True, True]
+
+
+def test_fixed_work_has_the_time_that_it_needs(monkeypatch) -> None:
     """The 40,000 writes of the many-clients run take minutes, whatever the other durations."""
     limits: list[float] = []
+    monkeypatch.setattr(measure.time, "sleep", lambda _: None)
 
     class Client:
         def pgbench(self, *_argv: str, seconds: float) -> str:

@@ -103,6 +103,7 @@ def _pgbench(
     start = time.monotonic()
     output = client.pgbench(*options, *length, path.target, seconds=seconds + MARGIN_SECONDS)
     connections = parse_pgbench(output).amount if workload.connects else path.clients
+    # A rate limit offers no condition to wait on: it resets the connections that exceed it.
     time.sleep(max(0, start + connections / per_second - time.monotonic()))
     return output
 

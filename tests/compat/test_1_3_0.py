@@ -1,13 +1,17 @@
-"""Test the upgrade from 1.3.0: archives, a rotated backup key, masked dumps and secret settings."""
+"""Test the upgrade from 1.3.0: archives, two backup keys, masks, deviations and a vault."""
 
 import json
 import subprocess
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
+import yaml
 
+from citadelle.base.pages import REPORTS
 from citadelle.base.progress import wait_until
-from citadelle.base.workspace import ROOT, version
+from citadelle.base.workspace import ROOT, Home, version
 from citadelle.clients.patroni import Patroni
 from citadelle.databases.dump.source import Source
 from citadelle.model.cluster import Cluster
@@ -29,6 +33,8 @@ archive_recipients: [{}]
 """
 MASK = "public.patients: {n: substitute, nom: substitute}\n"
 SETTING = "la clé d'un essai"
+PASSPHRASE = "quatre mots pour un essai\n"
+DEVIATIONS = "config/audit/ecarts.yml"
 ARCHIVE_SECONDS = 300
 
 pytestmark = pytest.mark.disruptive
@@ -54,6 +60,17 @@ def loaded_rows(checkout, reader, dump, database):
     primary = Source.node(cluster.topology, Patroni(cluster).require_leader(), database)
     count, checksum = primary.ask(f"SET search_path = public; {READ};").split("|")
     return int(count), checksum
+
+
+def accept_deviation(release, control):
+    """Copy the release's deviations to the site, which then reviews one of them itself."""
+    entries = yaml.safe_load((release.path / DEVIATIONS).read_text())
+    today = datetime.now(UTC).date()
+    (entry,) = (one for one in entries if one["controle"] == control)
+    entry.update(relu_par="RSSI", le=today, revoir_avant=today + timedelta(days=365))
+    file = release.home.path / DEVIATIONS
+    file.parent.mkdir(parents=True)
+    file.write_text(yaml.safe_dump(entries, allow_unicode=True))
 
 
 @pytest.fixture(scope="module")
@@ -90,9 +107,20 @@ def before(old, new, reader):
     # From here on, only the repository has the rule.
     home.databases.write_text(FILE)
     old.invoke("up")
+    accept_deviation(old, "LI-05")
+    old.invoke("vault.export", f"--to={home.path / 'coffre.age'}", stdin=PASSPHRASE)
     found.archives, found.secrets = archives(old), secrets(home)
     found.said = new.invoke("certs", "up")
     return found
+
+
+@pytest.fixture(scope="module")
+def other(new, before, tmp_path_factory):
+    """Return another workstation, which has only what the release's vault holds."""
+    other = replace(new, home=Home(tmp_path_factory.mktemp("site")))
+    other.invoke("vault.import", str(new.home.path / "coffre.age"), stdin=PASSPHRASE)
+    other.invoke("certs")
+    return other
 
 
 def test_changed_product_has_a_new_version():
@@ -119,9 +147,29 @@ def test_secrets_and_secret_setting_are_kept(new, before):
     assert sql(new.home, "SHOW app.jwt_secret", **before.owner) == (SETTING,)
 
 
+def test_only_the_deviation_that_the_site_reviewed_is_accepted(new, before):
+    """The entries that the release shipped become known limits."""
+    new.invoke("audit")
+    report = json.loads((REPORTS / "audit.json").read_text())
+    verdicts = {one["identifier"]: one for one in report["verdicts"]}
+    accepted = [name for name, one in verdicts.items() if one["state"] == "écart justifié"]
+
+    assert accepted == ["LI-05"]
+    assert verdicts["LI-05"]["deviation"]["reviewer"] == "RSSI"
+    assert verdicts["LI-08"]["state"] == "limite connue"
+
+
+def test_vault_gives_another_workstation_what_the_cluster_runs(other, before):
+    """A missing secret setting or backup key would show in the plan."""
+    plan = json.loads(other.invoke("plan", "--json"))
+
+    assert before.secrets.items() <= secrets(other.home).items()
+    assert (plan["actions"], plan["drift"]) == ([], [])
+
+
 @pytest.mark.parametrize("key", ["previous", "current"])
-def test_backup_under_each_key_restores(new, before, key):
-    assert restore_table(new, before.moments[key]) == before.rows
+def test_backup_under_each_key_restores(other, before, key):
+    assert restore_table(other, before.moments[key]) == before.rows
 
 
 def test_archive_keeps_its_expiry_date_and_loads(new, before, reader, tmp_path):
@@ -136,12 +184,14 @@ def test_archive_keeps_its_expiry_date_and_loads(new, before, reader, tmp_path):
     assert loaded_rows(new, reader, dump, "archive") == before.rows
 
 
-def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, before, reader):
+def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, other, before, reader):
+    """The next dump is made with the masking key that the vault holds."""
     count, checksum = loaded_rows(new, reader, before.dump, "avant")
 
     assert count == before.rows[0]
     assert checksum != before.rows[1]
-    assert loaded_rows(new, reader, masked_dump(new, reader, "apres"), "apres") == (count, checksum)
+    later = masked_dump(other, reader, "apres")
+    assert loaded_rows(new, reader, later, "apres") == (count, checksum)
 
 
 @pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")

@@ -14,6 +14,15 @@ roles:
   # Paul reste.
   paul: {databases: {dpi: connect}}
 """
+# This records whether an update script could call the application's function.
+WATCH_UPDATE = """
+CREATE SCHEMA watch;
+CREATE TABLE watch.seen (reachable boolean);
+CREATE FUNCTION watch.record() RETURNS event_trigger LANGUAGE plpgsql AS $$
+BEGIN INSERT INTO watch.seen VALUES (to_regprocedure('public.own()') IS NOT NULL); END $$;
+CREATE EVENT TRIGGER watch ON ddl_command_start WHEN TAG IN ('ALTER EXTENSION')
+EXECUTE FUNCTION watch.record();
+"""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -22,12 +31,16 @@ def declared(site):
 
 
 def test_an_extension_is_updated_in_every_database_that_has_it(site):
+    """Its script has a superuser's rights, so it must not find the application's functions."""
     site.run("dpi", "dpi", "CREATE EXTENSION hstore SCHEMA public VERSION '1.4'")
     site.run("dpi", "dpi", "CREATE FUNCTION public.own() RETURNS int LANGUAGE sql RETURN 7")
     site.sql("CREATE EXTENSION hstore SCHEMA public VERSION '1.5';", "labo")
+    site.sql(WATCH_UPDATE, "dpi")
 
     site.task("db.extension", "hstore", "--update")
 
+    assert site.sql("SELECT bool_or(reachable) FROM watch.seen;", "dpi") == "f"
+    site.sql("DROP SCHEMA watch CASCADE;", "dpi")
     behind = "SELECT name FROM pg_available_extensions WHERE installed_version <> default_version;"
     assert (site.sql(behind, "dpi"), site.sql(behind, "labo")) == ("", "")
     assert site.run("dpi", "dpi", "SELECT public.own(), ('a=>b'::hstore)['a']") == [(7, "b")]

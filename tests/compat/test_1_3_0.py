@@ -185,7 +185,7 @@ def test_archive_keeps_its_expiry_date_and_loads(new, before, reader, tmp_path):
 
 
 def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, other, before, reader):
-    """The next dump is made with the masking key that the vault holds."""
+    """The next dump has the vault's key, and its outdated workstation blocks no other one."""
     count, checksum = loaded_rows(new, reader, before.dump, "avant")
 
     assert count == before.rows[0]

@@ -24,6 +24,7 @@ from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift
 from citadelle.model.settings import FIELDS
+from citadelle.model.topology.roles import COPY
 from citadelle.observe.snapshot import Status
 
 TITLES = {
@@ -64,8 +65,17 @@ class Plan:
 
     @property
     def changes(self) -> list[Action]:
-        """The actions that change the cluster, as opposed to starting it or building images."""
-        return [action for action in self.actions if action.kind not in (Kind.START, Kind.BUILD)]
+        """The actions that change the cluster, as opposed to starting it or building images.
+
+        The files of a restored copy do not count. Each command that restores one delivers them,
+        even from a workstation whose declarations are outdated.
+        """
+        copies = {f"{node}-{COPY}" for node in self.desired.topology.backup}
+        return [
+            action
+            for action in self.actions
+            if action.kind not in (Kind.START, Kind.BUILD) and action.target not in copies
+        ]
 
     @property
     def online(self) -> bool:
@@ -157,7 +167,8 @@ def refuse_pending(cluster: Cluster, *, online: bool = False) -> None:
     found = make(cluster)
     actions, record = found.changes, found.observed.record
     if actions and online and record and record.inputs == applied.inputs(cluster):
-        actions = found.of(Kind.REPLACE_ALL, Kind.DELIVER, Kind.SQL, Kind.RELOAD)
+        blocking = (Kind.REPLACE_ALL, Kind.DELIVER, Kind.SQL, Kind.RELOAD)
+        actions = [action for action in actions if action.kind in blocking]
     if actions:
         raise CitadelleError(
             f"Des changements attendent ({targets(actions)}) : « invoke plan » les montre, "

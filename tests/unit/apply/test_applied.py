@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
@@ -127,6 +128,25 @@ def test_bucket_is_given_up_with_its_secret(homes, etcd):
     found = planner.with_causes(cluster, planner.Plan(planner.plan(wanted, seen), wanted, seen))
 
     assert "remove backup1-s3" in [f"{one.kind} {one.target}" for one in found.actions]
+
+
+@pytest.mark.parametrize("online", [False, True])
+@pytest.mark.parametrize(("consumer", "blocks"), [("backup1-copy", False), ("pg1", True)])
+def test_outdated_files_of_a_restored_copy_block_no_command(
+    homes, etcd, monkeypatch, consumer, blocks, online
+):
+    """A dump delivers them from any workstation, even one that lacks the latest database."""
+    wanted = desired.of(cluster := Cluster.load(homes[0]))
+    seen = replace(Model(wanted).observe(), record=etcd[-1])
+    files = seen.files[consumer]
+    outdated = files | {"pg_hba.conf": files["pg_hba.conf"]._replace(sha256="0" * 64)}
+    seen = replace(seen, files=seen.files | {consumer: outdated})
+    found = planner.Plan(planner.plan(wanted, seen), wanted, seen)
+    monkeypatch.setattr(planner, "make", lambda _: found)
+
+    assert f"deliver {consumer}" in [f"{one.kind} {one.target}" for one in found.actions]
+    with pytest.raises(CitadelleError, match="attendent") if blocks else nullcontext():
+        planner.refuse_pending(cluster, online=online)
 
 
 DECLARED = "databases: {dpi: {%s}}\nroles: {lea: {databases: {dpi: connect}, %s}}\n"

@@ -9,6 +9,7 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from citadelle.model.catalog import is_on
 from citadelle.model.parsing import pg_settings
 from citadelle.model.settings import Settings, rules, tuning
 from citadelle.model.topology import Topology, disk_layout
@@ -217,7 +218,7 @@ def rejoin_seconds(topology: Topology, s: Settings) -> int:
     if len(candidates) > PRIMARY_AND_STANDBY:
         return 0
     wal_mb = tuning.wal_limits(s, archived=bool(topology.backup)).max_wal_size
-    recycles = dict(s.pg_settings).get("wal_recycle", DEFAULTS["wal_recycle"]) != "off"
+    recycles = is_on(dict(s.pg_settings).get("wal_recycle", DEFAULTS["wal_recycle"]))
     per_gib = RECYCLED_SECONDS_PER_GIB if recycles else SECONDS_PER_GIB
     return REJOIN_SECONDS + per_gib * wal_mb // GIB
 

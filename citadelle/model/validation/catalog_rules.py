@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from citadelle.model.catalog import GROUP_PROFILES, Database, Profile, Role, refusal
+from citadelle.model.catalog import GROUP_PROFILES, Database, Profile, Role, is_on, refusal
 from citadelle.model.network import ldap_auth
 from citadelle.model.parsing import quoting
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES
@@ -99,7 +99,7 @@ def _slots(s: Settings, database: Database) -> Iterator[str]:
             yield refusal(slot.line, f"une autre base a déjà un slot {slot.name}")
         if tuning.shared(s)["wal_level"] != "logical":
             yield refusal(slot.line, "un slot demande wal_level=logical : ôtez-le de PG_SETTINGS")
-        if dict(s.pg_settings).get("hot_standby_feedback", "on").lower() in ("off", "false", "0"):
+        if not is_on(dict(s.pg_settings).get("hot_standby_feedback", "on")):
             yield refusal(slot.line, "un slot demande hot_standby_feedback=on (PG_SETTINGS)")
         if slot.role in s.databases.values():
             yield refusal(

@@ -32,6 +32,15 @@ def test_example_means_what_it_says():
     assert Access("DPI-Prod", ("dpi", "dpi_bis", "dpi_lecture", "cdc")) in found.accesses()
 
 
+@pytest.mark.parametrize("value", ["off", "false", "No", "f", "0", "non"])
+def test_slot_is_refused_without_standby_feedback(value):
+    text = "databases: {a: {slots: {s: {role: cdc}}}}\nroles: {cdc: }"
+    assert catalog(text, PG_SETTINGS="hot_standby_feedback=yes").slots
+
+    with pytest.raises(CitadelleError, match="un slot demande hot_standby_feedback=on"):
+        catalog(text, PG_SETTINGS=f"hot_standby_feedback={value}")
+
+
 @pytest.mark.parametrize(
     "text",
     [

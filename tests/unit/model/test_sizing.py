@@ -116,6 +116,7 @@ def test_recycling_is_never_turned_on_again():
     [
         ({}, 50),
         ({"PG_SETTINGS": "max_wal_size=16GB; wal_recycle=off"}, 260),
+        ({"PG_SETTINGS": "max_wal_size=16GB; wal_recycle=False"}, 260),
         ({"REMOTE_REPLICATION": "secours"}, 0),
         ({"pg4": {"datacenter": "dc1", "rack": "d", "priority": 80}}, 0),
         ({"pg4": {"datacenter": "dc2", "rack": "d", "priority": 5}}, 50),

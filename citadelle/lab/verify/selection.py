@@ -66,7 +66,7 @@ MINUTES: Mapping[str, tuple[float, float]] = {
     "machines": (40, 94),
     "airgap_rpms": (1, 1),
     "airgap": (2, 10),
-    "engine": (17, 17),
+    "engine": (31, 31),
 }
 CLUSTER_MINUTES = 1
 

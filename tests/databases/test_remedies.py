@@ -143,14 +143,16 @@ def applied(site, name, value):
 
 @pytest.mark.variant
 def test_larger_pool_serves_the_waiting_clients(site):
-    number = site.cluster.settings.pgbouncer_pool_size + 1
+    """The new size includes the connections that the pool leaves to the session entries."""
+    settings = site.cluster.settings
+    number = settings.pgbouncer_pool_size + 1
     with clients(site, "pooled", number, b"SELECT pg_sleep(600)"):
         until(lambda: advised(site, doctor._pools))
         assert "PGBOUNCER_POOL_SIZE" in advised(site, doctor._pools)[0].remedy
         assert "pg_sleep" in site.task("top")
 
     with (
-        applied(site, "PGBOUNCER_POOL_SIZE", number),
+        applied(site, "PGBOUNCER_POOL_SIZE", number + settings.pgbouncer_sessions),
         clients(site, "pooled", number, b"SELECT pg_sleep(600)"),
     ):
         sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep';"

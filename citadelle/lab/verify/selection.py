@@ -57,7 +57,7 @@ MINUTES: Mapping[str, tuple[float, float]] = {
     "multidc": (10, 10),
     "backup": (2, 52),
     "current": (16, 16),
-    "site": (26, 26),
+    "site": (43, 43),
     "attacks": (13, 13),
     "lifecycle": (48, 48),
     "life": (68, 68),
@@ -65,7 +65,7 @@ MINUTES: Mapping[str, tuple[float, float]] = {
     "applications": (8, 8),
     "machines": (40, 94),
     "airgap_rpms": (1, 1),
-    "airgap": (2, 10),
+    "airgap": (2, 14),
     "engine": (31, 31),
 }
 CLUSTER_MINUTES = 1

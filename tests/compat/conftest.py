@@ -10,6 +10,7 @@ from dotenv import dotenv_values
 
 from citadelle.base.workspace import ROOT, Home
 from citadelle.lab import sandbox
+from tests import team
 from tests.operator import change_env, environment
 
 PURPOSE = "compat"
@@ -76,3 +77,11 @@ def old(described):
     """Return the release's checkout, with its cluster running."""
     described.invoke("certs", "up")
     return described
+
+
+@pytest.fixture(scope="module")
+def reader(tmp_path_factory):
+    """The person whose key opens the archives and the dumps."""
+    alice = team.with_age_key(tmp_path_factory.mktemp("keys"), "alice")
+    alice.file.chmod(0o600)
+    return alice

@@ -1,7 +1,6 @@
 """Test the upgrade from 1.3.0: archives, two backup keys, masks, deviations and a vault."""
 
 import json
-import subprocess
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -11,15 +10,11 @@ import yaml
 
 from citadelle.base.pages import REPORTS
 from citadelle.base.progress import wait_until
-from citadelle.base.workspace import ROOT, Home, version
-from citadelle.clients.patroni import Patroni
-from citadelle.databases.dump.source import Source
-from citadelle.model.cluster import Cluster
-from tests import team
+from citadelle.base.workspace import Home, version
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+from tests.compat._dumps import loaded_rows, masked_dump
 
-RELEASE, VERSION = "bcedd44f", "1.3.0"
-NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
+RELEASE = "bcedd44f"
 FILE = """
 databases:
   DPI-Prod:
@@ -44,24 +39,6 @@ def archives(checkout):
     return json.loads(checkout.invoke("backup.list", "--json"))["archives"]
 
 
-def masked_dump(checkout, reader, name):
-    """Write a pseudonymised dump for the reader's key, and return its path."""
-    mask, dump = checkout.home.path / "masque.yml", checkout.home.path / f"{name}.dump.age"
-    mask.write_text(MASK)
-    options = (f"--recipient={reader.recipient.line}", f"--mask={mask}", f"--to={dump}")
-    checkout.invoke("db.dump", "DPI-Prod", *options)
-    return dump
-
-
-def loaded_rows(checkout, reader, dump, database):
-    """Load an encrypted dump as a new database; return the count and checksum of its rows."""
-    checkout.invoke("db.load", str(dump), f"--base={database}", f"--identity={reader.file}")
-    cluster = Cluster.load(checkout.home)
-    primary = Source.node(cluster.topology, Patroni(cluster).require_leader(), database)
-    count, checksum = primary.ask(f"SET search_path = public; {READ};").split("|")
-    return int(count), checksum
-
-
 def accept_deviation(release, control):
     """Copy the release's deviations to the site, which then reviews one of them itself."""
     entries = yaml.safe_load((release.path / DEVIATIONS).read_text())
@@ -71,14 +48,6 @@ def accept_deviation(release, control):
     file = release.home.path / DEVIATIONS
     file.parent.mkdir(parents=True)
     file.write_text(yaml.safe_dump(entries, allow_unicode=True))
-
-
-@pytest.fixture(scope="module")
-def reader(tmp_path_factory):
-    """The person whose key opens the archives and the dumps."""
-    alice = team.with_age_key(tmp_path_factory.mktemp("keys"), "alice")
-    alice.file.chmod(0o600)
-    return alice
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +67,7 @@ def before(old, new, reader):
     # The rule comes after the rows, so that the first archive has them.
     home.databases.write_text(FILE + ARCHIVES.format(reader.recipient.line))
     old.invoke("up")
-    found.dump = masked_dump(old, reader, "avant")
+    found.dump = masked_dump(old, reader, MASK, "avant")
     old.invoke("backup")
     wait_until(lambda: None if archives(old) else "aucune", "Archive", ARCHIVE_SECONDS)
     found.rows, found.moments = sql(home, READ), {"previous": now(home)}
@@ -121,16 +90,6 @@ def other(new, before, tmp_path_factory):
     other.invoke("vault.import", str(new.home.path / "coffre.age"), stdin=PASSPHRASE)
     other.invoke("certs")
     return other
-
-
-def test_changed_product_has_a_new_version():
-    """Only version numbers are compared before a cluster is changed."""
-    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
-    changed = subprocess.check_output(
-        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
-    )
-
-    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
 
 
 def test_no_outage_and_nothing_left(new, before):
@@ -190,11 +149,10 @@ def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, other, befo
 
     assert count == before.rows[0]
     assert checksum != before.rows[1]
-    later = masked_dump(other, reader, "apres")
+    later = masked_dump(other, reader, MASK, "apres")
     assert loaded_rows(new, reader, later, "apres") == (count, checksum)
 
 
-@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     """It refuses even with --force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

@@ -1,0 +1,132 @@
+"""Test the upgrade from 1.4.0: what a restore leaves behind, and the pseudonyms of its masks."""
+
+import json
+import subprocess
+from types import SimpleNamespace
+
+import psycopg
+import pytest
+
+from citadelle.base.workspace import ROOT, version
+from citadelle.model.cluster import Cluster
+from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+from tests.compat._dumps import loaded_rows, masked_dump
+
+RELEASE, VERSION = "f186b57d", "1.4.0"
+NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
+FILE = """
+databases:
+  DPI-Prod: {owner: dpi}
+  ancienne: {}
+"""
+WRITE_PEOPLE = """
+CREATE TABLE personnes AS
+SELECT n AS id,
+       'Patronyme' || chr(97 + n % 26) AS nom,
+       '1' || lpad(n::text, 12, '0') AS nir,
+       'FR76' || lpad(n::text, 23, '0') AS iban,
+       '06' || lpad(n::text, 8, '0') AS telephone,
+       'personne' || n || '@hopital.test' AS courriel,
+       date '1950-01-01' + n AS naissance,
+       'diagnostic ' || n AS diagnostic
+FROM generate_series(1, 2000) AS n
+"""
+READ_PEOPLE = "SELECT count(*), md5(string_agg(p::text, ',' ORDER BY id)) FROM personnes AS p"
+MASK = """
+public.personnes:
+  id: key
+  nom: last_name
+  nir: nir
+  iban: iban
+  telephone: phone
+  courriel: email
+  naissance: {shift: id}
+  diagnostic: label
+"""
+DROPPED_EXISTS = "SELECT EXISTS (SELECT FROM pg_database WHERE datname = 'ancienne')"
+
+pytestmark = pytest.mark.disruptive
+
+
+@pytest.fixture(scope="module")
+def described(described):
+    described.home.databases.write_text(FILE)
+    return described
+
+
+@pytest.fixture(scope="module")
+def before(old, new, reader):
+    """Restore to before a `db.drop` with the release, upgrade, and return what was stored."""
+    home = old.home
+    found = SimpleNamespace(owner=account(old, "dpi"), dropped=account(old, "ancienne", "ancienne"))
+    sql(home, WRITE_PEOPLE, **found.owner)
+    sql(home, WRITE)
+    sql(home, "SELECT 1", **found.dropped)
+    old.invoke("backup")
+    found.people = sql(home, READ_PEOPLE, **found.owner)
+    found.rows, found.moment = sql(home, READ), now(home)
+    old.invoke("db.drop", "ancienne", "--yes")
+    found.owner = account(old, "dpi")
+    old.invoke("restore", "--to", found.moment, "--confirm", Cluster.load(home).name)
+    found.dump = masked_dump(old, reader, MASK, "avant")
+    found.secrets = secrets(home)
+    found.said = new.invoke("certs", "up")
+    return found
+
+
+def test_changed_product_has_a_new_version():
+    """Only version numbers are compared before a cluster is changed."""
+    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
+    changed = subprocess.check_output(
+        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
+    )
+
+    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
+
+
+def test_no_outage_and_nothing_left(new, before):
+    plan = json.loads(new.invoke("plan", "--json"))
+
+    assert "Coupure du service" not in before.said
+    assert (plan["actions"], plan["drift"]) == ([], [])
+    assert json.loads(new.invoke("status", "--json"))["healthy"]
+
+
+def test_password_changed_since_the_restored_instant_is_kept(new, before):
+    assert before.secrets.items() <= secrets(new.home).items()
+    assert sql(new.home, READ_PEOPLE, **before.owner) == before.people
+
+
+def test_database_that_the_restore_brought_back_stays_closed(new, before):
+    assert sql(new.home, DROPPED_EXISTS) == (True,)
+    with pytest.raises(psycopg.OperationalError):
+        sql(new.home, "SELECT 1", service="rw", **before.dropped)
+    assert "db.drop" in new.invoke("db.add", "ancienne", code=2)
+
+    new.invoke("db.drop", "ancienne", "--yes")
+    assert sql(new.home, DROPPED_EXISTS) == (False,)
+
+
+def test_data_that_the_restore_put_aside_can_be_deleted(new, before):
+    assert "restore.forget" in new.invoke("doctor", "--json")
+    new.invoke("restore.forget", "--yes")
+    assert "restore.forget" not in new.invoke("doctor", "--json")
+
+
+def test_backup_from_before_the_restore_still_restores(new, before):
+    assert restore_table(new, before.moment) == before.rows
+
+
+def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, before, reader):
+    count, checksum = loaded_rows(new, reader, before.dump, "avant", READ_PEOPLE)
+
+    assert count == before.people[0]
+    assert checksum != before.people[1]
+    later = masked_dump(new, reader, MASK, "apres")
+    assert loaded_rows(new, reader, later, "apres", READ_PEOPLE) == (count, checksum)
+
+
+@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
+def test_release_refuses_the_upgraded_cluster(old, before):
+    """It refuses even with --force."""
+    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

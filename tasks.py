@@ -2,7 +2,7 @@
 
 from invoke.collection import Collection
 
-from citadelle.base import terminal
+from citadelle.base import environment, terminal
 from citadelle.commands import (
     airgap,
     backups,
@@ -96,3 +96,4 @@ for _name, _tasks in GROUPS.items():
     namespace.add_collection(Collection(_name, *_tasks))
 options.add_aliases(namespace)
 terminal.replace_unprintable()
+environment.remove_client_variables()

@@ -15,6 +15,7 @@ import pytest
 import testinfra
 from testinfra.host import Host
 
+from citadelle.base import environment
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, Home
 from citadelle.base.workspace import home as current_home
@@ -37,6 +38,11 @@ def _secrets() -> dict[str, str]:
     return {
         form: name for name, one in found.items() for form in passwords.escaped_forms(one.reveal())
     }
+
+
+def pytest_configure() -> None:
+    """Keep the shell's PGHOSTADDR or PGSERVICE from leading a test to another server."""
+    environment.remove_client_variables()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -7,10 +7,12 @@ from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
+from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.oneoff import prune_guard
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.oneoff.disk_volumes import Store
+from citadelle.machines import mislabelled
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE, Machine
 from citadelle.observe import operations
@@ -43,6 +45,25 @@ def down(cluster: Cluster) -> None:
     if unused := [name for name in networks if not engine.networks.get(name).members]:
         with suppress(CitadelleError):  # `up` uses it again
             engine.networks.remove(*unused)
+
+
+def remove_mislabelled(cluster: Cluster, steps: Steps) -> None:
+    """Remove the containers and networks that another folder created under this cluster's name."""
+
+    def remove(machine: Machine) -> None:
+        try:
+            names = mislabelled.find(cluster, "container", machine)
+            networks = mislabelled.find(cluster, "network", machine)
+        except CitadelleError:  # the plan reports a silent machine or missing certificates
+            return
+        if names or networks:
+            with steps.step("Retrait des conteneurs créés depuis un autre dossier"):
+                for batch in _batches(names):
+                    engine.containers.stop(*batch)
+                engine.containers.remove(*names)
+                engine.networks.remove(*networks)
+
+    engine.each(cluster.topology.machines, remove)
 
 
 def release_vip(names: Iterable[str]) -> None:

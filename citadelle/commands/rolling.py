@@ -155,7 +155,7 @@ def up(
     annoncée, et confirmée sur un terminal. « invoke plan » le montre d'avance.
     """
     from citadelle import pki
-    from citadelle.apply import applied, backup_key, bootstrap, executor, revert
+    from citadelle.apply import applied, backup_key, bootstrap, executor, revert, teardown
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
@@ -176,6 +176,7 @@ def up(
         warn([*inventory_rules.warnings(cluster.topology), *ends])
         if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
             warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
+        teardown.remove_mislabelled(cluster, work.steps)
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             if revert_drift:
                 # Whatever would refuse `up` must do so before anything is undone.

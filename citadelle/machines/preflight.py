@@ -18,7 +18,7 @@ from citadelle.clients.engine import api_version
 from citadelle.clients.oneoff import volume_files
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import compose, images
-from citadelle.machines import port_collisions, subnet, survey, vip
+from citadelle.machines import mislabelled, port_collisions, subnet, survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FROZEN, MAJOR
 from citadelle.model.topology import credentials
@@ -138,9 +138,13 @@ def foreign_objects(cluster: Cluster, machine: Machine) -> Iterator[str]:
     """Refuse a machine's volumes, containers and networks of a same-named cluster of another CA."""
     ours = pki.fingerprint(cluster.home)
     for kind, french in (("volume", "volume"), ("container", "conteneur"), ("network", "réseau")):
-        foreign = set(engine.names(kind, machines=[machine], cluster=cluster.name))
-        foreign -= set(engine.names(kind, machines=[machine], cluster=cluster.name, ca=ours))
-        if foreign:
+        foreign = mislabelled.of_other_authority(cluster, kind, machine)
+        if foreign and mislabelled.find(cluster, kind, machine):
+            yield (
+                f"Le {french} {min(foreign)} a été créé depuis un autre dossier, sous le nom de ce "
+                "cluster : « invoke up » le remplace, et garde les données."
+            )
+        elif foreign:
             authority = engine.labels_of(kind, min(foreign)).get("ca", "inconnue")
             more = f" (et {quantity(len(foreign) - 1, 'autre')})" if len(foreign) > 1 else ""
             yield (

@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import hosts, proxies
@@ -48,7 +49,22 @@ def command(*argv: str, on: Machine | None = None) -> list[str]:
         if machine.ssh or hosts.is_podman(machine)
         else []
     )
-    return [client(), *host, *proxies.client_options(argv), *argv]
+    return [*_without_overrides(argv), client(), *host, *proxies.client_options(argv), *argv]
+
+
+def _without_overrides(argv: Sequence[str]) -> list[str]:
+    """Return the ``env`` command that hides from Compose the variables that would redirect it.
+
+    Compose ranks its environment above ``--env-file``, and COMPOSE_PROJECT_NAME above its file.
+    """
+    if argv[0] != "compose":
+        return []
+    names = {name for name in os.environ if name.startswith("COMPOSE_")}
+    option, _, path = argv[1].partition("=")
+    if option == "--env-file" and Path(path).is_file():
+        lines = Path(path).read_text(encoding="utf-8").splitlines()
+        names |= {line.partition("=")[0] for line in lines} & os.environ.keys()
+    return ["env", *options(unset=sorted(names))] if names else []
 
 
 def options(**values: str | int | Sequence[str] | Mapping[str, str] | None) -> list[str]:

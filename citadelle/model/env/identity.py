@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, PublicFormat
 
+from citadelle.base import environment
 from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing import public_keys
 
@@ -175,6 +176,7 @@ def _printed(command: str) -> bytes:
             shlex.split(command) or [""],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
+            env=environment.of_operator(),
             check=False,
         )
     except (OSError, ValueError) as error:

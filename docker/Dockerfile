@@ -211,11 +211,11 @@ RUN groupadd -g ${UID_PG} postgres \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/pgdata /var/log/citadelle
 # A mask needs AES, and Faker's French lists. Faker is only unpacked, because installing it would add
 # some thirty packages of image and font libraries.
-COPY backup/mask_lists.py /tmp/
+COPY backup/mask/word_lists.py /tmp/
 RUN apt-get update && apt-get install -y python3-cryptography && cd /tmp \
  && apt-get -o APT::Sandbox::User=root download python3-fake-factory python3-dateutil python3-typing-extensions \
  && for package in *.deb; do dpkg-deb -x $package unpacked || exit; done \
- && PYTHONPATH=unpacked/usr/lib/python3/dist-packages /usr/bin/python3 mask_lists.py \
+ && PYTHONPATH=unpacked/usr/lib/python3/dist-packages /usr/bin/python3 word_lists.py \
  && cp unpacked/usr/share/doc/python3-fake-factory/copyright /usr/local/share/faker/ \
  && rm -rf /var/lib/apt/lists/* /tmp/*
 # A later major version stands beside 17, which opens the data and the backups of before `invoke

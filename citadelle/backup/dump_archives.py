@@ -1,4 +1,4 @@
-"""Show the monthly and yearly archives that docker/backup/dump_keeper.py reports."""
+"""Show the monthly and yearly archives that docker/backup/archives/collector.py reports."""
 
 from __future__ import annotations
 

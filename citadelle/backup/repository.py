@@ -92,12 +92,12 @@ class Repository:
     failure: str = ""
     full: bool = False
     # These are the stanza of the current key, then those that no key opens, those whose rotation
-    # is unfinished, and those that the retention has removed (docker/backup/stanzas.py).
+    # is unfinished, and those that the retention has removed (docker/backup/repository/stanzas.py).
     stanza: str = FIRST
     locked: tuple[str, ...] = ()
     rotating: tuple[str, ...] = ()
     expired: tuple[str, ...] = ()
-    # docker/backup/dump_keeper.py reports the monthly and yearly archives.
+    # docker/backup/archives/collector.py reports the monthly and yearly archives.
     archives: tuple[dict[str, Any], ...] = ()
     missing_archives: tuple[dict[str, Any], ...] = ()
 

@@ -94,12 +94,12 @@ class Source:
         timeline: int = 0,
         only: str = "",
     ) -> dict[str, Any]:
-        """Return the state, with a ``plan`` or a ``refusal`` (docker/backup/restore_plan.py)."""
+        """Return the state, with a ``plan`` or a ``refusal`` (docker/backup/restore/planner.py)."""
         wanted: dict[str, Any] = {"target": to.timestamp() if to else None, "fallback": fallback}
         wanted |= {"timeline": timeline, "leader": self.leader()}
         if only:
             wanted["only"] = {"databases": [only], "superuser": self.cluster.settings.postgres_user}
-        argv = (*pgbackrest.program("restore_plan"), json.dumps(wanted))
+        argv = (*pgbackrest.program("restore/planner"), json.dumps(wanted))
         found = dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
         if "other_key" in found:
             raise UnusableError(found["other_key"])

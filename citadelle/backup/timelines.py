@@ -1,4 +1,4 @@
-"""Read from the repository which timeline is the cluster's (see docker/backup/timelines.py)."""
+"""Read which timeline is the cluster's (see docker/backup/repository/timelines.py)."""
 
 from __future__ import annotations
 

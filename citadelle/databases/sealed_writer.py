@@ -20,7 +20,7 @@ from citadelle.model.catalog.secret_settings import may_hold_key
 from citadelle.model.parsing.quoting import identifier
 
 SUFFIX = ".dump.age"
-# The parts that docker/backup/sealed_dump.py writes, and what each adds to the file's name.
+# The parts that docker/backup/archives/sealed_dump.py writes, and what each adds to the name.
 PARTS = {"roles": ".roles.age", "dump": "", "manifest": ".json"}
 SESSION = f"{collations.SESSION}SET event_triggers = off; SET client_min_messages = error;"
 # A prepared transaction would hold its locks for ever. sealed_dump.py leaves out subscriptions.
@@ -98,7 +98,12 @@ class SealedWriter:
         copy, digest, done = self.copy, hashlib.sha256(), 0
         fields = {"database": copy.database, "recipients": self.recipients}
         login = {"user": copy.user, "host": copy.host, "port": copy.port}
-        program = (*pgbackrest.program("sealed_dump"), part, json.dumps(fields | login), *more)
+        program = (
+            *pgbackrest.program("archives/sealed_dump"),
+            part,
+            json.dumps(fields | login),
+            *more,
+        )
         argv = engine.exec_command(copy.container, *program)
         path.unlink(missing_ok=True)
         with (

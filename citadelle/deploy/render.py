@@ -145,7 +145,7 @@ def files(topology: Topology, container: Container, ca_fingerprint: str) -> Mapp
 
 @cache
 def stanza_files(topology: Topology, container: Container) -> Mapping[str, str]:
-    """Return pgbackrest.conf once for each backup key (docker/backup/stanzas.py)."""
+    """Return pgbackrest.conf once for each backup key (docker/backup/repository/stanzas.py)."""
     if container.role not in (Role.BACKUP, Role.JOBS, Role.COPY):
         return {}
     s, values = topology.settings, context.variables(topology, container)

@@ -34,7 +34,7 @@ from citadelle.recovery.restore.copies import REPLAYED, RESTORED, Copy
 # The load is light, because the cluster goes on serving its applications.
 LOAD = LoadPlan(threads=2, rate=50)
 # pg_amcheck reads the tables and indexes of every database.
-AMCHECK = jobs.program_command("backup/amcheck.py")
+AMCHECK = jobs.program_command("backup/restore/amcheck.py")
 CHECK_SECONDS = 7 * 24 * 3600
 SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
 ROWS = "SELECT client, sequence FROM public.citadelle_ledger WHERE run ="

@@ -2,7 +2,7 @@
 
 It needs no operator's machine, and its container accepts no connection. The arguments are the
 schedule (as in schedule.ini; empty for no drill), the time zone and PostgreSQL's superuser.
-keeper.py reads the result. Between drills, it makes the archives that are ordered (dump_maker.py).
+keeper.py reads the result. Between drills, it makes the ordered archives (archives/maker.py).
 It needs only the standard library.
 """
 
@@ -22,12 +22,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from backup import amcheck, dump_maker, restore_plan
-from backup.amcheck import UnusableError
-from backup.archives import info, replace, state
+from backup.archives import maker
+from backup.archives.sealed_dump import OPTIONS
 from backup.keeper import DRILL_RESULT, next_due
-from backup.restore import Restore, RestoreError
-from backup.sealed_dump import OPTIONS
+from backup.repository.contents import info, state
+from backup.repository.state_files import replace
+from backup.restore import amcheck, planner
+from backup.restore.amcheck import UnusableError
+from backup.restore.replay import Restore, RestoreError
 
 DATA = DRILL_RESULT.parent / "pgdata"
 FOLDER = DRILL_RESULT.parent / "restore"
@@ -69,7 +71,7 @@ def main() -> None:
                 replace(DRILL_RESULT, json.dumps(found))
                 print(f"drill: {found['problems'] or 'done'}", flush=True)
         try:
-            dump_maker.work(user)
+            maker.work(user)
         except OSError as error:
             print(f"archives: {error}", flush=True)
         time.sleep(TICK_SECONDS)  # until the next check
@@ -88,7 +90,7 @@ def drill(user: str) -> dict[str, object]:
     try:
         require_backup_and_space()
         FOLDER.mkdir()
-        plan = restore_plan.plan(state(), None, fallback=False)
+        plan = planner.plan(state(), None, fallback=False)
         restore = Restore(plan, DATA, FOLDER, lambda **_: require_reserve())
         restore.files()
         with restore.served("--listen-addresses=", "--ssl=off", f"--port={PORT}"):

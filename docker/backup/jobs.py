@@ -16,8 +16,8 @@ import time
 from pathlib import Path
 from typing import IO, Any
 
-from backup import integrity, retention, take
-from backup.archives import replace
+from backup.repository import integrity, retention, take
+from backup.repository.state_files import replace
 
 # The second only reads the stanza of the current key.
 VERIFY, VERIFY_CURRENT = "verify", "verify-current"

@@ -23,18 +23,11 @@ from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from backup import dump_keeper, integrity, jobs, retention, stanzas, take
-from backup.archives import (
-    BACKUPS,
-    CHECKED,
-    DRILL,
-    MADE,
-    PAGES,
-    open_untrusted,
-    replace,
-    state,
-    stored,
-)
+from backup import jobs
+from backup.archives import collector
+from backup.repository import integrity, retention, stanzas, take
+from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, state
+from backup.repository.state_files import open_untrusted, replace, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
 # The metrics exporter reads this file under an account that cannot read the backups.
@@ -210,7 +203,7 @@ def main() -> None:
             # This also runs during a backup, which may last for hours.
             if known := refresh_state(copies):
                 measure(known, schedule, now, busy=busy)
-                dump_keeper.start(settings, known, now)
+                collector.start(settings, known, now)
                 kind = due(known, schedule, now)
                 if kind and not busy and time.monotonic() >= retry_at:
                     print(f"backup {kind}: due", flush=True)
@@ -272,7 +265,7 @@ if __name__ == "__main__":
         try:
             if sys.argv[1] == "check":
                 integrity.check()
-            print(json.dumps(state() | troubles() | dump_keeper.report()))
+            print(json.dumps(state() | troubles() | collector.report()))
         except OSError as error:  # an operator reads it
             sys.exit(str(error))
     elif sys.argv[1:2] == ["rebuilt"]:

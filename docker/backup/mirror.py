@@ -17,13 +17,15 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from backup import copy_fetch, copy_repair, rclone, stanzas
-from backup.archives import COPIES, MADE
-from backup.copy_dumps import DumpCopier
-from backup.copy_stanzas import StanzaCopier
-from backup.copy_status import BACKUPS, DUMPS, LOCKS, WAL, Status
-from backup.copy_target import Target, own_folder
-from backup.object_lock import LockKeeper
+from backup.copies import fetch, rclone, repair
+from backup.copies.archive_pass import DumpCopier
+from backup.copies.object_lock import LockKeeper
+from backup.copies.stanza_passes import StanzaCopier
+from backup.copies.status import BACKUPS, DUMPS, LOCKS, WAL, Status
+from backup.copies.target import Target, own_folder
+from backup.repository import stanzas
+from backup.repository.contents import MADE
+from backup.repository.copy_reports import COPIES
 
 # These are the delays after a pass, after a failed one, and while the repository is not yet ready.
 COPY_SECONDS, RETRY_SECONDS, NEW_SECONDS = 600, 60, 5
@@ -88,9 +90,9 @@ def main(arguments: list[str]) -> None:
         os.environ["RCLONE_S3_VERSION_AT"] = datetime.fromtimestamp(at, UTC).isoformat()
     try:
         if arguments[0] == "repair":
-            rclone.print_progress(error="", **copy_repair.repair(kind, at))
+            rclone.print_progress(error="", **repair.repair(kind, at))
         else:
-            copy_fetch.fetch(kind, arguments[1], at)
+            fetch.fetch(kind, arguments[1], at)
             rclone.print_progress(error="")
     except OSError as error:
         rclone.print_progress(error=str(error))

@@ -15,8 +15,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from backup import archives, stanzas
-from backup.timelines import HISTORY, RECORD
+from backup.repository import contents, stanzas
+from backup.repository.timelines import HISTORY, RECORD
 
 
 def create(name: str) -> None:
@@ -38,7 +38,7 @@ def inherit(name: str) -> None:
     """Copy the timelines' histories and records into a stanza: the nodes read no other one."""
     own = stanzas.info(name)["db"][-1]
     target = stanzas.archive(name) / f"{own['version']}-{own['id']}"
-    for former in [one for one in archives.info()["stanzas"] if one < name]:
+    for former in [one for one in contents.info()["stanzas"] if one < name]:
         # After `upgrade --back`, the cluster's version is not the last one of a former stanza.
         versions = (one for one in stanzas.info(former)["db"] if stanzas.same_database(own, one))
         for one in versions:
@@ -50,7 +50,7 @@ def inherit(name: str) -> None:
 
 def _copy(source: Path, name: str, target: Path) -> None:
     if not target.exists():
-        text = archives.history(source) if source.suffix == ".history" else ""
+        text = contents.history(source) if source.suffix == ".history" else ""
         if text is None:  # it is as unreadable in its own stanza
             return
         with tempfile.TemporaryDirectory() as folder:

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from backup import wal_index
-from backup.timelines import Branch, lsn
-from backup.wal_index import SEGMENT_BYTES
+from backup.repository import wal_index
+from backup.repository.timelines import Branch, lsn
+from backup.repository.wal_index import SEGMENT_BYTES
 from failover.keys import Keys, encoded
 
 from monitor import repository

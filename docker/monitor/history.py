@@ -1,6 +1,6 @@
 """Record that the primary's timeline is the cluster's, and which timeline numbers are taken.
 
-Restores read the record in the repository (docker/backup/timelines.py), and the next promotion
+Restores read the record (docker/backup/repository/timelines.py), and the next promotion
 reads the one in etcd (docker/overrides/promotion.py).
 """
 
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-from backup.timelines import HISTORY, MOST_SKIPPED, Record, records
+from backup.repository.timelines import HISTORY, MOST_SKIPPED, Record, records
 from failover.keys import Keys, encoded, read
 
 from monitor import repository

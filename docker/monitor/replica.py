@@ -13,7 +13,7 @@ from pathlib import Path
 
 import psutil
 import psycopg
-from backup.timelines import Branch, forks, lsn
+from backup.repository.timelines import Branch, forks, lsn
 from failover.others import touched_within
 from psycopg.rows import DictRow
 

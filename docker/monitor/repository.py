@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from backup.timelines import Branch, forks, lsn
+from backup.repository.timelines import Branch, forks, lsn
 
 from monitor.node import PGDATA
 

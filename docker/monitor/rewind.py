@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from backup.wal_index import number
+from backup.repository.wal_index import number
 
 from monitor.archive import KEPT
 from monitor.node import PGDATA, control_data

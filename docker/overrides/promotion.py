@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from backup.timelines import MOST_SKIPPED
+from backup.repository.timelines import MOST_SKIPPED
 from patroni.ha import Ha
 from patroni.postgresql import Postgresql
 

@@ -86,7 +86,7 @@ class LocalRepository:
         options = {"target": target}
         if databases:
             options["only"] = {"databases": databases, "superuser": "postgres"}
-        output = self.shell('"$@"', *pgbackrest.program("restore_plan"), json.dumps(options))
+        output = self.shell('"$@"', *pgbackrest.program("restore/planner"), json.dumps(options))
         return json.loads(output)["plan"]
 
     def erase_copy(self):
@@ -96,7 +96,7 @@ class LocalRepository:
     @contextmanager
     def restored(self, plan):
         """Run restore.py on what is already there, and yield the rows that it has printed."""
-        argv = (*pgbackrest.program("restore"), json.dumps(plan))
+        argv = (*pgbackrest.program("restore/replay"), json.dumps(plan))
         with jobs.reports(engine.exec_command(self.container, *argv)) as output:
             rows = []
             for row in output:

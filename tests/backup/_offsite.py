@@ -223,14 +223,15 @@ class Site:
 
     def status(self):
         """Return the status as the repository reports it to the operator's commands."""
-        call = f"_copy_status(stored(COPIES / '{self.kind}.json'))"
-        script = "import json; from backup.archives import COPIES, _copy_status, stored"
+        call = f"copy_status(stored(COPIES / '{self.kind}.json'))"
+        script = "import json; from backup.repository.contents import COPIES, copy_status, stored"
         return json.loads(self.python(f"{script}; print(json.dumps({call}))"))
 
     def arrived_backups(self):
         """Return the labels of the backups from which the copy says that it can be restored."""
         call = f"_reported(stored(COPIES / '{self.kind}.json'), 'arrived')"
-        script = "from backup.archives import COPIES, _reported, stored"
+        script = "from backup.repository.contents import COPIES, stored\n"
+        script += "from backup.repository.copy_reports import _reported"
         return self.python(f"{script}; print(*{call})").split()
 
     def copied(self):

@@ -28,7 +28,7 @@ RIGHTS = [
 FIRST, SECOND = "20200101-020000F", "20200108-020000F"
 BUNDLE = f"backup/main/{FIRST}/bundle/1"
 MEBI = 2**20
-VERIFY_ARCHIVES = "from backup import dump_store; dump_store.verify(lambda **_: None)"
+VERIFY_ARCHIVES = "from backup.archives import storage; storage.verify(lambda **_: None)"
 only_s3 = pytest.mark.parametrize("site", ["s3"], indirect=True)
 only_sftp = pytest.mark.parametrize("site", ["sftp"], indirect=True)
 
@@ -77,10 +77,10 @@ def keep_archives(site, day):
     now = datetime.fromisoformat(day).replace(tzinfo=UTC).timestamp()
     script = f"""
 import datetime, json
-from backup import dump_keeper
+from backup.archives import collector
 backups, lost = [{{"stop": {now}, "stored": 0}}], {site.status()["lost_archives"]}
-dump_keeper.Pass(backups, {now}, datetime.UTC, only_in_copies=lost).run()
-print(json.dumps(dump_keeper.report()["archives"]))
+collector.Pass(backups, {now}, datetime.UTC, only_in_copies=lost).run()
+print(json.dumps(collector.report()["archives"]))
 """
     rows = json.loads(site.python(script).splitlines()[-1])
     return {row["period"]: row["damage"] for row in rows}
@@ -224,7 +224,10 @@ def test_expired_stanza_and_unfinished_uploads_of_1_3_0_are_removed(site):
     leftover.mkdir(parents=True)
     for part in ("archive", "backup"):
         site.add_info(part, "main-20200201-000000")
-    site.python("from backup import retention as r; r._mark_expired('main'); r._erase('main')")
+    site.python(
+        "from backup.repository import retention\n"
+        "retention._mark_expired('main'); retention._erase('main')"
+    )
 
     site.copy()
 
@@ -255,7 +258,7 @@ def test_archive_that_1_3_0_damaged_in_the_copy_comes_from_an_earlier_state(site
     time.sleep(2)  # versions are dated to the second
     site.flip(dump)
     site.python(
-        "from backup.copy_target import Target; from backup.stanzas import ROOT\n"
+        "from backup.copies.target import Target; from backup.repository.stanzas import ROOT\n"
         f"Target('{site.kind}', '{COPY}', 'dumps').overwrite(ROOT, ['{dump}'])\n{VERIFY_ARCHIVES}"
     )
     time.sleep(2)  # the repaired file must be newer than that upload, beyond any rounding

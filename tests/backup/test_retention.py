@@ -11,10 +11,11 @@ FILL = f"""
 cp -r /source/. {PLACE}; cat /dev/zero > {PLACE}/filler
 python3 -c '
 import json, shutil
-from backup import archives, jobs, retention
+from backup import jobs
+from backup.repository import contents, retention
 for retention.DAY_SECONDS in (86400, 0):
     jobs.make_room()
-    labels = [one["label"] for one in archives.state()["backups"]]
+    labels = [one["label"] for one in contents.state()["backups"]]
     print(json.dumps([labels, shutil.disk_usage("{PLACE}").free]))'
 """
 

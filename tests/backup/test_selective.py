@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
-from backup import dump_orders, dump_store
+from backup.archives import ordering, storage
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.dump.source import Source
@@ -61,12 +61,12 @@ postgres.distrib -D {HOME}/stock --port={STOCK_PORT} --hot-standby=off --fsync=o
 until pg_isready --port={STOCK_PORT}; do kill -0 $!; sleep 0.2; done
 """
 MAKE_ARCHIVES = f"""
-printf %s "$1" > {dump_orders.ORDERS}
-/usr/bin/python3 -c 'from backup import dump_maker; dump_maker.work("postgres")'
+printf %s "$1" > {ordering.ORDERS}
+/usr/bin/python3 -c 'from backup.archives import maker; maker.work("postgres")'
 """
 LOAD_ARCHIVE = f"""
 createdb --port={STOCK_PORT} "$1"
-age --decrypt --identity /tmp/identity "{dump_orders.RESULTS}/$1/{dump_store.DUMP}" \
+age --decrypt --identity /tmp/identity "{ordering.RESULTS}/$1/{storage.DUMP}" \
   | pg_restore --port={STOCK_PORT} --dbname="$1"
 """
 

@@ -316,7 +316,7 @@ def test_expired_stanzas_and_their_keys_are_removed(site):
     copied(cluster, "s3")
     assert len(site.state["stanzas"]) == 3
 
-    expire = "from backup import retention; retention.DAY_SECONDS = 0; retention.expire()"
+    expire = "from backup.repository import retention as r; r.DAY_SECONDS = 0; r.expire()"
     shell(cluster, 'python3 -c "$1"', expire)
     copied(cluster, "s3")
 

@@ -18,9 +18,11 @@ Row = dict[str, Any]
 MEBI = 2**20
 
 PROGRAMS_FOLDER = "/usr/local/lib/citadelle"
-# In images up to release 942d7a4, most programs are directly in this folder.
+# In images up to release 1.4.0, backup/ has no subfolder. Up to 942d7a4, most programs are directly
+# in this folder.
 RUN_PROGRAM = (
-    'file=$0/$1; [ -e "$file" ] || file=$0/${1#*/}; shift; exec /usr/bin/python3 "$file" "$@"'
+    'for file in "$0/$1" "$0/${1%%/*}/${1##*/}" "$0/${1##*/}"; do [ ! -e "$file" ] || break; done; '
+    'shift; exec /usr/bin/python3 "$file" "$@"'
 )
 
 

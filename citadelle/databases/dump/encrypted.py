@@ -21,7 +21,7 @@ from citadelle.base.numbers import count
 from citadelle.clients import streams
 from citadelle.model.env.identity import AGE_ARMOR, AGE_HEADER, Identity
 
-# docker/backup/sealed_dump.py writes the manifest.
+# docker/backup/archives/sealed_dump.py writes the manifest.
 MANIFEST_SUFFIX, MANIFEST_FORMAT = ".json", 1
 COPY_AGAIN = "Rien n'est chargé : recopiez-le depuis sa source."
 # These are age's words for a file that ends in its header, in its nonce or between two chunks.

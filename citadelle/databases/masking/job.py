@@ -1,4 +1,4 @@
-"""Run docker/backup/mask_rows.py in a disposable copy, with the site's pseudonymisation key."""
+"""Run docker/backup/mask/rows.py in a disposable copy, with the site's pseudonymisation key."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ KEY_FILE, KEY_LENGTH = "pseudonymisation", 32
 # psycopg is in Patroni's environment, and cryptography is Debian's.
 PROGRAM = (
     *("env", "PYTHONPATH=/usr/lib/python3/dist-packages"),
-    *("/opt/patroni/bin/python3", "-Psm", "backup.mask_rows"),
+    *("/opt/patroni/bin/python3", "-Psm", "backup.mask.rows"),
 )
 SAMPLE_ROWS = 5000
 COMPARED = (

@@ -53,7 +53,7 @@ WORDS = {action.value: action for action in Action} | {
 NAMES = (Action.LAST_NAME, Action.FIRST_NAME, Action.FULL_NAME)
 # The values of these rules name or reach a person.
 PERSONAL = (*NAMES, Action.NIR, Action.IBAN, Action.PHONE, Action.EMAIL)
-# docker/backup/mask_french.py draws the values of these rules.
+# docker/backup/mask/french.py draws the values of these rules.
 DRAWN = (*PERSONAL, Action.ADDRESS, Action.CITY, Action.POSTAL_CODE, Action.LABEL)
 WITH_DOMAIN = (Action.KEY, Action.LABEL)
 # The one style that a rule accepts as its argument.

@@ -1,4 +1,4 @@
-"""Describe a plan for the program that applies it; docker/backup/mask_work.py has the fields."""
+"""Describe a plan for the program that applies it; docker/backup/mask/work.py has the fields."""
 
 from __future__ import annotations
 

@@ -85,6 +85,7 @@ TABLE = {
     "citadelle/recovery/restore/one_database.py": "backup busy:core databases:replace",
     "citadelle/recovery/restore/*": "backup busy:core chaos:history",
     "config/backup/*": "backup chaos:history lifecycle:backup_key",
+    "docker/backup/mask/*": "backup:masking backup:mask_cases backup:mask_rules",
     "docker/backup/*": "backup chaos:history lifecycle:backup_key",
     "citadelle/databases/dump/*": "databases backup:one_database",
     "citadelle/databases/comparison/*": "databases backup:one_database current:import",

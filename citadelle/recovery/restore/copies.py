@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import textwrap
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
@@ -32,7 +33,7 @@ from citadelle.recovery.restore import target
 from citadelle.recovery.restore.target import Plan
 
 TMPFS_PATHS = ("/tmp", "/run/postgresql")  # noqa: S108  # tmpfs mounts in the container
-# docker/backup/restore.py records its progress in this folder.
+# docker/backup/restore/replay.py records its progress in this folder.
 STATE_FOLDER = f"{DATA}/restauration"
 RESET_STATE = f"rm -rf {STATE_FOLDER}; install -d -m 700 -o {UID[Role.COPY]} {STATE_FOLDER}"
 RESTORED, REPLAYED = "Données rendues par le dépôt", "WAL rejoué"
@@ -59,8 +60,8 @@ WALDUMP_DONE = "read to its end"
 # $1 is a segment and $2 the bin directory. pg_waldump may report an error at the segment's end.
 DUMP_SEGMENT = f"""
 cd {STATE_FOLDER}; trap 'rm -f "$1"' EXIT
-get="{" ".join(pgbackrest.program("restore_command"))}"
-(cd {DATA}/pgdata; $get {STATE_FOLDER} "$1" "{STATE_FOLDER}/$1" once)
+get() {{ {shlex.join(jobs.program_command("backup/restore/restore_command.py"))} "$@"; }}
+(cd {DATA}/pgdata; get {STATE_FOLDER} "$1" "{STATE_FOLDER}/$1" once)
 LC_ALL=C "$2/pg_waldump" --rmgr=Database "$1" 2>&1 && echo "{WALDUMP_DONE}" || true
 """
 WALDUMP_END = re.compile(
@@ -163,7 +164,7 @@ class Copy:
         )
         if not self.pod and self.network != "none":
             server = replace(server, ports=[f"127.0.0.1::{self.cluster.settings.pg_port}"])
-        argv = [*pgbackrest.program("restore"), json.dumps(plan)]
+        argv = [*pgbackrest.program("restore/replay"), json.dumps(plan)]
         closed = ["--listen-addresses="] if self.pod else []
         server.detach(self.name, *argv, *closed)
 

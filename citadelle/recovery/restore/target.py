@@ -17,7 +17,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 
-# docker/backup/restore_plan.py builds the plan, and docker/backup/restore.py runs it.
+# docker/backup/restore/planner.py builds the plan, and docker/backup/restore/replay.py runs it.
 Plan = dict[str, Any]
 # Returns when the oldest segment still waiting to be archived was completed.
 WAITING = """
@@ -82,7 +82,7 @@ def plan(
 ) -> Plan:
     """Return the plan that restores to ``to``, or to the end of the archive.
 
-    With ``only``, it leaves out the other databases (docker/backup/selection.py).
+    With ``only``, it leaves out the other databases (docker/backup/restore/selection.py).
 
     Raises:
         CitadelleError: naming the missing segment or backup, or the nearest restorable times.

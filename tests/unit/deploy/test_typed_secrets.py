@@ -107,7 +107,7 @@ def test_patroni_reads_its_files(typed: Typed) -> None:
 
 @pytest.mark.parametrize("role", [Role.BACKUP, Role.JOBS])
 def test_repository_s_key_is_the_rest_of_its_line(typed: Typed, role: Role) -> None:
-    """docker/backup/take.py and pgBackRest's ini.c interpret no quote, escape or comment."""
+    """Our take.py and pgBackRest's ini.c interpret no quote, escape or comment."""
     found = configparser.ConfigParser(interpolation=None, strict=False)
     found.read_string(typed.files(role)["pgbackrest.conf"])
 

@@ -4,17 +4,10 @@ import re
 from datetime import UTC, datetime
 
 import pytest
-from backup import (
-    archives,
-    dump_orders,
-    dump_store,
-    keeper,
-    restore,
-    sealed_dump,
-    stanzas,
-    timelines,
-    wal_index,
-)
+from backup import keeper
+from backup.archives import ordering, sealed_dump, storage
+from backup.repository import contents, processes, stanzas, timelines, wal_index
+from backup.restore import replay
 from log import journal, log_files, spool
 from monitor import archive, counters, node, readers, replica
 from pod import resolver
@@ -43,13 +36,13 @@ from citadelle.recovery.restore import copies, one_database
 # Each row has the value in citadelle/, then its copies.
 CONSTANTS = {
     "data volume": (data_volumes.DATA, privileges.DATA, disks.DATA, archive.KEPT.parent),
-    "data directory": (data_volumes.PGDATA, diagnosis.PGDATA, node.PGDATA, restore.DATA),
+    "data directory": (data_volumes.PGDATA, diagnosis.PGDATA, node.PGDATA, replay.DATA),
     "WAL disk": (disk_layout.WAL, disks.WAL, launch.WAL, replica.WAL_DISK),
     "former WAL": (disk_moves.FORMER_WAL, f"/{node.PGDATA.name}/{disks.FORMER}"),
     "segment size": (standby.SEGMENT_BYTES, 2**copies.SEGMENT_BITS, wal_index.SEGMENT_BYTES),
     "switchover marker": (switchover.END_READERS, readers.SWITCHOVER),
     "failed fetch marker": (standby.FAILED, replica.FETCH_FAILED.name),
-    "restore state": (copies.STATE_FOLDER, restore.FOLDER),
+    "restore state": (copies.STATE_FOLDER, replay.FOLDER),
     "repository": (restore_source.REPOSITORY_PATH, privileges.REPOSITORY, stanzas.ROOT),
     "first stanza": (pgbackrest.STANZA, backup_keys.FIRST, stanzas.FIRST),
     "manifest suffix": (
@@ -59,7 +52,7 @@ CONSTANTS = {
     ),
     "manifest format": (encrypted.MANIFEST_FORMAT, sealed_dump.FORMAT),
     "roles suffix": (sealed_writer.PARTS["roles"], sealed_dump.ROLES_SUFFIX),
-    "age header": (identity.AGE_HEADER, dump_orders.AGE_HEADER.rstrip()),
+    "age header": (identity.AGE_HEADER, ordering.AGE_HEADER.rstrip()),
     "PostgreSQL log": (privileges.LOG, log_files.DIRECTORY),
     "spool": (kept_logs.SPOOL, spool.DIRECTORY),
     "journal": (kept_logs.JOURNAL, journal.DIRECTORY),
@@ -91,8 +84,8 @@ LITERALS = [
     ("docker/pod/resolve", f"--reuid {dns_names.RESOLVER_UID} "),
     ("citadelle/backup/backups.py", f"'{archive.KEPT}'"),
     ("citadelle/machines/data_volumes.py", f'/{archive.KEPT.name}"'),
-    ("citadelle/clients/pgbackrest.py", f"cd {archives.LOCKS} "),
-    ("citadelle/audit/inspection/privileges.py", f'"{archives.COPIES}"'),
+    ("citadelle/clients/pgbackrest.py", f"cd {processes.LOCKS} "),
+    ("citadelle/audit/inspection/privileges.py", f'"{contents.COPIES}"'),
     ("citadelle/audit/controls/known_limits.py", f'"{keeper.DRILL_RESULT.parent}"'),
 ]
 ROTATED_STANZA = datetime(2030, 1, 2, 3, 4, 5, tzinfo=UTC).strftime(backup_keys.NAME)
@@ -149,7 +142,7 @@ def test_repository_recognises_the_stanza_of_a_rotated_key():
 
 @pytest.mark.parametrize(
     "folder",
-    [stanzas.archive(stanzas.FIRST), stanzas.backups(ROTATED_STANZA), dump_store.STORE],
+    [stanzas.archive(stanzas.FIRST), stanzas.backups(ROTATED_STANZA), storage.STORE],
     ids=str,
 )
 def test_export_accepts_the_folders_of_the_repository(folder):

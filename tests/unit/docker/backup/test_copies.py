@@ -8,11 +8,13 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from backup import archives, copy_repair, copy_rules, copy_target, dump_store, object_lock, stanzas
-from backup.copy_dumps import DumpCopier
-from backup.copy_status import BACKUPS, DUMPS, LOCKS, WAL, Status
-from backup.object_lock import Lock
-from backup.rclone import File
+from backup.archives import storage
+from backup.copies import object_lock, repair, rules, target
+from backup.copies.archive_pass import DumpCopier
+from backup.copies.object_lock import Lock
+from backup.copies.rclone import File
+from backup.copies.status import BACKUPS, DUMPS, LOCKS, WAL, Status
+from backup.repository import copy_reports, stanzas, state_files
 from invoke import Exit
 
 from citadelle.backup import fetch, mirror, repository
@@ -33,7 +35,7 @@ def segment(timeline, number, version="17-1"):
 @pytest.fixture(autouse=True)
 def _repository(tmp_path, monkeypatch):
     monkeypatch.setattr(stanzas, "ROOT", tmp_path)
-    for module in (copy_rules, copy_repair):
+    for module in (rules, repair):
         monkeypatch.setattr(module, "CHECKED", tmp_path / "checked")
         monkeypatch.setattr(module, "VERIFIED", tmp_path / "verified")
 
@@ -61,7 +63,7 @@ def write(name, **fields):
 def test_absent_file_is_lost_unless_the_retention_explains_it(name, lost):
     write(MANIFEST)
 
-    found = copy_rules.absent({segment(2, 5), segment(2, 7)}, [name])
+    found = rules.absent({segment(2, 5), segment(2, 7)}, [name])
 
     assert (name in found.lost, name in found.expired) == (lost, not lost)
 
@@ -69,14 +71,14 @@ def test_absent_file_is_lost_unless_the_retention_explains_it(name, lost):
 def test_file_that_a_listing_missed_is_not_removed():
     write(segment(1, 1))
 
-    assert copy_rules.absent([], [segment(1, 1)]) == (set(), set())
+    assert rules.absent([], [segment(1, 1)]) == (set(), set())
 
 
 def test_missing_manifest_is_kept_and_is_lost_once_the_check_says_so():
     write(BUNDLE)
-    assert copy_rules.absent([], [MANIFEST]) == (set(), set())
+    assert rules.absent([], [MANIFEST]) == (set(), set())
     write("checked", backups={LABEL: "manque"})
-    assert copy_rules.absent([], [MANIFEST]).lost == {MANIFEST}
+    assert rules.absent([], [MANIFEST]).lost == {MANIFEST}
 
 
 def test_verification_counts_only_for_what_it_read_after_the_difference_was_seen():
@@ -84,14 +86,14 @@ def test_verification_counts_only_for_what_it_read_after_the_difference_was_seen
     unread = [f"{MANIFEST}.copy", "archive/main/17-1/00000002.history"]
     unread.append(BUNDLE.replace("main", "main-20270101-000000"))
     suspects = dict.fromkeys([BUNDLE, segment(1, 1), *unread], 99) | {segment(1, 2): 101}
-    assert copy_rules.verified(suspects) == {BUNDLE, segment(1, 1)}
+    assert rules.verified(suspects) == {BUNDLE, segment(1, 1)}
     write("checked", backups={LABEL: "tronqué"})
-    assert copy_rules.verified(suspects) == {segment(1, 1)}
+    assert rules.verified(suspects) == {segment(1, 1)}
 
 
 @pytest.mark.parametrize("content", [b"", bytes(32), b"Salted__" + bytes(9)])
 def test_info_files_with_the_same_damage_are_not_sound(content):
-    assert not copy_rules.is_sound_info("a.info", {"a.info": content, "a.info.copy": content})
+    assert not rules.is_sound_info("a.info", {"a.info": content, "a.info.copy": content})
 
 
 @pytest.mark.parametrize(
@@ -100,24 +102,24 @@ def test_info_files_with_the_same_damage_are_not_sound(content):
 def test_repair_needs_recorded_damage_and_takes_no_truncated_file(size, wanted):
     copied = dict.fromkeys([BUNDLE, MANIFEST], File(10, 0))
     local = copied | {BUNDLE: File(size, 0)}
-    assert copy_repair.wanted_files(local, copied) == set()
+    assert repair.wanted_files(local, copied) == set()
     write("verified", backups={LABEL: "invalid"})
-    assert copy_repair.wanted_files(local, copied) == wanted
+    assert repair.wanted_files(local, copied) == wanted
 
 
 def test_repair_follows_no_link(tmp_path, monkeypatch):
-    monkeypatch.setattr(copy_repair, "REPOSITORY", tmp_path)
+    monkeypatch.setattr(repair, "REPOSITORY", tmp_path)
     (tmp_path / "archive").symlink_to(tmp_path / "backup")
 
     with pytest.raises(OSError, match="lien symbolique"):
-        copy_repair._install(segment(1, 1))
+        repair._install(segment(1, 1))
 
 
 @pytest.mark.parametrize(
     ("gib", "files", "parts"), [(0, 4, 4), (400, 1, 4), (650, 1, 2), (5000, 1, 1)]
 )
 def test_larger_files_are_sent_in_fewer_parts_at_once(gib, files, parts):
-    options = copy_target.memory_options(gib * 2**30)
+    options = target.memory_options(gib * 2**30)
 
     assert options[:2] == [f"--transfers={files}", f"--s3-upload-concurrency={parts}"]
 
@@ -146,7 +148,7 @@ def started():
 
 def reported():
     """Return the status as the repository reads it."""
-    return archives._copy_status(archives.stored(stanzas.ROOT / "s3.json"))
+    return copy_reports.copy_status(state_files.stored(stanzas.ROOT / "s3.json"))
 
 
 @pytest.mark.parametrize(
@@ -190,20 +192,20 @@ def test_wal_after_a_gap_counts_once_the_next_backup_has_arrived(arrived, kept, 
     gap = {"last": 9, "next": 20, "since": 1000, "until": 2000}
     started().update(BACKUPS, arrived=arrived)
 
-    told = archives.stored(stanzas.ROOT / "s3.json")
-    assert archives._replayable_until(told, backups, [gap]) == until
+    told = state_files.stored(stanzas.ROOT / "s3.json")
+    assert copy_reports.replayable_until(told, backups, [gap]) == until
 
 
 def test_archive_that_could_not_be_read_is_tried_again(monkeypatch):
     """A read error says nothing of the archive's contents, and changes no file."""
     write("dumps/one/dump", rows=1)
     archive = SimpleNamespace(folder=stanzas.ROOT / "dumps/one", manifest={})
-    expected = {"dump": dump_store.checksum_of(archive.folder / "dump")}
-    monkeypatch.setattr(dump_store, "files", lambda _: expected)
+    expected = {"dump": storage.checksum_of(archive.folder / "dump")}
+    monkeypatch.setattr(storage, "files", lambda _: expected)
     copier = DumpCopier(started())
 
     with monkeypatch.context() as failing:
-        failing.setattr(dump_store, "checksum", Mock(side_effect=OSError(errno.EIO, "")))
+        failing.setattr(storage, "checksum", Mock(side_effect=OSError(errno.EIO, "")))
         with pytest.raises(OSError, match="dump ne se lit pas"):
             copier._is_sound(archive)
 

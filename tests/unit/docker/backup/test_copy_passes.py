@@ -5,9 +5,10 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from backup import archives, copy_stanzas, rclone, repository_files, stanzas
-from backup.copy_rules import info_files
-from backup.copy_status import BACKUPS, WAL, Status
+from backup.copies import rclone, stanza_passes
+from backup.copies.rules import info_files
+from backup.copies.status import BACKUPS, WAL, Status
+from backup.repository import contents, file_list, stanzas
 
 MANIFEST = "backup/main/20270103-020000F/backup.manifest"
 CONTENT = b"Salted__" + bytes(8)
@@ -21,7 +22,7 @@ def site(tmp_path, monkeypatch):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(CONTENT)
     status = Status(tmp_path / "sftp.json", [WAL, BACKUPS])
-    copier = copy_stanzas.StanzaCopier(status, keep_days=28)
+    copier = stanza_passes.StanzaCopier(status, keep_days=28)
     found = SimpleNamespace(files=[], info=dict(INFO), status=status, copier=copier)
 
     def listing(place, *_filters):
@@ -29,10 +30,10 @@ def site(tmp_path, monkeypatch):
         return dict.fromkeys(names, rclone.File(len(CONTENT), 0))
 
     monkeypatch.setattr(stanzas, "ROOT", tmp_path)
-    for module in (copy_stanzas, repository_files):
+    for module in (stanza_passes, file_list):
         monkeypatch.setattr(module, "REPOSITORY", tmp_path)
     monkeypatch.setattr(rclone, "listing", listing)
-    monkeypatch.setattr(copy_stanzas, "copied_info", lambda _: found.info)
+    monkeypatch.setattr(stanza_passes, "copied_info", lambda _: found.info)
     return found
 
 
@@ -43,7 +44,7 @@ def test_copy_has_a_date_during_an_upload_only_if_it_has_a_backup(site, tmp_path
         site.status.update(worker, date=now)
 
     def upload(*_):
-        dates.add(archives.stored(tmp_path / "sftp.json")["date"])
+        dates.add(contents.stored(tmp_path / "sftp.json")["date"])
 
     site.copier.copy_backups(Mock(worker=BACKUPS, add=upload))
 

@@ -13,10 +13,10 @@ from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
 import pytest
-from backup import dump_keeper, dump_maker, dump_orders, dump_store, sealed_dump
-from backup.dump_store import DUMP
-from backup.restore import RestoreError
-from backup.sealed_dump import DumpError, SealedDump
+from backup.archives import collector, maker, ordering, sealed_dump, storage
+from backup.archives.sealed_dump import DumpError, SealedDump
+from backup.archives.storage import DUMP
+from backup.restore.replay import RestoreError
 
 from citadelle.backup import dump_archives, repository
 from citadelle.base.progress import console
@@ -51,22 +51,22 @@ class Site:
         """Stand for a client that is piped through age."""
         if database in self.failing:
             raise DumpError("pg_dump a échoué : page\x1b abîmée")
-        return sealed_dump.checksum(io.BytesIO(dump_orders.AGE_HEADER + os.urandom(40)), write)
+        return sealed_dump.checksum(io.BytesIO(ordering.AGE_HEADER + os.urandom(40)), write)
 
     def keep(self, ahead=0):
         """Run a pass of the keeper, whose clock may be some seconds ahead."""
         now = self.now.timestamp() + ahead
         backups = self.state()["backups"]
-        dump_keeper.Pass(backups, now, PARIS, self.databases, ["k"], "1.3", self.copied).run()
+        collector.Pass(backups, now, PARIS, self.databases, ["k"], "1.3", self.copied).run()
 
     def on(self, day):
         """Run both containers on a day, until no order is left."""
         self.now = datetime.fromisoformat(day).replace(hour=4, tzinfo=PARIS)
         self.keep()
-        while json.loads(dump_orders.ORDERS.read_text())["orders"]:
-            dump_maker.work("postgres")
+        while json.loads(ordering.ORDERS.read_text())["orders"]:
+            maker.work("postgres")
             self.keep()
-        dump_maker.work("postgres")
+        maker.work("postgres")
         self.keep()
 
     def until(self, month):
@@ -79,13 +79,13 @@ class Site:
 def site(tmp_path, monkeypatch):
     """A site that declared its archives on 15 March 2027, and got the first one the next day."""
     found = Site()
-    paths = {dump_store: "STORE VERIFIED EXPIRED", dump_orders: "ORDERS RESULTS"}
-    for module, names in (paths | {dump_keeper: "MISSING MEASURES LOST"}).items():
+    paths = {storage: "STORE VERIFIED EXPIRED", ordering: "ORDERS RESULTS"}
+    for module, names in (paths | {collector: "MISSING MEASURES LOST"}).items():
         for name in names.split():
             monkeypatch.setattr(module, name, tmp_path / name)
-    monkeypatch.setattr(dump_maker, "state", found.state)
-    monkeypatch.setattr(dump_maker.restore_plan, "plan", found.plan)
-    monkeypatch.setattr(dump_maker.Maker, "_copy", lambda *_: nullcontext())
+    monkeypatch.setattr(maker, "state", found.state)
+    monkeypatch.setattr(maker.planner, "plan", found.plan)
+    monkeypatch.setattr(maker.Maker, "_copy", lambda *_: nullcontext())
     monkeypatch.setattr(SealedDump, "ask", lambda *_: "17")
     monkeypatch.setattr(SealedDump, "_encrypt", found.encrypt)
     monkeypatch.setattr("subprocess.check_output", lambda *_, **__: "pg_dump (PostgreSQL) 17.2")
@@ -98,17 +98,17 @@ def site(tmp_path, monkeypatch):
 
 def archive_values(database="dpi", key="period"):
     """Return one field of each archive of a database."""
-    return [one[key] for one in dump_keeper.report()["archives"] if one["database"] == database]
+    return [one[key] for one in collector.report()["archives"] if one["database"] == database]
 
 
 def repository_state():
     """Return the repository's state as the operator's commands read it."""
-    return repository.read({"backups": [], "gaps": [], "archived": None} | dump_keeper.report())
+    return repository.read({"backups": [], "gaps": [], "archived": None} | collector.report())
 
 
 def alerts():
     """Return the metrics: how many archives are overdue, and how many are damaged."""
-    return tuple(map(int, dump_keeper.MEASURES.read_text().split()[1::2]))
+    return tuple(map(int, collector.MEASURES.read_text().split()[1::2]))
 
 
 def test_three_years_of_retention(site):
@@ -130,7 +130,7 @@ def test_three_years_of_retention(site):
 
     assert archive_values("annuelle") == ["2028-01", "2029-01", "2030-01"]
     assert archive_values(key="expires")[:3] == ["2031-01-01", "2032-01-01", "2030-05-01"]
-    assert not any(dump_orders.RESULTS.iterdir())
+    assert not any(ordering.RESULTS.iterdir())
 
 
 def test_missed_month_is_made_up(site):
@@ -177,7 +177,7 @@ def test_undeclared_database_keeps_its_last_rule(site):
     """The store alone holds it, since `backup.fetch` brings back no state file."""
     site.until("2027-06")
     site.databases = {}
-    dump_keeper.MISSING.unlink()
+    collector.MISSING.unlink()
     site.until("2027-08")
     assert (archive_values(), alerts()) == (["2027-03", "2027-06"], (0, 0))
     site.until("2029-01")
@@ -186,7 +186,7 @@ def test_undeclared_database_keeps_its_last_rule(site):
 
 def lose_first_archive(site):
     """Delete March's archive. The keeper runs before a copy reports that it still has it."""
-    folder = dump_store.listed()[0].folder
+    folder = storage.listed()[0].folder
     shutil.rmtree(folder)
     site.keep()
     site.copied = [folder.name]
@@ -198,40 +198,40 @@ def test_lost_archive_is_reported_until_its_rule_expires_it(site):
     site.databases = {}
     name = lose_first_archive(site)
     site.on("2028-12-31")
-    assert (archive_values(), alerts(), dump_store.expired()) == (["2027-03"], (0, 1), set())
+    assert (archive_values(), alerts(), storage.expired()) == (["2027-03"], (0, 1), set())
     assert f"--repair » reprend {name}" in next(dump_archives.warnings(repository_state()))
 
     site.on("2029-01-01")
-    assert (archive_values(), alerts(), dump_store.expired()) == ([], (0, 0), {name})
+    assert (archive_values(), alerts(), storage.expired()) == ([], (0, 0), {name})
 
 
 def test_lost_archive_that_was_made_again_raises_no_alert_and_still_expires(site):
     name = lose_first_archive(site)
     site.on("2027-03-17")
-    assert (archive_values(), alerts(), dump_store.expired()) == (["2027-03"], (0, 0), set())
+    assert (archive_values(), alerts(), storage.expired()) == (["2027-03"], (0, 0), set())
     site.on("2029-01-01")
-    assert name in dump_store.expired()
+    assert name in storage.expired()
 
 
 def test_names_from_a_copy_expire_no_stored_archive(site):
     """An archive of January would take the place of March's as the yearly one."""
-    march = dump_store.listed()[0]
+    march = storage.listed()[0]
     site.copied = [f"{march.key}.2027-01.00000000", march.folder.name, "../main", "regles"]
     site.on("2027-12-01")
 
-    assert (march in dump_store.listed(), dump_store.expired()) == (True, set())
+    assert (march in storage.listed(), storage.expired()) == (True, set())
 
 
 def test_archive_put_back_under_a_longer_rule_is_no_longer_expired(site, tmp_path):
-    folder = dump_store.listed()[0].folder
+    folder = storage.listed()[0].folder
     exported = shutil.copytree(folder, tmp_path / "export")
     site.on("2029-01-01")
-    assert dump_store.expired() == {folder.name}
+    assert storage.expired() == {folder.name}
     site.databases["dpi"] = (3, 10)
     exported.rename(folder)
     site.keep()
 
-    assert dump_store.expired() == set()
+    assert storage.expired() == set()
 
 
 def test_changed_rule_deletes_only_after_a_week(site):
@@ -252,7 +252,7 @@ def test_wrong_clock_or_unreadable_rule_deletes_nothing(site):
     """Neither shows that an archive has expired."""
     site.databases = {}
     site.keep(ahead=10**9)
-    next(dump_store.STORE.glob("regles/*")).write_text('{"dpi": {"monthly": 0}}')
+    next(storage.STORE.glob("regles/*")).write_text('{"dpi": {"monthly": 0}}')
     site.on("2040-01-01")
 
     assert archive_values(key="expires") == [None]
@@ -262,7 +262,7 @@ def test_backup_taken_under_a_wrong_clock_deletes_nothing(site):
     ahead = site.now.timestamp() + 10**9
     backups = [*site.state()["backups"], SOUND | {"stop": ahead}]
 
-    dump_keeper.Pass(backups, ahead, PARIS).run()
+    collector.Pass(backups, ahead, PARIS).run()
 
     assert archive_values() == ["2027-03"]
 
@@ -277,7 +277,7 @@ def test_awkward_names_get_distinct_plain_folders(site):
         console.print(dump_archives.as_table(repository_state(), CLUSTER.settings))
 
     assert [archive_values(name) for name in names] == [["2027-03"]] * len(names)
-    assert len({one.key.lower() for one in dump_store.listed()}) == 1 + len(names)
+    assert len({one.key.lower() for one in storage.listed()}) == 1 + len(names)
     assert "[/red]" in table.get()
 
 
@@ -291,12 +291,12 @@ def flip(path):
 @pytest.mark.parametrize("damage", [flip, os.unlink, lambda path: os.truncate(path, 9)])
 def test_damaged_archive_is_reported_kept_and_made_again(site, name, damage):
     """Its period is still restorable."""
-    folder = dump_store.listed()[0].folder
+    folder = storage.listed()[0].folder
     damage(folder / name)
-    dump_store.verify(lambda **_: None)
+    storage.verify(lambda **_: None)
     site.on("2027-03-17")
 
-    assert (len(dump_store.listed()), alerts()) == (2, (0, 1))
+    assert (len(storage.listed()), alerts()) == (2, (0, 1))
     assert folder.name in next(dump_archives.warnings(repository_state()))
 
 
@@ -305,15 +305,15 @@ def result(site):
     """The folder of April's archive, which the keeper has yet to collect."""
     site.now = site.now.replace(month=4)
     site.keep()
-    dump_maker.work("postgres")
-    return next(dump_orders.RESULTS.glob("dpi*"))
+    maker.work("postgres")
+    return next(ordering.RESULTS.glob("dpi*"))
 
 
 def refusal(site):
     """Return why the keeper takes nothing."""
     site.keep()
     assert archive_values() == ["2027-03"]
-    assert not dump_store.STORE.with_suffix(".tmp").exists()
+    assert not storage.STORE.with_suffix(".tmp").exists()
     return repository_state().missing_archives[0]["error"]
 
 
@@ -363,7 +363,7 @@ def test_neither_container_takes_the_reserved_space(site, result):
     assert "3072 réservés aux sauvegardes" in refusal(site)
     site.now += timedelta(days=1)
     site.keep()
-    dump_maker.work("postgres")
+    maker.work("postgres")
 
-    assert [path.name for path in result.parent.glob("*/*")] == [dump_orders.ERROR]
+    assert [path.name for path in result.parent.glob("*/*")] == [ordering.ERROR]
     assert "la place manque" in refusal(site)

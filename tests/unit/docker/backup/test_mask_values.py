@@ -5,10 +5,10 @@ from itertools import product
 from string import ascii_uppercase
 
 import pytest
-from backup.ff1 import FF1
-from backup.mask_dates import Dates
-from backup.mask_french import MANY_ATTEMPTS, FrenchValues, WordList
-from backup.mask_keys import Keys
+from backup.mask.dates import Dates
+from backup.mask.ff1 import FF1
+from backup.mask.french import MANY_ATTEMPTS, FrenchValues, WordList
+from backup.mask.keys import Keys
 
 NIST_KEY = bytes.fromhex("2B7E151628AED2A6ABF7158809CF4F3CEF4359D8D580AA4F7F036D6F04FC6A94")
 NIST_INPUTS = [

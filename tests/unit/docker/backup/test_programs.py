@@ -8,7 +8,8 @@ from itertools import count
 from unittest.mock import Mock
 
 import pytest
-from backup import restore_command, take, wal_index
+from backup.repository import take, wal_index
+from backup.restore import restore_command
 
 from citadelle.base.workspace import ROOT
 

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from backup import selection
+from backup.restore import selection
 
 from citadelle.recovery.restore import target
 

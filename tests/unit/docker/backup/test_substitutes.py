@@ -7,7 +7,7 @@ from itertools import product
 from string import ascii_lowercase
 
 import pytest
-from backup.substitutes import NotAnIntegerError, Substitutes
+from backup.mask.substitutes import NotAnIntegerError, Substitutes
 
 ONE, OTHER = Substitutes(b"one"), Substitutes(b"other")
 TOKEN = "3f2b8c1e-7a4d-4e6f-9b0a-5c8d2e1f4a7b"

@@ -4,9 +4,9 @@ import random
 from dataclasses import replace
 
 import pytest
-from backup import archives, timelines
-from backup.timelines import Record, Timeline, Tree
-from backup.wal_index import SEGMENT_BYTES, Range
+from backup.repository import contents, timelines
+from backup.repository.timelines import Record, Timeline, Tree
+from backup.repository.wal_index import SEGMENT_BYTES, Range
 
 
 class Simulation:
@@ -105,8 +105,8 @@ def test_replay_is_what_the_cluster_wrote(simulations):
 def test_no_other_branch_hides_a_gap(simulations):
     """Other branches do not create a false gap either."""
     for simulation in simulations:
-        _, segments, returned = archives.followed({1: simulation.tree}, {})
-        assert [*archives.gaps(segments, returned)] == []
+        _, segments, returned = contents.followed({1: simulation.tree}, {})
+        assert [*contents.gaps(segments, returned)] == []
 
         last = simulation.tree.segments[-1]
         stray = Range(
@@ -118,7 +118,7 @@ def test_no_other_branch_hides_a_gap(simulations):
             segments=[*simulation.tree.segments, stray, beyond],
             records=[*simulation.tree.records, Record(99, last.timeline, stray.timeline)],
         )
-        assert len([*archives.gaps(*archives.followed({1: tree}, {})[1:])]) == 1
+        assert len([*contents.gaps(*contents.followed({1: tree}, {})[1:])]) == 1
 
 
 def test_timeline_without_records_is_correct_or_undecided(simulations):

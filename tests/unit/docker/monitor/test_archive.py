@@ -4,8 +4,8 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from backup.timelines import Branch
-from backup.wal_index import name
+from backup.repository.timelines import Branch
+from backup.repository.wal_index import name
 from failover.keys import read
 from monitor import archive, repository
 

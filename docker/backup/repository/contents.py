@@ -1,0 +1,316 @@
+"""Read the repository's state: backups, archived WAL, gaps in it, and past PITRs.
+
+The backup and restore programs use it beside the repository. It needs only the standard library.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import subprocess
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from backup.repository import stanzas, timelines, wal_index
+from backup.repository.copy_reports import COPIES, copy_status, replayable_until
+from backup.repository.state_files import replace, stored
+from backup.repository.timelines import HISTORY, Branch, Timeline, Tree
+from backup.repository.wal_index import Range, number
+
+# State is kept with the backups, because a compromised PostgreSQL can write to the archive.
+BACKUPS = stanzas.backups(stanzas.FIRST)
+# This records the repository's creation time, since each backup rewrites pgBackRest's own files.
+MADE = BACKUPS / "made"
+# The last drill's result is kept here so that monitoring and every operator can read it.
+DRILL = BACKUPS / "drill.json"
+# integrity.py records the results of its file check and of its checksum verification here.
+CHECKED, VERIFIED = BACKUPS / "checked.json", BACKUPS / "verified.json"
+# This maps each node to a file in which a backup found a damaged page.
+PAGES = BACKUPS / "pages.json"
+# Segments are archived in parallel, so a gap this recent may be a segment still in transit.
+IN_FLIGHT_SECONDS = 3
+HISTORY_BYTES = 2**20
+# This matches the reason in a history file when a PITR, and not a failover, began the timeline.
+RESTORED = re.compile(r"\t(?:before|after) (?:\d|LSN)")
+# History files are encrypted, so their parsed content is cached here by name and date.
+HISTORIES = BACKUPS / "timelines.json"
+# These offsets exceed any real segment count. WAL numbers repeat after a PITR, so later segments
+# are numbered from the next multiple of RETURN. VERSION does the same for a new major version,
+# which cannot replay earlier WAL.
+RETURN, VERSION = 1 << 48, 1 << 64
+
+
+def info() -> dict[str, Any]:
+    """Return the backups of every stanza, oldest first, and the versions of PostgreSQL.
+
+    Each stanza numbers its versions from 1: ``stanzas`` gives what is added to its numbers to make
+    one sequence. ``locked`` lists the stanzas that do not open, when there are several.
+    """
+    current = stanzas.current()
+    found: dict[str, Any] = {"backup": [], "db": [], "stanzas": {}, "locked": []}
+    names = sorted({*stanzas.present(), current})
+    for name in names:
+        if name > current and not stanzas.has_wal(name):
+            continue  # a rotation has prepared it, and nothing was written to it
+        try:
+            own = stanzas.info(name)
+        except OSError:
+            if name == current:
+                raise
+            found["locked"].append(name)
+            continue
+        if own["db"]:
+            _append(found, name, own)
+        elif len(names) > 1 and stanzas.has_wal(name):
+            found["locked"].append(name)
+    # A label ends with its backup's date, after the label of the full backup that it depends on.
+    found["backup"].sort(key=lambda backup: backup["label"].rpartition("_")[2])
+    return found
+
+
+def _append(found: dict[str, Any], name: str, own: dict[str, Any]) -> None:
+    """Add a stanza to ``found``, and renumber its versions to continue the sequence."""
+    offset = 0
+    if found["db"]:
+        # A version that the previous stanza ends with keeps its number in this one.
+        last = found["db"][-1]
+        shared = (one["id"] for one in own["db"] if stanzas.same_database(one, last))
+        offset = last["id"] - next(shared, 0)
+    for row in (*own["db"], *(backup["database"] for backup in own["backup"])):
+        row["id"] += offset
+    found["stanzas"][name] = offset
+    found["db"] += own["db"]
+    found["backup"] += [backup | {"stanza": name} for backup in own["backup"]]
+
+
+def trees(
+    offsets: Mapping[str, int], backups: Iterable[tuple[int, str, float]] = ()
+) -> dict[int, Tree]:
+    """Return the timelines of each version, over the ``stanzas`` of `info`.
+
+    A backup is its version, last segment and date.
+    """
+    segments = wal_index.ranges({stanzas.archive(name): n for name, n in offsets.items()})
+    histories = _histories(offsets)
+    saved = list(backups)
+    records = list(arrived(offsets, "*/*.leader"))
+    versions = {*histories, *(one.version for one in segments), *(one[0] for one in saved)}
+    return {
+        version: Tree(
+            histories.get(version, {}),
+            [one for one in segments if one.version == version],
+            timelines.records({path.name for own, path, _ in records if own == version}),
+            [(int(wal[:8], 16), at) for own, wal, at in saved if own == version],
+        )
+        for version in versions
+    }
+
+
+def _histories(offsets: Mapping[str, int]) -> dict[int, dict[int, Timeline]]:
+    """Return the history files by version and timeline, and update their cache."""
+    found: dict[int, dict[int, Timeline]] = {}
+    cached = stored(HISTORIES)
+    parsed = {}
+    for version, path, at in arrived(offsets, "*/*.history"):
+        if not HISTORY.fullmatch(path.name):
+            continue
+        key = f"{path} {at}"
+        if key in cached:
+            parsed[key] = cached[key]
+        elif (text := history(path)) is not None:
+            last_line = text.rstrip().rpartition("\n")[2]
+            began_with_pitr = bool(RESTORED.search(last_line))
+            parsed[key] = [list(timelines.forks(text).items()), began_with_pitr]
+        ends, restored = parsed.get(key, ((), False))
+        of_version = found.setdefault(version, {})
+        timeline = int(path.stem, 16)
+        # When several stanzas have this file, the first one with any content counts.
+        if timeline not in of_version or not of_version[timeline].ends:
+            of_version[timeline] = Timeline(dict(ends), at, restored)
+    if parsed.keys() != cached.keys():
+        with contextlib.suppress(OSError):  # a restore only reads the repository
+            replace(HISTORIES, json.dumps(parsed))
+    return found
+
+
+class Followed(NamedTuple):
+    """The cluster's branches by version, their segments, and when it went back in time."""
+
+    branches: dict[int, list[Branch]]
+    segments: list[Range]
+    returned: list[float]
+
+
+def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
+    """Return the archive without stray timelines; ``leaders`` gives each version's leader."""
+    ours = Followed({}, [], [])
+    for version, tree in found.items():
+        leader = leaders.get(version, 0)
+        ours.branches[version] = branches = timelines.followed(tree, leader)
+        ours.returned.extend(timelines.restores(tree, leader).values())
+        for segments in tree.segments:
+            clipped = (branch.clip(segments) for branch in branches)
+            parts = [part for part in clipped if part is not None]
+            if parts:
+                ours.segments.append(max(parts))  # they start together, so this is the longest
+    return ours
+
+
+def arrived(offsets: Mapping[str, int], pattern: str) -> Iterator[tuple[int, Path, float]]:
+    """Yield files of these stanzas' archives, each with its version and when it came.
+
+    pgBackRest may expire files meanwhile, and a compromised PostgreSQL may leave dangling links.
+    """
+    for name, offset in offsets.items():
+        for path in (archive := stanzas.archive(name)).glob(pattern):
+            version = wal_index.version(path.relative_to(archive).parts[0])
+            with contextlib.suppress(OSError):
+                yield wal_index.shifted(version, offset), path, path.stat().st_mtime
+
+
+def read_command(path: Path) -> list[str]:
+    """Return the command that prints a file of the repository, decrypted."""
+    inner = path.relative_to(stanzas.ROOT)
+    return [*stanzas.command(inner.parts[1]), "repo-get", str(inner)]
+
+
+def history(path: Path) -> str | None:
+    """Return a history file, or None if unreadable: a compromised PostgreSQL may have sent it."""
+    if not path.is_file() or path.stat().st_size > HISTORY_BYTES:
+        return None
+    # A failure is not raised, because one bad file must not stop the backup scheduler.
+    said = subprocess.run(read_command(path), stdout=subprocess.PIPE, check=False)
+    return None if said.returncode else said.stdout.decode(errors="replace")
+
+
+def place(number: int, at: float, returned: list[float], version: int) -> int:
+    """Return a segment's position in an order that spans PITRs and major versions."""
+    earlier_restores = [moment for moment in returned if moment <= at]
+    return number + RETURN * len(earlier_restores) + VERSION * version
+
+
+def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
+    """Yield the breaks that stop a replay: missing segments, or a change of major version."""
+    ordered = sorted((place(one.first, one.since, returned, one.version), one) for one in found)
+    # These are the position, the arrival time and the timeline of the furthest segment so far.
+    reached, since, timeline = None, 0.0, 0
+    for start, one in ordered:
+        if reached is not None:
+            gap = {"last": reached, "next": start, "since": since, "until": one.since}
+            same_numbering = start // RETURN == reached // RETURN
+            same_version = start // VERSION == reached // VERSION
+            if same_numbering and start > reached + 1:
+                first_missing = wal_index.name(timeline, reached % RETURN + 1)
+                yield gap | {"segment": first_missing}
+            elif not same_version:
+                yield gap | {"segment": None}
+        end = start + one.last - one.first
+        if reached is None or end >= reached:
+            reached, since, timeline = end, one.until, one.timeline
+
+
+def state(leader: int = 0) -> dict[str, Any]:
+    """Return what `invoke status` and `invoke backup.list` show; ``leader`` as for `choose`."""
+    known = info()
+    offsets = known["stanzas"]
+    saved = [
+        (one["database"]["id"], one["archive"]["stop"], one["timestamp"]["stop"])
+        for one in known["backup"]
+    ]
+    current = known["db"][-1]["id"] if known["db"] else 0
+    forest = trees(offsets, saved)
+    branches, found, returned = followed(forest, {current: leader})
+    holes = [*gaps(found, returned)]
+    if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
+        # Look again once segments in transit have arrived. Later gaps are too recent to count.
+        time.sleep(IN_FLIGHT_SECONDS)
+        again = gaps(followed(trees(offsets, saved), {current: leader}).segments, returned)
+        holes = [gap for gap in again if gap["last"] < holes[-1]["next"]]
+    versions = {one["id"]: one["version"] for one in known["db"]}
+    rows = [_row(backup, versions, returned) for backup in known["backup"]]
+    for row in rows:
+        end = int(row["wal"][:8], 16), timelines.lsn(row["lsn"])
+        row["abandoned"] = not any(branch.holds(*end) for branch in branches[row["database"]])
+    verified = stored(VERIFIED)
+    damaged = verified.get("backups", {}) | stored(CHECKED).get("backups", {})
+    copies = {}
+    for kind in ("sftp", "s3"):
+        told = stored(COPIES / f"{kind}.json")
+        copies[kind] = copy_status(told)
+        copies[kind]["date"] = min(copies[kind]["date"], replayable_until(told, rows, holes))
+    unreadable = [found for name in verified.get("wal", ()) for found in arrived(offsets, name)]
+    for version, path, at in unreadable:
+        where = place(number(path.name), at, returned, version)
+        gap = {"last": where - 1, "next": where + 1, "since": at, "until": at}
+        holes.append(gap | {"segment": path.name[:24]})
+    return {
+        "backups": [row | {"damage": _damage(row, damaged)} for row in rows],
+        # This is the major version of PostgreSQL that archives here now.
+        "version": known["db"][-1]["version"] if known["db"] else None,
+        "database": current,
+        "timelines": _described(forest.get(current, Tree({}, [])), leader),
+        "damaged_nodes": stored(PAGES),
+        "gaps": sorted(holes, key=lambda gap: gap["last"]),
+        "archived": max((one.until for one in found), default=None),
+        "lsn": (max(found).last + 1) * wal_index.SEGMENT_BYTES if found else None,
+        "since": float(MADE.read_text()) if MADE.exists() else None,
+        "drill": json.loads(DRILL.read_text()) if DRILL.exists() else None,
+        "verified": verified.get("date"),
+        "unexplained": verified.get("unexplained", False),
+        "damaged_wal": [path.name[:24] for _, path, _ in unreadable],
+        "stanza": stanzas.current(),
+        "stanzas": offsets,
+        "locked": {name: _last_arrival(name) for name in known["locked"]},
+        "rotating": stanzas.having(stanzas.ROTATING),
+        "expired": stanzas.expired(),
+        "copies": copies,
+    }
+
+
+def _last_arrival(name: str) -> float:
+    """Return when a stanza last received WAL, which needs no key."""
+    return max((one.until for one in wal_index.ranges({stanzas.archive(name): 0})), default=0)
+
+
+def _described(tree: Tree, leader: int) -> dict[str, Any]:
+    """Return the choice of a branch, with when each other timeline's last file arrived."""
+    choice = timelines.choose(tree, leader)
+    return {
+        "current": choice.branch.tip,
+        "ends": [*choice.branch.ends.items()],
+        "free": choice.free,
+        "strays": [(one, tree.until(one)) for one in choice.strays],
+        "rivals": [(one, tree.until(one)) for one in choice.rivals],
+    }
+
+
+def _damage(row: dict[str, Any], damaged: dict[str, str]) -> str:
+    """Return, in French, why a backup cannot be restored."""
+    inherited = (f"elle dépend de {label}" for label in row["needs"] if label in damaged)
+    return damaged.get(row["label"]) or next(inherited, "")
+
+
+def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]) -> dict[str, Any]:
+    """Return the state's row for one backup."""
+    stop, wal = backup["timestamp"]["stop"], backup["archive"]
+    database = backup["database"]["id"]
+    return {
+        "label": backup["label"],
+        "stanza": backup["stanza"],
+        "type": backup["type"],
+        "start": backup["timestamp"]["start"],
+        "stop": stop,
+        "size": backup["info"]["size"],
+        "stored": backup["info"]["repository"]["delta"],
+        "first": place(number(wal["start"]), stop, returned, database),
+        "last": place(number(wal["stop"]), stop, returned, database),
+        "error": bool(backup["error"]),
+        "version": versions[database],
+        "database": database,
+        "needs": backup["reference"] or [],
+        "wal": wal["stop"],
+        "lsn": backup["lsn"]["stop"],
+    }

@@ -1,0 +1,244 @@
+"""Plan a restore: choose the backup, the timeline and the last segment to replay.
+
+``planner.py OPTIONS`` (those of `plan`, in JSON) prints the state and the plan, as JSON.
+With the option ``only``, which holds the arguments of `selection.narrow`, the plan is selective.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from backup.repository import contents, integrity, stanzas, timelines, wal_index
+from backup.repository.timelines import Branch, Choice, Tree
+from backup.restore import selection
+from backup.restore.replay import RestoreError
+
+COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
+# The search for the last commit before a gap reads at most this many segments.
+SOUGHT_SEGMENTS = 64
+# A segment may arrive this long after the next one: the replay waits for it.
+IN_FLIGHT_SECONDS = 20
+NO_KEY = (
+    "le dépôt {} ne s'ouvre avec aucune clé de .env. Si ce fichier date d'avant « invoke rotate "
+    "--backup-key », prenez un coffre plus récent ou faites « git pull » ; sinon ce dépôt est abîmé"
+)
+
+
+def plan(
+    known: dict[str, Any],
+    target: float | None,
+    *,
+    fallback: bool = True,
+    leader: int = 0,
+    timeline: int = 0,
+) -> dict[str, Any]:
+    """Return the plan for a moment, or for all that is archived by now.
+
+    With ``fallback``, an older backup replaces a damaged one. RestoreError without any.
+    ``leader`` is the living primary's timeline; ``timeline``, the one that the operator chose.
+    """
+    before = [b for b in known["backups"] if target is None or b["stop"] <= target]
+    if not before:
+        empty = "aucune sauvegarde : « invoke backup » en prend une"
+        raise RestoreError(NO_KEY.format(max(known["locked"])) if known["locked"] else empty)
+    version = before[-1]["database"]
+    saved = ((b["database"], b["wal"], b["stop"]) for b in known["backups"])
+    tree = contents.trees(known["stanzas"], saved)[version]
+    choice = _choice(tree, target, leader if version == known.get("database") else 0, timeline)
+    branch = choice.branch
+    usable = _backups_on(branch, before)
+    # A timeline without a history file cannot be restored, but the earlier ones can.
+    while not usable and target is not None and not branch.ends:
+        earlier = tree.before(branch.tip)
+        if not earlier.timelines:
+            break
+        branch = timelines.choose(earlier).branch
+        usable = _backups_on(branch, before)
+    # A backup's end is only known to the second, so it may not be consistent within that second.
+    if target is not None and len(usable) > 1 and 0 < target - usable[-1]["stop"] < 1:
+        usable.pop()
+    candidates = usable if fallback else usable[-1:]
+    found = _best_plan(candidates, partial(_plan_from, known, tree, branch, target))
+    if not found:
+        raise RestoreError(f"aucune sauvegarde ne mène à la timeline {branch.tip}")
+    # The timelines of a stanza that does not open keep their numbers.
+    locked = contents.arrived(dict.fromkeys(known["locked"], 0), f"{found['version']}-*/*.history")
+    taken = (int(path.stem, 16) for _, path, _ in locked if timelines.HISTORY.fullmatch(path.name))
+    return found | {"target": target, "free": max(choice.free, 1 + max(taken, default=0))}
+
+
+def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Choice:
+    """Return the branch to follow; RestoreError when only the operator can tell."""
+
+    def listed(numbers: Iterable[int]) -> str:
+        dates = ((one, datetime.fromtimestamp(tree.until(one), UTC)) for one in sorted(numbers))
+        return ", ".join(f"{n} (dernier WAL le {at:%d/%m/%Y %H:%M:%S} UTC)" for n, at in dates)
+
+    if timeline and timeline not in tree.timelines:
+        raise RestoreError(f"pas de timeline {timeline} au dépôt, qui a {listed(tree.timelines)}")
+    if timeline:  # the operator's choice holds, whichever branch the cluster was on at the target
+        found = timelines.choose_at(tree, None, timeline)
+    else:
+        found = timelines.choose_at(tree, target, leader)
+    if found.rivals:
+        raise RestoreError(
+            "plusieurs timelines ont continué en même temps, et rien ne dit laquelle était celle "
+            f"du cluster : {listed(found.rivals)}. Choisissez par « invoke restore --timeline N »"
+        )
+    return found
+
+
+def _backups_on(branch: Branch, backups: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the backups of the last one's version that lie on a branch."""
+    return [
+        backup
+        for backup in backups
+        if backup["database"] == backups[-1]["database"]
+        and branch.holds(int(backup["wal"][:8], 16), timelines.lsn(backup["lsn"]))
+    ]
+
+
+def _best_plan(
+    backups: list[dict[str, Any]], start: Callable[[dict[str, Any]], dict[str, Any]]
+) -> dict[str, Any]:
+    """Return the plan from the latest sound backup; else from one with damaged pages."""
+    skipped: list[str] = []
+    last_resort: dict[str, Any] = {}
+    for backup in reversed(backups):
+        lacking = filter(None, map(integrity.missing, [*backup["needs"], backup["label"]]))
+        if reason := backup["damage"] or next(lacking, None):
+            skipped.append(f"la sauvegarde {backup['label']} est abîmée ({reason})")
+        elif backup["error"]:
+            if not last_resort:
+                last_resort = start(backup) | {"skipped": list(skipped)}
+            skipped.append(f"la sauvegarde {backup['label']} a des pages abîmées")
+        else:
+            try:
+                return start(backup) | {"skipped": skipped}
+            except RestoreError:
+                if not last_resort:
+                    raise
+                break
+    if skipped and not last_resort:
+        raise RestoreError(" ; ".join(skipped))
+    return last_resort
+
+
+def _plan_from(
+    known: dict[str, Any], tree: Tree, branch: Branch, target: float | None, backup: dict[str, Any]
+) -> dict[str, Any]:
+    """Return the replay from one backup; RestoreError when it would not reach the target."""
+    own = int(backup["wal"][:8], 16)
+    consistent = wal_index.number(backup["wal"])
+    archived = ((one.last, one.timeline) for one in map(branch.clip, tree.segments) if one)
+    last, timeline = max([(consistent, own), *archived])
+    restored = timelines.restores(tree, branch.tip).items()
+    # After a PITR, a gap may lie in the abandoned WAL, so only the replay can tell if it matters.
+    if not any(branch.holds(began, 0) and at > backup["stop"] for began, at in restored):
+        _refuse_gap(known, backup, branch, target)
+    for name, until in known["locked"].items():
+        if until > (known["archived"] or 0):
+            _refuse_past(known, backup, branch, last, target, NO_KEY.format(name))
+            if target is None:
+                raise RestoreError(NO_KEY.format(name))
+    if target is not None and target <= (known["archived"] or 0):
+        end = wal_index.name(timeline, last)
+        reason = f"aucun commit lisible ne suit ce moment, jusqu'au dernier segment ({end})"
+        _refuse_past(known, backup, branch, last, target, reason)
+    folders = contents.arrived(known["stanzas"], f"{backup['version']}-*")
+    holders = (path.parent.name for version, path, _ in folders if version == backup["database"])
+    return {
+        "stanzas": [*dict.fromkeys((stanzas.of_backup(backup["label"]), *holders))],
+        **{name: backup[name] for name in ("label", "stop", "size", "version")},
+        "damaged_pages": backup["error"],
+        "timeline": "current" if own == timeline else str(timeline),
+        "last_timeline": timeline,
+        "consistent": consistent,
+        "last": last,
+    }
+
+
+def _refuse_gap(
+    known: dict[str, Any], backup: dict[str, Any], branch: Branch, target: float | None
+) -> None:
+    """Raise RestoreError, before hours of work, for a gap between a backup and the target."""
+    epoch = backup["last"] // contents.RETURN
+    ahead = (g for g in known["gaps"] if g["segment"] and g["next"] > backup["last"] + 1)
+    gap = next((g for g in ahead if g["last"] // contents.RETURN == epoch), None)
+    if gap is None or int(gap["segment"][:8], 16) > branch.tip:
+        return
+    if time.time() - gap["until"] < IN_FLIGHT_SECONDS:
+        return
+    reason = f"le segment de WAL {gap['segment']} manque au dépôt, ou est illisible"
+    _refuse_past(known, backup, branch, gap["last"] % contents.RETURN, target, reason)
+
+
+def _refuse_past(
+    known: dict[str, Any],
+    backup: dict[str, Any],
+    branch: Branch,
+    last: int,
+    target: float | None,
+    reason: str,
+) -> None:
+    """Raise RestoreError when the target is past the last commit up to a segment."""
+    segments = range(last, wal_index.number(backup["wal"]), -1)
+    commits = (_last_commit(known, backup, branch, one) for one in segments[:SOUGHT_SEGMENTS])
+    commit = next(filter(None, commits), 0)
+    reached = max(commit, backup["stop"])
+    # If the search stopped at its limit without finding a commit, only the replay can tell.
+    conclusive = bool(commit) or len(segments) <= SOUGHT_SEGMENTS
+    if conclusive and (target is None or target > reached):
+        raise RestoreError(reason, reached)
+
+
+def _last_commit(
+    known: dict[str, Any], backup: dict[str, Any], branch: Branch, segment: int
+) -> float | None:
+    """Return when the last transaction of a segment was committed."""
+    name = wal_index.name(branch.timeline_of(segment), segment)
+    found = contents.arrived(known["stanzas"], f"{backup['version']}-*/{name[:16]}/{name}-*.zst")
+    file = next((path for version, path, _ in found if version == backup["database"]), None)
+    if file is None:
+        return None
+    get = contents.read_command(file)
+    with tempfile.TemporaryDirectory() as scratch:
+        wal = str(Path(scratch, file.name[:24]))
+        packed = subprocess.run(get, capture_output=True, check=False).stdout
+        subprocess.run(["zstd", "-dqo", wal], input=packed, capture_output=True, check=False)
+        dump = [f"/usr/lib/postgresql/{backup['version']}/bin/pg_waldump", "-rTransaction", wal]
+        output = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
+    commits = COMMIT.findall(output.decode(errors="replace"))
+    return datetime.fromisoformat(f"{commits[-1]}Z").timestamp() if commits else None
+
+
+def main(options: dict[str, Any]) -> None:
+    """Print the state, with the plan or why there is none."""
+    try:
+        known = contents.state(options.get("timeline") or options.get("leader", 0))
+    except stanzas.OtherKeyError as error:
+        print(json.dumps({"other_key": str(error)}))
+        return
+    except OSError as error:
+        sys.exit(str(error))
+    only = options.pop("only", None)
+    try:
+        whole = plan(known, **options)
+        known["plan"] = selection.narrow(whole, **only) if only else whole
+    except RestoreError as error:
+        known |= {"refusal": str(error), "reached": error.reached}
+    print(json.dumps(known))
+
+
+if __name__ == "__main__":
+    main(json.loads(sys.argv[1]))

@@ -8,7 +8,8 @@
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names
 # and a build context holding wheels/ (Patroni, built for this Python; hashes in
 # wheels/requirements.txt). Written without BuildKit-only syntax: an old engine builds it too.
-# An image takes each Python package of docker/ whole, then runs `register`.
+# An image's tag is the digest of its stages and of the files that they copy, so it copies only what it
+# runs. It then runs `register`.
 ARG BASE
 FROM ${BASE} AS base
 # No line uses EDITION, but a new value invalidates the build cache, so apt installs current
@@ -72,7 +73,10 @@ RUN apt-get update && apt-get install -y rclone curl && rm -rf /var/lib/apt/list
  && groupadd -g ${UID_PG} postgres && useradd -r -u ${UID_BACKUP} -g postgres -d /nonexistent pgbackrest \
  && install -d -m 0750 -o pgbackrest -g postgres /var/lib/pgbackrest/archive /var/lib/pgbackrest/backup /var/lib/copies
 COPY log/keep /usr/local/sbin/
-COPY backup /usr/local/lib/citadelle/backup
+COPY backup/mirror.py /usr/local/lib/citadelle/backup/
+COPY backup/repository /usr/local/lib/citadelle/backup/repository
+COPY backup/archives /usr/local/lib/citadelle/backup/archives
+COPY backup/copies /usr/local/lib/citadelle/backup/copies
 RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
 
@@ -166,14 +170,12 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/*
 
 # This installs the wheels offline, and checks the hash of each.
-FROM base AS patroni
+FROM wheels AS patroni
 LABEL fr.citadelle.stage=patroni
-RUN apt-get update && apt-get install -y python3 python3-venv && rm -rf /var/lib/apt/lists/*
 COPY wheels /tmp/wheels
-RUN python3 -m venv /opt/patroni \
- && /opt/patroni/bin/pip install --no-cache-dir --no-index --find-links /tmp/wheels \
-      --require-hashes -r /tmp/wheels/requirements.txt \
- && /opt/patroni/bin/pip uninstall -y pip
+RUN python3 -m venv --without-pip /opt/patroni \
+ && python3 -m pip --python /opt/patroni install --no-cache-dir --no-index --find-links /tmp/wheels \
+      --require-hashes -r /tmp/wheels/requirements.txt
 
 # This builds our PostgreSQL library. The development package is only unpacked for its headers, because
 # installing it would add another compiler, ten times the size.
@@ -209,15 +211,6 @@ RUN groupadd -g ${UID_PG} postgres \
  && install-from-testing "pgbackrest (>= ${PGBACKREST_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/pgdata /var/log/citadelle
-# A mask needs AES, and Faker's French lists. Faker is only unpacked, because installing it would add
-# some thirty packages of image and font libraries.
-COPY backup/mask/word_lists.py /tmp/
-RUN apt-get update && apt-get install -y python3-cryptography && cd /tmp \
- && apt-get -o APT::Sandbox::User=root download python3-fake-factory python3-dateutil python3-typing-extensions \
- && for package in *.deb; do dpkg-deb -x $package unpacked || exit; done \
- && PYTHONPATH=unpacked/usr/lib/python3/dist-packages /usr/bin/python3 word_lists.py \
- && cp unpacked/usr/share/doc/python3-fake-factory/copyright /usr/local/share/faker/ \
- && rm -rf /var/lib/apt/lists/* /tmp/*
 # A later major version stands beside 17, which opens the data and the backups of before `invoke
 # upgrade`.
 ARG PG_MAJOR
@@ -260,7 +253,11 @@ RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
 COPY failover /usr/local/lib/citadelle/failover
 COPY failover/start log/capture /usr/local/bin/
 COPY monitor /usr/local/lib/citadelle/monitor
-COPY backup /usr/local/lib/citadelle/backup
+COPY backup/drill.py backup/jobs.py backup/keeper.py backup/new_stanza.py \
+     backup/keep-wal backup/pgbackrest-push /usr/local/lib/citadelle/backup/
+COPY backup/repository /usr/local/lib/citadelle/backup/repository
+COPY backup/restore /usr/local/lib/citadelle/backup/restore
+COPY backup/archives /usr/local/lib/citadelle/backup/archives
 COPY overrides /usr/local/lib/citadelle/overrides
 COPY register /usr/local/sbin/
 # Patroni's own modules import ours, which fail here if what they replace has changed.
@@ -274,6 +271,22 @@ RUN register && cd /opt/patroni/lib/python3.*/site-packages \
 ENV PATH=/opt/patroni/bin:/usr/lib/postgresql/${PG_MAJOR}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 USER postgres
 ENTRYPOINT ["/usr/local/bin/start"]
+
+# A restored copy runs this image when its rows are to be masked.
+FROM pg AS mask
+USER root
+# A mask needs AES, and Faker's French lists. Faker is only unpacked, because installing it would add
+# some thirty packages of image and font libraries.
+COPY backup/mask/word_lists.py /tmp/
+RUN apt-get update && apt-get install -y python3-cryptography && cd /tmp \
+ && apt-get -o APT::Sandbox::User=root download python3-fake-factory python3-dateutil python3-typing-extensions \
+ && for package in *.deb; do dpkg-deb -x $package unpacked || exit; done \
+ && PYTHONPATH=unpacked/usr/lib/python3/dist-packages /usr/bin/python3 word_lists.py \
+ && cp unpacked/usr/share/doc/python3-fake-factory/copyright /usr/local/share/faker/ \
+ && rm -rf /var/lib/apt/lists/* /tmp/*
+COPY backup/mask /usr/local/lib/citadelle/backup/mask
+RUN register
+USER postgres
 
 # This holds Prometheus, its page and the exporters for PostgreSQL, PgBouncer and the machines.
 FROM base AS watch

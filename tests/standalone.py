@@ -9,7 +9,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import UNLISTED, Bind, Confined, Tmpfs, Volume
 from citadelle.clients.oneoff.jobs import PROGRAMS_FOLDER
-from citadelle.deploy import images
+from citadelle.deploy.images import image_build
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.topology.roles import UID, Role
 
@@ -20,9 +20,9 @@ exec postgres.distrib -D {PGDATA}/main --hot-standby=off --fsync=off --max-prepa
 
 
 def pg_image(request):
-    """Return the image that CITADELLE_PG_IMAGE names, or else that of the test cluster."""
+    """Return the image that CITADELLE_PG_IMAGE names, or else the test cluster's `mask`."""
     given = os.environ.get("CITADELLE_PG_IMAGE")
-    return given or images.name(request.getfixturevalue("arena").topology, "pg")
+    return given or image_build.provide(request.getfixturevalue("arena"), "mask")
 
 
 @contextmanager

@@ -28,7 +28,7 @@ from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, table
 from citadelle.base.workspace import SITE, Home, home
 from citadelle.deploy import images, secret_scan
-from citadelle.deploy.images import image_build
+from citadelle.deploy.images import STAGES, image_build
 from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring
@@ -142,7 +142,7 @@ def _prepare(request: Request, origin: Origin, steps: Steps) -> BundleBuild:
     """Build the images and Patroni's wheels if a part needs them, and create an empty folder."""
     base = ""
     if "images" in request.parts:
-        image_build.build(request.cluster, steps)
+        image_build.build(request.cluster, steps, *STAGES)
     if not {"images", "wheels"}.isdisjoint(request.parts):
         base = image_build.wheels(request.cluster, steps)
     folder = request.folder / f"citadelle-{origin.version}-{platform.machine()}.partial"

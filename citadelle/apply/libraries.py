@@ -84,7 +84,7 @@ def check_new_image(cluster: Cluster, plan: Plan, leader: str) -> None:
     if not (s.pg_preload and (image := rollout.new_image(plan.desired, plan.observed, leader))):
         return
     validate.settings(cluster)
-    if image.old.startswith(images.tag(topology, "")):
+    if image.old.startswith(images.tags(topology, "")["pg"]):
         return
     # After the switchover, the former primary restarts in its old image with the new list. Only
     # this release's launch.py is known to leave out a library that its image lacks.

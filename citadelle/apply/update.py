@@ -44,6 +44,8 @@ class AvailableUpdates:
     behind: bool
     # The package indexes that were read.
     indexes: Sequence[Index] = ()
+    # The number of images that were compared.
+    image_count: int = len(images.STAGES)
 
     @property
     def expired(self) -> bool:
@@ -63,7 +65,7 @@ def find_updates(cluster: Cluster, steps: Steps) -> AvailableUpdates:
     image_build.fetch_running(cluster, steps)
     running, ready = _running(cluster), images.ready(cluster.topology)
     behind = bool(ready) and not _tags(running) <= _tags(ready.values())
-    best = ready or {_stage(image): image for image in sorted(running)}
+    best = ready or {images.stage_of(image): image for image in sorted(running)}
     with steps.step("Paquets des images"):
         held = packages.installed_in({*running, *best.values()})
     with steps.step("Versions que les dépôts proposent"):
@@ -74,7 +76,7 @@ def find_updates(cluster: Cluster, steps: Steps) -> AvailableUpdates:
         used = containers.images(cluster.topology, containers.inspected(cluster))
         freshness.confirm_up_to_date(cluster.home, used, offer.indexes)
     found = changes(running if behind else best.values(), best, held, newer)
-    return AvailableUpdates(found, bool(newer) or not ready, behind, offer.indexes)
+    return AvailableUpdates(found, bool(newer) or not ready, behind, offer.indexes, len(best))
 
 
 def _running(cluster: Cluster) -> set[str]:
@@ -88,10 +90,6 @@ def _running(cluster: Cluster) -> set[str]:
 
 def _tags(names: Iterable[str]) -> set[str]:
     return {*map(images.tag_of, names)}
-
-
-def _stage(image: str) -> str:
-    return image.partition("/")[2].partition(":")[0]
 
 
 def _offer(best: Mapping[str, str], held: PackagesByImage, *, alone: bool) -> Offer:
@@ -129,7 +127,8 @@ def changes(
     locked = {canonicalize_name(name): version for name, version in _LOCKED.findall(text)}
     found: dict[Update, list[str]] = {}
     for image in sorted(used):
-        following = {(one.kind, one.name): one.version for one in held[best[_stage(image)]]}
+        successor = best.get(images.stage_of(image), image)
+        following = {(one.kind, one.name): one.version for one in held[successor]}
         for one in held[image]:
             version = following.get((one.kind, one.name), one.version)
             if one.kind == "pypi":
@@ -137,7 +136,7 @@ def changes(
             offer = offered.get((one.label, version)) or Update(one.name, "", version, None)
             if offer.available != one.version:
                 row = Update(one.label, one.version, offer.available, offer.security)
-                found.setdefault(row, []).append(_stage(image))
+                found.setdefault(row, []).append(images.stage_of(image))
     return found
 
 
@@ -175,7 +174,7 @@ def show(updates: AvailableUpdates) -> None:
     if updates.changes:
         grid = table("Versions plus récentes", "Paquet", "Ici", "Disponible", "Faille", "Images")
         for one, stages in sorted(updates.changes.items(), key=lambda row: row[0].name):
-            where = "toutes" if len(set(stages)) == len(images.STAGES) else ", ".join(stages)
+            where = "toutes" if len(set(stages)) == updates.image_count else ", ".join(stages)
             security = _SECURITY[one.security]
             grid.add_row(one.name, one.installed, one.available, security, where)
         if any(one.security is None for one in updates.changes):

@@ -84,7 +84,7 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
     work = ExportSet.resumed(path / f"{cluster.name}-{found['since'] or 0:.0f}{PARTIAL}")
     with steps.step("Sauvegardes et WAL") as report:
         _write_repository(source, work, (found["plan"]["last"], found["archived"] or 0), report)
-    names = [images.name(cluster.topology, stage) for stage in images.STAGES]
+    names = [*images.available(cluster.topology).values()]
     with steps.step("Images du cluster"), _piped(*engine.images.save_command(*names)) as (_, saved):
         work.add(IMAGES, time.time(), saved, lambda _: None)
     notice = render.template("backup/export.txt.j2", s=cluster.settings, images=names)

@@ -143,7 +143,9 @@ def _start(source: Source, container: str, kind: str, *arguments: str, request: 
         (host, address) for host in dns_names.hosts(cluster.topology, mirror) for address in found
     ]
     marks = labels(cluster, copy="", request=request)
-    writer = replace(source.writer(key), network="bridge", hosts=hosts, labels=marks)
+    writer = replace(
+        source.writer(key, stage="mirror"), network="bridge", hosts=hosts, labels=marks
+    )
     writer.detach(container, *PROGRAM, *arguments)
 
 

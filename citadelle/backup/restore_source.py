@@ -80,11 +80,11 @@ class Source:
         mounts: list[Mount] = [*self.read_only, Tmpfs()]
         return Confined(self._image("pg"), user="postgres", mounts=mounts, logged=False)
 
-    def writer(self, *more: Volume) -> Confined:
+    def writer(self, *more: Volume, stage: str = "pg") -> Confined:
         """Return a container without the key that writes files readable by PostgreSQL's group."""
         user = f"{UID[Role.MIRROR]}:{UID[Role.PG]}"
         mounts: list[Mount] = [*self._mounts(read_only=False), Tmpfs(), *more]
-        return Confined(self._image("mirror"), user=user, mounts=mounts)
+        return Confined(self._image(stage), user=user, mounts=mounts)
 
     def survey(
         self,

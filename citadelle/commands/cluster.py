@@ -68,7 +68,7 @@ def build(_c: Context) -> None:
         cluster = current_cluster()
         engine.require()
         pki.require(cluster)
-        image_build.build(cluster, Steps())
+        image_build.build(cluster, Steps(), *images.STAGES)
         console.print(show.images(images.sizes(cluster.topology)))
 
 

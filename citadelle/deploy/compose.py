@@ -6,7 +6,7 @@ import dataclasses
 import hashlib
 import json
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import containers, delivery, disk_checks, images, reloadable, render
+from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names, ldap_auth
 from citadelle.model.network.flows import external_servers, published
@@ -35,7 +36,7 @@ from citadelle.model.topology import (
     open_files,
 )
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
-from citadelle.model.topology.inventory import Machine, kind_of, possible_names
+from citadelle.model.topology.inventory import LocatedName, Machine, kind_of, possible_names
 from citadelle.model.topology.roles import OPERATOR, TOOLS, UID, Container
 
 TEMPLATE = "compose.yaml.j2"
@@ -51,6 +52,9 @@ LABEL = "definition"
 # Increment this when new machines cannot work beside older ones: `roll` then defers to `up`.
 # 2: PgBouncer looks passwords up in the database `postgres`.
 GENERATION = 2
+# The tag of the whole set of images. Up to release 1.4.0, each image had this tag.
+SET_TAG = "IMAGE_TAG"
+TAG_VARIABLES = {stage: f"{SET_TAG}_{stage.upper()}" for stage in images.STAGES}
 # The kinds of port that Compose does not need: published ports, and those of external servers.
 UNUSED_PORT_KINDS = (
     "port/hôte",
@@ -141,7 +145,18 @@ def _published(topology: Topology, node: str) -> list[str]:
     return [f"{address}:${{{port}}}:${{{port}}}" for port in published(kind_of(node))]
 
 
-def values(topology: Topology, ca_fingerprint: str, image_tag: str) -> dict[str, str]:
+def image_tags(topology: Topology, edition: str | None = None) -> dict[str, str]:
+    """Return the variables that name this checkout's images."""
+    own = {TAG_VARIABLES[stage]: tag for stage, tag in images.tags(topology, edition).items()}
+    return {SET_TAG: images.tag(topology, edition), **own}
+
+
+def _with_stage_tags(known: Mapping[str, str]) -> dict[str, str]:
+    """Complete the variables of a release whose images shared one tag."""
+    return {**dict.fromkeys(TAG_VARIABLES.values(), known[SET_TAG]), **known}
+
+
+def values(topology: Topology, ca_fingerprint: str, tags: Mapping[str, str]) -> dict[str, str]:
     """Return every variable of the Compose file; none is a secret."""
     s = topology.settings
     ports = {
@@ -155,7 +170,7 @@ def values(topology: Topology, ca_fingerprint: str, image_tag: str) -> dict[str,
         "SYSLOG_ADDRESS": s.syslog_address,
         "CA_FINGERPRINT": ca_fingerprint,
         "ORIGIN": workspace.origin(),
-        "IMAGE_TAG": image_tag,
+        **tags,
         "PG_SUFFIX": images.suffix(s),
         "GENERATION": str(GENERATION),
         "PG_MEMORY_MB": str(s.pg_memory_mb),
@@ -225,9 +240,9 @@ def env_file(content: Mapping[str, str]) -> str:
 
 def wanted(cluster: Cluster) -> dict[str, str]:
     """Return the desired ``build/compose.env``: Compose's variables and the recorded values."""
-    ca, tag = pki.fingerprint(cluster.home), images.tag(cluster.topology)
+    ca, tags = pki.fingerprint(cluster.home), image_tags(cluster.topology)
     kept = recorded_values(cluster.topology, pki.authorities(cluster.home))
-    return values(cluster.topology, ca, tag) | kept
+    return values(cluster.topology, ca, tags) | kept
 
 
 def write(cluster: Cluster) -> Path:
@@ -265,36 +280,58 @@ def ensure(cluster: Cluster) -> Path:
     """
     environment = cluster.home.compose_env
     if read_env(environment).get("CLUSTER_NAME") != cluster.name:
-        known = values(cluster.topology, pki.fingerprint(cluster.home), _running_tag(cluster))
+        known = values(cluster.topology, pki.fingerprint(cluster.home), _running_tags(cluster))
         _write_compose_files(cluster, known)
         files.replace(environment, env_file(known).encode())
     if not all(_compose_path(cluster, machine).is_file() for machine in cluster.topology.machines):
         # An earlier release kept its Compose file elsewhere.
-        _write_compose_files(cluster, wanted(cluster) | read_env(environment))
+        known = _with_stage_tags(read_env(environment))
+        if known != read_env(environment):
+            files.replace(environment, env_file(known).encode())
+        _write_compose_files(cluster, wanted(cluster) | known)
     return environment
 
 
-def _running_tag(cluster: Cluster) -> str:
-    """Return the tag of the running images, or this checkout's tag if nothing runs."""
-    start = f"{cluster.name}/pod:"
+def _running_tags(cluster: Cluster) -> dict[str, str]:
+    """Return the variables that name the running images, or this checkout's if nothing runs."""
     for machine in cluster.topology.machines:
         # An unreachable machine must not prevent work on the others.
         with suppress(CitadelleError):
             found = engine.containers.find(*owned(cluster, "container", [machine]))
-            for image in (container.image for container in found):
-                if image.startswith(start):
-                    return image.removeprefix(start)
-    return images.tag(cluster.topology)
+            if running := [one.image for one in found if one.image.startswith(f"{cluster.name}/")]:
+                newest_first = engine.images.identifiers(f"{cluster.name}/*", machine)
+                return _tags_among(cluster.topology, [*running, *newest_first])
+    return image_tags(cluster.topology)
+
+
+def _tags_among(topology: Topology, names: Sequence[str]) -> dict[str, str]:
+    """Return the variables that name the first image of each stage, or else this checkout's."""
+    tags = image_tags(topology, images.edition_of(names[0]))
+    for name in reversed(names):
+        if variable := TAG_VARIABLES.get(images.stage_of(name)):
+            digest, edition = images.tag_of(name).partition("-")[0], images.edition_of(name)
+            tags[variable] = f"{digest}-{edition}" if edition else digest
+    return tags
 
 
 def image(cluster: Cluster, stage: str) -> str:
     """Return the name of an image that the cluster runs on; a newer one may await `roll`."""
-    known, s = read_env(ensure(cluster)), cluster.settings
+    known, s = _with_stage_tags(read_env(ensure(cluster))), cluster.settings
     # A copy may be of another major version than the cluster.
     same = known.get(MAJOR) == s.pg_major
     own = known["PG_SUFFIX"] if same else images.suffix(s)
     more = own if stage in images.WITH_POSTGRESQL else ""
-    return f"{cluster.name}/{stage}:{known['IMAGE_TAG']}{more}"
+    return f"{cluster.name}/{stage}:{known[TAG_VARIABLES[stage]]}{more}"
+
+
+def tools_image(cluster: Cluster, machine: Machine) -> LocatedName:
+    """Return the tools' image on a machine. No container holds it, so a prune removes it."""
+    found = LocatedName(image(cluster, TOOLS), machine)
+    if found == images.name(cluster.topology, TOOLS):
+        image_build.provide(cluster, TOOLS, machine)
+    if not engine.images.exists(found):
+        raise CitadelleError(f"L'image {found} manque sur {machine.name} : lancez « invoke up ».")
+    return found
 
 
 def project(cluster: Cluster) -> engine.compose.Project:
@@ -315,6 +352,7 @@ def tools_command(cluster: Cluster, *argv: str, terminal: bool) -> list[str]:
     """Return a command line that runs a program in a temporary tools container."""
     ensure(cluster)
     found = _with_reachable_tools(cluster)
+    tools_image(found, found.topology.machine(TOOLS))
     return project(found).run_command(found.topology.service(TOOLS), *argv, terminal=terminal)
 
 

@@ -99,7 +99,7 @@ def follow(cluster: Cluster, node: str, database: str = "") -> int:
     name = topology.container(f"{node}-top-{secrets.token_hex(4)}")
     data = confined.Volume(f"{cluster.name}_data-{node}", "/var/lib/citadelle", read_only=True)
     beside = confined.Confined(
-        topology.there(compose.image(cluster, "tools"), node),
+        compose.tools_image(cluster, topology.machine(node)),
         network=f"container:{server}",
         user=UID[Role.PG],
         name=name,

@@ -20,6 +20,7 @@ from citadelle.clients import streams
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology.inventory import HERE
 from citadelle.model.topology.roles import UID, Role
 from citadelle.observe import trail
 
@@ -106,7 +107,7 @@ def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
     """Run pgBadger on the spooled lines, on this machine and with no timeout; return its page."""
     lines.seek(0)
     alone = Confined(
-        compose.image(cluster, "tools"),
+        compose.tools_image(cluster, HERE),
         user=UID[Role.TOOLS],
         mounts=[Tmpfs()],
         memory_mb=MEMORY_MB,

@@ -67,7 +67,7 @@ def test_table_comes_back_beside_a_repository_that_stays(arena, disk):
 def test_everything_burnt_and_no_image_is_built(arena, disk, monkeypatch):
     """A restore may happen years later, without Internet access."""
     burn(arena)
-    names = (images.name(arena.topology, stage) for stage in images.STAGES)
+    names = images.available(arena.topology).values()
     engine.cli.docker("image", "rm", "--no-prune", *names)
     monkeypatch.setattr(image_build, "_make", Mock(side_effect=AssertionError("built")))
 

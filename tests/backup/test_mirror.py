@@ -12,7 +12,7 @@ from citadelle.backup import backups, fetch
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, engine
-from citadelle.deploy import images
+from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place
@@ -34,7 +34,7 @@ def mirrored(arena: Cluster, sftp_root: Path) -> Iterator[Cluster]:
     """Yield the cluster with a second repository on an SFTP server."""
     way = arena.home.mirror
     way.mkdir()
-    with _sftp.running(images.name(arena.topology, "mirror"), sftp_root) as server:
+    with _sftp.running(image_build.provide(arena, "mirror"), sftp_root) as server:
         server.describe(way, server.port)
         port = str(server.port)
         change_env(arena.home, BACKUP_COPY_ADDRESS=server.address, BACKUP_COPY_PORT=port)

@@ -16,7 +16,7 @@ from xml.etree import ElementTree
 import pytest
 
 from citadelle.base.progress import wait_until
-from citadelle.deploy import images
+from citadelle.deploy.images import image_build
 from tests.backup import _minio, _sftp
 from tests.backup._offsite import COPY, FOLDER, SECONDS, Site, encrypted
 
@@ -37,7 +37,7 @@ only_sftp = pytest.mark.parametrize("site", ["sftp"], indirect=True)
 def image(request):
     """The image of the copies."""
     given = os.environ.get("CITADELLE_MIRROR_IMAGE")
-    return given or images.name(request.getfixturevalue("arena").topology, "mirror")
+    return given or image_build.provide(request.getfixturevalue("arena"), "mirror")
 
 
 @pytest.fixture(scope="module")

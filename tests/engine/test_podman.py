@@ -57,8 +57,8 @@ def test_rolling_update(server):
     """New images replace every container, including those that hold the pods' networks."""
     edition, shown = "-20990101-0000", "podman ps --format '{{.Image}}'"
     before = server.sh(shown).split()
-    for stage in images.STAGES:
-        name = f"citadelle/{stage}:{images.tag_of(before[0])}"
+    listed = server.sh("podman images --format '{{.Repository}}:{{.Tag}}'").split()
+    for name in (one for one in listed if "citadelle/" in one):
         server.sh(f"podman tag {name} {name}{edition}")
 
     assert "Arrêt du cluster" not in invoke(server, "up")

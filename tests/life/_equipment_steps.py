@@ -105,7 +105,8 @@ def _return_to_edition(cluster_name, topology, edition):
 
 def _renamed(cluster_name, topology, edition, new_edition):
     """Yield each image of an edition, with the name that it would have in another."""
-    tag, new_tag = images.tag(topology, edition), images.tag(topology, new_edition)
+    tags, new_tags = images.tags(topology, edition), images.tags(topology, new_edition)
     for name in images.known(f"{cluster_name}/*"):
+        tag, new_tag = tags.get(images.stage_of(name)), new_tags.get(images.stage_of(name))
         if images.tag_of(name).partition("-pg")[0] == tag:
             yield name, name.replace(tag, new_tag)

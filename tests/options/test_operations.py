@@ -123,7 +123,7 @@ def test_update(site, application):
     topology = site.cluster.topology
     edition = f"{datetime.now(UTC) - timedelta(minutes=1):%Y%m%d-%H%M}"
     before = {one.image for one in containers.inspected(site.cluster).values()}
-    for stage in images.STAGES:
+    for stage in images.available(topology):
         engine.images.tag(images.name(topology, stage), images.name(topology, stage, edition))
     image = images.name(topology, "pg", edition)
     recipe = LATER_TIMESCALEDB.format(image).encode()

@@ -86,7 +86,7 @@ def seen(outdated: Cluster, before: set[str]) -> Seen:
 def test_every_machine_has_the_new_images(seen: Seen, outdated: Cluster, before: set[str]) -> None:
     """The new images also have the newer package."""
     assert seen.done.returncode == 0, seen.done.stdout + seen.done.stderr
-    assert tags(outdated) == {images.tag(outdated.topology)}
+    assert tags(outdated) <= {*images.tags(outdated.topology).values()}
     assert tags(outdated).isdisjoint(before)
     held = packages.installed(images.name(outdated.topology, "haproxy"))
     assert [p.version for p in held if p.name == "haproxy"] != [OLDER]

@@ -14,7 +14,9 @@ from tests.unit import factory
 
 TOPOLOGY = factory.topology(BIND_ADDRESS="192.0.2.7")
 SOURCE = compose.file(TOPOLOGY, {c.name: f"empreinte-{c.name}" for c in CONTAINERS})
-VALUES = compose.values(TOPOLOGY, "0123456789abcdef", "etiquette")
+VALUES = compose.values(
+    TOPOLOGY, "0123456789abcdef", dict.fromkeys(compose.TAG_VARIABLES.values(), "etiquette")
+)
 VARIABLES = set(re.findall(r"\$\{(\w+)\}", SOURCE))
 WITH_DATA = (*ETCD, *PG, "watch1")
 WITH_LOG = (*PG, *(f"{node}-log" for node in PG))

@@ -11,7 +11,7 @@ from typing import Any
 import yaml
 
 from citadelle.apply.plan.actions import Change
-from citadelle.deploy import compose, delivery, images, reloadable, render
+from citadelle.deploy import compose, delivery, reloadable, render
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
@@ -44,7 +44,7 @@ def of(cluster: Cluster, edition: str | None = None) -> Desired:
     topology = cluster.topology
     contents = {c: delivery.files(cluster, c) for c in topology.consumers}
     startup = {c.name: delivery.startup_digest(c.role, found) for c, found in contents.items()}
-    environment = compose.wanted(cluster) | {"IMAGE_TAG": images.tag(topology, edition)}
+    environment = compose.wanted(cluster) | compose.image_tags(topology, edition)
     files = {c.name: found for c, found in contents.items()}
     text = files[topology.pg[0]][reloadable.PARAMETERS].decode()
     return Desired(

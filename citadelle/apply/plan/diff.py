@@ -17,7 +17,8 @@ from citadelle.model.topology.roles import Container, Role
 
 # The variables of build/compose.env that may differ between nodes during a rolling change.
 ROLLING = (
-    *("IMAGE_TAG", "PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
+    *(compose.SET_TAG, *compose.TAG_VARIABLES.values()),
+    *("PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
     *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
 )
 # The values of the releases that did not have these variables.

@@ -21,6 +21,7 @@ from citadelle.deploy.delivery import Delivered
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift
 from citadelle.model.topology.certificate_specs import PLANES
+from citadelle.model.topology.inventory import Machine
 from citadelle.observe import operations, status
 from citadelle.observe.snapshot import Status
 
@@ -104,6 +105,8 @@ class Observed:
     # The edition of the images to use, and the images of it that this machine lacks.
     edition: str | None = None
     missing_images: tuple[str, ...] = ()
+    # The containers whose image a later bundle has replaced, under the same name.
+    superseded: frozenset[str] = frozenset()
     # The volumes that are not on the disks of machines.yml.
     moves: tuple[disk_checks.Move, ...] = ()
 
@@ -157,6 +160,7 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
         interrupted=operations.needs_full_replacement(cluster),
         edition=edition,
         missing_images=missing,
+        superseded=_superseded(found),
         moves=moves.result(),
     )
 
@@ -194,8 +198,24 @@ def _instance(found: engine.Container, pause_container: engine.Container | None)
 
 def _images(cluster: Cluster, found: containers.Found) -> tuple[str, tuple[str, ...]]:
     """Return the latest image edition, even if built elsewhere, and its images missing here."""
-    topology, used = cluster.topology, {one.image for one in found.values()}
-    running = images.editions(used, images.name(topology, "pod", ""))
+    topology, used = cluster.topology, {one.image for one in found.values() if one.lasting}
     present = images.known(f"{cluster.name}/*")
-    edition = max({images.latest_edition(topology, present), *running})
+    edition = images.latest_edition(topology, present, used)
     return edition, tuple(images.missing(topology, edition, present))
+
+
+def _superseded(found: containers.Found) -> frozenset[str]:
+    """Return the containers that run an earlier bundle's image, and those in their networks.
+
+    Two bundles that were built apart give one name to the same sources with other packages.
+    """
+    stale = set()
+    origins: dict[tuple[str, Machine], str | None] = {}
+    for one in found.values():
+        if origin := one.labels.get("bundle"):
+            key = one.image, engine.where(one.image)
+            if key not in origins and engine.images.exists(one.image):
+                origins[key] = images.bundle_origin(one.image)
+            if origins.get(key, origin) != origin:
+                stale.add(one.id)
+    return frozenset(name for name, one in found.items() if {one.id, one.joined} & stale)

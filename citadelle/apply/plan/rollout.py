@@ -13,7 +13,8 @@ from citadelle.apply.plan import parameters
 from citadelle.apply.plan.actions import Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.observed import Observed
-from citadelle.deploy import reloadable
+from citadelle.deploy import compose, reloadable
+from citadelle.deploy.images import stage_of, tag_of
 from citadelle.deploy.reloadable import Effect
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
@@ -114,9 +115,10 @@ def new_image(desired: Desired, observed: Observed, name: str) -> Change | None:
     """Return the change of a container's image, if it runs another one than it should."""
     if name not in observed.containers:
         return None
-    stage, _, tag = observed.containers[name].image.rpartition(":")
-    suffix = desired.environment["PG_SUFFIX"] if stage.endswith("/pg") else ""
-    wanted = desired.environment["IMAGE_TAG"] + suffix
+    image = observed.containers[name].image
+    stage, tag = stage_of(image), tag_of(image)
+    suffix = desired.environment["PG_SUFFIX"] if stage == "pg" else ""
+    wanted = desired.environment[compose.TAG_VARIABLES.get(stage, compose.SET_TAG)] + suffix
     return Change("image", tag, wanted) if tag != wanted else None
 
 
@@ -124,7 +126,7 @@ def _why(desired: Desired, observed: Observed, container: Container) -> str:
     name, instance = container.name, observed.containers[container.name]
     if name == container.node and any(move.node == name for move in observed.moves):
         return "changement de disque"
-    if new_image(desired, observed, name):
+    if new_image(desired, observed, name) or name in observed.superseded:
         return "nouvelle image"
     if instance.startup != desired.startup[name]:
         return "fichiers lus au démarrage"

@@ -59,7 +59,7 @@ def _names(cluster: Cluster, kind: str) -> list[str]:
     can outlive that CA.
     """
     if kind == "image":
-        return [images.name(cluster.topology, stage) for stage in images.STAGES]
+        return [*images.available(cluster.topology).values()]
     return owned(cluster, kind)
 
 

@@ -24,6 +24,7 @@ UNMOUNTED = re.compile(
     r"failed to mount local volume: mount (.+?):/.*no such file or directory"
     r"|mounting volume .* special device (.+) does not exist"
 )
+NO_IMAGE = re.compile(r"No such image: (\S+\w)|(\S+): image not known")
 LABEL = "fr.citadelle."
 
 
@@ -137,6 +138,8 @@ def failure(what: str, output: bytes) -> CitadelleError:
         return UnmountedDiskError(
             f"docker {what} a échoué : {disk} : le disque n'est pas monté (docs/disques.md)."
         )
+    if what.startswith(("run", "create", "compose")) and (found := NO_IMAGE.search(tail)):
+        return CitadelleError(f"L'image {found[1] or found[2]} manque : lancez « invoke up ».")
     return CitadelleError(f"docker {what} a échoué : {tail}")
 
 

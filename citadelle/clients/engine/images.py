@@ -71,6 +71,11 @@ def get(name: str) -> Image:
     )
 
 
+def exists(name: str) -> bool:
+    """Tell whether the engine of the name's machine has this image."""
+    return bool(api.inspect("image", name, missing_ok=True)[0])
+
+
 def identifiers(repository: str = "", machine: Machine = HERE) -> dict[str, str]:
     """Return image IDs by name, newest first, optionally for one repository (``*`` allowed)."""
     # Docker sizes each image it lists, so filter there. Podman's filter matches other names.
@@ -144,7 +149,7 @@ def build(
     """Build the Dockerfile of a folder. Without a name, this only fills the build cache."""
     argv = ["build", "--force-rm", *cli.labels(labels or {}), *proxies.for_build(), str(context)]
     argv += cli.options(target=target, build_arg=arguments, no_cache=not cache)
-    if not (name and api.inspect("image", name, missing_ok=True)[0]):
+    if not (name and exists(name)):
         cli.docker(*argv, *cli.options(tag=name), seconds=SECONDS)
         return
     # With containerd's store, `build --tag` removes the image that had this name even while

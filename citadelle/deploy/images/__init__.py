@@ -1,32 +1,35 @@
 """Name the images, one per role, and find which exist, came from a bundle or were exported.
 
-A tag is the digest of this project's sources, followed by the *edition* of Debian's packages: the
+A tag is the digest of the image's own sources, followed by the *edition* of Debian's packages: the
 time when `invoke update` last refreshed them. An existing image is assumed to match its tag.
 image_build.py builds the images.
 """
 
 from __future__ import annotations
 
+import fnmatch
 import functools
 import hashlib
 import json
-from collections.abc import Container, Iterable, Iterator, Mapping
+import re
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients import engine
+from citadelle.deploy.images.dockerfile import Dockerfile
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings, majors
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import UID
 
 # Debian's major version of PostgreSQL, and the images that depend on the version and extensions.
-DEBIAN_MAJOR, WITH_POSTGRESQL = majors.DEBIAN, ("pg", "tools")
+DEBIAN_MAJOR, WITH_POSTGRESQL = majors.DEBIAN, ("pg", "mask", "tools")
 STAGES = (
     *("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "vip", "watch"),
-    "tools",
+    *("mask", "tools"),
 )
 SOURCES = ROOT / "docker"
 LOCK = SOURCES / "patroni" / "requirements.lock"
@@ -44,6 +47,7 @@ ARGUMENTS = {
 # The edition belongs to the checkout, like docker/: each cluster gets it at its next `up` or
 # `roll`.
 EDITION = SITE / "build" / "edition"
+_EDITION_IN_TAG = re.compile(r"[0-9a-f]{12}-(\d{8}-\d{4})\b")
 
 # airgap-install lists here, with their IDs, the images that it checked against what was signed.
 VERIFIED_FILE = SITE / ".citadelle-images.json"
@@ -54,10 +58,27 @@ EXTENDED_LABEL = "extended"
 INDEXES_LABEL = "indexes"
 
 
+def needed(topology: Topology) -> list[str]:
+    """Return the stages that a cluster runs or is operated with; others are built on demand."""
+    optional = {
+        "wan": False,
+        "mask": False,
+        "mirror": bool(topology.settings.backup_copies),
+        "vip": bool(topology.vip_nodes),
+        "watch": bool(topology.watch),
+    }
+    return [stage for stage in STAGES if optional.get(stage, True)]
+
+
 def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
-    """Return the images' tag for an edition, by default the current one."""
+    """Return a stage's tag, by default in the current edition; without a stage, that of the set."""
     s = topology.settings
-    return _tag(_origin(s), edition) + (suffix(s) if stage in WITH_POSTGRESQL else "")
+    return _tag(_origin(s), edition, stage) + (suffix(s) if stage in WITH_POSTGRESQL else "")
+
+
+def tags(topology: Topology, edition: str | None = None) -> dict[str, str]:
+    """Return the tag of each stage, without the `suffix` of PostgreSQL's images."""
+    return {stage: _tag(_origin(topology.settings), edition, stage) for stage in STAGES}
 
 
 def _origin(s: Settings) -> str:
@@ -67,9 +88,10 @@ def _origin(s: Settings) -> str:
     return s.base_image + pgdg + testing
 
 
-def _tag(base: str, edition: str | None) -> str:
+def _tag(base: str, edition: str | None, stage: str) -> str:
     edition = current_edition() if edition is None else edition
-    return "-".join(filter(None, (_digest(base), edition)))
+    digest = hashlib.sha256(base.encode() + _contents(SOURCES)[stage]).hexdigest()[:12]
+    return f"{digest}-{edition}" if edition else digest
 
 
 def suffix(s: Settings) -> str:
@@ -84,24 +106,45 @@ def tag_of(image: str) -> str:
     return image.rpartition(":")[2]
 
 
+def stage_of(image: str) -> str:
+    """Return the stage in an image's full name."""
+    return image.partition("/")[2].partition(":")[0]
+
+
+def edition_of(image: str) -> str:
+    """Return the edition in an image's full name."""
+    found = _EDITION_IN_TAG.match(tag_of(image))
+    return found[1] if found else ""
+
+
 def current_edition() -> str:
     """Return the current edition, which is empty until the first `update`."""
     return EDITION.read_text(encoding="ascii") if EDITION.is_file() else ""
 
 
-def _digest(base: str) -> str:
-    """Return the digest of the Dockerfile, its files and arguments, and the name of the base."""
-    total = hashlib.sha256(base.encode() + _contents(SOURCES))
-    total.update(repr(sorted(ARGUMENTS.items())).encode())
-    return total.hexdigest()[:12]
-
-
 @functools.cache
-def _contents(folder: Path) -> bytes:
-    """Return the names and contents of the sources; a command names its images many times."""
-    return b"".join(
-        p.relative_to(folder).as_posix().encode() + p.read_bytes() for p in _sources(folder)
-    )
+def _contents(folder: Path) -> dict[str, bytes]:
+    """Return the digest of each stage's instructions, arguments and files; "" has that of all."""
+    recipe = Dockerfile((folder / "Dockerfile").read_text(encoding="utf-8"))
+    sources = {path.relative_to(folder).as_posix(): path.read_bytes() for path in _sources(folder)}
+    found = {}
+    for stage in STAGES:
+        stages = recipe.closure([stage])
+        if "forky" in stages:  # PG_PACKAGES may put this stage in its place
+            stages.append("pgdg")
+        patterns = recipe.copied(*stages)
+        if "wheels" in patterns:
+            patterns.append("patroni/requirements.lock")
+        patterns += [f"{pattern}/*" for pattern in patterns]
+        total = hashlib.sha256(recipe.only(*stages).encode())
+        for argument in sorted(recipe.arguments(*stages) & ARGUMENTS.keys()):
+            total.update(f"{argument}={ARGUMENTS[argument]}\n".encode())
+        for path in sorted(
+            {one for pattern in patterns for one in fnmatch.filter(sources, pattern)}
+        ):
+            total.update(path.encode() + sources[path])
+        found[stage] = total.digest()
+    return found | {"": b"".join(found.values())}
 
 
 def _sources(folder: Path) -> list[Path]:
@@ -138,17 +181,22 @@ def bundle_name(stage: str, edition: str | None = None, s: Settings | None = Non
     """
     more = suffix(s) if s and stage in WITH_POSTGRESQL else ""
     source = "pgdg" if s and s.pg_packages == "pgdg" else ""
-    return f"citadelle-airgap/{stage}:{_tag(source, edition)}{more}"
+    return f"citadelle-airgap/{stage}:{_tag(source, edition, stage)}{more}"
 
 
 def missing(
     topology: Topology, edition: str | None = None, present: set[str] | None = None
 ) -> list[str]:
-    """Return the stages that have no image yet in ``present``, by default in the local engine."""
-    present, s = present or known(_own(topology)), topology.settings
-    common = _tag(_origin(s), edition)  # it reads every source
-    tags = {stage: common + (suffix(s) if stage in WITH_POSTGRESQL else "") for stage in STAGES}
-    return [stage for stage in STAGES if f"{s.cluster_name}/{stage}:{tags[stage]}" not in present]
+    """Return the `needed` stages without an image in ``present``, by default the local engine."""
+    present = present or known(_own(topology))
+    return [stage for stage in needed(topology) if name(topology, stage, edition) not in present]
+
+
+def available(topology: Topology) -> dict[str, str]:
+    """Return, by stage, the names of the `needed` images and of the others that are built."""
+    present, wanted = known(_own(topology)), needed(topology)
+    names = {stage: name(topology, stage) for stage in STAGES}
+    return {stage: one for stage, one in names.items() if stage in wanted or one in present}
 
 
 def _own(topology: Topology) -> str:
@@ -170,8 +218,10 @@ def size(image: str) -> int:
     return sum(step.size for step in engine.images.history(image))
 
 
-def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
-    """Return the latest edition available here, even from a bundle or another checkout.
+def latest_edition(
+    topology: Topology, present: set[str] | None = None, running: Collection[str] = ()
+) -> str:
+    """Return the latest edition that is here, even from a bundle, or in the ``running`` images.
 
     It is older than the current edition only if a bundle brought it and nothing else is available.
     """
@@ -179,8 +229,15 @@ def latest_edition(topology: Topology, present: set[str] | None = None) -> str:
     own = editions(present, name(topology, "pod", ""))
     own = {one for one in own if not missing(topology, one, present)}
     brought = editions(verified_ids(), bundle_name("pod", "", topology.settings))
-    latest = max({current_edition(), *own, *brought})
-    return max(brought) if brought and latest not in own else latest
+    # A running image whose sources have not changed stays, so the others are built in its edition.
+    prefixes = tuple(f"{stage}:{digest}" for stage, digest in tags(topology, "").items())
+    unchanged = {image for image in running if image.partition("/")[2].startswith(prefixes)}
+    in_use = {edition_of(image) for image in unchanged}
+    can_be_fetched = in_use - {edition_of(image) for image in running if image not in unchanged}
+    latest = max({current_edition(), *own, *brought, *in_use})
+    if brought and latest not in own | can_be_fetched:
+        return max(brought)
+    return latest
 
 
 def editions(names: Iterable[str], first: str) -> set[str]:
@@ -193,8 +250,11 @@ def ready(topology: Topology) -> dict[str, str]:
     edition, present = latest_edition(topology), known()
     own = {stage: name(topology, stage, edition) for stage in STAGES}
     brought = {stage: bundle_name(stage, edition, topology.settings) for stage in STAGES}
-    found = (own, brought if verified_ids().keys() >= set(brought.values()) else {})
-    return next((one for one in found if one and present.issuperset(one.values())), {})
+    for names, usable in ((own, present), (brought, present & verified_ids().keys())):
+        found = {stage: image for stage, image in names.items() if image in usable}
+        if found.keys() >= {*needed(topology)}:
+            return found
+    return {}
 
 
 def verified_ids() -> dict[str, str]:

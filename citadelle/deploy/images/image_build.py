@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import os
-import re
 import shutil
+import sys
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from graphlib import TopologicalSorter
@@ -32,12 +32,13 @@ from citadelle.deploy.images import (
     shipping,
     testing,
 )
+from citadelle.deploy.images.dockerfile import Dockerfile
 from citadelle.deploy.images.package_source import PackageSource
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.settings.majors import MAJORS
 from citadelle.model.topology import Topology
-from citadelle.model.topology.inventory import Machine
+from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
 # Shared by every cluster of the checkout: wheels hold nothing of a cluster.
 WHEELS = SITE / "build" / "wheels" / "patroni"
@@ -56,51 +57,75 @@ FIRST = ("forky", "pgdg", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extensi
 # Between them, these images use every package index, and their labels keep its date.
 DATED = ("etcd", "pgbouncer", "pg")
 
-_START = re.compile(r"^(?=FROM )", re.MULTILINE)
-_NAME = re.compile(r"FROM \S+ AS (\S+)")
-_REFERENCE = re.compile(r"^(?:FROM |COPY --from=)(\S+)", re.MULTILINE)
 
-
-def build(cluster: Cluster, steps: Steps, *, anew: bool = False) -> None:
-    """Build the images that neither exist nor came with a bundle.
+def build(cluster: Cluster, steps: Steps, *more: str, anew: bool = False) -> None:
+    """Build the needed images and ``more`` stages, unless they exist or came with a bundle.
 
     With ``anew``, always rebuild the images that contain PostgreSQL, from today's packages.
     """
-    follow_edition(cluster.topology)
+    topology = cluster.topology
+    follow_edition(topology)
     timescaledb = "timescaledb" in cluster.settings.preloaded
     # Earlier images are listed by ID, because the new image may take the name of one of them.
     earlier = engine.images.identifiers(f"{cluster.name}/pg").values() if timescaledb else ()
-    _adopt(cluster, steps)
-    made = [*images.WITH_POSTGRESQL] if anew else images.missing(cluster.topology)
-    if made:
+    adopted = _adopt(cluster, steps)
+    if made := _to_build(topology, more, anew=anew):
         _warn_other_source(cluster)
         _make(cluster, steps, images.current_edition(), made, cache=not anew)
     if earlier:
-        for kept in packages.keep_timescaledb(images.name(cluster.topology, "pg"), {*earlier}):
+        for kept in packages.keep_timescaledb(images.name(topology, "pg"), {*earlier}):
             console.print(f"  Gardée pour les bases et les sauvegardes qui la chargent : {kept}")
-    listing = cluster.home.packages / f"{images.tag(cluster.topology, stage='pg')}.tsv"
-    if made or not listing.is_file():
+        if mask := images.available(topology).get("mask"):
+            packages.keep_timescaledb(mask, [images.name(topology, "pg")])
+    listing = cluster.home.packages / f"{images.tag(topology, stage='pg')}.tsv"
+    if made or adopted or not listing.is_file():
         with steps.step("Liste des paquets de chaque image"):
-            made_of = {stage: images.name(cluster.topology, stage) for stage in images.STAGES}
-            packages.record(listing, made_of)
+            packages.record(listing, images.available(topology))
     for warning in freshness.untested_warnings(packages.recorded(listing)):
         console.print(f"  [yellow]![/] {plain(warning)}")
 
 
+def _to_build(topology: Topology, more: Collection[str], *, anew: bool) -> list[str]:
+    stages = {*images.missing(topology)}
+    if more:
+        stages |= {*more} - images.available(topology).keys()
+    if anew or "pg" in stages:
+        # These open the same data, so they must have the same PostgreSQL and the same libc.
+        stages |= images.available(topology).keys() & {*images.WITH_POSTGRESQL}
+    return [stage for stage in images.STAGES if stage in stages]
+
+
 def send(cluster: Cluster, steps: Steps) -> None:
-    """Send every image to every machine, so that one archive serves them all."""
-    names = [images.name(cluster.topology, stage) for stage in images.STAGES]
+    """Send the needed images to every machine, so that one archive serves them all."""
+    names = [images.name(cluster.topology, stage) for stage in images.needed(cluster.topology)]
     machines = dict.fromkeys(cluster.topology.machines, names)
     shipping.ship(machines, _parent(CONTEXT), steps)
 
 
+def provide(cluster: Cluster, stage: str, machine: Machine = HERE) -> LocatedName:
+    """Return a stage's image on a machine, after building and sending it if it is not there."""
+    if not engine.images.exists(LocatedName(images.name(cluster.topology, stage), machine)):
+        # The command's own output may be SQL results or JSON.
+        with redirect_stdout(sys.stderr):
+            steps = Steps()
+            fetch_running(cluster, steps)
+            build(cluster, steps, stage)
+            names = [images.name(cluster.topology, stage)]
+            shipping.ship({machine: names}, _parent(CONTEXT), steps)
+    return LocatedName(images.name(cluster.topology, stage), machine)
+
+
 def fetch_running(cluster: Cluster, steps: Steps) -> None:
     """Fetch the running images that are missing here: a rebuild would replace every container."""
+    topology = cluster.topology
     found, known = containers.observe(cluster)[0], images.known()
     lacking = {image: name for name, c in found.items() if (image := c.image) not in known}
     if lacking:
-        machine = cluster.topology.container(next(iter(lacking.values()))).machine
-        fetch(cluster, machine, {images.tag_of(image) for image in lacking}, steps)
+        machine = topology.container(next(iter(lacking.values()))).machine
+        tools = {images.name(topology, "tools", images.edition_of(image)) for image in lacking}
+        wanted = {*lacking, *tools} - known
+        fetch(cluster, machine, {images.tag_of(image) for image in wanted}, steps)
+    follow_edition(topology, {one.image for one in found.values() if one.lasting})
 
 
 def fetch(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Steps) -> None:
@@ -137,7 +162,7 @@ def build_standalone(settings: Settings, folder: Path) -> str:
 
 
 def renew(cluster: Cluster, steps: Steps) -> None:
-    """Rebuild every image from today's packages; the new edition applies once all are built."""
+    """Rebuild the needed images from today's packages; the new edition applies once all are built."""
     edition = _new_edition(cluster.topology)
     _make(cluster, steps, edition, images.missing(cluster.topology, edition))
     _write_edition(edition)
@@ -151,9 +176,9 @@ def _new_edition(topology: Topology) -> str:
     return begun if recent and images.missing(topology, begun) else f"{now:%Y%m%d-%H%M}"
 
 
-def follow_edition(topology: Topology) -> None:
+def follow_edition(topology: Topology, running: Collection[str] = ()) -> None:
     """Switch to the latest edition available here, which another workstation may have built."""
-    if (latest := images.latest_edition(topology)) != images.current_edition():
+    if (latest := images.latest_edition(topology, running=running)) != images.current_edition():
         _write_edition(latest)
 
 
@@ -170,6 +195,7 @@ def _make(
         with steps.step("Image de base (Debian 13)"):
             base = debian.base_image(cluster.settings)
             source = package_source.of(cluster, base)
+        source = replace(source, built=_reusable(cluster.topology, edition, stages))
         labels = {**_labels(cluster), "base": debian.identity(base)}
         arguments = _arguments(cluster.topology, base, edition)
         seen: list[indexes.Index] = []
@@ -181,7 +207,7 @@ def _make(
                 image = images.name(cluster.topology, stage, edition)
                 _build(stage, source, arguments, image, labels, cache=cache)
                 seen.extend(_label_indexes(image) if stage in DATED else ())
-            elif cache:
+            elif cache and stage not in source.built:
                 # Build this stage once into the cache, so the images that need it share its layers.
                 _build(stage, source, arguments)
 
@@ -194,6 +220,13 @@ def _make(
         console.print(f"  [yellow]![/] {plain(warning)}", soft_wrap=True)
 
 
+def _reusable(topology: Topology, edition: str, stages: Collection[str]) -> dict[str, str]:
+    """Return the existing images of other stages: built again, they might get other packages."""
+    present = images.known(f"{topology.settings.cluster_name}/*")
+    names = {one: images.name(topology, one, edition) for one in images.STAGES if one not in stages}
+    return {stage: image for stage, image in names.items() if image in present}
+
+
 @contextmanager
 def _failure_explained(
     cluster: Cluster, source: PackageSource, arguments: dict[str, str]
@@ -202,7 +235,7 @@ def _failure_explained(
     try:
         yield
     except CitadelleError as error:
-        image, cause = images.name(cluster.topology, indexes.TESTING, arguments["EDITION"]), None
+        image, cause = f"{cluster.name}/{indexes.TESTING}:{images.tag(cluster.topology)}", None
         # This stage only needs Debian 13, so testing is not the cause if it fails too.
         with suppress(CitadelleError):
             _build(indexes.TESTING, source, arguments, image, _labels(cluster))
@@ -224,17 +257,14 @@ def _label_indexes(image: str) -> list[indexes.Index]:
 
 
 def _dockerfile(source: PackageSource) -> Dockerfile:
-    return Dockerfile(source.recipe((images.SOURCES / "Dockerfile").read_text(encoding="utf-8")))
+    text = (images.SOURCES / "Dockerfile").read_text(encoding="utf-8")
+    return Dockerfile(source.recipe(text), source.built)
 
 
 def _graph(stages: Sequence[str], source: PackageSource) -> dict[str, set[str]]:
     """Return the dependencies of each stage."""
     recipe = _dockerfile(source)
-    graph = {stage: recipe.needs(stage) for stage in recipe.closure(stages)}
-    if WHEEL_INSTALLER in graph:
-        graph[WHEEL_INSTALLER].add(WHEEL_BUILDER)
-        graph[WHEEL_BUILDER] = recipe.needs(WHEEL_BUILDER)
-    return graph
+    return {stage: recipe.needs(stage) for stage in recipe.closure(stages)}
 
 
 def _concurrently(make: Callable[[str], None], graph: dict[str, set[str]]) -> Iterator[str]:
@@ -268,11 +298,13 @@ def _labels(cluster: Cluster) -> dict[str, str]:
     return {"cluster": cluster.name, "ca": pki.fingerprint(cluster.home)}
 
 
-def _adopt(cluster: Cluster, steps: Steps) -> None:
+def _adopt(cluster: Cluster, steps: Steps) -> list[str]:
     """Give this cluster's name and labels to images that airgap-install has verified and loaded.
 
-    This is redone when a later bundle replaces an image, whose name changes only with docker/.
+    This is redone when a later bundle replaces an image, whose name follows only its sources.
+    Return the stages that changed.
     """
+    adopted = []
     verified = images.verified_ids()
     present = images.known() if verified else set()
     brought = {stage: images.bundle_name(stage, s=cluster.settings) for stage in images.STAGES}
@@ -282,6 +314,8 @@ def _adopt(cluster: Cluster, steps: Steps) -> None:
         if mine not in present or origin != images.bundle_origin(mine):
             with steps.step(f"Image {stage}, du bundle"):
                 engine.images.derive(brought[stage], mine, {**_labels(cluster), "bundle": origin})
+            adopted.append(stage)
+    return adopted
 
 
 def _warn_other_source(cluster: Cluster) -> None:
@@ -340,7 +374,7 @@ def _wheels(topology: Topology, base: str, source: PackageSource, labels: dict[s
     want = f"# {hashlib.sha256(images.LOCK.read_bytes() + base.encode()).hexdigest()}\n"
     if stamp.is_file() and stamp.read_text().startswith(want):
         return
-    builder = images.name(topology, WHEEL_BUILDER)
+    builder = f"{topology.settings.cluster_name}/{WHEEL_BUILDER}:{images.tag(topology)}"
     arguments = _arguments(topology, base, images.current_edition())
     _build(WHEEL_BUILDER, source, arguments, builder, labels)
     with tempfile.TemporaryDirectory(dir=_parent(WHEELS)) as scratch:
@@ -389,31 +423,3 @@ def _requirement(wheel: Path) -> str:
     project, version = wheel.name.split("-")[:2]
     digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
     return f"{project}=={version} --hash=sha256:{digest}\n"
-
-
-class Dockerfile:
-    """A multi-stage Dockerfile whose stages all have a name.
-
-    Docker's classic builder runs every stage that precedes ``--target``, needed or not. Giving each
-    build only the stages that it needs lets several images be built at once.
-    """
-
-    def __init__(self, text: str) -> None:
-        self._header, *stages = _START.split(text)
-        self._stages: dict[str, str] = {_NAME.findall(stage)[0]: stage for stage in stages}
-
-    def needs(self, stage: str) -> set[str]:
-        """Return the stages that this one starts from or copies from."""
-        return {*_REFERENCE.findall(self._stages[stage])} & self._stages.keys()
-
-    def closure(self, stages: Iterable[str]) -> list[str]:
-        """Return these stages and all that they need, in the order of the file."""
-        wanted = {*stages}
-        for stage in reversed(self._stages):
-            if stage in wanted:
-                wanted |= self.needs(stage)
-        return [stage for stage in self._stages if stage in wanted]
-
-    def only(self, stage: str) -> str:
-        """Return a Dockerfile that builds this stage and nothing else."""
-        return self._header + "".join(self._stages[one] for one in self.closure([stage]))

@@ -7,8 +7,9 @@ cached layers of every site, including those that keep Debian's packages.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
@@ -36,6 +37,8 @@ class PackageSource:
     key: bytes = b""
     # An index of Debian 13 has expired, which apt would refuse.
     expired: bool = False
+    # The existing images that later stages start from, by stage.
+    built: Mapping[str, str] = field(default_factory=dict)
 
     def recipe(self, dockerfile: str) -> str:
         """Return the Dockerfile for these repositories."""

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
 from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import labels, owned
-from citadelle.deploy import images
+from citadelle.deploy.images import image_build
 from citadelle.lab.wan.cross_site import MARK
 from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
@@ -43,7 +42,7 @@ def name(topology: Topology, node: str) -> str:
 
 def start_container(cluster: Cluster, node: str, link: Link, owner: str = WAN) -> None:
     """Start the container of a node's delay line, without sending packets through it yet."""
-    image = images.name(cluster.topology, "wan")
+    image = image_build.provide(cluster, "wan")
     network = f"container:{namespace.owner(cluster.topology, node)}"
     # The process limit allows for the dozen threads that `docker exec` starts in the container.
     line = replace(
@@ -54,12 +53,6 @@ def start_container(cluster: Cluster, node: str, link: Link, owner: str = WAN) -
     )
     values = (f"{v:g}" for v in (link.latency_ms, link.jitter_ms, link.loss_percent))
     line.detach(name(cluster.topology, node), "", *values, f"{link.rate_bits:.0f}")
-
-
-def require_image(topology: Topology) -> None:
-    """Raise CitadelleError if the delay line's image has not been built."""
-    if "wan" in images.missing(topology):
-        raise CitadelleError("L'image de la ligne à retard manque : lancez « invoke build ».")
 
 
 def start(cluster: Cluster, node: str, link: Link, rules: str, owner: str = WAN) -> None:

@@ -19,6 +19,7 @@ from citadelle.base.progress import Steps, console
 from citadelle.clients import engine
 from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import owned
+from citadelle.deploy.images import image_build
 from citadelle.lab.wan import cross_site, delay_line, netem
 from citadelle.lab.wan.cross_site import CLASS, TABLE, CrossSitePeers
 from citadelle.lab.wan.link import Link, parse
@@ -137,7 +138,7 @@ def slow(cluster: Cluster, link: Link, site: str = "") -> Impairment:
     image = namespace.image(cluster.topology)
     has_netem = netem.available(image)
     if not has_netem:
-        delay_line.require_image(cluster.topology)
+        image_build.provide(cluster, "wan")
     impairment = Impairment(NETEM if has_netem else DELAY_LINE, site, str(link))
     _undo(cluster, image, _read_impairments(cluster.topology, image, alive))
 

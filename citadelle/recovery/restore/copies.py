@@ -120,6 +120,7 @@ class Copy:
     pod: str = ""
     # Whether it reads the temporary repository loaded from an export.
     exported: bool = False
+    stage: str = "pg"
 
     @property
     def source(self) -> Source:
@@ -130,7 +131,7 @@ class Copy:
     def image(self) -> str:
         """The PostgreSQL image, on the machine that runs the copy."""
         topology = self.cluster.topology
-        return topology.there(images.name(topology, "pg"), self.pod or topology.backup[0])
+        return topology.there(images.name(topology, self.stage), self.pod or topology.backup[0])
 
     def _confined(self) -> Confined:
         of_pod = [Volume(f"{self.cluster.name}_conf-{self.pod}", "/etc/citadelle", read_only=True)]

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.signals import uninterrupted
+from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import sealed_writer
 from citadelle.databases.dump.source import Source
 from citadelle.databases.masking import checks, job, tables
 from citadelle.databases.masking.mask_file import Mask
 from citadelle.databases.masking.plan import Plan
+from citadelle.deploy.images import image_build
 from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import copies, side_copy
@@ -41,7 +44,11 @@ def dump(
         checks.require(plan)
         warned = checks.risks(plan) + checks.warnings(plan)
         _warn(warned)
-    key = job.site_key(cluster.home) if mask else ""
+    key = ""
+    if mask:
+        key = job.site_key(cluster.home)
+        copy = replace(copy, stage="mask")
+        image_build.provide(cluster, copy.stage, engine.where(copy.name))
     with _restored(copy, Request(request.to, reads=name), steps):
         copy.require_database(name)
         source = Source(copy.name, name, s.postgres_user, port=s.pg_port)

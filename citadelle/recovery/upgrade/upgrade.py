@@ -70,9 +70,8 @@ def with_version(cluster: Cluster, version: str) -> Cluster:
 
 def prepare_images(cluster: Cluster, new: Cluster, steps: Steps) -> None:
     """Build and send the new images; CitadelleError if they are vulnerable or lack a library."""
-    own = [images.name(new.topology, stage) for stage in reversed(images.WITH_POSTGRESQL)]
     # Rebuild the vulnerable images of an earlier attempt: the mirror may have a fix by now.
-    old = images.known().issuperset(own) and version_check.missing_fixes(new)
+    old = images.name(new.topology, "pg") in images.known() and version_check.missing_fixes(new)
     image_build.build(new, steps, anew=bool(old))
     if reason := version_check.missing_fixes(new):
         raise CitadelleError(f"{reason}. Rien n'a été touché : relancez ensuite.")

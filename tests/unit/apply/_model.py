@@ -115,7 +115,7 @@ class Model:
         self.written[name] = goal.parameters
 
     def _start(self, name, goal):
-        image = f"citadelle/pod:{goal.environment['IMAGE_TAG']}"
+        image = f"citadelle/pod:{goal.environment['IMAGE_TAG_POD']}"
         marks = goal.startup[name], goal.definitions[name]
         self.containers[name] = Instance(*marks, image, next(self.clock))
         if name in self.topology.pg:

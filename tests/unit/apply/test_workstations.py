@@ -45,7 +45,7 @@ def test_images_that_run_are_not_made_anew(
     made, old = (f"citadelle/{stage}:{tag}" for stage, tag in (("pod", "a"), ("pod", "old")))
     container = engine.Container("pg1-net", image=made)
     monkeypatch.setattr(containers, "observe", lambda *_: ({"pg1-net": container}, {}))
-    monkeypatch.setattr(images, "known", lambda: {old})
+    monkeypatch.setattr(images, "known", lambda *_: {old})
     monkeypatch.setattr(image_build, "owned", lambda *_: [made, old, "citadelle/tools:a"])
     monkeypatch.setattr(shipping, "contents", lambda *_: {})
     taken: list[object] = []

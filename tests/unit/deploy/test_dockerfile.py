@@ -5,7 +5,7 @@ import re
 import pytest
 
 from citadelle.deploy import images
-from citadelle.deploy.images.image_build import Dockerfile
+from citadelle.deploy.images.dockerfile import Dockerfile
 
 RECIPE = Dockerfile((images.SOURCES / "Dockerfile").read_text())
 

@@ -110,7 +110,7 @@ def test_new_images_are_in_force_at_the_end(
     new = edition.read_text()
 
     assert new > LATER
-    assert sum(f"-{new} " in one for one in built) == len(images.STAGES)
+    assert sum(f"-{new} " in one for one in built) == len(images.needed(TOPOLOGY))
     assert all(f"EDITION={new} " in one for one in built)
 
 
@@ -167,3 +167,18 @@ def test_interrupted_build_goes_on(
     monkeypatch.setattr(images, "known", lambda *_: cluster_images(begun, stages))
 
     assert (image_build._new_edition(TOPOLOGY) == begun) is resumed
+
+
+@pytest.mark.parametrize(
+    ("changed", "bundle", "expected"),
+    [(False, False, LATER), (True, False, LATER), (False, True, LATER), (True, True, EARLIER)],
+)
+def test_running_edition_is_kept_unless_only_a_bundle_has_the_new_image(changed, bundle, expected):
+    """Another workstation has updated, and this one may have newer sources for one image."""
+    running = cluster_images(LATER, ("pod", "pg"))
+    if changed:
+        running.add(f"citadelle/watch:0123456789ab-{LATER}")
+    if bundle:
+        images.VERIFIED_FILE.write_text(json.dumps(dict.fromkeys(bundle_images(EARLIER), "")))
+
+    assert images.latest_edition(TOPOLOGY, running, running) == expected

@@ -18,6 +18,7 @@ from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
 from citadelle.deploy import images
 from citadelle.deploy.images import debian, image_build
+from citadelle.deploy.images.dockerfile import Dockerfile
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -45,12 +46,39 @@ def test_what_is_no_source_changes_nothing(sources: Path, name: str) -> None:
     assert images.tag(TOPOLOGY) == before
 
 
-def test_a_source_changes_the_tag(sources: Path) -> None:
-    """An image that exists under its tag is up to date."""
-    before = images.tag(TOPOLOGY)
-    (sources / "wan" / "new").write_text("other")
+@pytest.mark.parametrize(
+    ("name", "stages"),
+    [
+        ("wan/new", "wan"),
+        ("watch/page/page.css", "watch"),
+        ("backup/mask/leaks.py", "mask"),
+        ("backup/mask/word_lists.py", "mask"),
+        ("backup/copies/rclone.py", "mirror"),
+        ("backup/mirror.py", "mirror"),
+        ("backup/keep-wal", "pg mask tools"),
+        ("backup/repository/timelines.py", "pg mirror mask tools"),
+        ("extension/pool.c", "pg mask tools"),
+        ("patroni/requirements.lock", "pg mask tools"),
+        ("etcd/start", "etcd tools"),
+        ("Dockerfile", ""),
+    ],
+)
+def test_a_source_changes_the_tags_of_the_images_that_hold_it(sources, name, stages):
+    before = images._contents(sources)
+    with (sources / name).open("a") as file:
+        file.write("# A comment.\n")
+    after = images._contents(sources)
 
-    assert images.tag(TOPOLOGY) != before
+    assert [stage for stage in images.STAGES if after[stage] != before[stage]] == stages.split()
+
+
+def test_every_source_is_in_an_image():
+    recipe = Dockerfile((images.SOURCES / "Dockerfile").read_text())
+    patterns = recipe.copied(*images.STAGES, "pgdg")
+    copied = {path for pattern in patterns for path in images.SOURCES.glob(pattern)}
+    left = [one for one in images._sources(images.SOURCES) if not copied & {one, *one.parents}]
+
+    assert {one.name for one in left} == {"Dockerfile", "requirements.in", "requirements.lock"}
 
 
 def test_testing_s_packages_are_never_older_than_they_were() -> None:

@@ -29,7 +29,10 @@ def test_new_workstation_uses_the_running_images(
     """The workstation's sources are newer, and their images have not been built yet."""
     monkeypatch.setattr(engine, "names", lambda *_, **__: ["citadelle-pg1-net"])
     monkeypatch.setattr(engine.containers, "find", lambda *_: [RUNNING])
+    there = ["citadelle/pod:envoye", "citadelle/log:ancien", "citadelle/log:perime"]
+    monkeypatch.setattr(engine.images, "identifiers", lambda *_: dict.fromkeys(there))
 
+    assert compose.image(cluster, "pod") == "citadelle/pod:ancien"
     assert compose.image(cluster, "log") == "citadelle/log:ancien"
 
 

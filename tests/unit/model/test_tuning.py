@@ -36,7 +36,7 @@ def rendered_files(chosen: str) -> dict[tuple[str, str], object]:
     }
     digests = dict.fromkeys((container.name for container in topology.containers), "")
     found["compose", "file"] = compose.file(topology, digests)
-    return found | {("compose", "values"): compose.values(topology, "", "")}
+    return found | {("compose", "values"): compose.values(topology, "", {})}
 
 
 @pytest.mark.parametrize(

@@ -96,4 +96,4 @@ for _name, _tasks in GROUPS.items():
     namespace.add_collection(Collection(_name, *_tasks))
 options.add_aliases(namespace)
 terminal.replace_unprintable()
-environment.remove_client_variables()
+environment.prepare()

@@ -42,7 +42,7 @@ def _secrets() -> dict[str, str]:
 
 def pytest_configure() -> None:
     """Keep the shell's PGHOSTADDR or PGSERVICE from leading a test to another server."""
-    environment.remove_client_variables()
+    environment.prepare()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

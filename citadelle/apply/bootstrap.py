@@ -28,7 +28,7 @@ from citadelle.databases import accounts, declared, extensions
 from citadelle.deploy import compose, containers, delivery, images, render, validate
 from citadelle.deploy.disk_checks import absent as absent_disks
 from citadelle.deploy.images import image_build
-from citadelle.machines import data_volumes, dns, preflight
+from citadelle.machines import data_volumes, dns, engine_trial, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
@@ -231,6 +231,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     with steps.step("Vérifications"):
         preflight.check(cluster)
         applied.refuse_older(cluster)
+    engine_trial.check(cluster, steps)
     ensure_images(cluster, steps)
     keys.refuse_dropped(cluster, images.name(cluster.topology, "pod"))
     dns.check(cluster)

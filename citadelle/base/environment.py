@@ -1,4 +1,4 @@
-"""Keep the operator's environment from redirecting the clients that Citadelle uses."""
+"""Prepare the operator's environment for the programs and the libraries that Citadelle uses."""
 
 from __future__ import annotations
 
@@ -8,16 +8,33 @@ import re
 # libpq takes from the environment every parameter that a connection leaves out, such as PGHOSTADDR
 # or PGSERVICE, and has no option to turn this off.
 _CLIENT_VARIABLE = re.compile(r"PG[A-Z]+|PGCONNECT_TIMEOUT|(ETCDCTL|PGBACKREST|PATRONICTL)_\w+")
+_LOOPBACK_PROXY = re.compile(r"(^|//|@)(localhost|127(\.\d+){3}|\[::1\])(:|/|$)")
 _removed: dict[str, str] = {}
 
 
-def remove_client_variables() -> None:
-    """Remove the variables of libpq, etcdctl, pgBackRest and patronictl from this process."""
+def prepare() -> None:
+    """Remove the variables that would redirect a client, and spell proxies as apt reads them."""
     for name in list(os.environ):
         if _CLIENT_VARIABLE.fullmatch(name):
             _removed[name] = os.environ.pop(name)
+    for name in ("http_proxy", "https_proxy", "no_proxy"):
+        if name.upper() in os.environ:
+            os.environ.setdefault(name, os.environ[name.upper()])
 
 
 def of_operator() -> dict[str, str]:
     """Return the whole environment, for a program that the operator has chosen."""
     return {**_removed, **os.environ}
+
+
+def proxy_advice() -> str:
+    """Return, in French, why the environment's proxy may have failed a download, if it may have."""
+    http, https = os.environ.get("http_proxy", ""), os.environ.get("https_proxy", "")
+    if https and not http:
+        return "Pour un miroir en http://, apt ne lit pas https_proxy : exportez aussi http_proxy."
+    if _LOOPBACK_PROXY.search(http) or _LOOPBACK_PROXY.search(https):
+        return (
+            "Un conteneur ne joint pas un proxy par 127.0.0.1 : donnez dans http_proxy et "
+            "https_proxy une autre adresse de cette machine, comme celle de docker0."
+        )
+    return ""

@@ -8,6 +8,7 @@ import functools
 import getpass
 import json
 import os
+import platform
 import select
 import sys
 from collections.abc import Iterable, Iterator
@@ -83,6 +84,11 @@ def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[N
     if needs is None or not when:
         yield
         return
+    if platform.system() != "Linux":  # the locks need flock(1)
+        raise CitadelleError(
+            f"Citadelle demande Linux, et ce système est {platform.system()}. Lancez-la dans une "
+            "machine virtuelle Debian ou Ubuntu (docs/installation.md#le-moteur)."
+        )
     if keyring.is_expected(home()):
         repository.refuse_foreign(home())  # the lock itself may be a link
     if INSTALLED and not needs.creates and not home().env_file.exists():

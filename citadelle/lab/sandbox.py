@@ -21,10 +21,12 @@ from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import HOME_VARIABLE, SITE, Home
+from citadelle.base.workspace import home as current_home
 from citadelle.clients import engine
 from citadelle.machines import coexistence
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.env import env_file
 from citadelle.model.settings import FIELDS
 from citadelle.observe.operations import dr_state, upgrade_state
 
@@ -37,6 +39,10 @@ USER_SUFFIX = "_apart"
 RUN_VARIABLE, RUN_FILE = "CITADELLE_STAGE_RUN", "stage-run"
 # Set by the verification too: the folder where the logs of a stage's clusters are kept.
 LOGS_VARIABLE, LOG_LINES = "CITADELLE_STAGE_LOGS", 500
+BUILD_VARIABLES = (
+    *("BASE_IMAGE", "DEBIAN_MIRROR", "DEBIAN_TESTING_MIRROR"),
+    *("PG_PACKAGES", "PGDG_MIRROR", "PGDG_KEY"),
+)
 SUBNETS = tuple(IPv4Network("10.208.0.0/16").subnets(new_prefix=22))
 
 
@@ -80,16 +86,25 @@ def prepare(
 
     ``variables`` override those of ``.env``, and ``places`` the keys of ``machines.yml``.
     """
-    place = home(purpose)
+    place, inherited = home(purpose), build_settings(current_home())
     remove(place)
     for file in (place.env_file, place.machines, place.databases):
         file.unlink(missing_ok=True)
-    env.create(place, overrides(purpose) | variables)
+    env.create(place, overrides(purpose) | inherited | variables)
     (place.path / RUN_FILE).write_text(os.environ.get(RUN_VARIABLE, ""))
     env.create_inventory(place, places or {})
     cluster = Cluster.load(place)
     pki.ensure(cluster)
     return cluster
+
+
+def build_settings(site: Home) -> dict[str, str]:
+    """Return a site's base image and package sources, which may be the only ones within reach."""
+    values = env_file.read(site.env_file).values if site.env_file.is_file() else {}
+    found = {name: value for name in BUILD_VARIABLES if (value := values.get(name))}
+    if "PGDG_KEY" in found:
+        found["PGDG_KEY"] = str(site.path / found["PGDG_KEY"])
+    return found
 
 
 def remove(place: Home) -> list[str]:

@@ -73,6 +73,11 @@ def create_closed(name: str, labels: Mapping[str, str]) -> None:
     cli.docker("network", "create", *cli.options(opt=options), *cli.labels(labels), name)
 
 
+def create_internal(name: str, subnet: str, labels: Mapping[str, str]) -> None:
+    """Create a network that only its containers and their machine reach."""
+    cli.docker("network", "create", "--internal", f"--subnet={subnet}", *cli.labels(labels), name)
+
+
 def connect(network: str, container: str) -> None:
     """Connect a container to an additional network."""
     cli.docker("network", "connect", network, container)

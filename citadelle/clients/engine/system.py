@@ -28,6 +28,8 @@ class Info:
     remaps: bool = False
     rootless: bool = False
     selinux: bool = False
+    desktop: bool = False
+    snap: bool = False
 
     def __str__(self) -> str:
         return f"{self.product} {self.version}"
@@ -42,8 +44,16 @@ def info(machine: Machine = HERE, seconds: float = SECONDS) -> Info:
     if hosts.is_podman(machine) and not limits:  # that answer is for cgroup v1
         controllers = api.call(machine, f"{api.LIBPOD}/info")["host"]["cgroupControllers"]
         limits = {"memory", "pids"} <= {*controllers}
-    flags = (name in options for name in ("userns", "rootless", "selinux"))
-    return Info(product, found["ServerVersion"], limits, *flags)
+    return Info(
+        product,
+        found["ServerVersion"],
+        limits,
+        remaps="userns" in options,
+        rootless="rootless" in options,
+        selinux="selinux" in options,
+        desktop="Docker Desktop" in found.get("OperatingSystem", ""),
+        snap=found.get("DockerRootDir", "").startswith("/var/snap/"),
+    )
 
 
 def storage(machine: Machine) -> str:

@@ -69,10 +69,9 @@ class Confined:
     """A container with no network, capabilities or writable path, unless a field grants them.
 
     An empty ``user`` means the image's user, and ``rights`` are the capabilities to keep.
-    ``inherited`` variables take our values without appearing on a command line, and ``downloads``
-    passes the HTTP proxies. The engine keeps the output only if ``logged``. ``beside`` names a
-    container whose PID namespace is shared. ``ports`` are ADDRESS:PORT:INNER. With
-    ``loads_modules``, the kernel loads the modules that it needs even under SELinux.
+    ``downloads`` passes the HTTP proxies. The engine keeps the output only if ``logged``.
+    ``beside`` names a container whose PID namespace is shared. ``ports`` are ADDRESS:PORT:INNER.
+    With ``loads_modules``, the kernel loads the modules that it needs even under SELinux.
     """
 
     image: str
@@ -84,7 +83,6 @@ class Confined:
     mounts: Sequence[Mount] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
     environment: Mapping[str, str] = field(default_factory=dict)
-    inherited: Sequence[str] = ()
     downloads: bool = False
     workdir: str = ""
     memory_mb: int = 0
@@ -157,7 +155,7 @@ class Confined:
             volume=self._mounts(Volume),
             mount=self._mounts(Bind),
             tmpfs=self._tmpfs(),
-            env=[*self.inherited, *map("=".join, self.environment.items())],
+            env=self.environment,
             workdir=self.workdir,
             memory=self.memory_mb << 20,
             shm_size=self.shm_mb << 20,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import os
 import re
@@ -12,8 +13,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from citadelle.base.environment import proxy_advice
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console
+from citadelle.base.progress import console, plain
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.model.settings import Settings
@@ -34,6 +36,16 @@ ORIGIN_LABEL = "base-origin"
 # Where Debian and RHEL keep the certificate authorities that the machine trusts.
 AUTHORITIES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
+_PULL_CAUSES = {
+    "x509": "le moteur ne reconnaît pas le certificat du registre ou du proxy",
+    "proxyconnect|Proxy Authentication": "le proxy du moteur refuse la connexion",
+    "toomanyrequests": "le registre limite les téléchargements, voir « docker login »",
+    "manifest unknown|not found": "introuvable dans son registre",
+    "unauthorized|denied|Forbidden": "accès refusé, voir « docker login »",
+    "dial tcp|[Tt]imeout|deadline|n'a pas fini": (
+        "registre injoignable ; un proxy se règle dans le service docker, pas dans le shell"
+    ),
+}
 # The instructions that install each file. Debian's image has no certificate authority.
 _INSTRUCTIONS = {
     "sources.list": """
@@ -60,7 +72,6 @@ def base_image(settings: Settings) -> str:
     lines = sources(settings)
     recipe = hashlib.sha256("\n".join([*lines, *DOCUMENTS]).encode()).hexdigest()[:12]
     image = f"citadelle-base:{SUITE}-{recipe}"
-    console.print(f"    {settings.base_image} introuvable : base faite de paquets Debian.")
     if not _present(image):
         _make(image, lines)
     return image
@@ -135,12 +146,22 @@ def _present(image: str) -> bool:
     return True
 
 
+@functools.cache
 def _pulled(image: str) -> bool:
+    """Try once in a command to download an image, and say why it failed."""
     try:
         engine.images.pull(image, PULL_SECONDS)
-    except CitadelleError:
+    except CitadelleError as error:
+        console.print(plain(f"    {image} : {pull_failure(str(error))}"), soft_wrap=True)
+        console.print("    La base sera faite de paquets Debian.")
         return False
     return True
+
+
+def pull_failure(error: str) -> str:
+    """Return, in French, the cause of a failed pull, followed by the engine's own words."""
+    causes = (cause for words, cause in _PULL_CAUSES.items() if re.search(words, error))
+    return f"{next(causes, 'téléchargement impossible')} ({error.rpartition('daemon: ')[2]})"
 
 
 def sources(settings: Settings, suite: str = SUITE, options: str = "") -> list[str]:
@@ -160,7 +181,7 @@ def sources(settings: Settings, suite: str = SUITE, options: str = "") -> list[s
         own = {"Debian": base, "Debian-Security": security}
     if "Debian" not in own:
         raise CitadelleError(
-            f"L'image de base {settings.base_image} est introuvable et aucun miroir Debian n'est "
+            f"L'image de base {settings.base_image} manque et aucun miroir Debian n'est "
             "connu ici : renseignez BASE_IMAGE (image chargée) ou DEBIAN_MIRROR dans .env."
         )
     # Where each suite lies on a mirror: the archive itself, its updates, the security archive.
@@ -215,6 +236,7 @@ def _make(image: str, lines: list[str]) -> None:
         archive = Path(scratch) / "base.tar"
         argv = [maker, "--quiet", "--variant=minbase", "--include=ca-certificates"]
         argv += [f"--keyring={KEYRING}", *(f"--dpkgopt={option}" for option in DOCUMENTS)]
+        argv.append("--dpkgopt=force-unsafe-io")  # an unfinished image is discarded
         # The build of the images warns of an expired index (package_source.py).
         argv += ['--aptopt=Acquire::Check-Valid-Until "false"', SUITE, str(archive), "-"]
         env = {**os.environ, "TMPDIR": str(_executable_folder())}
@@ -226,5 +248,7 @@ def _make(image: str, lines: list[str]) -> None:
             cause = "miroir joignable ?"
             if os.geteuid() != 0 and not shutil.which("newuidmap"):
                 cause = "sans root, il lui faut « sudo apt-get install uidmap »"
-            raise CitadelleError(f"mmdebstrap a échoué ({cause}) : {errors}")
+            raise CitadelleError(
+                f"mmdebstrap a échoué ({cause}) : {errors}\n{proxy_advice()}".rstrip()
+            )
         engine.images.create(image, archive, base=image.partition(":")[2])

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from citadelle import pki
 from citadelle.base import files
+from citadelle.base.environment import proxy_advice
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.base.workspace import SITE
@@ -29,6 +30,7 @@ from citadelle.deploy.images import (
     indexes,
     package_source,
     packages,
+    pip_settings,
     shipping,
     testing,
 )
@@ -162,7 +164,7 @@ def build_standalone(settings: Settings, folder: Path) -> str:
 
 
 def renew(cluster: Cluster, steps: Steps) -> None:
-    """Rebuild the needed images from today's packages; the new edition applies once all are built."""
+    """Rebuild the images from today's packages; the new edition applies once all are built."""
     edition = _new_edition(cluster.topology)
     _make(cluster, steps, edition, images.missing(cluster.topology, edition))
     _write_edition(edition)
@@ -231,7 +233,7 @@ def _reusable(topology: Topology, edition: str, stages: Collection[str]) -> dict
 def _failure_explained(
     cluster: Cluster, source: PackageSource, arguments: dict[str, str]
 ) -> Iterator[None]:
-    """Add to the error of a failed build what Debian testing lacks, if it lacks anything."""
+    """Add to the error of a failed build what Debian testing lacks, or what a proxy needs."""
     try:
         yield
     except CitadelleError as error:
@@ -241,7 +243,7 @@ def _failure_explained(
             _build(indexes.TESTING, source, arguments, image, _labels(cluster))
             cause = testing.explain(cluster.settings, image)
             engine.images.remove(image)
-        if cause:
+        if cause := cause or proxy_advice():
             raise CitadelleError(f"{error}\n\n{cause}") from None
         raise
 
@@ -398,25 +400,24 @@ def _run_pip(builder: str, target: Path) -> None:
     scratch = Tmpfs(options="exec")  # pip runs what it compiles there
     mounts: list[Mount] = [scratch, Bind(str(target), "/wheels")]
     mounts += [Bind(str(images.LOCK), "/requirements.lock", read_only=True)]
-    environment = {"HOME": scratch.place}
-    bundle = os.environ.get("PIP_CERT") or os.environ.get("SSL_CERT_FILE")
-    if bundle and Path(bundle).is_file():
-        mounts += [Bind(bundle, "/ca.crt", read_only=True)]
-        environment["PIP_CERT"] = "/ca.crt"
-    passed = [name for name in ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT") if name in os.environ]
-    pip = "python3 -m pip wheel --no-cache-dir --no-build-isolation --require-hashes"
-    command = f"{pip} --requirement /requirements.lock --wheel-dir /wheels"
+    settings = pip_settings.read()
+    for key in pip_settings.FILES:
+        path = Path(settings.pop(key, "")).expanduser()
+        if path.is_file():
+            settings[key] = f"/{key}.pem"
+            mounts.append(Bind(str(path.resolve()), settings[key], read_only=True))
+    # The settings arrive on standard input, because an index's URL may hold a password.
+    lines = ["[global]", *(f"{key} = {value}" for key, value in settings.items())]
+    environment = {"HOME": scratch.place, "PIP_CONFIG_FILE": f"{scratch.place}/pip.conf"}
+    command = (
+        'cat > "$PIP_CONFIG_FILE" && python3 -m pip wheel --no-cache-dir --no-build-isolation '
+        "--require-hashes --requirement /requirements.lock --wheel-dir /wheels"
+    )
     owner = f"{os.getuid()}:{os.getgid()}"
     container = Confined(
-        builder,
-        "bridge",
-        owner,
-        mounts=mounts,
-        environment=environment,
-        inherited=passed,
-        downloads=True,
+        builder, "bridge", owner, mounts=mounts, environment=environment, downloads=True
     )
-    container.run("sh", "-c", command, seconds=BUILD_SECONDS)
+    container.run("sh", "-c", command, stdin="\n".join(lines).encode(), seconds=BUILD_SECONDS)
 
 
 def _requirement(wheel: Path) -> str:

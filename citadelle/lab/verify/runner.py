@@ -23,7 +23,7 @@ from xml.etree import ElementTree
 
 from citadelle.apply import bootstrap
 from citadelle.base import pages, progress
-from citadelle.base.environment import remove_client_variables
+from citadelle.base.environment import prepare as prepare_environment
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.pages import REPORTS, Head
@@ -363,5 +363,5 @@ def _write(stages: list[Result], failures: Failures) -> None:
 if __name__ == "__main__":
     # A background job ignores SIGINT, and so would the stages that it ends.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    remove_client_variables()
+    prepare_environment()
     sys.exit(main(sys.argv[1:]))

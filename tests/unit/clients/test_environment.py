@@ -31,7 +31,7 @@ def test_every_variable_that_libpq_declares_is_removed(monkeypatch):
     for name in names:
         monkeypatch.setenv(name, "ailleurs")
 
-    environment.remove_client_variables()
+    environment.prepare()
 
     assert not names & os.environ.keys()
     assert names <= environment.of_operator().keys()

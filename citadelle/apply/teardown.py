@@ -61,9 +61,17 @@ def remove_mislabelled(cluster: Cluster, steps: Steps) -> None:
                 for batch in _batches(names):
                     engine.containers.stop(*batch)
                 engine.containers.remove(*names)
+                engine.containers.stop(*_without_pod(cluster, machine))
                 engine.networks.remove(*networks)
 
     engine.each(cluster.topology.machines, remove)
+
+
+def _without_pod(cluster: Cluster, machine: Machine) -> list[str]:
+    """Return the containers whose pause container is gone; the plan would wait for their answer."""
+    found = engine.containers.find(*owned(cluster, "container", [machine]))
+    present = {one.id for one in found}
+    return [one.name for one in found if one.lasting and one.joined and one.joined not in present]
 
 
 def release_vip(names: Iterable[str]) -> None:

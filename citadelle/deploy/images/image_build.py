@@ -237,7 +237,7 @@ def _failure_explained(
     try:
         yield
     except CitadelleError as error:
-        image, cause = f"{cluster.name}/{indexes.TESTING}:{images.tag(cluster.topology)}", None
+        image, cause = f"{cluster.name}/{indexes.TESTING}:diagnostic", None
         # This stage only needs Debian 13, so testing is not the cause if it fails too.
         with suppress(CitadelleError):
             _build(indexes.TESTING, source, arguments, image, _labels(cluster))

@@ -578,7 +578,10 @@ QUICK = [*selection.SHORT]
         (["tests/machines/test_flows.py"], ["machines"]),
         (
             ["docs/tutoriel.md"],
-            ["lifecycle (backup_key, harmless, installed, next_year, refusals, tutorial, up)"],
+            [
+                "lifecycle (backup_key, environment, harmless, installed, "
+                "next_year, refusals, tutorial, up)"
+            ],
         ),
         (["un/nouveau/fichier"], [name for name in stages.STAGES if name not in QUICK]),
     ],

@@ -168,7 +168,7 @@ def gap_warnings(repository: Repository, s: Settings) -> Iterator[str]:
     for before, after in pairwise(spans):
         hole = f"{format_time(before.end, s)} et le {format_time(after.start, s)}"
         yield f"trou dans les archives : rien ne se restaure entre le {hole}"
-    if spans and any(gap["next"] > repository.backups[-1].first for gap in repository.gaps):
+    if spans and any(gap["next"] > repository.usable[-1].first for gap in repository.gaps):
         since = format_time(spans[-1].end, s)
         yield (
             f"trou dans les archives depuis le {since} : rien de plus récent ne "

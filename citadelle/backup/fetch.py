@@ -48,6 +48,9 @@ def run(
         _start(source, container, kind, "fetch", name, _epoch(at), request=request)
     work = engine.containers.get(container)
     _follow(container, request, steps, "Copie rendue par le second dépôt")
+    # The copy keeps the backups that the repository had lost, and so no longer listed.
+    with suppress(CitadelleError):  # the next step says why a repository does not open
+        _relist(source)
     try:
         show_restorable(source)
     except UnusableError as error:
@@ -85,11 +88,28 @@ def repair(
     )
     for name in end["failed"]:
         console.print(f"[yellow]⚠[/] Cette copie n'a pas l'archive {plain(name)} intacte.")
+    with steps.step("Liste des sauvegardes"):
+        _relist(source)
     # An interrupted command may have put files back without verifying them.
     if end["files"] or repository.read(pgbackrest.state(topology)).has_damaged_files():
         with steps.step("Lecture de tout le dépôt (pgbackrest verify)") as report:
             backups.verify(cluster, report)
     return repository.read(pgbackrest.state(topology))
+
+
+def _relist(source: Source) -> None:
+    """Have pgBackRest list every backup whose folder is in the repository."""
+    keys = _files_of(source, Role.JOBS)
+    source.writer(keys).run(*pgbackrest.program("repository/relist"), seconds=backups.DAY)
+
+
+def _files_of(source: Source, role: Role, *, anew: bool = False) -> Volume:
+    """Return the volume of a container's files; only ``anew`` changes those that are in service."""
+    cluster = source.cluster
+    consumer = next(one for one in cluster.topology.containers if one.role is role)
+    if anew or not engine.containers.find(cluster.topology.container(consumer.name)):
+        delivery.deliver(cluster, images.name(cluster.topology, "pod"), [consumer])
+    return Volume(f"{cluster.name}_conf-{consumer.name}", "/etc/citadelle", read_only=True)
 
 
 def _request(kind: str, name: str, at: str | datetime | None) -> str:
@@ -134,8 +154,8 @@ def _kind(cluster: Cluster, wanted: str) -> str:
 def _start(source: Source, container: str, kind: str, *arguments: str, request: str) -> None:
     cluster, s = source.cluster, source.cluster.settings
     mirror = next(c for c in cluster.topology.containers if c.role is ROLES[kind])
-    delivery.deliver(cluster, images.name(cluster.topology, "pod"), [mirror])
-    key = Volume(f"{cluster.name}_conf-{mirror.name}", "/etc/citadelle", read_only=True)
+    # A repair runs beside `up`, so it must not deliver other files than those that `up` does.
+    key = _files_of(source, mirror.role, anew=arguments[0] == "fetch")
     server = s.backup_copies[kind][0]
     image = cluster.topology.there(images.name(cluster.topology, "pod"), source.node)
     found = dns.addresses(s, image, server) if dns_names.is_name(server) else [server]

@@ -105,10 +105,15 @@ class Repository:
         """Tell whether a backup or a WAL segment is known to be damaged."""
         return bool(self.damaged_wal) or any(one.damage for one in self.backups)
 
+    @property
+    def usable(self) -> list[Backup]:
+        """The backups from which a restore can start."""
+        return [one for one in self.backups if not (one.damage or one.abandoned)]
+
     def spans(self) -> list[Span]:
         """Return the restorable periods, oldest first, merging those that overlap."""
         found: list[Span] = []
-        for backup in (one for one in self.backups if not (one.damage or one.abandoned)):
+        for backup in self.usable:
             end = self._reaches(backup)
             if found and backup.stop <= found[-1].end:
                 found[-1] = Span(found[-1].start, max(end, found[-1].end))

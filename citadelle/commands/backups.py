@@ -85,6 +85,8 @@ def backup_list(_c: Context, json: bool = False) -> None:
         cluster = current_cluster()
         backups.require(cluster.topology)
         leader = Patroni(cluster).leader()
+        with suppress(CitadelleError):  # the state that follows says what is wrong
+            pgbackrest.check(cluster.topology)
         found = repository.observe(cluster.topology, leader, pgbackrest.READ_SECONDS)
         if json:
             if found is None:
@@ -131,7 +133,8 @@ def backup_fetch(
     from citadelle.backup import export, fetch
     from citadelle.backup.restore_source import Source
 
-    with handle_errors(export.RESUME), cluster_lock("backup.fetch"):
+    command = "backup.fetch --repair" if repair else "backup.fetch"
+    with handle_errors(export.RESUME), cluster_lock(command):
         cluster = current_cluster()
         from_copy = from_.lower() in ("", *fetch.ROLES)
         if repair and (name or not from_copy):

@@ -79,6 +79,7 @@ NEEDS: dict[str, Needs | None] = {
     # These commands may take hours.
     "backup": Needs(any_version=True),
     "backup.export": Needs((REPOSITORY,), any_version=True),
+    "backup.fetch --repair": Needs((REPOSITORY,)),
     "db.dump --recipient": Needs((DUMP_COPY,)),
     "drill.restore": Needs((TRIAL,)),
     "upgrade --rehearse": Needs((TRIAL,)),

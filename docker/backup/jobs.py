@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 from typing import IO, Any
 
-from backup.repository import integrity, retention, take
+from backup.repository import integrity, retention, take, write_lock
 from backup.repository.state_files import replace
 
 # The second only reads the stanza of the current key.
@@ -51,7 +51,7 @@ def running(kind: str) -> bool:
 def make_room() -> None:
     """Expire old backups when the repository is too full to take a new one."""
     if retention.full() and (lock := _lock("full")):
-        with lock:
+        with lock, write_lock.held():
             retention.expire()
 
 
@@ -84,7 +84,8 @@ def run(kind: str) -> None:
         if kind.startswith(VERIFY):
             integrity.verify(tell, only_current=kind == VERIFY_CURRENT)
         else:
-            take.backup(kind, tell)
+            with write_lock.held():
+                take.backup(kind, tell)
     except (OSError, subprocess.SubprocessError) as error:
         tell(error=str(error)[-ERROR_LENGTH:] or "aucune explication")
     else:

@@ -83,6 +83,10 @@ def due(known: dict[str, Any], schedule: list[str], now: datetime) -> str | None
         return None  # `invoke upgrade` takes the first backup of a version
     if last["stanza"] < known["stanza"]:
         return "full"  # the first one under a new key, even if `invoke rotate` was killed
+    intact = [row for row in rows if not row["damage"]]
+    if not intact:
+        return "full"
+    last = intact[-1]
     # What came after a gap can only be replayed from a backup of that time.
     gap_since_last = any(
         gap["next"] > last["first"] and gap["until"] > last["start"] for gap in known["gaps"]
@@ -142,6 +146,7 @@ def integrity_metrics(known: dict[str, Any]) -> Iterator[str]:
     for kind, copy in known["copies"].items():
         last = copy["date"] or known["since"]
         yield f'citadelle_copy_last_timestamp_seconds{{copie="{kind}"}} {last:.0f}'
+        yield f'citadelle_repository_lost_files{{copie="{kind}"}} {copy["lost_count"]}'
         if kind == "s3" and copy["date"]:
             days = copy["days"] if copy["lock"] == "COMPLIANCE" else 0
             yield f"citadelle_copy_lock_days {days:.1f}"
@@ -250,6 +255,7 @@ def refresh_state(copies: list[str]) -> dict[str, Any] | None:
     if stored(CHECKED).get("date", 0) < time.time() - CHECK_SECONDS:
         integrity.check()
     known = state()
+    retention.record_earlier_expiry(known)
     known["damaged_nodes"] = [node for node in take.hosts() if node in known["damaged_nodes"]]
     return known | {"copies": {kind: known["copies"][kind] for kind in copies}}
 

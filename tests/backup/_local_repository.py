@@ -110,7 +110,7 @@ class LocalRepository:
 
 
 @contextmanager
-def started(image, free="2g"):
+def started(image, free="2g", more_mounts=()):
     """Yield a repository without a backup; ``free`` is the space that restore.py sees."""
     owner = UID[Role.COPY]
     mounts = [
@@ -118,6 +118,7 @@ def started(image, free="2g"):
         Tmpfs("/etc/citadelle", owner),
         Tmpfs(REPOSITORY_PATH, owner),
         Tmpfs(STATE_FOLDER, owner, f"size={free}"),
+        *more_mounts,
     ]
     with standalone.postgresql(image, START, mounts) as container:
         repository = LocalRepository(container)

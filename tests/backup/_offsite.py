@@ -25,7 +25,8 @@ COPY = f"copie:{FOLDER}"
 KEY = f"dpi-{hashlib.sha256(b'dpi').hexdigest()[:12]}"
 SECONDS = 300
 MIRROR = """
-from backup import mirror, object_lock
+from backup import mirror
+from backup.copies import object_lock
 mirror.COPY_SECONDS = mirror.RETRY_SECONDS = {}
 object_lock.COPIED_PART = "5M"
 mirror.main([])
@@ -149,6 +150,11 @@ class Site:
         self.write(f"backup/main/{label}/backup.manifest", encrypted())
         self.add_info("backup")
         return bundle
+
+    def record_expiry(self, label, first_segment):
+        """Stand for the retention, which test_losses.py runs."""
+        record = {"label": label, "first_segments": {"1": f"00000001{first_segment:016X}"}}
+        self.write("backup/main/retention.json", json.dumps(record).encode())
 
     def add_archive(self, month, size=64):
         """Add an archive of the database dpi, and return its dump."""

@@ -166,6 +166,7 @@ def test_what_expires_leaves_the_copy(site):
     site.copy()
     shutil.rmtree(folder(site, january))
     site.add_backup(SECOND)
+    site.record_expiry(SECOND, first_segment=2)
     shutil.rmtree(site.root / "backup/main" / FIRST)
     (site.root / site.segments[0]).unlink()
     site.copy()
@@ -205,6 +206,7 @@ def test_copy_keeps_its_backups_while_their_new_list_is_damaged(site):
     site.copy()
     before = site.local()
     site.add_backup(SECOND)
+    site.record_expiry(SECOND, first_segment=2)
     shutil.rmtree(site.root / "backup/main" / FIRST)
     site.flip("backup/main/backup.info")
     damaged = site.local()
@@ -275,6 +277,7 @@ def test_wal_waits_for_neither_an_archive_nor_a_backup(site):
     expected, sent = site.local(), site.link.sent
     site.add_archive("2020-01", 16 * MEBI)
     site.add_backup(SECOND, 16 * MEBI)
+    site.record_expiry(SECOND, first_segment=2)
     shutil.rmtree(site.root / "backup/main" / FIRST)
     (site.root / site.segments[0]).unlink()
     site.link.rate = MEBI / 8
@@ -341,3 +344,34 @@ def test_earlier_files_get_a_stronger_lock(site, account):
         site.copy()
 
     assert {lock(site, name) for name in site.local()} == {("COMPLIANCE", 60)}
+
+
+def test_archives_of_a_lost_repository_stay_locked_and_come_back(site):
+    dump = site.add_archive("2020-01")
+    site.copy()
+    checksum = site.local()[dump]
+    shutil.rmtree(site.root / "backup/archives")
+    site.write("backup/main/made", f"{time.time() + 1:.0f}".encode())
+    if site.kind == "s3":
+        site.server.lock(site.bucket, "COMPLIANCE")
+
+    site.copy()
+
+    assert site.status()["lost_archives"] == [folder(site, dump).name]
+    if site.kind == "s3":
+        assert lock(site, dump) == ("COMPLIANCE", 60)
+    assert repair(site) == (0, 1, [])
+    assert site.local()[dump] == checksum
+    assert keep_archives(site, "2020-03-02") == {"2020-01": ""}
+
+
+@only_sftp
+def test_archives_of_a_cluster_that_shares_the_server_are_left_alone(site):
+    site.add_archive("2020-01")
+    site.copy()
+    shutil.rmtree(site.root / "backup/archives")
+    site.write("backup/main/made", f"{time.time() - 3600:.0f}".encode())
+
+    site.copy()
+
+    assert (site.status()["lost_archives"], repair(site)) == ([], (0, 0, []))

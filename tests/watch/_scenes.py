@@ -376,6 +376,11 @@ SCENES = (
         ("CopieSansVerrou",),
     ),
     Scene(
+        "sauvegardes effacées à la main",
+        {series("citadelle_repository_lost_files", instance="backup1", copie="sftp"): "12"},
+        ("FichiersPerdus",),
+    ),
+    Scene(
         "sauvegarde manquée",
         {series("citadelle_backup_overdue_seconds", instance="backup1"): "20000"},
         ("SauvegardeEnRetard",),

@@ -52,9 +52,9 @@ def start(settings: ConfigParser, known: dict[str, Any], now: datetime) -> None:
     """Start a pass unless one runs. It has a thread, so that it neither delays nor ends backups."""
     section = settings.items("archives", raw=True) if settings.has_section("archives") else []
     busy = any(thread.name == THREAD for thread in threading.enumerate())
-    if (section or storage.STORE.exists() or MEASURES.exists()) and not busy:
+    copied = [name for copy in known["copies"].values() for name in copy["lost_archives"]]
+    if (section or copied or storage.STORE.exists() or MEASURES.exists()) and not busy:
         declared = {name: json.loads(value) for name, value in section}
-        copied = [name for copy in known["copies"].values() for name in copy["lost_archives"]]
         zone = now.tzinfo or UTC
         work = Pass(known["backups"], now.timestamp(), zone, only_in_copies=copied, **declared)
         threading.Thread(target=work.run, name=THREAD, daemon=True).start()

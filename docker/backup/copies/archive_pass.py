@@ -11,7 +11,8 @@ from collections.abc import Iterable, Mapping
 
 from backup.archives import storage
 from backup.archives.storage import DUMP, MANIFEST, RULES, Archive
-from backup.copies import rclone
+from backup.copies import former, rclone
+from backup.copies.former import folder_of
 from backup.copies.rclone import File
 from backup.copies.status import Status
 from backup.copies.target import Target
@@ -19,11 +20,6 @@ from backup.repository.file_list import DUMPS, REPOSITORY
 
 # A server may round the time of a file by this much.
 ROUNDING_SECONDS = 2
-
-
-def folder_of(name: str) -> str:
-    """Return the archive's folder, or that of the rules, in which a file is."""
-    return name.removeprefix(f"{DUMPS}/").partition("/")[0]
 
 
 def archive_names(files: Iterable[str]) -> set[str]:
@@ -54,7 +50,8 @@ class DumpCopier:
         copied = rclone.listing(target.folder, *filters)
         archives = storage.listed()
         local = rclone.listing(REPOSITORY, *filters)
-        absent = archive_names(copied) - {one.folder.name for one in archives}
+        earlier = [name for files in former.archives(target.folder).values() for name in files]
+        absent = archive_names([*copied, *earlier]) - {one.folder.name for one in archives}
         expired = absent & storage.expired()
         self._status.update(target.worker, lost_archives=sorted(absent - expired))
         target.remove([name for name in copied if folder_of(name) in expired])

@@ -19,7 +19,7 @@ from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import quote
 
-from backup.copies import rclone
+from backup.copies import former, rclone
 from backup.copies.status import Status
 from backup.copies.target import Target
 from backup.repository.contents import MADE
@@ -150,7 +150,7 @@ class LockKeeper:
     def __init__(self, status: Status) -> None:
         """Take the status to report to."""
         self._status = status
-        # These are the locks already read, by the object's name and the time of its upload.
+        # These are the locks already read, by the object's path and the time of its upload.
         self._known: dict[tuple[str, float], Lock] = {}
 
     def renew(self, target: Target) -> None:
@@ -160,7 +160,10 @@ class LockKeeper:
         if not default.seconds:
             return
         listing = rclone.listing(target.folder, "--exclude=/verrou/**")
-        objects = {(name, file.modified) for name, file in listing.items()}
+        objects = {(f"{target.folder}/{name}", file.modified) for name, file in listing.items()}
+        for place, files in former.archives(target.folder).items():
+            only_there = files.keys() - listing.keys()
+            objects |= {(f"{place}/{name}", files[name].modified) for name in only_there}
         self._known = {
             one: lock
             for one, lock in self._known.items()
@@ -169,7 +172,7 @@ class LockKeeper:
         unread = sorted(objects - self._known.keys())
         failures = []
         for start in range(0, len(unread), BATCH):
-            batch = {f"{target.folder}/{n}": (n, at) for n, at in unread[start : start + BATCH]}
+            batch = {path: (path, at) for path, at in unread[start : start + BATCH]}
             for path, lock in read(list(batch)).items():
                 self._known[batch[path]] = lock
                 try:

@@ -1,7 +1,7 @@
 """Take back from an off-site copy what the running repository has lost, or knows to be damaged.
 
 An archive is verified before it is put back. The backups and the WAL need the key, which this
-container lacks, so citadelle/backup/fetch.py has them verified afterwards.
+container lacks, so citadelle/backup/fetch.py has them listed and verified afterwards.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ from backup.archives import storage
 from backup.archives.collector import WAL_BYTES
 from backup.archives.storage import MANIFEST, RULES, Archive
 from backup.archives.timetable import Rule
-from backup.copies import archive_pass, fetch, rclone, rules
+from backup.copies import archive_pass, fetch, former, rclone, rules
 from backup.copies.rclone import File
 from backup.copies.stanza_passes import copied_info
 from backup.copies.target import own_folder
-from backup.repository import file_list, stanzas
+from backup.repository import expiry, stanzas, write_lock
 from backup.repository.contents import CHECKED, MADE, VERIFIED
 from backup.repository.file_list import DUMPS, REPOSITORY
 from backup.repository.state_files import stored
+from backup.repository.wal_index import SEGMENT
 
 # Downloads wait here, where neither the copies nor the PostgreSQL nodes reach them.
 STAGING = REPOSITORY / "backup/repair.tmp"
@@ -37,11 +38,14 @@ class Copy:
 
     def __init__(self, kind: str, at: float | None) -> None:
         """List the copy."""
-        self.filters = rclone.only_below([*file_list.folders(stanzas.present()), DUMPS])
+        self.filters = rclone.only_below([*rules.EVERY_STANZA, DUMPS])
         self.files: dict[str, File] = {}
         self._places: dict[str, str] = {}
+        listings = former.archives(own_folder())
         for place in fetch.places(kind, own_folder(), at):
-            for name, file in rclone.listing(place, *self.filters).items():
+            listings[place] = rclone.listing(place, *self.filters)
+        for place, files in listings.items():
+            for name, file in files.items():
                 if ".." not in name.split("/"):
                     self.files[name], self._places[name] = file, place
 
@@ -63,7 +67,9 @@ def repair(kind: str, at: float | None) -> dict[str, Any]:
     shutil.rmtree(STAGING, ignore_errors=True)
     STAGING.mkdir()
     try:
-        files = _repair_info()
+        copied = copied_info(own_folder())
+        with write_lock.held():
+            files = _repair_info(copied)
         copy = Copy(kind, at)
         if not copy.files:
             raise OSError("cette copie n'a aucun fichier de ce dépôt")
@@ -99,12 +105,19 @@ def _install(name: str) -> None:
     storage.sync(path.parent)
 
 
-def _repair_info() -> int:
+def _repair_info(copied: Mapping[str, bytes]) -> int:
     """Put back an info file or its .copy, if the other is gone too or shows the copy is current."""
-    copied, local = copied_info(own_folder()), file_list.lists()
+    record = expiry.read()
+    kept = {rules.stanza_of(name) for name in copied if not record.covers(name)}
+    names = [
+        n for one in sorted(kept) if stanzas.NAME.fullmatch(one) for n in rules.info_files(one)
+    ]
     repaired = 0
-    for name in (name for one in stanzas.present() for name in rules.info_files(one)):
+    for name in names:
         pair = (name, f"{name}.copy")
+        local = {
+            one: (REPOSITORY / one).read_bytes() for one in pair if (REPOSITORY / one).is_file()
+        }
         left = [local[one] for one in pair if local.get(one)]
         if not rules.is_sound_info(name, copied) or (left and copied[name] not in left):
             continue
@@ -122,7 +135,10 @@ def wanted_files(local: Mapping[str, File], copied: Mapping[str, File]) -> set[s
     verified = stored(VERIFIED)
     segments = set(verified.get("wal", ()))
     labels = {*verified.get("backups", ()), *stored(CHECKED).get("backups", ())}
-    wanted = rules.absent(local, copied).lost
+    lost = rules.absent(local, copied).lost
+    # pgBackRest refuses to read a segment that it has twice, with two checksums.
+    present = {name.rpartition("-")[0] for name in local if SEGMENT.fullmatch(Path(name).name)}
+    wanted = {name for name in lost if name.rpartition("-")[0] not in present}
     damaged_backups = defaultdict(list)
     for name in copied:
         backup = rules.BACKUP_FILE.fullmatch(name)
@@ -130,6 +146,8 @@ def wanted_files(local: Mapping[str, File], copied: Mapping[str, File]) -> set[s
             damaged_backups[backup["label"]].append(name)
         elif name in local and name.split("/", 2)[2] in segments:
             wanted.add(name)
+        elif name in local and local[name].size == 0 < copied[name].size:
+            wanted.add(name)  # `pgbackrest verify` may stop at an empty file, and name nothing
     for names in damaged_backups.values():
         # The checks name a backup and not its file. Unless a size tells which, any may be damaged.
         incomplete = [n for n in names if n not in local or local[n].size < copied[n].size]
@@ -141,6 +159,12 @@ def _repair_stanzas(copy: Copy) -> int:
     copied = {name: file for name, file in copy.files.items() if not name.startswith(f"{DUMPS}/")}
     wanted = wanted_files(rclone.listing(REPOSITORY, *copy.filters), copied)
     copy.download(wanted)
+    with write_lock.held():
+        record = expiry.read()  # the retention may have run during the download
+        return _install_changed([name for name in wanted if not record.covers(name)])
+
+
+def _install_changed(wanted: Collection[str]) -> int:
     repaired = 0
     # A folder that has its manifest counts as a finished backup, so the manifests go last.
     for name in sorted(wanted, key=lambda name: name.endswith(rules.MANIFEST)):

@@ -10,17 +10,17 @@ import re
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from backup.repository import stanzas
+from backup.repository import expiry, stanzas
 from backup.repository.contents import CHECKED, VERIFIED
 from backup.repository.state_files import stored
-from backup.repository.timelines import HISTORY
 from backup.repository.wal_index import SEGMENT
 
 # Every file that pgBackRest encrypts starts with these bytes, and is made of blocks of this size.
 ENCRYPTED, BLOCK_BYTES = b"Salted__", 16
 MANIFEST = "backup.manifest"
 BACKUP_FILE = re.compile(r"(?P<folder>backup/[^/]+/(?P<label>\d[^/]+))/.+")
-WAL_FILE = re.compile(r"(?P<version>archive/[^/]+/[^/]+)/(?:[0-9A-F]{16}/)?(?P<file>[^/]+)")
+# This pattern of rclone also matches a stanza that the repository has lost whole.
+EVERY_STANZA = ("archive/main*", "backup/main*")
 
 
 class Absent(NamedTuple):
@@ -69,47 +69,14 @@ def verified(suspects: Mapping[str, float]) -> set[str]:
 
 
 def absent(local: Collection[str], copied: Collection[str]) -> Absent:
-    """Sort the files that only the copy has.
-
-    The retention deletes whole backups and the oldest WAL. So a file is lost if its backup is still
-    there, or if older WAL is.
-    """
-    oldest_segments = _oldest_segments(local)
-    incomplete = stored(CHECKED).get("backups", {})
-    expired_stanzas = stanzas.expired()
+    """Sort the files that only the copy has. One that pgBackRest never writes is neither."""
+    # The retention writes its record before it deletes, so the record is read last.
+    names = [name for name in copied if name not in local and not (stanzas.ROOT / name).exists()]
+    record = expiry.read()
     found = Absent(set(), set())
-    for name in copied:
-        if name in local or (stanzas.ROOT / name).exists():
-            continue
-        backup = BACKUP_FILE.fullmatch(name)
-        if stanza_of(name) in expired_stanzas:
-            found.expired.add(name)
-        elif backup and (folder := stanzas.ROOT / backup["folder"]).exists():
-            # pgBackRest deletes the manifest first, so a folder without one may be expiring.
-            if (folder / MANIFEST).exists() or backup["label"] in incomplete:
-                found.lost.add(name)
-        elif _follows_kept_wal(name, oldest_segments):
-            found.lost.add(name)
-        else:
-            found.expired.add(name)
-    return found
-
-
-def _oldest_segments(names: Collection[str]) -> dict[str, str]:
-    """Return the first segment in the folder of each version of PostgreSQL."""
-    found: dict[str, str] = {}
     for name in names:
-        wal = WAL_FILE.fullmatch(name)
-        if wal and SEGMENT.fullmatch(wal["file"]):
-            found[wal["version"]] = min(wal["file"], found.get(wal["version"], wal["file"]))
+        if record.covers(name):
+            found.expired.add(name)
+        elif expiry.BACKUP_FILE.fullmatch(name) or expiry.WAL_FILE.fullmatch(name):
+            found.lost.add(name)
     return found
-
-
-def _follows_kept_wal(name: str, oldest_segments: Mapping[str, str]) -> bool:
-    wal = WAL_FILE.fullmatch(name)
-    if not wal or wal["version"] not in oldest_segments:
-        return False
-    file, oldest = wal["file"], oldest_segments[wal["version"]]
-    if HISTORY.fullmatch(file):
-        return file[:8] >= oldest[:8]  # both names start with their timeline
-    return bool(SEGMENT.fullmatch(file)) and file > oldest

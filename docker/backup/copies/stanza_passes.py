@@ -103,10 +103,12 @@ class StanzaCopier:
 
     def copy_backups(self, target: Target) -> None:
         """Send the new backups, then the info files that list them, then remove what expired."""
-        usable, expired_stanzas = usable_stanzas(), stanzas.expired()
+        # This comes first, because nothing can be sent to a full server.
+        target.purge_deleted(self._keep_days)
+        usable = usable_stanzas()
         # The info files are read after the search for expired files, and before that for new ones.
         # So they list no backup that this pass removes, and none that it does not send.
-        filters = rclone.only_below(file_list.folders([*usable, *expired_stanzas]))
+        filters = rclone.only_below(rules.EVERY_STANZA)
         absent = self._compare(target, filters)
         labels = sorted(path.parent.name for path in REPOSITORY.glob(f"backup/*/*/{MANIFEST}"))
         info = {name: text for name, text in _local_info().items() if stanza_of(name) in usable}
@@ -125,10 +127,9 @@ class StanzaCopier:
         # A backup.info that could not be sent leaves the copy with its earlier list of backups.
         if not any(name.endswith("/backup.info") for name in damaged):
             self._status.update(BACKUPS, arrived=labels)
-            target.remove([name for name in copied if stanza_of(name) in expired_stanzas])
+            target.remove(rules.absent(info, copied).expired)
             target.remove(absent.expired)
         target.purge_incoming()
-        target.purge_deleted(self._keep_days)
 
     def _compare(self, target: Target, filters: list[str]) -> rules.Absent:
         """Return the files that only the copy has, and report a copy that has no backup yet."""

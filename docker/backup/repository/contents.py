@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import re
 import subprocess
 import time
@@ -14,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from backup.repository import stanzas, timelines, wal_index
+from backup.repository import expiry, lost_wal, stanzas, timelines, wal_index
 from backup.repository.copy_reports import COPIES, copy_status, replayable_until
 from backup.repository.state_files import replace, stored
 from backup.repository.timelines import HISTORY, Branch, Timeline, Tree
@@ -212,6 +213,70 @@ def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
             reached, since, timeline = end, one.until, one.timeline
 
 
+def _breaks(ours: Followed, rows: list[dict[str, Any]], seen: list[Range]) -> list[dict[str, Any]]:
+    """Return the `gaps`, with those at either end of the WAL and those of lost history files."""
+    record = expiry.read()
+    usable = [
+        row
+        for row in rows
+        if not (row["damage"] or row["abandoned"] or record.covers(_manifest(row)))
+    ]
+    oldest = min((row["last"] for row in usable), default=math.inf)
+    expected = []
+    for row in usable:
+        timeline, last = int(row["wal"][:8], 16), number(row["wal"])
+        expected.append(Range(row["database"], timeline, last, last, row["stop"], row["stop"]))
+    for one in seen:
+        is_followed = any(branch.clip(one) for branch in ours.branches.get(one.version, ()))
+        if is_followed and place(one.last, one.until, ours.returned, one.version) > oldest:
+            expected.append(one)
+    segments = [*ours.segments, *lost_wal.markers(expected, ours.segments)]
+    return [*gaps(segments, ours.returned), *_without_history(ours)]
+
+
+def _without_history(ours: Followed) -> Iterator[dict[str, Any]]:
+    """Yield a gap before each timeline whose history file is lost: no replay can enter it."""
+    for version, branches in ours.branches.items():
+        segments = [one for one in ours.segments if one.version == version]
+        for branch in branches:
+            own = [one for one in segments if one.timeline == branch.tip]
+            earlier = [one for one in segments if one.timeline < branch.tip]
+            if own and earlier and not branch.ends:
+                first = min(own)
+                start = place(first.first, first.since, ours.returned, version)
+                yield {
+                    "last": start - 1,
+                    "next": start + 1,
+                    "since": min(max(earlier).until, first.since),
+                    "until": first.since,
+                    "segment": wal_index.name(branch.tip, first.first),
+                }
+
+
+def _manifest(row: dict[str, Any]) -> str:
+    return f"backup/{row['stanza']}/{row['label']}/backup.manifest"
+
+
+def _without_manifest(rows: list[dict[str, Any]]) -> dict[str, str]:
+    """Return the backups that pgBackRest still lists although they are gone, unless they expire."""
+    gone = [row for row in rows if not (stanzas.ROOT / _manifest(row)).exists()]
+    record = expiry.read()
+    lost = [row["label"] for row in gone if not record.covers(_manifest(row))]
+    return dict.fromkeys(lost, "backup.manifest manque")
+
+
+def _arrival_before(segment: Path) -> float:
+    """Return when the segment before this one arrived, or 0 if it is absent."""
+    position = wal_index.name(0, number(segment.name) - 1)[8:]
+    pattern = f"????????{position[:8]}/????????{position}-*"
+    arrivals = []
+    for path in segment.parents[1].glob(pattern):
+        with contextlib.suppress(OSError):  # it has expired meanwhile
+            if path.name < segment.name:
+                arrivals.append(path.stat().st_mtime)
+    return max(arrivals, default=0)
+
+
 def state(leader: int = 0) -> dict[str, Any]:
     """Return what `invoke status` and `invoke backup.list` show; ``leader`` as for `choose`."""
     known = info()
@@ -222,20 +287,26 @@ def state(leader: int = 0) -> dict[str, Any]:
     ]
     current = known["db"][-1]["id"] if known["db"] else 0
     forest = trees(offsets, saved)
-    branches, found, returned = followed(forest, {current: leader})
-    holes = [*gaps(found, returned)]
-    if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
-        # Look again once segments in transit have arrived. Later gaps are too recent to count.
-        time.sleep(IN_FLIGHT_SECONDS)
-        again = gaps(followed(trees(offsets, saved), {current: leader}).segments, returned)
-        holes = [gap for gap in again if gap["last"] < holes[-1]["next"]]
+    ours = followed(forest, {current: leader})
+    branches, found, returned = ours
     versions = {one["id"]: one["version"] for one in known["db"]}
     rows = [_row(backup, versions, returned) for backup in known["backup"]]
     for row in rows:
         end = int(row["wal"][:8], 16), timelines.lsn(row["lsn"])
         row["abandoned"] = not any(branch.holds(*end) for branch in branches[row["database"]])
     verified = stored(VERIFIED)
-    damaged = verified.get("backups", {}) | stored(CHECKED).get("backups", {})
+    damaged = _without_manifest(rows) | verified.get("backups", {})
+    damaged |= stored(CHECKED).get("backups", {})
+    for row in rows:
+        row["damage"] = _damage(row, damaged)
+    seen = lost_wal.last_seen(offsets, found)
+    holes = _breaks(ours, rows, seen)
+    if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
+        # Look again once segments in transit have arrived. Later gaps are too recent to count.
+        time.sleep(IN_FLIGHT_SECONDS)
+        again = _breaks(followed(trees(offsets, saved), {current: leader}), rows, seen)
+        horizon = max(gap["next"] for gap in holes)
+        holes = [gap for gap in again if gap["last"] < horizon]
     copies = {}
     for kind in ("sftp", "s3"):
         told = stored(COPIES / f"{kind}.json")
@@ -244,10 +315,10 @@ def state(leader: int = 0) -> dict[str, Any]:
     unreadable = [found for name in verified.get("wal", ()) for found in arrived(offsets, name)]
     for version, path, at in unreadable:
         where = place(number(path.name), at, returned, version)
-        gap = {"last": where - 1, "next": where + 1, "since": at, "until": at}
+        gap = {"last": where - 1, "next": where + 1, "since": _arrival_before(path), "until": at}
         holes.append(gap | {"segment": path.name[:24]})
     return {
-        "backups": [row | {"damage": _damage(row, damaged)} for row in rows],
+        "backups": rows,
         # This is the major version of PostgreSQL that archives here now.
         "version": known["db"][-1]["version"] if known["db"] else None,
         "database": current,
@@ -311,6 +382,7 @@ def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]
         "version": versions[database],
         "database": database,
         "needs": backup["reference"] or [],
+        "first_wal": wal["start"],
         "wal": wal["stop"],
         "lsn": backup["lsn"]["stop"],
     }

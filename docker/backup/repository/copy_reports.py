@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from backup.repository import stanzas
+from backup.repository import expiry, stanzas
 
 # mirror.py writes the status of the off-site copies here.
 COPIES = Path("/var/lib/copies")
@@ -28,7 +28,9 @@ def copy_status(told: dict[str, Any]) -> dict[str, Any]:
     texts = {name: ascii(told.get(name, "")).strip("'\"")[:400] for name in ("lock", "error")}
     numbers = {name: bounded(name) for name in ("date", "complete", "days")}
     # The next pass may be minutes away, so what has been repaired since the last one is left out.
-    lost = [name for name in _reported(told, "lost") if not _changed_at(name)]
+    record = expiry.read()
+    absent = (name for name in _reported(told, "lost") if not _changed_at(name))
+    lost = [name for name in absent if not record.covers(name)]
     suspects = [n for n, at in _reported(told, "suspects").items() if 0 < _changed_at(n) < at]
     damaged_info = [
         name
@@ -39,6 +41,7 @@ def copy_status(told: dict[str, Any]) -> dict[str, Any]:
         **texts,
         **numbers,
         "lost": lost[:SHOWN_FILES],
+        "lost_count": len(lost),
         "suspects": suspects[:SHOWN_FILES],
         "damaged_info": damaged_info[:SHOWN_FILES],
         "lost_archives": list(_reported(told, "lost_archives")),

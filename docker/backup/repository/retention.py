@@ -8,13 +8,16 @@ import shutil
 import subprocess
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
-from backup.repository import file_list, stanzas
+from backup.repository import expiry, file_list, stanzas
 from backup.repository.contents import state
 
 DAY_SECONDS = 86400
 FULL_BYTES = 256 * 2**20
+# With a count that the backups do not reach, pgBackRest expires neither a backup nor any WAL.
+KEEP_ALL = 9_999_999
 
 
 def sound(backup: dict[str, Any]) -> bool:
@@ -22,12 +25,16 @@ def sound(backup: dict[str, Any]) -> bool:
     return not (backup["damage"] or backup["error"] or backup["abandoned"])
 
 
+def _covers(backup: dict[str, Any], since: float) -> bool:
+    """Tell whether a restore to any moment from ``since`` on can do without earlier backups."""
+    return bool(backup["type"] == "full" and backup["stop"] < since and sound(backup))
+
+
 def expired(backups: Sequence[dict[str, Any]], since: float) -> int:
     """Return how many of the oldest backups no restore to a moment from ``since`` on needs."""
-    # Everything before the last sound full backup that precedes ``since`` has expired.
     count = 0
     for index, backup in enumerate(backups):
-        if backup["type"] == "full" and backup["stop"] < since and sound(backup):
+        if _covers(backup, since):
             count = index
     return count
 
@@ -39,32 +46,74 @@ def full() -> bool:
 
 
 def expire() -> None:
-    """Delete what is beyond BACKUP_KEEP; no backup may be under way."""
-    settings = configparser.ConfigParser(interpolation=None)
-    settings.read(stanzas.CONFIGURATION)
-    days = settings.getint("global", "repo1-retention-full")
-    known = state()
-    count = expired(known["backups"], time.time() - days * DAY_SECONDS)
+    """Delete what is beyond BACKUP_KEEP; the caller holds the write lock."""
+    known, since = state(), _start_of_retention()
+    count = expired(known["backups"], since)
     old, kept = known["backups"][:count], known["backups"][count:]
     if full():
-        # pgBackRest needs free space to rewrite backup.info before it deletes anything.
-        listed = [f"backup/{one['stanza']}/{one['label']}" for one in known["backups"]]
-        partial = {*file_list.unfinished()} - {*listed}
-        for folder in (*partial, *reversed(listed[:count])):
-            shutil.rmtree(stanzas.ROOT / folder, ignore_errors=True)
+        _free_space(known["backups"], old)
     if old:
         for name in _unneeded(known, kept):
             _mark_expired(name)
     for name in stanzas.expired():
         _erase(name)
-    if not old:
+    if not (kept and _covers(kept[0], since)):
         return
+    oldest = kept[0]
+    _record(known, kept)
     # Only the stanza that has both old and kept backups is left to pgBackRest. In any other, it
     # would delete the WAL that precedes the first backup.
-    name = kept[0]["stanza"]
-    if any(one["stanza"] == name for one in old):
-        full_backups = [one for one in kept if one["stanza"] == name and one["type"] == "full"]
-        _expire(name, len(full_backups))
+    if any(one["stanza"] == oldest["stanza"] for one in old):
+        # pgBackRest counts the folders, which a loss or a repair may have changed since its list.
+        labels = stanzas.finished_backups(oldest["stanza"])
+        kept_full = [label for label in labels if label >= oldest["label"] and label.endswith("F")]
+        run_expire(oldest["stanza"], len(kept_full))
+
+
+def record_earlier_expiry(known: dict[str, Any]) -> None:
+    """Record what a release up to 1.4.0 has expired, which the copies would take for lost."""
+    backups = known["backups"]
+    if backups and not expiry.read().label and _covers(backups[0], _start_of_retention()):
+        _record(known, backups)
+
+
+def _start_of_retention() -> float:
+    settings = configparser.ConfigParser(interpolation=None)
+    settings.read(stanzas.CONFIGURATION)
+    return time.time() - settings.getint("global", "repo1-retention-full") * DAY_SECONDS
+
+
+def _free_space(listed: Sequence[dict[str, Any]], old: Sequence[dict[str, Any]]) -> None:
+    """Delete the unfinished and the old backups: pgBackRest needs space before it deletes any."""
+
+    def folder(backup: dict[str, Any]) -> str:
+        return f"backup/{backup['stanza']}/{backup['label']}"
+
+    unfinished = set(file_list.unfinished()) - {folder(backup) for backup in listed}
+    # A backup goes before those that it depends on.
+    newest_first = [folder(backup) for backup in reversed(old)]
+    for name in [*unfinished, *newest_first]:
+        shutil.rmtree(stanzas.ROOT / name, ignore_errors=True)
+
+
+def _record(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> None:
+    """Record that the backups before these have expired, with the WAL that pgBackRest removes.
+
+    For each version of PostgreSQL, that is the WAL before its first kept backup, or all of it if
+    the version has no backup and a later one exists (removeExpiredArchive, in its expire.c).
+    """
+    stanza, label = kept[0]["stanza"], kept[0]["label"]
+    first_segments: dict[str, str] = {}
+    version = 0
+    for backup in kept:
+        if backup["stanza"] == stanza:
+            version = backup["database"] - known["stanzas"][stanza]
+            first_segments.setdefault(str(version), backup["first_wal"])
+    for earlier in range(1, version):
+        first_segments.setdefault(str(earlier), expiry.AFTER_ALL_WAL)
+    before = expiry.read()
+    forgotten = [one for one in before.forgotten if one > label]
+    expiry.write(expiry.Record(stanza, label, first_segments, forgotten, before.removed_stanzas))
 
 
 def _mark_expired(name: str) -> None:
@@ -77,10 +126,14 @@ def _mark_expired(name: str) -> None:
 def _unneeded(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> set[str]:
     """Return the stanzas that hold nothing from the oldest kept backup on."""
     # A stanza after that backup's holds its WAL, even without a backup of its own.
-    needed = min([known["stanza"], *(one["stanza"] for one in kept)])
-    locked = (name for name, until in known["locked"].items() if 0 < until < kept[0]["start"])
-    earlier = (name for name in known["stanzas"] if name < needed)
-    return {*earlier, *locked} - {known["stanza"]}
+    first_needed = min([known["stanza"], *(one["stanza"] for one in kept)])
+    unneeded = {name for name in known["stanzas"] if name < first_needed}
+    # Of a stanza that no key opens, only the arrival of its last segment is known, if it has one.
+    for name, last_arrival in known["locked"].items():
+        if last_arrival and last_arrival < kept[0]["start"]:
+            unneeded.add(name)
+    unneeded.discard(known["stanza"])
+    return unneeded
 
 
 def _erase(name: str) -> None:
@@ -94,11 +147,14 @@ def _erase(name: str) -> None:
 
 def forget(label: str) -> None:
     """Delete one backup, and those that depend on it."""
-    # The retention count exceeds the number of backups, so that no other one expires.
-    _expire(stanzas.of_backup(label), 1 + len(state()["backups"]), f"--set={label}")
+    dependents = [one["label"] for one in state()["backups"] if label in one["needs"]]
+    before = expiry.read()
+    expiry.write(replace(before, forgotten=[*before.forgotten, label, *dependents]))
+    run_expire(stanzas.of_backup(label), KEEP_ALL, f"--set={label}")
 
 
-def _expire(name: str, kept: int, *options: str) -> None:
+def run_expire(name: str, kept: int, *options: str) -> None:
+    """Have pgBackRest keep this many full backups of a stanza."""
     rule = ("--repo1-retention-full-type=count", f"--repo1-retention-full={kept}")
     argv = [*stanzas.command(name), *rule, *options, "expire"]
     done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)

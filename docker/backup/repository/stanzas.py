@@ -66,6 +66,11 @@ def of_backup(label: str) -> str:
     return names[0] if names else current()
 
 
+def finished_backups(name: str) -> list[str]:
+    """Return the labels of a stanza's backups that have their manifest, listed or not."""
+    return sorted(path.parent.name for path in backups(name).glob("[0-9]*/backup.manifest"))
+
+
 def configuration(name: str) -> Path:
     """Return the file with a stanza's key; it is absent if .env lacks that key."""
     return CONFIGURATION.with_stem(f"pgbackrest-{name}")

@@ -65,6 +65,7 @@ def test_secret_in_a_description_turns_red(
     """`docker inspect` shows a container's environment to any user of the engine."""
     described = [{"Config": {"Env": [f"PGPASSWORD={VALUE.decode()}"]}}]
     monkeypatch.setattr(engine.api, "inspect", lambda *_: described)
+    monkeypatch.setattr(engine.images, "identifiers", lambda _: {})
     monkeypatch.setattr(engine.images, "history", lambda _: [])
     monkeypatch.setattr("citadelle.clients.engine.names", lambda *_argv, **_labels: ["objet"])
     assert f"{NAME} trouvé dans docker container inspect" in secrets._descriptions(cluster).seen

@@ -180,7 +180,7 @@ def test_backup_container_keeps_the_default_cpu_share() -> None:
 
 def test_compose_variables_match_the_provided_values() -> None:
     """An unknown variable would be empty, and an unused value would be misleading."""
-    assert set(VALUES) == VARIABLES | UNUSED
+    assert set(VALUES) == VARIABLES | UNUSED | {*compose.TAG_VARIABLES.values()}
     assert VARIABLES.isdisjoint(UNUSED)
 
 

@@ -32,6 +32,7 @@ def test_build_warns_once_about_an_untested_version(tmp_path, monkeypatch, capsy
     name, version = package.split()
     monkeypatch.setattr(image_build, "follow_edition", lambda _: None)
     monkeypatch.setattr(images, "verified_ids", dict)
+    monkeypatch.setattr(images, "known", lambda _: set())
     monkeypatch.setattr(images, "missing", lambda _: [])
     monkeypatch.setattr(engine.images, "get", lambda _: SimpleNamespace(id="sha256:1"))
     monkeypatch.setattr(packages, "installed", lambda _: [Package("deb", name, version)])

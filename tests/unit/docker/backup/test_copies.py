@@ -14,7 +14,7 @@ from backup.copies.archive_pass import DumpCopier
 from backup.copies.object_lock import Lock
 from backup.copies.rclone import File
 from backup.copies.status import BACKUPS, DUMPS, LOCKS, WAL, Status
-from backup.repository import copy_reports, stanzas, state_files
+from backup.repository import copy_reports, expiry, stanzas, state_files
 from invoke import Exit
 
 from citadelle.backup import fetch, mirror, repository
@@ -56,12 +56,21 @@ def write(name, **fields):
         (segment(3, 1), True),
         ("archive/main/17-1/00000001.history", False),
         ("archive/main/17-1/00000002.history", True),
+        ("archive/main/17-1/00000007-00000001-00000001.leader", False),
+        ("archive/main/17-1/00000001-00000002-00000002.leader", True),
+        (segment(1, 1).replace("main", "main-20270201-000000"), True),
+        (segment(1, 1, "18-2"), True),
+        ("backup/main/backup.history/2026/20260103-020000F.manifest.zst", False),
+        (BUNDLE.replace("0103", "0104"), False),
+        (BUNDLE.replace(LABEL, f"{LABEL}_20270105-020000D"), True),
         (BUNDLE, True),
         (BUNDLE.replace("2027", "2026"), False),
     ],
 )
 def test_absent_file_is_lost_unless_the_retention_explains_it(name, lost):
+    first_segments = {"0": expiry.AFTER_ALL_WAL, "1": f"{2:08X}{5:016X}"}
     write(MANIFEST)
+    expiry.write(expiry.Record("main", LABEL, first_segments, ["20270104-020000F"]))
 
     found = rules.absent({segment(2, 5), segment(2, 7)}, [name])
 
@@ -74,11 +83,10 @@ def test_file_that_a_listing_missed_is_not_removed():
     assert rules.absent([], [segment(1, 1)]) == (set(), set())
 
 
-def test_missing_manifest_is_kept_and_is_lost_once_the_check_says_so():
-    write(BUNDLE)
-    assert rules.absent([], [MANIFEST]) == (set(), set())
-    write("checked", backups={LABEL: "manque"})
-    assert rules.absent([], [MANIFEST]).lost == {MANIFEST}
+def test_without_a_record_nothing_has_expired():
+    names = {segment(1, 1), BUNDLE, MANIFEST}
+
+    assert rules.absent([], [*names, "archive/main/17-1/notes.txt"]) == (set(), names)
 
 
 def test_verification_counts_only_for_what_it_read_after_the_difference_was_seen():

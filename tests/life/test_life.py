@@ -27,6 +27,10 @@ KNOWN = {
         "1 db_add a fr-FR; 2 db_add c fr-FR; 3 db_drop c; 4 db_add c de-DE; 5 toggle_lock a; "
         "6 restore 2; 7 new_workstation; 8 db_clone c; 9 outdated_workstation etcd.repair"
     ),
+    "restore_too_early_then_to_the_right_instant": (
+        "1 db_add a fr-FR; 2 db_account a reader; 3 db_add b fr-FR; 4 db_password b; "
+        "5 restore 1; 6 restore 3"
+    ),
     "vault_written_during_a_takeover": "1 takeover_and_failback; 2 total_loss same-vault",
     "changes_before_a_rollback": (
         "1 db_add a fr-FR; 2 switchover; 3 upgrade; 4 db_password a; 5 db_add b fr-FR; "

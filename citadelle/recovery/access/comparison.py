@@ -52,8 +52,7 @@ class Comparison:
         undeclared = [name for name in self.then.databases if name not in self.s.databases]
         if self.today is None:
             return [name for name in undeclared if (DATABASE, name) in self.found.applied]
-        in_use = self.today.databases.keys() - self.today.returned
-        return [name for name in undeclared if name not in in_use]
+        return [name for name in undeclared if name not in self.today.in_use]
 
     @property
     def different(self) -> dict[str, dict[str, str]]:

@@ -20,7 +20,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.parsing.variables import SECOND_SUFFIX
 from citadelle.model.topology import Topology
-from citadelle.recovery.access import report, snapshot
+from citadelle.recovery.access import report, snapshot, undone
 from citadelle.recovery.access.comparison import Comparison
 from citadelle.recovery.access.snapshot import Account, Stored
 
@@ -55,11 +55,15 @@ def run(
         today = replace(today, timeline=state.NO_TIMELINE)
     elif today and today.system != then.system:
         today = None  # it is a new, empty cluster that was started after a total loss
+    uninterrupted = undone.without_last_restore(today) if today else None
+    # Data that hold the same record date from after that restore, which has undone none of them.
+    if today and today.undone != then.undone:
+        today = uninterrupted
     found = declared.observe(topology, server)
     change = Comparison(cluster.settings, then, found, today, old_passwords)
-    if not stored.report:
-        snapshot.store(cluster, keeper, Stored(stored.today, report.outcome(change)))
     specs = state.wanted(topology, found)
+    lines = stored.report or [*report.outcome(change), *report.withdrawn(change, specs)]
+    snapshot.store(cluster, keeper, Stored(stored.today, lines))
     first = (*_databases_sql(topology, server, change, specs), *_revocations_sql(change, specs))
     sql(f"BEGIN;\n{''.join(first)}COMMIT;")
     # The roles are applied all the same, and the start of the cluster reports the rest.
@@ -67,6 +71,12 @@ def run(
         declared.ensure(_without_refused_settings(cluster, server), server, despite_conflicts=True)
     _create_extra_accounts(topology, server, change)
     _set_accounts(topology, server, change, specs)
+    if today and uninterrupted:
+        after = snapshot.read(topology, server)
+        record = undone.record(uninterrupted, after, cluster.settings.databases)
+        sql(f"{accounts.HIDE_FROM_LOGS}BEGIN;{undone.record_sql(record)}COMMIT;")
+        more = [line for line in report.lost(today, after) if line not in lines]
+        snapshot.store(cluster, keeper, Stored(stored.today, [*lines, *more]))
 
 
 def start_cluster(cluster: Cluster, steps: Steps) -> list[str]:

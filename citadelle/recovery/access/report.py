@@ -16,7 +16,7 @@ from citadelle.databases import state
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.recovery.access.comparison import NEW_ROLE, Comparison
-from citadelle.recovery.access.snapshot import Snapshot
+from citadelle.recovery.access.snapshot import Account, Snapshot
 
 NEW_PASSWORD = "« invoke db.password NOM » en donne un nouveau"  # noqa: S105  # advice
 History = Sequence[Mapping[str, Any]]
@@ -153,6 +153,32 @@ def _accounts(change: Comparison) -> Iterator[tuple[str, str]]:
     for name in sorted(today.keys() - existing):
         if today[name].login:
             yield name, "absent, car il a été créé depuis, hors de databases.yml"
+
+
+def withdrawn(change: Comparison, specs: Mapping[state.Key, state.Spec]) -> list[str]:
+    """Name the groups and the powers that accounts had at the restored instant, and do not keep."""
+    fates = []
+    for name, then in sorted(change.then.accounts.items()):
+        declared = specs.get((state.ROLE, name), {}).get("member_of", ())
+        groups = {*change.revoked_groups(name)} - {*declared}
+        powers = {*then.powers} - {*change.wanted(name, then).powers}
+        if names := sorted(groups | powers):
+            fates.append((name, f"ne retrouve pas {', '.join(names)}"))
+    return _grouped("Droits retirés depuis cet instant :", fates) if fates else []
+
+
+def lost(today: Snapshot, after: Snapshot) -> list[str]:
+    """Name the groups and the powers that accounts had before the restore, and no longer have."""
+    fates = []
+    for name in sorted(today.accounts.keys() & after.accounts.keys()):
+        if names := sorted(_rights(today.accounts[name]) - _rights(after.accounts[name])):
+            fates.append((name, f"n'a plus {', '.join(names)}"))
+    return _grouped("Droits perdus par ce retour en arrière :", fates) if fates else []
+
+
+def _rights(account: Account) -> set[str]:
+    rights = {*account.groups, *account.powers}
+    return rights | {"LOGIN"} if account.login else rights
 
 
 def _grouped(heading: str, fates: Iterable[tuple[str, str]]) -> list[str]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
@@ -49,6 +49,7 @@ SELECT jsonb_build_object(
         WHERE grantee = a.oid)))
     FROM pg_authid a WHERE rolname !~ '^pg_'));
 """
+UNDONE = r"SELECT 'TABLE citadelle.undone' WHERE to_regclass('citadelle.undone') IS NOT NULL \gexec"
 
 
 @dataclass(frozen=True, repr=False)
@@ -82,6 +83,13 @@ class Snapshot:
     vanished: Mapping[str, int]
     # These are the dropped databases that an earlier restore has brought back.
     returned: Sequence[str] = ()
+    # This is what the last restore has undone, as undone.py records it.
+    undone: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+    @property
+    def in_use(self) -> set[str]:
+        """The databases that nobody has dropped, even if the last restore preceded them."""
+        return {*self.databases, *self.undone.get("databases", ())} - {*self.returned}
 
     @classmethod
     def parse(cls, values: Mapping[str, Any]) -> Snapshot:
@@ -117,6 +125,7 @@ def read(topology: Topology, node: str) -> Snapshot:
         for name, one in found.databases.items()
         if name not in (*SYSTEM_DATABASES, *TEMPORARY)
     }
+    values["undone"] = json.loads(run_sql(topology, node, UNDONE).strip() or "{}")
     values["vanished"] = {}
     for (kind, name), spec in found.applied.items():
         if kind == DATABASE and found.vanished((kind, name)):

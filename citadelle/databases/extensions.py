@@ -19,6 +19,8 @@ from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.validation.catalog_rules import PACKAGES
 
+# Any other first statement loads TimescaleDB's installed version, which then refuses its update.
+WITHOUT_TIMESCALEDB = "SET timescaledb.disable_load = on;"
 TEMPLATE = "postgresql/extension.sql.j2"
 # The longest time that DDL waits behind the database's open transactions.
 WAIT_SECONDS = 60
@@ -129,11 +131,11 @@ def update_sql(oid: int) -> str:
 
 def update(topology: Topology, leader: str, database: str, name: str) -> tuple[str, str] | None:
     """Update an extension; return its versions before and after, or None if it is not installed."""
+    session = WITHOUT_TIMESCALEDB if name == "timescaledb" else ""
 
     def run(sql: str) -> str:
-        return run_sql(
-            topology, leader, collations.SESSION + sql, database=database, seconds=SECONDS
-        )
+        sql = session + collations.SESSION + sql
+        return run_sql(topology, leader, sql, database=database, seconds=SECONDS)
 
     query = VERSIONS.format(literal(name))
     if not (answer := run(query).strip()):

@@ -45,17 +45,18 @@ FROM pg_shdepend WHERE refobjid = {oid} AND deptype = 'o'
   AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
   AND classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass)
 """
-# These functions would gain the new owner's rights, which their author did not have.
-DEFINERS = """
-FROM pg_proc WHERE proowner = {oid} AND prosecdef AND NOT EXISTS (
-  SELECT FROM pg_roles r WHERE rolname = {owner} AND pg_has_role(proowner, r.oid, 'USAGE'))
-"""
-MAKE_INVOKERS = r"""
-SELECT format('ALTER ROUTINE %s SECURITY INVOKER', oid::regprocedure) {definers} \gexec
+# These functions would gain the new owner's rights, unless their author had them too.
+DEFINERS = "FROM pg_proc WHERE proowner = {oid} AND prosecdef"
+REQUIRE_NO_DEFINER = """
+DO $$ BEGIN
+  IF EXISTS (SELECT {definers}) THEN RAISE 'the role has another SECURITY DEFINER function'; END IF;
+END $$;
 """
 IN_DATABASE = """
 SELECT jsonb_build_object(
   'objects', (SELECT count(*) {objects}),
+  'has_owner_rights', EXISTS (SELECT FROM pg_roles r
+    WHERE rolname = {owner} AND pg_has_role({oid}::oid, r.oid, 'USAGE')),
   'definers', ARRAY(SELECT oid::regprocedure::text {definers} ORDER BY 1),
   'views', ARRAY(SELECT oid::regclass::text FROM pg_class
     WHERE relowner = {oid} AND relkind IN ('v', 'm') ORDER BY 1),
@@ -81,6 +82,8 @@ class Holding:
     # This is empty if the database has no evident owner other than a superuser.
     new_owner: str
     objects: int
+    # This is read before the role leaves databases.yml, which takes its profile away.
+    has_owner_rights: bool
     definers: list[str]
     # A view reads its tables with the rights of whoever owns it.
     views: list[str]
@@ -118,8 +121,8 @@ def plan(topology: Topology, leader: str, name: str) -> Removal:
 def _holding(topology: Topology, leader: str, oid: int, database: dict[str, Any]) -> Holding:
     name, creators = database["name"], database["creators"]
     owner = topology.settings.databases.get(name, creators[0] if len(creators) == 1 else "")
-    definers = DEFINERS.format(oid=oid, owner=literal(owner))
-    sql = IN_DATABASE.format(oid=oid, definers=definers, objects=OBJECTS.format(oid=oid))
+    definers, objects = DEFINERS.format(oid=oid), OBJECTS.format(oid=oid)
+    sql = IN_DATABASE.format(oid=oid, owner=literal(owner), definers=definers, objects=objects)
     found = json.loads(run_sql(topology, leader, SESSION + sql, database=name))
     return Holding(name, owner, **found)
 
@@ -160,10 +163,19 @@ def describe(removal: Removal) -> Iterator[str]:
             yield f"  À sa suppression, ils passent à « {one.new_owner} »."
         if one.views and not removal.obstacles:
             yield f"  Relisez ces vues, qui auront alors ses droits : {', '.join(one.views)}."
-        if one.definers and not removal.obstacles:
+        if one.definers and not (one.has_owner_rights or removal.obstacles):
             yield f"  Ces fonctions perdront SECURITY DEFINER : {', '.join(one.definers)}."
     if removal.grantees:
         yield f"Les droits qu'il a transmis partent avec lui : {', '.join(removal.grantees)}."
+
+
+def _invokers_sql(removal: Removal, holding: Holding) -> str:
+    """Return the SQL that changes the functions of the preview, and fails if there are others."""
+    if holding.has_owner_rights:
+        return ""
+    # PostgreSQL has quoted these names.
+    named = "".join(f"ALTER ROUTINE {name} SECURITY INVOKER;\n" for name in holding.definers)
+    return named + REQUIRE_NO_DEFINER.format(definers=DEFINERS.format(oid=removal.oid))
 
 
 def drop(topology: Topology, leader: str, removal: Removal, report: Callable[[str], None]) -> None:
@@ -175,8 +187,7 @@ def drop(topology: Topology, leader: str, removal: Removal, report: Callable[[st
     scripts = []
     for one in removal.holdings:
         give = f"REASSIGN OWNED BY {role} TO {identifier(one.new_owner)};" if one.objects else ""
-        definers = DEFINERS.format(oid=removal.oid, owner=literal(one.new_owner))
-        scripts.append((one.database, MAKE_INVOKERS.format(definers=definers) + give + revoke))
+        scripts.append((one.database, _invokers_sql(removal, one) + give + revoke))
     forget = declared.forget_sql((state.ROLE, removal.name))
     scripts.append(("postgres", f"{revoke}DROP ROLE {role};\n{forget}"))
     for database, script in scripts:

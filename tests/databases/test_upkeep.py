@@ -78,6 +78,19 @@ def test_a_dropped_role_leaves_its_data_to_the_owners(site):
     assert '"actions": []' in site.task("plan", "--json")
 
 
+def test_the_functions_of_a_role_with_the_owner_profile_keep_their_rights(site):
+    site.apply(f"{WITHOUT_LEAVER}  auteur: {{databases: {{dpi: owner}}}}\n")
+    site.sql(
+        "CREATE FUNCTION public.signe() RETURNS name SECURITY DEFINER RETURN current_user;"
+        "ALTER FUNCTION public.signe() OWNER TO auteur;",
+        "dpi",
+    )
+
+    assert "SECURITY DEFINER" not in site.task("db.role", "auteur", "--drop", "--yes")
+
+    assert site.sql("SELECT public.signe();", "dpi") == "dpi"
+
+
 def test_the_roles_that_are_needed_stay(site):
     for role in ("dpi", "dpi:connect", site.cluster.settings.replicator_user):
         assert "reste, car" in site.task("db.role", role, "--drop", "--yes", code=2)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from citadelle.deploy import render
+from citadelle.deploy import compose, render
 from citadelle.model.topology import NETWORKS
 from citadelle.model.topology.roles import TOOLS
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PG

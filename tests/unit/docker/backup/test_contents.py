@@ -211,12 +211,16 @@ def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, day
         archive_file(1, 1, 1, stanza=name)
         stanzas.backups(name).mkdir(parents=True)
         (stanzas.backups(name) / "backup.info").touch()
+    for day, row in enumerate(rows, 1):
+        row.update(label=f"2027010{day}-020000F", database=1, first_wal=wal_index.name(1, day))
+        (folder := stanzas.backups(row["stanza"]) / row["label"]).mkdir()
+        (folder / "backup.manifest").touch()
     monkeypatch.setattr(stanzas, "CONFIGURATION", tmp_path / "conf")
     stanzas.CONFIGURATION.write_text(f"[global]\nrepo1-retention-full={days}\n")
     calls = []
     monkeypatch.setattr(retention, "state", lambda: STATE | known)
     monkeypatch.setattr(retention, "full", lambda: False)
-    monkeypatch.setattr(retention, "_expire", lambda *call: calls.append(call))
+    monkeypatch.setattr(retention, "run_expire", lambda *call: calls.append(call))
 
     retention.expire()
 

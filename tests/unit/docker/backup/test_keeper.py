@@ -29,6 +29,7 @@ def december_backup(kind: str, day: int, hour: int = 2, first: int = 10) -> dict
         "version": "17",
         "stanza": "main",
         "abandoned": False,
+        "damage": "",
     }
 
 
@@ -138,7 +139,10 @@ def test_measures_say_what_is_lacking():
         "backups": [{"last": 10, "damage": "bundle/1 manque", "error": False}],
         "damaged_nodes": [],
         "gaps": [dict(zip(("last", "next", "segment"), gap, strict=True)) for gap in gaps],
-        "copies": {"sftp": {"date": 0}, "s3": {"date": 70, "days": 60, "lock": "GOVERNANCE"}},
+        "copies": {
+            "sftp": {"date": 0, "lost_count": 3},
+            "s3": {"date": 70, "days": 60, "lock": "GOVERNANCE", "lost_count": 0},
+        },
     } | {"lsn": 32, "since": 50, "verified": 60, "damaged_wal": ["C"], "unexplained": False}
 
     assert [*keeper.integrity_metrics(known)] == [
@@ -147,7 +151,9 @@ def test_measures_say_what_is_lacking():
         "citadelle_repository_damaged 2",
         "citadelle_verify_last_timestamp_seconds 60",
         'citadelle_copy_last_timestamp_seconds{copie="sftp"} 50',
+        'citadelle_repository_lost_files{copie="sftp"} 3',
         'citadelle_copy_last_timestamp_seconds{copie="s3"} 70',
+        'citadelle_repository_lost_files{copie="s3"} 0',
         "citadelle_copy_lock_days 0.0",
     ]
 

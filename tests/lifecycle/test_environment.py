@@ -81,7 +81,7 @@ def test_up_restore_and_destroy_keep_to_their_cluster(other, exported):
     sql(other, "CREATE TABLE patients AS SELECT 1 AS n")
     succeed(other, "restore", "--to", "dernier", "--confirm", other.name, **exported)
     assert sql(other, COUNT) == 1
-    assert other.name in succeed(other, "patronictl", "list", **exported)
+    assert other.name in succeed(other, "patronictl", **exported)
 
     succeed(other, "destroy", "--yes", **exported)
     assert named("container", other.name) == named("volume", other.name) == []

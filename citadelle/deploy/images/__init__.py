@@ -90,7 +90,9 @@ def _origin(s: Settings) -> str:
 
 def _tag(base: str, edition: str | None, stage: str) -> str:
     edition = current_edition() if edition is None else edition
-    digest = hashlib.sha256(base.encode() + _contents(SOURCES)[stage]).hexdigest()[:12]
+    # A bundle also carries the base image, which is no stage and takes the tag of the set.
+    contents = _contents(SOURCES)[stage if stage in STAGES else ""]
+    digest = hashlib.sha256(base.encode() + contents).hexdigest()[:12]
     return f"{digest}-{edition}" if edition else digest
 
 

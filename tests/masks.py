@@ -33,10 +33,11 @@ def plan(copy, text):
     return Plan(mask_file.parse(Path("m.yml"), text), copy.database, tables.read(copy))
 
 
-def accepted_draft(copy, text=""):
+def accepted_draft(copy, text="", persons=""):
     """Return the text of a mask that is completed with every suggestion."""
     start = plan(copy, text)
-    draft, _ = skeleton.completed(start.mask, start.tables)
+    mask = skeleton.with_persons(start.mask, start.tables, persons) if persons else start.mask
+    draft, _ = skeleton.completed(mask, start.tables)
     return skeleton.accepted(draft, "*")[0].text
 
 

@@ -64,7 +64,7 @@ def users(tryton, method, *parameters):
 
 def mask_of(copy):
     """Return the accepted draft, with what Tryton's operator would change in it."""
-    text = masks.accepted_draft(copy, MASK)
+    text = masks.accepted_draft(copy, MASK, "res_user")
     # The texts and the documents of the other tables define the application itself.
     text = re.sub(r": (todo|empty|label)  #", ": keep  #", text)
     # No foreign key declares these references.

@@ -1,6 +1,6 @@
-"""Test the cases of masks/, where 1.3.0 let real values through or gave unusable rows.
+"""Test the cases of masks/, where a release let real values through or gave unusable rows.
 
-Each has its rows, its mask for 1.3.0, and queries after "-- check:".
+Each has its rows, its mask for that release, and queries after "-- check:".
 """
 
 import re
@@ -147,3 +147,119 @@ def test_the_advised_rules_satisfy_the_checks(copy_server):
 
     assert checks.risks(masks.plan(case.copy, case.advised_mask())) == []
     assert apply(case.copy, case.advised_mask()) == []
+
+
+def rules_of(case, persons=""):
+    """Return the accepted draft, and the rule of each of its columns."""
+    draft = masks.accepted_draft(case.copy, persons=persons)
+    fields = masks.plan(case.copy, draft).remaining()
+    return draft, {one.name.removeprefix("public."): one.rule.action for one in fields}
+
+
+def test_drafted_dates_follow_their_person_at_any_depth(copy_server):
+    case = Case(copy_server, "draft-keeps-deep-dates")
+    assert rules_of(case)[1]["resultat.valide_le"] == "todo"
+
+    assert apply(case.copy, rules_of(case, "patient")[0]) == []
+
+    same_day = "SELECT count(*) FROM resultat JOIN prelevement p ON p.id = prelevement_id "
+    assert ask(case.copy, f"{same_day} WHERE valide_le = fait_le;") == ["1000"]
+
+
+def test_drafted_dates_follow_the_patient_and_not_the_doctor(copy_server):
+    case = Case(copy_server, "draft-shifts-by-doctor")
+
+    assert case.checked(rules_of(case, "person")[0]) == ["1000|0"]
+
+
+@pytest.mark.parametrize("persons", ["", "patient"])
+def test_no_identifier_or_date_is_drafted_keep(copy_server, persons):
+    assert "keep" not in rules_of(Case(copy_server, "draft-keeps-identifiers"), persons)[1].values()
+
+
+def test_things_get_no_surname_or_street(copy_server):
+    assert {*rules_of(Case(copy_server, "draft-renames-things"))[1].values()} == {"todo"}
+
+
+@pytest.mark.parametrize(
+    ("name", "findings"),
+    [
+        ("draft-keeps-deep-dates", [r"ne sont pas décalées : public.resultat.valide_le\."]),
+        ("draft-shifts-by-doctor", [r"de la même personne : public.visite.vu_le\."]),
+        ("draft-keeps-identifiers", ["numss garde des NIR", "national_id garde des NIR"]),
+        ("intended-hides-nir", [r"dossier .*patient.nir \(200 lignes\), public.patient.nom"]),
+    ],
+)
+def test_mask_that_1_4_0_accepted_gets_a_warning(copy_server, name, findings):
+    case = Case(copy_server, name)
+    said = "\n".join(apply(case.copy, case.old_mask))
+
+    assert [one for one in findings if not re.search(one, said)] == [], said
+
+
+@pytest.mark.parametrize("reference", ["pat_id", "sujet_x"])
+def test_advice_keeps_a_join_that_nothing_declares(copy_server, reference):
+    case = Case(copy_server, "advice-loses-join")
+    ask(
+        case.copy,
+        f"ALTER TABLE allergie RENAME pat_id TO x; ALTER TABLE allergie RENAME x TO {reference};",
+    )
+    case.old_mask, case.sql = (
+        one.replace("pat_id", reference) for one in (case.old_mask, case.sql)
+    )
+
+    assert case.checked() == ["999|0"]
+
+
+def test_advice_never_gives_the_whole_database_one_offset(copy_server):
+    case = Case(copy_server, "dates-lose-order")
+
+    assert not re.search("shift(?!:)", case.advised_mask())
+    assert case.checked()[0].startswith("0|")
+
+
+@pytest.mark.parametrize(("key", "reference"), [("key", "key"), ("key", "keep"), ("keep", "key")])
+def test_lost_join_is_found_in_tables_larger_than_the_sample(copy_server, key, reference):
+    copy = masks.database(
+        copy_server,
+        """CREATE TABLE patient (id int PRIMARY KEY);
+        INSERT INTO patient SELECT generate_series(1, 60000);
+        CREATE TABLE avis AS SELECT id AS qui, id % 90 AS dose FROM patient WHERE id % 7 = 0;""",
+    )
+
+    (warning,) = apply(copy, f"patient: {{id: {key}}}\navis: {{qui: {reference}, dose: keep}}")
+
+    assert warning.startswith("public.avis.qui se joignait à public.patient.id")
+
+
+def test_masked_identifier_in_a_kept_text_is_reported(copy_server):
+    copy = masks.database(
+        copy_server,
+        "CREATE TABLE p AS SELECT 'P-0045' || n AS ipp, 'voir P-0045' || n || '.' AS suite "
+        "FROM generate_series(10, 40) n;",
+    )
+
+    (warning,) = apply(copy, "p: {ipp: key, suite: keep}")
+
+    assert "masquées dans public.p.ipp (31 lignes)" in warning
+
+
+def test_view_that_would_not_load_stops_the_dump(copy_server):
+    case, again = Case(copy_server, "view-breaks-load"), Case(copy_server, "view-breaks-load")
+
+    assert "Vue matérialisée public.annuaire" in refusal(case.copy, case.old_mask)
+    assert apply(again.copy, again.old_mask.replace("phone", "key")) == []
+
+
+def test_schedules_are_named_from_the_schema_with_a_rule_that_works(copy_server):
+    case = Case(copy_server, "shift-breaks-schedule")
+    said = "\n".join(checks.warnings(masks.plan(case.copy, case.old_mask)))
+    mask = case.old_mask
+    for column, rule in re.findall(r"\.(\w+) : la contrainte .* écrivez ({.*})", said):
+        mask = mask.replace(f"{column}: {{shift: patient_id}}", f"{column}: {rule}")
+
+    assert re.findall(r"contrainte (\w+)", said) == [
+        "occupation_lit_periode_excl",
+        "rdv_salle_debut_key",
+    ]
+    assert apply(case.copy, mask) == []

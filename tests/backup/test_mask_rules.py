@@ -119,8 +119,11 @@ def test_a_hash_or_a_fixed_offset_is_reported(copy_server):
     assert [rules[int(n)] for n in re.findall(r"public.p.c(\d+)", said)] == WEAK
 
 
-def test_an_intended_leak_passes(copy_server):
-    assert apply(*with_rules(copy_server, LEAKS + WEAK, ", intended: true")) == []
+def test_an_intended_leak_passes_and_other_masked_values_are_still_reported(copy_server):
+    warnings = apply(*with_rules(copy_server, LEAKS + WEAK, ", intended: true"))
+
+    assert [warning.split()[0] for warning in warnings] == ["public.p.c4", "public.p.c19"]
+    assert "masquées dans public.p.nir (300 lignes)" in warnings[0]
 
 
 def test_a_value_that_a_rule_takes_from_an_emptied_table_is_a_leak(copy_server):
@@ -164,7 +167,8 @@ u: {e: {sql: "e::date"}, f: key}"""
 
 
 def test_the_accepted_draft_keeps_each_persons_durations_across_tables(copy_server):
-    apply(copy := database(copy_server, HOSPITAL), accepted_draft(copy))
+    decided = "patients:\n  rang: keep\nsejours:\n  id: keep\n"
+    apply(copy := database(copy_server, HOSPITAL), accepted_draft(copy, decided, "patients"))
 
     assert ask(
         copy,

@@ -60,7 +60,9 @@ def write_dumps(production, folder):
 
     succeed(production, "db.mask", "soins", f"--to={folder}")
     assert "public.patients.nom" in refused(production, *dump, f"--to={first}")
-    mask.write_text(mask.read_text().replace("dossier: todo", RECORD_RULE))
+    decided = mask.read_text().replace("dossier: todo", RECORD_RULE)
+    mask.write_text(decided.replace("lit: todo", "lit: keep"))
+    succeed(production, "db.mask", "soins", f"--to={mask}", "--persons=patients")
     succeed(production, "db.mask", "soins", f"--to={mask}", "--accept=*")
     succeed(production, "db.mask", "soins", f"--to={mask}", "--check")
     succeed(production, "restore", "--aside", "--to=dernier")

@@ -128,12 +128,16 @@ def _write_sealed(name: str, to: str, recipient: str, at: str, mask: str | None)
         "to": "Le fichier à écrire ou à compléter ; NOM.masque.yml sinon.",
         "check": "Le vérifier d'après le schéma, sans rien écrire ; code 1 s'il est à revoir.",
         "accept": "Accepter les règles que le fichier propose pour ces tables : a,b ou '*'.",
+        "persons": "La table des personnes, dont les dates suivront le décalage ; une fois suffit.",
     },
 )
-def db_mask(_c: Context, name: str, to: str = "", check: bool = False, accept: str = "") -> None:
+def db_mask(
+    _c: Context, name: str, to: str = "", check: bool = False, accept: str = "", persons: str = ""
+) -> None:
     """Écrire le masque de « db.dump --mask », ou y ajouter les nouvelles colonnes.
 
-    La commande ne lit que le catalogue de la base. Exemples : invoke db.mask dpi
+    La commande ne lit que le catalogue de la base. Exemples :
+    invoke db.mask dpi --persons patients
     invoke db.mask dpi --accept patients,sejours
     """
     from citadelle.clients.patroni import Patroni
@@ -143,8 +147,8 @@ def db_mask(_c: Context, name: str, to: str = "", check: bool = False, accept: s
     from citadelle.observe import show
 
     with handle_errors("le fichier n'est pas à moitié écrit"):
-        if check and accept:
-            raise CitadelleError("--check n'écrit rien : lancez d'abord --accept seul.")
+        if check and (accept or persons):
+            raise CitadelleError("--check n'écrit rien : lancez d'abord la commande sans lui.")
         cluster = current_cluster()
         name = show.declared_database(cluster.settings, name)
         path = _destination(to, name, ".masque.yml")
@@ -156,7 +160,7 @@ def db_mask(_c: Context, name: str, to: str = "", check: bool = False, accept: s
         if check:
             _check_mask(Plan(mask, name, found))
         else:
-            _write_mask(Plan(mask, name, found), accept)
+            _write_mask(Plan(mask, name, found), accept, persons)
 
 
 def _check_mask(plan: Plan) -> None:
@@ -170,14 +174,19 @@ def _check_mask(plan: Plan) -> None:
     console.print(plain(f"{summary} db.dump vérifiera les valeurs."), soft_wrap=True)
 
 
-def _write_mask(plan: Plan, accept: str) -> None:
+def _write_mask(plan: Plan, accept: str, persons: str) -> None:
     from citadelle.databases.masking import checks, skeleton
 
     path = plan.mask.path
     # The columns that this run adds are not accepted, since nobody has read their suggestions.
-    mask, accepted = skeleton.accepted(plan.mask, accept) if accept else (plan.mask, 0)
-    mask, added = skeleton.completed(mask, plan.tables)
-    if added or accepted or not path.exists():
+    mask, accepted = plan.mask, 0
+    if accept:
+        mask = skeleton.refreshed(mask, plan.tables, only_keep=True)
+        mask, accepted = skeleton.accepted(mask, accept)
+    if persons:
+        mask = skeleton.with_persons(mask, plan.tables, persons)
+    mask, added = skeleton.completed(skeleton.refreshed(mask, plan.tables), plan.tables)
+    if mask.text.rstrip() != plan.mask.text.rstrip() or not path.exists():
         mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
         files.replace(path.resolve(), mask.text.encode(), mode)
     plan = replace(plan, mask=mask)
@@ -190,4 +199,6 @@ def _write_mask(plan: Plan, accept: str) -> None:
         advice = f"Remplacez todo par une règle pour {quantity(len(undecided), 'colonne')}."
     if suggested := len(skeleton.SUGGESTED.findall(mask.text)):
         advice += f" Le fichier en propose {suggested} : relisez-le, puis ajoutez --accept TABLE."
+    if undecided and not mask.persons:
+        advice += " Pour que les dates aient une proposition, ajoutez --persons TABLE."
     console.print(plain(f"{summary}. {advice}"), soft_wrap=True)

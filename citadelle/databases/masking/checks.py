@@ -7,17 +7,19 @@ from collections.abc import Iterator
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import listed
-from citadelle.databases.masking import expressions, joins
+from citadelle.databases.masking import advice, expressions, joins
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import KINDS, STYLES, WITH_DOMAIN, Action, Rule
-from citadelle.databases.masking.suggestions import Suggestions, spelled
+from citadelle.databases.masking.suggestions import schedules, spelled
 from citadelle.databases.masking.tables import Constraint, Table, shown
 
 SYSTEM_COLUMNS = ("ctid", "tableoid", "xmin", "xmax", "cmin", "cmax")
 SUBSTITUTE = (
     "substitute laisse retrouver de vraies valeurs : il garde la forme des textes, et une colonne "
     "numérotée décode tous les autres nombres. Il mélange aussi les dates, et épuise des "
-    "séquences. Écrivez plutôt (docs/recette.md) :"
+    f"séquences. Écrivez plutôt ces règles. Le domaine {advice.SHARED_DOMAIN} garde les "
+    "jointures : si une colonne ne se joint à aucune autre, label ou key seul la cache mieux "
+    "(docs/recette.md)."
 )
 
 
@@ -86,18 +88,52 @@ def unproven(plan: Plan) -> list[str]:
 
 def warnings(plan: Plan) -> list[str]:
     """Name the weak rules, and those that apply to nothing, such as a dropped column's."""
-    found = list(_lost_joins(plan))
+    found = [*_lost_joins(plan), *_shifted_schedules(plan), *_similar_domains(plan)]
+    if plan.mask.persons and not plan.persons:
+        found.append(f"La table des personnes, {plan.mask.persons}, manque : revoyez --persons.")
     if unused := _unused(plan):
         found.append(f"Ces règles ne visent aucune table ou colonne de la base : {listed(unused)}.")
     for field in plan.remaining():
         domain = field.rule.argument if field.rule.action in WITH_DOMAIN else ""
         if "." in domain and not plan.named_column(field):
             found.append(f"{field.name} : {domain} n'est pas une colonne, mais un domaine à part.")
-    if weak := [field for field in plan.remaining() if field.rule.action is Action.SUBSTITUTE]:
-        suggestions = Suggestions(plan)
-        lines = [f"  {field.name}: {spelled(suggestions.pseudonym(field))}" for field in weak]
+    if replacements := advice.replacements(plan):
+        lines = [f"  {field.name}: {spelled(rule)}" for field, rule in replacements.items()]
         found.append("\n".join([SUBSTITUTE, *lines]))
     return found
+
+
+def _shifted_schedules(plan: Plan) -> Iterator[str]:
+    """Find the constraints, such as one patient in a bed at a time, that shifted dates break."""
+    for field in plan.remaining():
+        rule = field.rule
+        if rule.action is not Action.SHIFT or not rule.argument or rule.intended:
+            continue
+        for constraint in schedules(field, rule.argument):
+            columns = (one.column for one in plan.fields_of(field.table, constraint.columns))
+            resources = [one.name for one in columns if one.kind not in ("moment", "range")]
+            remedy = "Videz cette table"
+            if resources:
+                by_resource = spelled(Rule(Action.SHIFT, resources[0])).removesuffix("}")
+                remedy += f", ou écrivez {by_resource}, intended: true}}"
+            yield (
+                f"{field.name} : la contrainte {constraint.name} risque d'être violée, car chaque "
+                f"personne a son propre décalage. {remedy} (docs/recette.md#les-plannings)."
+            )
+
+
+def _similar_domains(plan: Plan) -> Iterator[str]:
+    spellings: dict[str, set[str]] = {}
+    for field in plan.remaining():
+        if field.rule.action in WITH_DOMAIN:
+            domain = plan.domain(field)
+            spellings.setdefault(domain.casefold(), set()).add(domain)
+    for names in spellings.values():
+        if len(names) > 1:
+            yield (
+                f"Les domaines {listed(names)} ne diffèrent que par la casse, mais leurs "
+                "pseudonymes sont sans rapport : écrivez-les de la même façon, ou renommez-en un."
+            )
 
 
 def _lost_joins(plan: Plan) -> Iterator[str]:
@@ -143,14 +179,14 @@ def _wrong_expression(plan: Plan, field: Field) -> str:
         return "shift choisit le nombre de jours ; nommez la personne, comme {shift: patient_id}"
     columns = {column.name for column in field.table.columns}
     copied = expressions.bare_name(sql) if field.rule.action is Action.SQL else ""
-    advice = f" ; pour un texte, écrivez {{sql: \"'{sql}'\"}}" if copied else ""
+    hint = f" ; pour un texte, écrivez {{sql: \"'{sql}'\"}}" if copied else ""
     table = field.table.name[1]
     if unknown := expressions.names(sql, table) - {*columns, *SYSTEM_COLUMNS, table}:
-        return f"la table n'a pas de colonne {listed(unknown)}{advice}"
+        return f"la table n'a pas de colonne {listed(unknown)}{hint}"
     is_kept = plan.entry(field.table).rule(copied).action is Action.KEEP
     if copied and copied not in SYSTEM_COLUMNS and not (is_kept or field.rule.intended):
         what = f"la vraie valeur de {copied}" if copied in columns else "toute la vraie ligne"
-        return f"cette règle recopie {what}{advice}"
+        return f"cette règle recopie {what}{hint}"
     return ""
 
 

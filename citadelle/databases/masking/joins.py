@@ -11,6 +11,7 @@ from citadelle.model.parsing import spelling
 SHARED_NAMES = ("ipp", "iep", "nda", "matricule", "rpps", "adeli")
 # These names mean something else in each table.
 GENERIC_NAMES = ("id", "uuid", "code", "n", "no", "num", "numero", "identifiant", "nom", "name")
+SHORTEST_ABBREVIATION = 3
 
 
 def undeclared(plan: Plan) -> dict[Field, Field]:
@@ -20,11 +21,23 @@ def undeclared(plan: Plan) -> dict[Field, Field]:
     for field in sorted(fields, key=lambda one: not one.table.is_unique(one.column.name)):
         for name in _referring_names(field):
             keys.setdefault(name, field)
+    keys = _abbreviations(fields) | keys
     return {
         field: key
         for field in fields
         if (key := keys.get(_letters(field.column.name))) and key.table is not field.table
     }
+
+
+def _abbreviations(fields: list[Field]) -> dict[str, Field]:
+    """Return the names, such as pat_id, that can stand for only one table's primary key."""
+    found: dict[str, list[Field]] = {}
+    for field in (one for one in fields if one.table.primary_key == (one.column.name,)):
+        table = _letters(field.table.name[1])
+        for length in range(SHORTEST_ABBREVIATION, len(table) + 1):
+            for form in ("{}id", "id{}", "num{}", "ref{}", "{}ref", "fk{}"):
+                found.setdefault(form.format(table[:length]), []).append(field)
+    return {name: keys[0] for name, keys in found.items() if len(keys) == 1}
 
 
 def _referring_names(field: Field) -> list[str]:

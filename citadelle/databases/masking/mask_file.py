@@ -27,6 +27,8 @@ BOOLEANS = {"true": True, "yes": True, "oui": True, "false": False, "no": False,
 KEY = re.compile(r"^\s*[\w.]+\s*:\s", re.MULTILINE)
 PART = r'"(?:[^"]|"")+"|[^."]+'
 TABLE_NAME = re.compile(rf"(?:({PART})\.)?({PART})")
+# This is a comment, so that release 1.4.0 still reads the file.
+PERSONS = re.compile(r"^#[^\S\n]*table des personnes\s?:(.*)\n?", re.MULTILINE | re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -40,7 +42,7 @@ class Entry:
     columns: dict[str, Rule] = field(default_factory=dict)
     line: int = field(default=0, compare=False)
     indent: int = field(default=2, compare=False)
-    undecided_lines: tuple[int, ...] = field(default=(), compare=False)
+    undecided_lines: dict[str, int] = field(default_factory=dict, compare=False)
 
     def rule(self, column: str) -> Rule:
         """Return the rule of a column."""
@@ -54,6 +56,12 @@ class Mask:
     path: Path
     text: str
     entries: dict[Name, Entry]
+
+    @property
+    def persons(self) -> str:
+        """The name of the table of persons, if the file gives one."""
+        found = PERSONS.search(self.text)
+        return found[1].strip() if found else ""
 
 
 class _InvalidError(Exception):
@@ -101,14 +109,14 @@ def _entry(node: Node, line: int) -> Entry:
     action = WORDS.get(_word(node)) if isinstance(node, ScalarNode) else None
     if action and action in (Action.KEEP, Action.EMPTY, Action.TODO):
         return Entry(Rule(action), line=line)
-    columns, indent, undecided_lines = {}, 2, []
+    columns, indent, undecided_lines = {}, 2, {}
     for key, value in _pairs(node, expected):
         if key.value in columns:
             raise _InvalidError(key, f"la colonne {key.value} a déjà une règle")
         columns[key.value], indent = _rule(value), key.start_mark.column
         if columns[key.value] == UNDECIDED:
-            undecided_lines.append(key.start_mark.line + 1)
-    return Entry(UNDECIDED, columns, line, indent, tuple(undecided_lines))
+            undecided_lines[key.value] = key.start_mark.line + 1
+    return Entry(UNDECIDED, columns, line, indent, undecided_lines)
 
 
 def _rule(node: Node) -> Rule:

@@ -60,6 +60,13 @@ class Plan:
             for column in table.dumped
         }
 
+    @cached_property
+    def persons(self) -> Table | None:
+        """The table of persons that the mask names, if it exists and has a one-column key."""
+        names = (self.mask.persons, f"public.{self.mask.persons}")
+        named = (table for table in self.roots.values() if shown(table.name) in names)
+        return next((table for table in named if len(table.primary_key) == 1), None)
+
     def entry(self, table: Table) -> Entry:
         """Return what the mask says of a table."""
         return self.mask.entries.get(table.name, Entry())

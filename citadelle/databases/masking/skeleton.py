@@ -16,7 +16,7 @@ from citadelle.base.progress import printable
 from citadelle.databases.masking import mask_file
 from citadelle.databases.masking.mask_file import Entry, Mask
 from citadelle.databases.masking.plan import Field, Plan
-from citadelle.databases.masking.rules import UNDECIDED, Action
+from citadelle.databases.masking.rules import UNDECIDED, Action, Rule
 from citadelle.databases.masking.suggestions import Suggestions, spelled
 from citadelle.databases.masking.tables import Name, Table, shown
 
@@ -34,6 +34,7 @@ HEADER = """\
 # « schéma.table: keep » ou « schéma.table: empty » vaut pour toute la table, colonnes futures comprises.
 """  # noqa: E501  # the file's own lines
 SUGGESTED = re.compile(r"todo(?P<comment>\s+#.*?)\s;\sproposé\s:\s(?P<rule>.*\S)")
+DRAFTED = re.compile(r"(?P<start>.*?\stodo\s+#.*?)(?:\s;\sproposé\s:\s(?P<rule>.*\S))?\s*")
 
 
 def completed(mask: Mask, tables: Sequence[Table]) -> tuple[Mask, int]:
@@ -68,6 +69,41 @@ def completed(mask: Mask, tables: Sequence[Table]) -> tuple[Mask, int]:
     )
 
 
+def with_persons(mask: Mask, tables: Sequence[Table], name: str) -> Mask:
+    """Return the mask with a first line that names its table of persons."""
+    rest = mask_file.PERSONS.sub("", mask.text or HEADER)
+    named = mask_file.parse(mask.path, f"# Table des personnes : {printable(name)}\n{rest}")
+    if Plan(named, "", tables).persons is None:
+        raise CitadelleError(
+            f"--persons : « {name} » n'est pas une table dont la clé primaire a une seule colonne. "
+            "Écrivez son nom comme dans le masque, ou donnez vous-même shift aux dates."
+        )
+    return named
+
+
+def refreshed(mask: Mask, tables: Sequence[Table], *, only_keep: bool = False) -> Mask:
+    """Return the mask with the suggestions that follow from its present rules.
+
+    With ``only_keep``, just withdraw each `keep` that an earlier release has suggested wrongly.
+    """
+    plan = Plan(mask, "", tables)
+    suggestions, lines = Suggestions(plan), mask.text.split("\n")
+    for field in plan.fields.values():
+        number = plan.entry(field.table).undecided_lines.get(field.column.name)
+        if not number or not (found := DRAFTED.fullmatch(lines[number - 1])):
+            continue
+        rule = suggestions.rule(field)
+        if not only_keep:
+            lines[number - 1] = found["start"] + _suggestion(rule)
+        elif found["rule"] == Action.KEEP and rule != Rule(Action.KEEP):
+            lines[number - 1] = found["start"]
+    return mask_file.parse(mask.path, "\n".join(lines))
+
+
+def _suggestion(rule: Rule | None) -> str:
+    return printable(f" ; proposé : {spelled(rule)}") if rule else ""
+
+
 def accepted(mask: Mask, patterns: str) -> tuple[Mask, int]:
     """Turn into rules the suggestions that the file has for some tables; return their number."""
     lines, count = mask.text.split("\n"), 0
@@ -78,7 +114,7 @@ def accepted(mask: Mask, patterns: str) -> tuple[Mask, int]:
                 f"--accept : {mask.path} n'a pas de table « {pattern} ». Nommez-en une, ou "
                 "écrivez '*' pour toutes."
             )
-        for number in (number for entry in entries for number in entry.undecided_lines):
+        for number in (number for entry in entries for number in entry.undecided_lines.values()):
             lines[number - 1], replaced = SUGGESTED.subn(r"\g<rule>\g<comment>", lines[number - 1])
             count += replaced
     return mask_file.parse(mask.path, "\n".join(lines)), count
@@ -94,8 +130,7 @@ def _lines(suggestions: Suggestions, fields: Iterable[Field], indent: int) -> st
     for field in fields:
         column = field.column
         comment = f"{column.type}, NOT NULL" if column.required else column.type
-        if rule := suggestions.rule(field):
-            comment += f" ; proposé : {spelled(rule)}"
+        comment += _suggestion(suggestions.rule(field))
         lines.append(f"{' ' * indent}{_key(column.name)}: {Action.TODO}  # {printable(comment)}\n")
     return "".join(lines)
 

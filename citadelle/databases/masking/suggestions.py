@@ -1,4 +1,7 @@
-"""Suggest a rule from a column's name, type and keys. No row is read."""
+"""Suggest a rule from a column's name, type and keys. No row is read.
+
+A suggestion may hide too much, but never too little, so no name leads to `keep`.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,11 @@ from dataclasses import dataclass
 from functools import cache, cached_property
 
 from citadelle.databases.masking import joins
+from citadelle.databases.masking.persons import Persons
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import NAMES, Action, Rule
-from citadelle.databases.masking.tables import ForeignKey, Table
+from citadelle.databases.masking.tables import Constraint, Table
 from citadelle.model.parsing import spelling
-from citadelle.model.parsing.quoting import identifier
 
 # Each pattern matches whole words of a name, and the first that matches decides.
 CREDENTIAL = "password|passwd|pwd|mdp|mot de passe|token|jeton|secret|salt|api key"
@@ -23,7 +26,7 @@ CODE = (
 )
 BY_NAME = {
     "e?mails?|courriel|mel": Action.EMAIL,
-    "nir|nss|ssn|(num)?secu|securite sociale|(num|numero|no) (ss|insee)|^ins$": Action.NIR,
+    "nir|n(um)?ss|ssn|(num)?secu|securite sociale|(num|numero|no) (ss|insee)|^ins$": Action.NIR,
     "iban": Action.IBAN,
     "tel|(tele)?phones?|mobile|portable|gsm|fax": Action.PHONE,
     "cp|code ?postal|post(al)? ?code|zip(code)?": Action.POSTAL_CODE,
@@ -31,10 +34,11 @@ BY_NAME = {
     "nom complet|nom prenom|full ?name|display name": Action.FULL_NAME,
     "prenoms?|(first|given|middle) ?name": Action.FIRST_NAME,
     "nom|patronyme|surname|(last|family|maiden|birth) ?name": Action.LAST_NAME,
-    "ipp|iep|nda|matricule|rpps|adeli|login|user ?name|identifiant|passe?port": Action.KEY,
+    "ipp|nip|iep|nda|matricule|rpps|adeli|login|user ?name|identifiant|passe?port": Action.KEY,
     "ip|mac|url": Action.EMPTY,
     "adresse|address|adr|rue|street|voie": Action.ADDRESS,
     "diagnostic|diagnosis|motif|subject|sujet|objet|company|societe|employeur": Action.LABEL,
+    "pathologie|maladie|allergene|traitement|profession": Action.LABEL,
     "comments?|commentaires?|notes?|remarques?|observations?|description|texte?|body|content|"
     "contenu|message|compte rendu|info|latitude|longitude": Action.EMPTY,
 }
@@ -43,10 +47,13 @@ PERSON = (
     "contact|assure|medecin|praticien|member|membre|party)s?$"
 )
 # When a row refers to several people, it is about one of these.
-SUBJECT = "(patient|client|customer|usager|assure)s?"
+SUBJECT = "(patient|person|personne|client|customer|usager|assure)s?$"
+# A ward has a name too, and a drug has a route.
+ALSO_OF_THINGS = "nom|voie"
+OF_PEOPLE = "naissance|usage|famille|marital|jeune fille|patient"
 LIFE_DATE = "naissance|naiss|nee? le|ddn|dob|birth(date|day)?|deces|death"
-# These are the values of pg_type.typcategory for booleans, enums, numbers, times and intervals.
-FLAG_CATEGORIES, QUANTITY_CATEGORIES = ("B", "E"), ("N", "D", "T")
+# These are the values of pg_type.typcategory for booleans and enums.
+FLAG_CATEGORIES = ("B", "E")
 OPAQUE_TYPES = ("bytea", "json", "jsonb", "xml", "tsvector", "inet")
 # A text of this length or less is a flag or a code.
 CODE_LENGTH = 3
@@ -55,14 +62,14 @@ CODE_LENGTH = 3
 def by_name(field: Field) -> Action | None:
     """Return the rule that a column's name calls for, if it suits the column's type."""
     name, column = field.column.name, field.column
-    if _matches(CODE, name) or (column.length and column.length <= CODE_LENGTH):
+    if matches(CODE, name) or (column.length and column.length <= CODE_LENGTH):
         return None
-    if column.kind == "text" and _matches(CREDENTIAL, name):
+    if column.kind == "text" and matches(CREDENTIAL, name):
         return Action.EMPTY
-    if column.kind == "text" and name.lower() == "name" and _matches(PERSON, field.table.name[1]):
+    if column.kind == "text" and name.lower() == "name" and matches(PERSON, field.table.name[1]):
         return Action.FULL_NAME
     for pattern, action in BY_NAME.items():
-        if _matches(pattern, name) and not _matches("id$", name):
+        if matches(pattern, name) and not matches("id$", name):
             suits = column.kind in ("text", "integer") and not Rule(action).mismatch(column)
             return action if suits else None
     return None
@@ -77,6 +84,54 @@ def spelled(rule: Rule) -> str:
     return f"{{{rule.action}: {argument}}}"
 
 
+def holds_people(plan: Plan, table: Table) -> bool:
+    """Tell whether a table is the named table of persons, or seems to describe people."""
+    actions = {by_name(field) for field in plan.fields_of(table)}
+    is_named = matches(PERSON, table.name[1]) and not actions.isdisjoint(NAMES)
+    return table is plan.persons or is_named or bool(actions & {Action.FIRST_NAME, Action.NIR})
+
+
+def likely_persons(plan: Plan) -> Persons:
+    """Return the persons of a mask that may not name them. A draft never relies on this guess."""
+    shifted_by = [
+        column
+        for field in plan.remaining()
+        if field.rule.action is Action.SHIFT
+        for column in plan.fields_of(field.table, [field.rule.argument])
+    ]
+    shifting = {plan.group(column)[0].table.oid for column in shifted_by}
+    keyed = [table for table in plan.roots.values() if len(table.primary_key) == 1]
+    candidates = [table for table in keyed if table.oid in shifting or holds_people(plan, table)]
+
+    def rank(table: Table) -> tuple[bool, ...]:
+        has_birth = any(matches(LIFE_DATE, column.name) for column in table.columns)
+        return (
+            table is plan.persons,
+            matches(SUBJECT, table.name[1]),
+            has_birth,
+            table.oid in shifting,
+        )
+
+    best = max(map(rank, candidates), default=None)
+    tables = [table for table in candidates if rank(table) == best]
+    return Persons(plan, tables, joins.undeclared(plan))
+
+
+def schedules(field: Field, person: str) -> list[Constraint]:
+    """Return the unique keys in which the dates of two persons could meet once they are shifted."""
+
+    def tells_persons_apart(name: str) -> bool:
+        is_read = name == person or re.search(rf"(?<!\w){re.escape(name)}(?!\w)", person)
+        return bool(is_read) or name == "id" or field.table.is_unique(name)
+
+    return [
+        constraint
+        for constraint in field.table.constraints
+        if constraint.is_unique and field.column.name in constraint.columns
+        if not any(map(tells_persons_apart, {*constraint.columns} - {field.column.name}))
+    ]
+
+
 @dataclass(frozen=True)
 class Suggestions:
     """The suggestions for a database, which agree with the rules that its mask already has."""
@@ -84,7 +139,7 @@ class Suggestions:
     plan: Plan
 
     def rule(self, field: Field) -> Rule | None:
-        """Return a column's likely rule, or None if only the operator can tell."""
+        """Return a rule that is safe for a column, or None if only the operator can tell."""
         group = self.plan.group(field)
         if field.column.kind in ("moment", "range"):
             return self._date(field)
@@ -96,13 +151,6 @@ class Suggestions:
         action = self._action(group[0])
         return Rule(action) if action and not Rule(action).mismatch(field.column) else None
 
-    def pseudonym(self, field: Field) -> Rule:
-        """Return the rule that replaces `substitute`."""
-        if field.column.kind == "moment":
-            return Rule(Action.SHIFT, self._person(field.table))
-        first = self.plan.group(field)[0]
-        return self._joined_key(first) or Rule(_instead_of_substitute(first))
-
     def _joined_key(self, field: Field) -> Rule | None:
         """Return the rule that follows a masked key, if the column seems to refer to one."""
         if not (key := self._undeclared_joins.get(field)):
@@ -110,8 +158,6 @@ class Suggestions:
         action: Action | None = key.rule.action
         if action is Action.TODO:
             action = self._action(key)
-        elif action is Action.SUBSTITUTE and field.rule.action is Action.SUBSTITUTE:
-            action = _instead_of_substitute(key)
         rule = Rule(Action.KEY, key.name)
         return rule if action is Action.KEY and not rule.mismatch(field.column) else None
 
@@ -119,104 +165,37 @@ class Suggestions:
     def _undeclared_joins(self) -> dict[Field, Field]:
         return joins.undeclared(self.plan)
 
-    def _action(self, field: Field) -> Action | None:
-        column, table = field.column, field.table
-        is_unique = table.in_unique_key(column.name)
-        if action := by_name(field):
-            return Action.LABEL if action is Action.EMPTY and is_unique else action
-        if table.primary_key == (column.name,) and table.oid in self._people:
-            if table.oid in self._fully_declared:
-                return Action.KEY
-            # A reference that no foreign key declares would lead to another person.
-            return None if column.kind == "text" else Action.KEEP
-        if column.base in OPAQUE_TYPES:
-            return None if is_unique else Action.EMPTY
-        return Action.KEEP if _seems_harmless(field) else None
-
-    def _date(self, field: Field) -> Rule | None:
-        person, name = self._person(field.table), field.column.name
-        if not person and not _matches(LIFE_DATE, name):
-            return Rule(Action.KEEP)
-        if any(one.kind == "partition" and name in one.columns for one in field.table.constraints):
-            return None  # an earlier date may have no partition
-        return Rule(Action.SHIFT, person or next(iter(field.table.primary_key), ""))
-
-    def _person(self, table: Table) -> str:
-        """Return the column, or else the query, that gives the person whom a row is about."""
-        candidates = self._person_columns(table)
-        for key in self._simple_keys(table):
-            parent = self.plan.roots[key.target]
-            for people, column in self._person_columns(parent):
-                query = (
-                    f"SELECT lien.{identifier(column)} "  # noqa: S608  # the names are quoted
-                    f"FROM {'.'.join(map(identifier, parent.name))} lien "
-                    f"WHERE lien.{identifier(key.target_columns[0])} = "
-                    f"{identifier(table.name[1])}.{identifier(key.columns[0])}"
-                )
-                candidates.append((people, query))
-        candidates.sort(key=lambda candidate: not _matches(SUBJECT, candidate[0].name[1]))
-        return candidates[0][1] if candidates else ""
-
-    def _person_columns(self, table: Table) -> list[tuple[Table, str]]:
-        """Return the columns that hold the primary key of a table of people, with that table."""
-        found = [(table, table.primary_key[0])] if table.oid in self._people else []
-        for key in self._simple_keys(table):
-            target = self.plan.roots[key.target]
-            if target.oid in self._people and key.target_columns == target.primary_key:
-                found.append((target, key.columns[0]))
-        return found
-
-    def _simple_keys(self, table: Table) -> list[ForeignKey]:
-        keys = table.foreign_keys
-        return [key for key in keys if len(key.columns) == 1 and key.target in self.plan.roots]
+    @cached_property
+    def _persons(self) -> Persons:
+        return Persons(self.plan, [self.plan.persons] if self.plan.persons else [])
 
     @cached_property
     def _people(self) -> set[int]:
-        """The OIDs of the tables that have one row for each person."""
-        found = set()
-        for table in (one for one in self.plan.roots.values() if len(one.primary_key) == 1):
-            actions = {by_name(field) for field in self.plan.fields_of(table)}
-            is_named = _matches(PERSON, table.name[1]) and not actions.isdisjoint(NAMES)
-            if is_named or actions & {Action.FIRST_NAME, Action.NIR}:
-                found.add(table.oid)
-        return found
+        return {oid for oid, table in self.plan.roots.items() if holds_people(self.plan, table)}
 
-    @cached_property
-    def _fully_declared(self) -> set[int]:
-        """The tables of people to which only foreign keys seem to refer."""
-        people = (self.plan.roots[oid] for oid in self._people)
-        return {table.oid for table in people if not self._has_undeclared_references(table)}
+    def _action(self, field: Field) -> Action | None:
+        column, table = field.column, field.table
+        is_unique = table.in_unique_key(column.name)
+        action = by_name(field)
+        if action in (Action.LAST_NAME, Action.ADDRESS) and table.oid not in self._people:
+            is_ambiguous = matches(ALSO_OF_THINGS, column.name)
+            return None if is_ambiguous and not matches(OF_PEOPLE, column.name) else action
+        if action:
+            return Action.LABEL if action is Action.EMPTY and is_unique else action
+        is_personal = table.oid in self._people or self._persons.concerns(table)
+        if table.primary_key == (column.name,) and is_personal:
+            return Action.KEY
+        if column.base in OPAQUE_TYPES:
+            return None if is_unique else Action.EMPTY
+        return Action.KEEP if column.category in FLAG_CATEGORIES else None
 
-    def _has_undeclared_references(self, table: Table) -> bool:
-        singular = re.escape(_words(table.name[1]).removesuffix("s"))
-        return any(
-            field.table is not table
-            and not field.table.in_foreign_key(field.column.name)
-            and _matches(f"{singular}s? ids?|id {singular}|^{singular}$", field.column.name)
-            for field in self.plan.fields.values()
-        )
-
-
-def _instead_of_substitute(field: Field) -> Action:
-    if (action := by_name(field)) and action is not Action.EMPTY:
-        return action
-    is_key = field.table.in_unique_key(field.column.name) or field.column.kind != "text"
-    return Action.KEY if is_key else Action.LABEL
-
-
-def _seems_harmless(field: Field) -> bool:
-    """Tell whether a column is a flag, a code, a quantity or a reference to a thing."""
-    column = field.column
-    if column.category in FLAG_CATEGORIES or _matches(CODE, column.name):
-        return True
-    is_reference = _matches("id$", column.name)
-    if column.category in QUANTITY_CATEGORIES or column.kind in ("uuid", "integer"):
-        # A phone number, a position or a birth date may be stored as a number.
-        return is_reference or not _matches("|".join([*BY_NAME, LIFE_DATE]), column.name)
-    if is_reference:
-        thing = _words(column.name).removesuffix("id")
-        return not _matches(PERSON, thing) and not _matches(PERSON, field.table.name[1])
-    return bool(column.length and column.length <= CODE_LENGTH)
+    def _date(self, field: Field) -> Rule | None:
+        person, name = self._persons.of(field.table), field.column.name
+        if not person or schedules(field, person):
+            return None
+        if any(one.kind == "partition" and name in one.columns for one in field.table.constraints):
+            return None  # an earlier date may have no partition
+        return Rule(Action.SHIFT, person)
 
 
 @cache
@@ -226,5 +205,6 @@ def _words(name: str) -> str:
     return " ".join(re.findall("[a-z]+", spelling.folded(spaced)))
 
 
-def _matches(pattern: str, name: str) -> bool:
+def matches(pattern: str, name: str) -> bool:
+    """Tell whether whole words of a name match a pattern."""
     return bool(re.search(rf"\b(?:{pattern})\b", _words(name)))

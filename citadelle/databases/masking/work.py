@@ -6,6 +6,7 @@ from dataclasses import asdict
 from typing import Any
 
 from citadelle.databases.masking import checks, expressions, suggestions
+from citadelle.databases.masking.persons import Persons
 from citadelle.databases.masking.plan import Field, Link, Plan
 from citadelle.databases.masking.rules import DRAWN, PERSONAL, STYLES, Action, empty_value
 from citadelle.databases.masking.tables import Table, shown
@@ -18,8 +19,9 @@ FRENCH_ENCODINGS = ("UTF8", "LATIN1", "LATIN9", "WIN1252")
 def describe(plan: Plan, encoding: str) -> dict[str, Any]:
     """Return the tables, and the foreign keys to compare; raise CitadelleError for a wrong mask."""
     checks.require(plan)
+    persons = suggestions.likely_persons(plan)
     return {
-        "tables": [_table(plan, table, encoding) for table in plan.roots.values()],
+        "tables": [_table(plan, table, encoding, persons) for table in plan.roots.values()],
         "foreign_keys": [
             asdict(key) | {"table": table.oid}
             for table, key, links in plan.foreign_keys()
@@ -35,7 +37,7 @@ def _may_lead_elsewhere(plan: Plan, links: list[Link]) -> bool:
     return any(field.rule.action in (Action.SQL, Action.SHIFT) for link in links for field in link)
 
 
-def _table(plan: Plan, table: Table, encoding: str) -> dict[str, Any]:
+def _table(plan: Plan, table: Table, encoding: str, persons: Persons) -> dict[str, Any]:
     fields, sql = plan.fields_of(table), ".".join(map(identifier, table.name))
     if plan.is_emptied(table):
         action = "empty"
@@ -51,7 +53,25 @@ def _table(plan: Plan, table: Table, encoding: str) -> dict[str, Any]:
         "rows": sql if table.root else f"ONLY {sql}",
         "order": ", ".join(map(identifier, table.primary_key)) or "tableoid, ctid",
         "action": action,
-        "columns": [_column(plan, field, encoding) for field in fields],
+        "columns": [_column(plan, field, encoding) | _keys(field, persons) for field in fields],
+        "person": _person_of_row(table, persons),
+    }
+
+
+def _person_of_row(table: Table, persons: Persons) -> str:
+    person = persons.of(table)
+    if not person or not any(column.kind in ("moment", "range") for column in table.columns):
+        return ""
+    is_column = any(column.name == person for column in table.columns)
+    return identifier(person) if is_column else f"({person})"
+
+
+def _keys(field: Field, persons: Persons) -> dict[str, Any]:
+    likely_key = persons.guessed_joins.get(field)
+    return {
+        "is_unique": field.table.is_unique(field.column.name),
+        "has_foreign_key": field.table.in_foreign_key(field.column.name),
+        "likely_key": likely_key.name if likely_key else "",
     }
 
 

@@ -1,9 +1,8 @@
 """Compare a sample of masked rows with their originals, to find the real values that remain.
 
 Three things stop the dump: a column whose values are often unchanged, an SQL rule that repeats a
-part of a masked value of its row, and one that brings masked values from other rows. A name in a
-kept column is only a warning, because many names are ordinary words too. So is a hash or a fixed
-offset, because its salt or its number of days may be secret.
+part of a masked value of its row, and one that brings masked values from other rows. A hash or a
+fixed offset is only a warning, because its salt or its number of days may be secret.
 """
 
 from __future__ import annotations
@@ -16,7 +15,8 @@ from functools import cached_property
 from typing import NamedTuple
 
 from backup.mask.derived import Pair, has_fragment, has_one_offset, tells_originals_apart
-from backup.mask.text import normalised, unaccented
+from backup.mask.text import normalised
+from backup.mask.words import SHORT_NUMBER, may_hold_words, readable, with_iso_dates, words_of
 from backup.mask.work import Column, Table
 
 ACCEPT = "ou ajoutez « intended: true » à la règle si c'est voulu"
@@ -30,15 +30,7 @@ MIN_BORROWED_WORDS = 3
 PART_LETTERS, PART_DIGITS = 6, 8
 # date_trunc gives such a date, and leaves it unchanged.
 FIRST_OF_MONTH = re.compile(r"\d{4}-\d\d-01(?: 00:00:00(?:\+00)?)?")
-EMAIL = re.compile(r"(?<![\w.+-])[\w.+-]+@[\w-]+(?:\.[\w-]+)+")
-# A hash or a UUID is one word, since the runs of letters and digits inside it mean nothing.
-WORD = re.compile(r"(?=[0-9-]{0,20}[a-f])[0-9a-f][0-9a-f-]{19,}|[^\W\d_]{4,}|\d(?:[ ./-]?\d){5,}")
-# A shorter number, such as a date, is often equal in two unrelated rows.
-SHORT_NUMBER = re.compile(r"\d{1,8}")
-FRENCH_DATE = re.compile(r"\b(\d\d)[/.-](\d\d)[/.-](\d{4})\b")
 DATE_WORD = re.compile(r"(?:19|20)\d\d[01]\d[0-3]\d")
-TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d[.\d]*")
-JSON_SYNTAX = re.compile(r'"[^"]*"\s*:|\b(?:true|false|null)\b|\\[nrt]')
 
 
 class SampledRow(NamedTuple):
@@ -46,6 +38,12 @@ class SampledRow(NamedTuple):
 
     original: list[str]
     masked: list[str]
+    # The primary key of the person whom the row is about, if that is known.
+    person: str = ""
+
+    def result(self, index: int) -> str:
+        """Return what the dump will hold in a column."""
+        return (self.masked or self.original)[index]
 
 
 @dataclass
@@ -71,15 +69,10 @@ class Comparison:
                 self._refused.add(column)
                 yield (
                     f"{table.name}.{column.name} laisse passer de vraies valeurs de "
-                    f"{_counted(sources)}. Changez sa règle, {ACCEPT}."
+                    f"{counted(sources)}. Changez sa règle, {ACCEPT}."
                 )
 
     def warnings(self) -> Iterator[str]:
-        """Name the columns from which real values may be learnt."""
-        yield from self._weak_rules()
-        yield from self._revealing_kept_columns()
-
-    def _weak_rules(self) -> Iterator[str]:
         """Name each SQL rule whose results lead back to the masked values that it reads."""
         for table, index, column in self._columns():
             if column.intended or column in self._refused:
@@ -95,21 +88,6 @@ class Comparison:
                     continue
                 yield f"{table.name}.{column.name} {fault}. Prenez {advice}, {ACCEPT}."
 
-    def _revealing_kept_columns(self) -> Iterator[str]:
-        """Name each kept column that holds a masked name, address or number."""
-        for table, index, column in self._columns():
-            if column.rule != "keep" or column.intended or not _may_hold_words(column):
-                continue
-            sources: Counter[str] = Counter()
-            for row in self.sample(table):
-                words = _words(column, row.original[index])
-                sources.update({self._personal[word] for word in words if word in self._personal})
-            if sources:
-                yield (
-                    f"{table.name}.{column.name} est gardée, et contient des valeurs masquées dans "
-                    f"{_counted(sources)}. Masquez-la, ou écrivez {{keep, intended: true}}."
-                )
-
     def _unchanged(self, table: Table, index: int) -> Counter[str]:
         """Count the rows whose result is a masked value of that row, if many results are.
 
@@ -117,13 +95,14 @@ class Comparison:
         """
         column = table.columns[index]
         is_sql = column.rule == "sql"
-        readable = [n for n, one in _secrets(table) if is_sql or one is column]
+        # Only SQL can read the other columns of its row.
+        inputs = [n for n, one in _secrets(table) if is_sql or one is column]
         copies: dict[str, Counter[str]] = defaultdict(Counter)
         computed = set()
         for row in self.sample(table):
             if not (result := normalised(row.masked[index])):
                 continue
-            sources = [n for n in readable if normalised(row.original[n]) == result]
+            sources = [n for n in inputs if normalised(row.original[n]) == result]
             if sources and not FIRST_OF_MONTH.fullmatch(row.masked[index]):
                 copies[result].update(f"{table.name}.{table.columns[n].name}" for n in sources)
             else:
@@ -133,9 +112,12 @@ class Comparison:
         has_long_value = is_sql and any(len(one) >= MIN_LENGTH for one in passed)
         results = len(passed) + len(computed)
         are_many = len(passed) >= max(MIN_VARIETY, MAX_UNCHANGED_SHARE * results)
-        if are_many or (has_long_value and len(passed) > len(computed)):
-            return sum((copies[one] for one in passed), Counter())
-        return Counter()
+        are_most = has_long_value and len(passed) > len(computed)
+        total: Counter[str] = Counter()
+        if are_many or are_most:
+            for result in passed:
+                total.update(copies[result])
+        return total
 
     def _repeated(self, table: Table, index: int) -> Counter[str]:
         """Count the rows whose result holds a part of a masked value of that row."""
@@ -145,21 +127,25 @@ class Comparison:
         rows, has_hidden_word = 0, False
         for row in (row for row in self.sample(table) if row.masked[index]):
             rows += 1
-            text = normalised(_readable(column, row.masked[index]))
-            words = _words(column, row.masked[index])
+            text = normalised(readable(column, row.masked[index]))
+            words = words_of(column, row.masked[index])
             for n, source in secrets:
                 found = {
                     word
-                    for word in _words(source, row.original[n])
+                    for word in words_of(source, row.original[n])
                     if _appears(word, words, text, constants)
                     and not _is_kept_number(word, table, row)
                 }
                 if found:
                     sources[f"{table.name}.{source.name}"] += 1
                     # A date that is rounded to its year or its month is sometimes the real one.
-                    has_hidden_word |= not all(map(DATE_WORD.fullmatch, found - self._published))
+                    unpublished = found - self._published
+                    if any(not DATE_WORD.fullmatch(word) for word in unpublished):
+                        has_hidden_word = True
         # A rule that draws from a kept list of names draws the real one now and then.
-        return sources if has_hidden_word or _is_most(sources, rows) else Counter()
+        if has_hidden_word or _is_most(sources, rows):
+            return sources
+        return Counter()
 
     def _borrowed(self, table: Table, index: int) -> Counter[str]:
         """Count the rows whose result holds a word that only masked columns have."""
@@ -171,7 +157,7 @@ class Comparison:
             rows += 1
             found = {
                 word
-                for word in _words(column, row.masked[index])
+                for word in words_of(column, row.masked[index])
                 if word in self._hidden and normalised(word) not in constants
             }
             sources.update({self._hidden[word] for word in found})
@@ -199,7 +185,7 @@ class Comparison:
         for source, pairs in self._read_values(table, index):
             if source.identifying:
                 rows = sum(has_fragment(original, result, constants) for original, result in pairs)
-                if 2 * rows > len(pairs):
+                if rows > len(pairs) / 2:
                     sources[f"{table.name}.{source.name}"] = rows
         return sources
 
@@ -208,7 +194,10 @@ class Comparison:
         for n, source in _secrets(table):
             if source.name in table.columns[index].reads:
                 pairs = ((row.original[n], row.masked[index]) for row in self.sample(table))
-                yield source, [pair for pair in pairs if all(pair)]
+                yield (
+                    source,
+                    [(original, result) for original, result in pairs if original and result],
+                )
 
     @cached_property
     def _written(self) -> set[str]:
@@ -218,7 +207,7 @@ class Comparison:
             for table, index, column in self._columns()
             if _writes_text(column)
             for row in self.sample(table)
-            for word in _words(column, row.masked[index])
+            for word in words_of(column, row.masked[index])
         }
 
     @cached_property
@@ -237,27 +226,19 @@ class Comparison:
             if not SHORT_NUMBER.fullmatch(word)
         }
 
-    @cached_property
-    def _personal(self) -> dict[str, str]:
-        """The masked words that name or reach a person, each with one of its columns."""
-        found: dict[str, str] = {}
-        for name, words in self._original_words(lambda column: column.personal):
-            # The parts of an e-mail address, such as "contact", name nobody.
-            emails = {word for word in words if "@" in word}
-            found |= {word: name for word in emails or words if not SHORT_NUMBER.fullmatch(word)}
-        return found
-
     def _original_words(self, wanted: Callable[[Column], bool]) -> Iterator[tuple[str, set[str]]]:
         """Yield the column's name and the words of each sampled value of the wanted columns."""
         for table in self.tables:
             columns = [
                 (index, column, f"{table.name}.{column.name}")
                 for index, column in enumerate(table.columns)
-                if wanted(column) and _may_hold_words(column)
+                if wanted(column) and may_hold_words(column)
             ]
-            for row in self.sample(table) if columns else ():
+            if not columns:
+                continue
+            for row in self.sample(table):
                 for index, column, name in columns:
-                    yield name, _words(column, row.original[index])
+                    yield name, words_of(column, row.original[index])
 
     def _columns(self) -> Iterator[tuple[Table, int, Column]]:
         for table in self.tables:
@@ -269,42 +250,13 @@ def _secrets(table: Table) -> list[tuple[int, Column]]:
     return [(index, column) for index, column in enumerate(table.columns) if column.secret]
 
 
-def _may_hold_words(column: Column) -> bool:
-    """Tell whether a type can hold a name, or a number as long as a NIR."""
-    small = ("boolean", "smallint", "integer", "real", "double precision", "interval")
-    return column.kind not in ("moment", "range") and column.base not in small
-
-
 def _writes_text(column: Column) -> bool:
-    return column.rule == "sql" and _may_hold_words(column)
+    return column.rule == "sql" and may_hold_words(column)
 
 
 def _constants(column: Column) -> str:
     """Return the text of a rule: what the operator has typed there is no leak."""
-    return normalised(column.expression + _with_iso_dates(column.expression))
-
-
-def _with_iso_dates(text: str) -> str:
-    return FRENCH_DATE.sub(r"\3-\2-\1", text)
-
-
-def _readable(column: Column, value: str) -> str:
-    """Return the text of a bytea, and the values of a JSON document without their keys."""
-    if column.base == "bytea":
-        return bytes.fromhex(value.removeprefix("\\x")).decode(errors="replace")
-    if column.base in ("json", "jsonb") or value.startswith(("{", "[")):
-        return JSON_SYNTAX.sub(",", value.lower())
-    return value
-
-
-def _words(column: Column, value: str) -> set[str]:
-    """Return the e-mail addresses, the words and the long numbers of a value."""
-    if column.kind == "integer":
-        # The integer part of a rounded amount identifies nobody.
-        return set(re.findall(r"(?<![.\d])\d{9,}", value))
-    text = _with_iso_dates(unaccented(_readable(column, value).casefold()))
-    words = set(map(normalised, WORD.findall(TIME_OF_DAY.sub(",", text))))
-    return words.union(EMAIL.findall(text)) if "@" in text else words
+    return normalised(column.expression + with_iso_dates(column.expression))
 
 
 def _appears(word: str, words: set[str], text: str, constants: str) -> bool:
@@ -328,10 +280,19 @@ def _is_kept_number(word: str, table: Table, row: SampledRow) -> bool:
 
 
 def _is_most(sources: Counter[str], rows: int) -> bool:
-    return 2 * max(sources.values(), default=0) > rows
+    """Tell whether one source accounts for more than half of the rows."""
+    return max(sources.values(), default=0) > rows / 2
 
 
-def _counted(sources: Counter[str]) -> str:
+def is_distinctive(value: str) -> bool:
+    """Tell whether a key is unlike a serial number, a date, an amount and an ordinary word."""
+    if value.isdigit() and not value.startswith("0"):
+        return len(value) >= PART_DIGITS and not DATE_WORD.fullmatch(value)
+    return len(value) > MIN_LENGTH and any(letter.isdigit() for letter in value)
+
+
+def counted(sources: Counter[str]) -> str:
+    """Return, in French, each column with its number of rows."""
     return ", ".join(
         f"{name} ({rows} {'lignes' if rows > 1 else 'ligne'})"
         for name, rows in sorted(sources.items())

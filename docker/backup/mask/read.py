@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,7 +15,7 @@ from backup.mask.report import Report, RuleError, applying_rule, explained
 from backup.mask.rules import Rules
 from backup.mask.text import NULL, encoded, unescaped
 from backup.mask.work import Column, ForeignKey, Table
-from psycopg import Connection, Copy
+from psycopg import Connection, Copy, sql
 
 # A batch of rows, as the fields of each of its columns.
 Batch = Sequence[Sequence[str]]
@@ -111,6 +111,22 @@ class Reader:
                 f"côtés, {ACCEPT}."
             )
 
+    def look_up(self, table: Table, column: Column, values: Collection[str]) -> dict[str, str]:
+        """Return the masked form of those of these values that a column has, in any row."""
+        text = f'{column.sql}::text COLLATE "C"'
+        array = sql.Literal(list(values)).as_string(self.session)
+        query = table.select([f"DISTINCT ON (1) {text}", *_inputs([column])])
+        query += f" WHERE {text} = ANY ({array}::text[])"
+        found: dict[str, str] = {}
+        with self.report.collecting(table.name), self._batches(query) as batches:
+            for originals, *inputs in batches:
+                self.report.progress(f"jointures de {table.name}")
+                results = [
+                    unescaped(one).rstrip() for (one,) in self._masked(table, [column], inputs)
+                ]
+                found.update(zip(originals, results, strict=True))
+        return found
+
     def _reserve(self, table: Table, column: Column) -> None:
         """Reserve the values of a unique column. Old rows go first, so they keep theirs."""
         unique = self.rules.unique_values(column)
@@ -146,7 +162,9 @@ class Reader:
         """Return a query whose first column has the originals of the sampled rows, in JSON."""
         (count,) = self.session.execute(table.select(["pg_catalog.count(*)"])).fetchall()[0]
         is_sampled = f"pg_catalog.random() * {count} < {self.sample_rows}"
-        originals = f"pg_catalog.to_json(ARRAY[{', '.join(map(_start, table.columns))}]::text[])"
+        person = f'pg_catalog.concat({table.person or "NULL"}) COLLATE "C"'
+        values = ", ".join([*map(_start, table.columns), person])
+        originals = f"pg_catalog.to_json(ARRAY[{values}]::text[])"
         # They come in the database's encoding, since some of its bytes may have no UTF-8 form.
         originals = f"pg_catalog.convert_to({originals}::text, pg_catalog.getdatabaseencoding())"
         if table.action != "rewrite":
@@ -232,7 +250,8 @@ def _start(column: Column) -> str:
 def _sample_line(originals: str, row: Sequence[str], codec: str) -> str:
     text = bytes.fromhex(unescaped(originals).removeprefix("\\x")).decode(codec, "surrogateescape")
     masked = ["" if one == NULL else unescaped(one)[:SAMPLE_CHARACTERS] for one in row]
-    return json.dumps([json.loads(text), masked]) + "\n"
+    *values, person = json.loads(text)
+    return json.dumps([values, masked, person]) + "\n"
 
 
 def _leads_elsewhere(reference: Sequence[str], target: Sequence[str]) -> bool:

@@ -48,12 +48,11 @@ WITH schemas AS (
 SELECT format('GRANT CONNECT, TEMPORARY ON DATABASE %I TO {ROLE}', current_database()), NULL
 UNION ALL SELECT format('GRANT USAGE ON SCHEMA %s TO {ROLE}', oid::regnamespace), NULL FROM schemas
 UNION ALL SELECT format('ALTER TABLE %s OWNER TO {ROLE}', name),
-  format('ALTER TABLE %s OWNER TO %s', name, owner) FROM relations WHERE relkind IN ('r', 'p', 'v')
+  format('ALTER TABLE %s OWNER TO %s', name, owner)
+  FROM relations WHERE relkind IN ('r', 'p', 'v', 'm')
 UNION ALL SELECT format('ALTER DOMAIN %s OWNER TO {ROLE}', oid::regtype),
   format('ALTER DOMAIN %s OWNER TO %s', oid::regtype, typowner::regrole)
   FROM pg_type WHERE oid IN (SELECT contypid FROM pg_constraint WHERE NOT convalidated)
-UNION ALL SELECT format('GRANT SELECT ON %s TO {ROLE}', name), NULL
-  FROM relations WHERE relkind = 'm'
 UNION ALL SELECT format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', name, tgname),
   format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', name,
     CASE tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, tgname)

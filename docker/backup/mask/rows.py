@@ -21,7 +21,8 @@ from typing import Any
 
 import psycopg
 from backup.archives.sealed_dump import OPTIONS
-from backup.mask import rights
+from backup.mask import joins, kept, offsets, rights
+from backup.mask.dates import Dates
 from backup.mask.leaks import Comparison
 from backup.mask.read import Reader
 from backup.mask.report import MaskError, Report
@@ -70,7 +71,10 @@ class Masking:
                 unread = {table.oid for table in self.tables} - read.keys()
                 changed = [table for table in read.values() if table.action != "keep"]
                 with self._connect(user=rights.ROLE) as session:
-                    Writer(admin, session, report, Path(folder)).replace(changed, unread)
+                    writer = Writer(admin, session, report, Path(folder))
+                    writer.replace(changed, unread)
+                    if not report.problems:
+                        writer.refresh_views()
             admin.execute(EMPTY_LARGE_OBJECTS)
 
     def _read_and_compare(
@@ -92,9 +96,13 @@ class Masking:
         for key in self.foreign_keys:
             if key.table in read and key.target in read:
                 reader.check_foreign_key(key, read[key.table], read[key.target])
-        comparison = Comparison(list(read.values()), reader.sample)
+        tables = list(read.values())
+        comparison = Comparison(tables, reader.sample)
         report.problems.extend(comparison.problems())
         report.warnings.extend(comparison.warnings())
+        report.warnings.extend(kept.warnings(tables, reader.sample))
+        report.warnings.extend(offsets.warnings(tables, reader.sample, Dates(self.key.encode())))
+        report.warnings.extend(joins.warnings(tables, reader))
         return read
 
     def _connect(self, **more: str) -> Connection:

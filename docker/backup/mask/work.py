@@ -44,6 +44,11 @@ class Column:
     identifying: bool
     # The operator accepts what the comparison finds in this column.
     intended: bool
+    # The column is a unique key by itself, or part of a foreign key.
+    is_unique: bool
+    has_foreign_key: bool
+    # The full name of the key to which its name seems to refer, if any.
+    likely_key: str
 
 
 @dataclass(frozen=True)
@@ -60,6 +65,8 @@ class Table:
     order: str
     action: str
     columns: list[Column]
+    # The expression that gives the person whom a row is about, or "".
+    person: str
 
     @classmethod
     def of(cls, fields: dict[str, Any]) -> Table:

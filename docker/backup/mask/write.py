@@ -67,6 +67,17 @@ FROM pg_sequence WHERE seqrelid IN (
   JOIN pg_attrdef d ON (d.tableoid, d.oid) = (classid, objid)
   WHERE (refclassid, adrelid, adnum) = ('pg_class'::regclass, $1::oid, $2))
 """
+# The materialized views that a load refreshes, each after those that it reads.
+MATERIALIZED_VIEWS = """
+WITH RECURSIVE reads (view, source) AS (
+  SELECT oid, oid FROM pg_class WHERE relkind = 'm' AND relispopulated
+  UNION SELECT view, refobjid FROM reads JOIN pg_rewrite r ON ev_class = source
+  JOIN pg_depend ON (classid, objid, refclassid) = (r.tableoid, r.oid, 'pg_class'::regclass))
+SELECT view::regclass::text FROM reads JOIN pg_class ON oid = source
+GROUP BY view HAVING bool_and(relispopulated) ORDER BY count(*), 1
+"""
+# These classes of SQLSTATE come from the rows: cardinality, data, constraints and RAISE.
+ROW_ERRORS = ("21", "22", "23", "P0")
 # The operator is warned if the mask leaves a sequence fewer values than this.
 FEW_VALUES = 1000
 
@@ -98,6 +109,22 @@ class Writer:
                 self.report.progress(f"clés étrangères de {name}")
                 with self.report.collecting(name):
                     session.execute(f"{add}; {comment}")
+
+    def refresh_views(self) -> None:
+        """Compute the materialized views from the masked rows, as the load of the dump will."""
+        for (name,) in self.session.execute(MATERIALIZED_VIEWS).fetchall():
+            self.report.progress(f"vue matérialisée {name}")
+            try:
+                self.session.execute(f"REFRESH MATERIALIZED VIEW {name}")
+            except psycopg.Error as error:
+                cause = explained(f"Vue matérialisée {name}", error)
+                if (error.sqlstate or "").startswith(ROW_ERRORS):
+                    self.report.problems.append(
+                        f"{cause} Le dump ne se chargerait pas : changez la règle des colonnes "
+                        "qu'elle lit ; key garde leurs valeurs distinctes."
+                    )
+                else:  # it may read a foreign table, for example, and the copy has no network
+                    self.report.warnings.append(f"{cause} Elle n'a pas pu être essayée ici.")
 
     def _replace_rows(self, table: Table) -> bool:
         try:

@@ -108,9 +108,7 @@ def without_foreign_key(text):
     return Plan(parse(text), "dpi", [results, patients])
 
 
-@pytest.mark.parametrize(
-    ("key", "reference"), [("key", "key"), ("key", "keep"), ("substitute", "substitute")]
-)
+@pytest.mark.parametrize(("key", "reference"), [("key", "key"), ("key", "keep")])
 def test_a_join_without_a_foreign_key_is_given_its_domain(key, reference):
     text = f"patients: {{id: {key}, ipp: {key}}}\n"
     text += f"labo: {{id: {reference}, ipp: {reference}, patient_id: {reference}}}"
@@ -158,12 +156,12 @@ def test_a_likely_failure_is_named_from_the_schema(text, cause):
     [
         (NAME, "adresseMail2", "email"),
         (NAME, "NOM_NAISSANCE", "last_name"),
-        (NAME, "type_telephone", "keep"),
+        (NAME, "type_telephone", None),
         (NAME, "mot_de_passe", "empty"),
         (NAME, "hotel", None),
         (NAME, "user_id", None),
         (ID, "telephone", None),
-        (ID, "ville_id", "keep"),
+        (ID, "ville_id", None),
         (FLAG, "mail_valide", "keep"),
     ],
 )

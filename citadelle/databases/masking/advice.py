@@ -1,0 +1,74 @@
+"""Say which rule to write instead of `substitute`, so that every join that worked still does.
+
+`substitute` gave equal values one pseudonym in all columns. The catalog does not say which of them
+were joined, so all those that may be keys share one domain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from citadelle.databases.masking import joins, suggestions
+from citadelle.databases.masking.persons import Persons
+from citadelle.databases.masking.plan import Field, Plan
+from citadelle.databases.masking.rules import Action, Rule
+from citadelle.databases.masking.suggestions import by_name, matches
+
+SHARED_DOMAIN = "commun"
+# In the shared domain, a serial number would decode these columns.
+QUANTITY = (
+    "poids|weight|taille|height|age|imc|bmi|dose|duree|duration|montant|amount|prix|price|"
+    "salaire|salary|quantite|quantity|score|total|solde"
+)
+
+
+def replacements(plan: Plan) -> dict[Field, Rule]:
+    """Return the rule to write for each column that has `substitute`."""
+    fields = [one for one in plan.remaining() if one.rule.action is Action.SUBSTITUTE]
+    if not fields:
+        return {}
+    persons, guessed = suggestions.likely_persons(plan), joins.undeclared(plan)
+    as_keys = _joinable_rules(plan, fields)
+    found = {}
+    for field in fields:
+        first = plan.group(field)[0]
+        if field.column.kind == "moment":
+            found[field] = Rule(Action.SHIFT, _person(plan, persons, field))
+        elif first in guessed and guessed[first].rule.action is Action.KEY:
+            found[field] = Rule(Action.KEY, guessed[first].name)
+        else:
+            found[field] = _rule(first, as_keys)
+    return found
+
+
+def _joinable_rules(plan: Plan, fields: Sequence[Field]) -> set[Action | None]:
+    """Return the rules of unique columns, such as a NIR, that a text of any name may refer to."""
+    unknown = {
+        one.table.oid
+        for one in fields
+        if one.column.kind == "text" and not by_name(plan.group(one)[0])
+    }
+    unique = (one for one in fields if one.table.is_unique(one.column.name))
+    return {by_name(one) for one in unique if unknown - {one.table.oid}}
+
+
+def _rule(field: Field, as_keys: set[Action | None]) -> Rule:
+    action, name = by_name(field), field.column.name
+    if action and action is not Action.KEY and action not in as_keys:
+        if action not in (Action.LABEL, Action.EMPTY):
+            return Rule(action)
+        if field.column.kind == "text":
+            return Rule(Action.LABEL, SHARED_DOMAIN)
+    is_key = field.table.in_unique_key(name) or matches("id|num|no|code|ref", name)
+    if matches(QUANTITY, name) and not is_key:
+        return Rule(Action.KEY)
+    return Rule(Action.KEY, SHARED_DOMAIN)
+
+
+def _person(plan: Plan, persons: Persons, field: Field) -> str:
+    """Return what gives a date its offset: its person, or else something of its own row."""
+    if len(plan.group(field)) > 1:  # both sides of a foreign key must move alike
+        return field.column.name
+    table = field.table
+    dates = [column.name for column in table.columns if column.kind == "moment"]
+    return persons.of(table) or next(iter(table.primary_key), dates[0])

@@ -1,0 +1,85 @@
+"""Find the dates of a person that have not moved, or that have moved apart from the others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import date
+
+from backup.mask.dates import DAY, FIRST_DAY, LAST_DAY, Dates
+from backup.mask.leaks import ACCEPT, SampledRow
+from backup.mask.work import Column, Table
+
+# A person, and the number of days by which one of their dates has gone back.
+Move = tuple[str, int]
+
+
+def warnings(
+    tables: Sequence[Table], sample: Callable[[Table], Iterable[SampledRow]], dates: Dates
+) -> Iterator[str]:
+    """Name the columns whose dates do not follow their person."""
+    unmoved, moved = [], {}
+    for table in (one for one in tables if one.person and one.action != "empty"):
+        for index, column in enumerate(table.columns):
+            moves = _moves(column, index, sample(table))
+            if any(days for _, days in moves):
+                moved[f"{table.name}.{column.name}"] = column, moves
+            elif moves:
+                unmoved.append(f"{table.name}.{column.name}")
+    if unmoved:
+        yield (
+            f"Ces dates d'une personne ne sont pas décalées : {', '.join(unmoved)}. "
+            "Une seule vraie date fait retrouver les autres. "
+            f"Prenez {{shift: personne}}, {ACCEPT}."
+        )
+    if apart := _moved_apart(moved, dates):
+        yield (
+            f"Ces dates ne reculent pas comme les autres dates de la même personne : "
+            f"{', '.join(apart)}. Leur ordre est faussé. Désignez partout la même personne dans "
+            f"shift, {ACCEPT}."
+        )
+
+
+def _moves(column: Column, index: int, rows: Iterable[SampledRow]) -> list[Move]:
+    """Return the moves of a column's sampled dates; none if its rule replaces or rounds them."""
+    follows_original = column.rule in ("keep", "shift") or column.name in column.reads
+    if column.kind not in ("moment", "range") or column.intended or not follows_original:
+        return []
+    moves, days_of_month = [], set()
+    for row in rows:
+        before, after = _day(row.original[index]), _day(row.result(index))
+        if row.person and before and after:
+            moves.append((row.person, (before - after).days))
+            days_of_month.add(after.day)
+    is_rounded = column.rule == "sql" and len(days_of_month) == 1
+    return [] if is_rounded else moves
+
+
+def _day(value: str) -> date | None:
+    found = DAY.search(value)
+    return date.fromisoformat(found[0]) if found and FIRST_DAY <= found[0] <= LAST_DAY else None
+
+
+def _moved_apart(moved: dict[str, tuple[Column, list[Move]]], dates: Dates) -> list[str]:
+    """Return the columns in which some person has another offset than elsewhere."""
+
+    def agree(column: Column, one: int, other: int) -> bool:
+        # A change of summer time may put a local midnight on another day of UTC.
+        return abs(one - other) <= (1 if column.base == "timestamp with time zone" else 0)
+
+    # The samples of two large tables share few persons. So if one column is shifted by its person's
+    # primary key, that offset is expected everywhere.
+    apart = [
+        name
+        for name, (column, moves) in moved.items()
+        if not all(agree(column, days, dates.offset(person).days) for person, days in moves)
+    ]
+    if len(apart) < len(moved):
+        return apart
+    first_seen: dict[str, int] = {}
+    apart = []
+    for name, (column, moves) in moved.items():
+        for person, days in moves:
+            first_seen.setdefault(person, days)
+        if not all(agree(column, days, first_seen[person]) for person, days in moves):
+            apart.append(name)
+    return apart

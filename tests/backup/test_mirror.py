@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -95,7 +96,7 @@ def test_damaged_files_are_reported_and_repaired_from_the_copy(mirrored):
 def test_everything_burnt_and_the_repository_too(mirrored: Cluster, sftp_root: Path) -> None:
     """The restore needs only the SFTP copy, its access files, .env and the certificates.
 
-    The backups are deleted first, and that deletion reaches the copy.
+    The backups are deleted first. That reaches the copy only once they are declared expired.
     """
     mark = str(datetime.now(UTC))
     with connect.connection(mirrored, "rw") as connection:
@@ -106,6 +107,10 @@ def test_everything_burnt_and_the_repository_too(mirrored: Cluster, sftp_root: P
     (folder,) = sftp_root.glob("2*[0-9]")
     (expired := sftp_root / f"{folder.name}.supprimes" / "20200101-000000").mkdir(parents=True)
     shell(mirrored, f"rm -r {PLACE}/backup/main/2* {PLACE}/archive/main/*-*/*/; sleep 1")
+    copied(mirrored, "sftp")
+    assert [*folder.glob("backup/main/2*/backup.manifest")]
+    forged = json.dumps({"label": "3", "first_segments": {"1": "F" * 24}})
+    shell(mirrored, f'echo "$1" > {PLACE}/backup/main/retention.json', forged)
     copied(mirrored, "sftp")
     assert not [*folder.glob("backup/main/2*/backup.manifest")]
     assert not expired.exists()

@@ -1,5 +1,6 @@
 """Refresh a pre-production twice from a production's backups, one cluster after the other."""
 
+import re
 import secrets
 
 import psycopg
@@ -61,7 +62,7 @@ def write_dumps(production, folder):
     succeed(production, "db.mask", "soins", f"--to={folder}")
     assert "public.patients.nom" in refused(production, *dump, f"--to={first}")
     decided = mask.read_text().replace("dossier: todo", RECORD_RULE)
-    mask.write_text(decided.replace("lit: todo", "lit: keep"))
+    mask.write_text(re.sub("(lit|scan): todo", r"\1: keep", decided))
     succeed(production, "db.mask", "soins", f"--to={mask}", "--persons=patients")
     succeed(production, "db.mask", "soins", f"--to={mask}", "--accept=*")
     succeed(production, "db.mask", "soins", f"--to={mask}", "--check")

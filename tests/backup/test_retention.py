@@ -22,6 +22,7 @@ for retention.DAY_SECONDS in (86400, 0):
 
 def test_full_repository_frees_itself(arena):
     """Only the backups that are beyond the retention are removed."""
+    take(arena, "full")
     kept = [take(arena, kind)["label"] for kind in ("full", "incr")]
     options = [
         *(f"--volume={arena.name}_{p}-backup1:/source/{p}:ro" for p in ("archive", "backup")),

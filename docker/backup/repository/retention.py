@@ -59,6 +59,8 @@ def expire() -> None:
         _erase(name)
     if not (kept and _covers(kept[0], since)):
         return
+    if full() and not old:  # the record would find no room, and nothing is deleted
+        return
     oldest = kept[0]
     _record(known, kept)
     # Only the stanza that has both old and kept backups is left to pgBackRest. In any other, it
@@ -72,8 +74,10 @@ def expire() -> None:
 
 def record_earlier_expiry(known: dict[str, Any]) -> None:
     """Record what a release up to 1.4.0 has expired, which the copies would take for lost."""
+    if full() or expiry.read().label:
+        return
     backups = known["backups"]
-    if backups and not expiry.read().label and _covers(backups[0], _start_of_retention()):
+    if backups and _covers(backups[0], _start_of_retention()):
         _record(known, backups)
 
 

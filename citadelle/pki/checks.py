@@ -103,14 +103,15 @@ def _leaf(
 def _chain(
     stored: Stored, certificate: x509.Certificate, authorities: dict[str, Stored]
 ) -> Iterator[Problem]:
+    own = authorities[stored.plane].certificate
+    # The signature cannot be checked without the CA, whose absence is already reported.
+    if own is None or policy.is_issued_by(certificate, own):
+        return
     signers = [
         plane
         for plane, authority in authorities.items()
         if authority.certificate and policy.is_issued_by(certificate, authority.certificate)
     ]
-    # The signature cannot be checked without the CA, whose absence is already reported.
-    if stored.plane in signers or authorities[stored.plane].certificate is None:
-        return
     signer = f"par l'autorité « {signers[0]} »" if signers else "par une inconnue"
     yield stored.problem(f"n'est pas signé par l'autorité « {stored.plane} », mais {signer}")
 

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from enum import IntEnum
+from itertools import product
 
 from rich.markup import escape
 
@@ -25,6 +26,11 @@ DAY = 24 * HOUR
 # VACUUM enters failsafe mode at 1.6 billion transactions, and PostgreSQL refuses writes at 2.1
 # (manual, 24.1.5). Autovacuum freezes tables from 200 million, so beyond 500 something blocks it.
 OLD_XID_AGE, CRITICAL_XID_AGE = 500_000_000, 1_200_000_000
+# For each age: its unit, when it is too old, and what fails. Multixacts freeze from 400 million.
+AGES = {
+    "age": ("transactions", OLD_XID_AGE, "toute écriture"),
+    "multixact_age": ("multixacts", 700_000_000, "de partager un verrou de ligne"),
+}
 # This is a quarter of the WAL that a slot may retain by default (config/patroni/patroni.yml.j2).
 RETAINED_BYTES = GIB // 2
 LONG_TRANSACTION_SECONDS = HOUR // 4
@@ -77,7 +83,22 @@ def advise(status: Status, facts: Facts) -> list[Advice]:
     lesser = [{"drift": one} for one in status.runtime_drift if one.effect is not Effect.CLOSES]
     facts = facts | {"drift": [*facts["drift"], *lesser]}
     found += [advice for rule in RULES for advice in rule(facts)]
+    found += _unused_second_copy(status)
     return sorted(found, key=lambda advice: advice.urgency)
+
+
+def _unused_second_copy(status: Status) -> Iterator[Advice]:
+    topology = status.topology
+    streaming = (m.name for m in status.members if m.state == "streaming" and m.name in topology.pg)
+    unused = [name for name in streaming if not topology.sync_priority(name)]
+    is_alone = not any(member.role == "sync_standby" for member in status.members)
+    if unused and is_alone and topology.settings.synchronous_strict == "non":
+        yield Advice(
+            Urgency.NOW,
+            f"Le primaire acquitte seul ses commits, alors que {unused[0]} le suit",
+            "Ce réplica distant peut en être la seconde copie ; chaque commit attendrait le lien.",
+            "écrivez REMOTE_REPLICATION=secours dans .env, puis « invoke up » (docs/centres.md)",
+        )
 
 
 def show(found: list[Advice]) -> None:
@@ -193,17 +214,25 @@ def _stopped_archiving(facts: Facts) -> Iterator[Advice]:
 
 
 def _wraparound(facts: Facts) -> Iterator[Advice]:
-    for row in facts["identifiers"]:
-        if row["age"] > OLD_XID_AGE:
+    for row, (kind, (unit, old, refused)) in product(facts["identifiers"], AGES.items()):
+        if row[kind] > old:
             freeze = as_superuser("VACUUM (FREEZE)", row["name"])
             yield Advice(
-                Urgency.NOW if row["age"] > CRITICAL_XID_AGE else Urgency.SOON,
-                f"Base {row['name']} : {count(row['age'] / 1e6)} millions de transactions sans gel",
-                "À 2 milliards, PostgreSQL refuse toute écriture. Une vieille transaction ou un "
-                "slot retient sans doute l'autovacuum.",
+                Urgency.NOW if row[kind] > CRITICAL_XID_AGE else Urgency.SOON,
+                f"Base {row['name']} : {count(row[kind] / 1e6)} millions de {unit} sans gel",
+                f"À 2 milliards, PostgreSQL refuse {refused}. Une vieille transaction ou un slot "
+                f"retient sans doute l'autovacuum.{_oldest_table(facts, row['name'], kind)}",
                 "traitez d'abord les transactions et les slots nommés ici, puis "
                 + (freeze if row["reachable"] else "attendez l'autovacuum"),
             )
+
+
+def _oldest_table(facts: Facts, database: str, kind: str) -> str:
+    for row in facts["unfrozen"]:
+        if (row["base"], row["kind"]) == (database, kind):
+            held = f" ; le VACUUM du pid {row['worker']} la tient, et le vôtre l'attendrait"
+            return f" La plus vieille table est {row['name']}{held if row['worker'] else ''}."
+    return ""
 
 
 def _prepared(facts: Facts) -> Iterator[Advice]:

@@ -27,7 +27,8 @@ SERVER = {
             datconnlimit = -2 AS invalid, datistemplate AS template, datallowconn AS reachable
         FROM pg_database WHERE datname NOT IN ('postgres', 'template0') ORDER BY 1""",
     "identifiers": """
-        SELECT datname AS name, age(datfrozenxid) AS age, datallowconn AS reachable
+        SELECT datname AS name, age(datfrozenxid) AS age, mxid_age(datminmxid) AS multixact_age,
+            datallowconn AS reachable
         FROM pg_database WHERE datconnlimit <> -2""",
     # A healthy standby sends back the oldest transaction of the primary, and is not its cause.
     "feedback": """
@@ -115,6 +116,14 @@ DATABASE = {
             coalesce(last_analyze, last_autoanalyze) IS NOT NULL AS analyzed
         FROM pg_stat_user_tables WHERE schemaname !~ '^pg_temp_'
         ORDER BY n_dead_tup + n_live_tup DESC LIMIT 100""",
+    # For each of the two ages, this is the table that gives the database its own.
+    "unfrozen": """
+        SELECT kind, oid::regclass::text AS name, (SELECT min(pid) FROM pg_stat_progress_vacuum
+            WHERE relid = oldest.oid AND datname = current_database()) AS worker
+        FROM ((SELECT 'age' AS kind, oid FROM pg_class WHERE relkind IN ('r', 'm', 't')
+                ORDER BY age(relfrozenxid) DESC, relpages DESC LIMIT 1)
+            UNION ALL (SELECT 'multixact_age', oid FROM pg_class WHERE relkind IN ('r', 'm', 't')
+                ORDER BY mxid_age(relminmxid) DESC, relpages DESC LIMIT 1)) AS oldest""",
     "libraries": extensions.BROKEN,
     "extensions": """
         SELECT name, installed_version AS installed, default_version AS available

@@ -43,7 +43,8 @@ QUIET: Facts = {
     "tunnelled": [],
     "shortage": [],
     "unseen": [],
-    "identifiers": [{"name": "app", "age": 150_000_000, "reachable": True}],
+    "identifiers": [{"name": "app", "age": 150_000_000, "multixact_age": 5, "reachable": True}],
+    "unfrozen": [{"base": "app", "kind": "age", "name": "public.actes", "worker": 4242}],
     "feedback": [],
     "collations": [],
     "slots": [{"name": "pg2", "active": True, "status": "reserved", "bytes": 16_000_000}],
@@ -88,6 +89,7 @@ def test_quiet_server_needs_nothing() -> None:
 @pytest.mark.parametrize(
     ("rows", "words", "urgency"),
     [
+        ({"identifiers": {"multixact_age": 1_300_000_000}}, "de multixacts", Urgency.NOW),
         ({"identifiers": {"age": 600_000_000}}, "600 millions", Urgency.SOON),
         ({"identifiers": {"age": 1_300_000_000}}, "sans gel", Urgency.NOW),
         (

@@ -199,6 +199,7 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "reset_query": pools.RESET_QUERY,
         "protocols": listeners.pooler_tls_protocols(topology.settings),
         "ciphers": listeners.TLS12_CIPHERS,
+        **_own_balancer(topology, container.node),
     }
 
 
@@ -213,18 +214,22 @@ def _import(topology: Topology, _container: Container) -> dict[str, object]:
 def _guard(topology: Topology, container: Container) -> dict[str, object]:
     """Return the allowed clients, and the local HAProxy if the datacentre has exactly one."""
     own = container.node
-    common: dict[str, object] = {
+    return {
         "only_from": topology.only_from,
         "watchers": _scrapers(topology, own),
         "upstream": LOAD_BALANCERS,
         "nat": nat.rules(topology, own),
+        **_own_balancer(topology, own),
     }
+
+
+def _own_balancer(topology: Topology, own: str) -> dict[str, object]:
     dc = topology.datacenter(own)
     near = [node for node in topology.haproxy if topology.datacenter(node) == dc]
     others = [topology.seen(n, "pool", own) for n in topology.haproxy if n not in near]
     if len(near) != 1 or not others:
-        return common | {"own": None}
-    return common | {
+        return {"own": None}
+    return {
         "own": near[0],
         "own_address": topology.seen(near[0], "pool", own),
         "others": others,

@@ -129,9 +129,11 @@ def _name(purpose: str) -> str:
 
 
 def overrides(purpose: str, shift: int = INSIDE_PORT_SHIFT) -> dict[str, str]:
-    """Return what differs from ``.env.example``: name, networks, every port and every user."""
+    """Return what differs from ``.env.example``: name, networks, ports, users and replication."""
     published = filter(coexistence.port_is_free, PUBLISHED_PORTS)
     values = {"CLUSTER_NAME": _name(purpose), "SUBNET": str(free_subnet())}
+    # Many tests need a replica that lacks acknowledged commits; the others ask for their mode.
+    values["REMOTE_REPLICATION"] = "asynchrone"
     defaults = env.defaults()
     for name, field in FIELDS.items():
         kind = field.metadata["kind"]

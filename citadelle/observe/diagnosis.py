@@ -10,7 +10,7 @@ import re
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from citadelle.backup.repository import format_time
@@ -151,6 +151,15 @@ def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
                 f"{node} : {what}, et bloquait toute nouvelle connexion. Il a été annulé : "
                 "relancez-le à la fin de cette transaction"
             )
+
+
+def last_failover(keys: Keys) -> dict[str, str] | None:
+    """Return the last day's unplanned promotion, which docker/monitor/promotions.py records."""
+    record = keys.json("promotion")
+    moment = datetime.fromtimestamp(record.get("time", 0), UTC)
+    if datetime.now(UTC) - moment > timedelta(days=1):
+        return None
+    return {"time": moment.isoformat(), "node": record["node"], "cause": record["cause"]}
 
 
 def lost_sites(topology: Topology, states: Mapping[str, str]) -> dict[str, list[str]]:

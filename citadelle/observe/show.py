@@ -8,12 +8,14 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
 from itertools import groupby
 
 from rich.table import Table
 
 from citadelle import pki
 from citadelle.backup import backups
+from citadelle.backup.repository import format_time
 from citadelle.base import progress, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, quantity, size
@@ -167,7 +169,7 @@ def _address(topology: Topology, node: str, network: str) -> str:
 
 
 def _remarks(status: Status) -> list[str]:
-    found = [_promotable(status), _fast_failover(status)]
+    found = [_promotable(status), _fast_failover(status), *_last_failover(status)]
     if address := status.topology.vip:
         holders = ", ".join(status.vip_holders) or "aucune machine joignable"
         found.append(f"Adresse virtuelle {address} : portée par {holders}.")
@@ -213,6 +215,13 @@ def _fast_failover(status: Status) -> str:
         f"Aucun réplica n'est prêt pour un failover rapide{why} : si le primaire ne répond plus, "
         f"le failover attendra la fin de son bail, soit {s.patroni_ttl} s au plus."
     )
+
+
+def _last_failover(status: Status) -> list[str]:
+    if not (last := status.last_failover):
+        return []
+    when = format_time(datetime.fromisoformat(last["time"]), status.topology.settings)
+    return [progress.plain(f"Failover imprévu vers {last['node']} le {when} ({last['cause']}).")]
 
 
 def _red_unless(good: bool, word: str) -> str:

@@ -86,6 +86,10 @@ class Status:
     inspected: dict[str, Container] = field(default_factory=dict, repr=False)
     # Warnings that changes are pending, or that the cluster has drifted.
     pending: list[str] = field(default_factory=list)
+    # Full disks make the cluster unhealthy, but must not block the operations that replace them.
+    full_disks: list[str] = field(default_factory=list)
+    # The last day's unplanned promotion, with the keys `time`, `node` and `cause`.
+    last_failover: dict[str, str] | None = None
     maintenance: Maintenance | None = None
     operations: list[Operation] = field(default_factory=list)
 
@@ -175,6 +179,7 @@ class Status:
         if (trouble := self.application_trouble) and trouble.login_refused and not found:
             found.append(f"{trouble.reason} (« invoke plan »)")
         closing = (one for one in self.runtime_drift if one.effect is Effect.CLOSES)
+        found += self.full_disks
         return found + ([f"{one} : {one.remedy}" for one in closing] or self.closed_entries)
 
     @property
@@ -238,6 +243,7 @@ class Status:
                 "seconds": self.topology.settings.succession_seconds,
                 "heirs": self.failover_candidates,
             },
+            "last_failover": self.last_failover,
             "backups": repository.as_json(self.saved),
             "problems": [*self.problems(), *self.access_problems()],
             "warnings": self.warnings(),
@@ -279,4 +285,15 @@ def replication_problems(topology: Topology, members: list[Member], paused: bool
         found.append("Patroni est en pause, personne ne serait promu (« patronictl resume »)")
     if not any(m.role == "sync_standby" for m in members):
         found.append(NO_STANDBY)
+    elif returning := returning_standby(topology, members):
+        found.append(f"{returning} n'a pas encore repris sa place de réplica synchrone")
     return found
+
+
+def returning_standby(topology: Topology, members: list[Member]) -> str:
+    """Return a node of the preferred datacentre that is about to replace a remote standby."""
+    near = [m for m in members if m.name in topology.pg and not topology.is_remote(m.name)]
+    if any(m.role == "sync_standby" for m in near):
+        return ""
+    streaming = (m.name for m in near if m.role == "replica" and m.state == "streaming")
+    return next((name for name in streaming if topology.priority(name)), "")

@@ -21,7 +21,7 @@ from citadelle.deploy import containers, site_authorities
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
-from citadelle.observe import diagnosis, drift, operations, probe
+from citadelle.observe import diagnosis, disks, drift, operations, probe
 from citadelle.observe.operations import maintenance_state
 from citadelle.observe.snapshot import CLOSED, Status
 from citadelle.pki import ca_rotation
@@ -128,6 +128,8 @@ def observe(
             *filter(None, [vip.problem(cluster.topology, holders)]),
         ],
         vip_holders=holders,
+        full_disks=[*disks.problems(cluster.topology, keys)],
+        last_failover=diagnosis.last_failover(keys),
         damaged=[
             node
             for node in cluster.pg
@@ -139,6 +141,7 @@ def observe(
         saved=saved,
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
+            *disks.warnings(cluster.topology, keys),
             *expiring,
             *backups.drill_warnings(saved),
             *dump_archives.warnings(saved),
@@ -150,6 +153,8 @@ def observe(
             *site_authorities.problems(cluster).values(),
         ],
     )
+    if seen.leader and (cut := [*_cut_from_primary(runtime, seen.leader)]):
+        return replace(found, closed_entries=cut)
     if found.problems() or not seen.leader:  # a closed endpoint would only be their symptom
         return found
     paused = [pooler.name for pooler in runtime.poolers if pooler.paused]
@@ -179,6 +184,16 @@ def _refusals(
             yield pooler, f"{CLOSED} (« invoke restart {pooler} »)"
         elif leader and (reason := connect.pooler_refusal(cluster, pooler)):
             yield pooler, f"l'application n'entre pas ({reason})"
+
+
+def _cut_from_primary(runtime: drift.Runtime, leader: str) -> Iterator[str]:
+    """Yield the load balancers that have given up connecting to the primary."""
+    for proxy in runtime.proxies:
+        if (result := proxy.unreached(leader)) and proxy.is_down(leader):
+            yield (
+                f"{proxy.name} ne joint pas le primaire {leader} (contrôle de santé : {result}) : "
+                "vérifiez le pare-feu et le réseau entre eux (docs/flux.md)"
+            )
 
 
 def _paused_databases(runtime: drift.Runtime) -> Iterator[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 from failover.keys import Keys, LeasedKey, read
@@ -13,6 +14,8 @@ from failover.others import (
     GONE,
     PROBE_PASSED,
     SILENT,
+    TAKEOVER,
+    UNREACHABLE,
     WAL_RECEIVED,
     touched_within,
 )
@@ -43,6 +46,8 @@ class FailoverAgent:
         self.failing_seconds = 0.0
         # Neither its Patroni nor its PostgreSQL has listened for this long.
         self.gone_seconds = 0.0
+        # This is why the last check failed.
+        self.failure = ""
         self.last_message = ""
         # This key tells `invoke status` which primary is being watched.
         self.status_key = LeasedKey(call, f"{prefix}succession/{name}")
@@ -55,14 +60,17 @@ class FailoverAgent:
         if self.name not in self.keys.sync_standbys or not timeout:
             self._log_once("ne surveille personne")
             return IDLE_SECONDS
-        started = time.monotonic()
-        failure = self._stall_reason() or self.ask(primary, "/primary")
+        started, previous = time.monotonic(), self.failure
+        self.failure = failure = self._stall_reason() or self.ask(primary, "/primary")
         if not failure:
             self._record_success(primary)
             return POLL_SECONDS
         # The time is capped, so that a freeze of this process does not count as the primary's
         # silence.
         elapsed = min(time.monotonic() - started, ANSWER_SECONDS) + FAST_POLL_SECONDS
+        if previous in (SILENT, UNREACHABLE) and failure not in (SILENT, UNREACHABLE):
+            # A primary that resumes may answer 503 at first; its silence does not add to that.
+            self.failing_seconds = min(self.failing_seconds, self.keys.gone_timeout)
         self.failing_seconds += elapsed
         if failure == GONE:
             self.gone_seconds += elapsed
@@ -70,7 +78,7 @@ class FailoverAgent:
             self.gone_seconds = 0.0
         if self._seconds_past_timeout() >= 0:
             evidence = f"{primary} : {failure}, {self._failure_duration()}"
-            self._attempt_failover(evidence, silent=failure == SILENT)
+            self._attempt_failover(evidence)
         return FAST_POLL_SECONDS
 
     def without_etcd(self, error: Exception) -> float:
@@ -87,8 +95,10 @@ class FailoverAgent:
 
     def _seconds_past_timeout(self) -> float:
         """Return how long ago the first of the two timeouts expired; negative if neither has."""
+        no_answer = self.failure in (SILENT, UNREACHABLE)
+        timeout = self.keys.silent_timeout if no_answer else self.keys.timeout
         return max(
-            self.failing_seconds - self.keys.timeout,
+            self.failing_seconds - timeout,
             self.gone_seconds - self.keys.gone_timeout,
         )
 
@@ -110,7 +120,7 @@ class FailoverAgent:
         self._reset_timers()
         self.status_key.keep(primary)
 
-    def _attempt_failover(self, evidence: str, *, silent: bool) -> None:
+    def _attempt_failover(self, evidence: str) -> None:
         """Take the leader lock, or log what prevents it; ``evidence`` is for the log."""
         primary = self.keys.primary
         self._refresh(linearizable=True)
@@ -123,11 +133,13 @@ class FailoverAgent:
         if self.gone_seconds < self.keys.gone_timeout and not self._stall_reason():
             lease_age = self._lease_age()
             evidence += f", bail renouvelé il y a plus de {lease_age} s"
-        obstacle = next(self._obstacles(lease_age, silent=silent), "")
+        obstacle = next(self._obstacles(lease_age), "")
         if obstacle:
             # The timers keep running, so the next failed check tries again.
             self._log_once(obstacle, evidence)
             return
+        with suppress(OSError):  # nothing may delay the failover
+            TAKEOVER.write_text(evidence, encoding="utf-8")
         self.call("/kv/txn", self.keys.takeover(self.name))
         # Read the keys again rather than rely on the reply, which may have been lost.
         self._refresh()
@@ -137,7 +149,7 @@ class FailoverAgent:
             self._log_once("le verrou ou /sync vient de changer", evidence)
         self._reset_timers()
 
-    def _obstacles(self, lease_age: int | None, *, silent: bool) -> Iterator[str]:
+    def _obstacles(self, lease_age: int | None) -> Iterator[str]:
         """Yield, in French, the reasons not to take the lock; the remote check comes last.
 
         ``lease_age`` is None when nothing is left to renew the leader's lease, or when the primary
@@ -158,18 +170,21 @@ class FailoverAgent:
         if self._seconds_past_timeout() < HEAD_START_SECONDS * len(preferred):
             yield "un réplica synchrone préféré passe d'abord"
         if lease_age is not None:
-            yield from self._liveness_evidence(lease_age, silent=silent)
+            yield from self._liveness_evidence(lease_age)
         if why := self.ask(self.name, "/replica"):
             yield f"{self.name} ne peut pas prendre sa place ({why})"
 
-    def _liveness_evidence(self, lease_age: int, *, silent: bool) -> Iterator[str]:
+    def _liveness_evidence(self, lease_age: int) -> Iterator[str]:
         """Yield the reasons to believe that the primary is alive, given its lease's age."""
         keys = self.keys
         renewal_interval = int(keys.json("config")["loop_wait"])
         if lease_age < renewal_interval + LATE_SECONDS:
             yield "lien coupé entre nous, ou Patroni est à l'œuvre"
-        may_be_overloaded = silent and lease_age < keys.overload_timeout
-        if may_be_overloaded and touched_within(WAL_RECEIVED, keys.timeout):
+        if lease_age >= keys.overload_timeout:
+            return
+        if self.failure == SILENT:
+            yield "sa machine accepte les connexions : peut-être seulement surchargé"
+        if self.failure == UNREACHABLE and touched_within(WAL_RECEIVED, keys.timeout):
             yield "son WAL arrive encore : peut-être seulement surchargé"
 
     def _lease_age(self) -> int:

@@ -69,6 +69,11 @@ class Keys:
         return self.timeout / 2
 
     @property
+    def silent_timeout(self) -> float:
+        """The timeout for a primary that gives no answer at all (SILENT_MACHINE_SECONDS)."""
+        return max(self.timeout, float(self.json("config").get("silent_machine_seconds", 0)))
+
+    @property
     def overload_timeout(self) -> float:
         """The timeout for a primary that may only be overloaded; it matches HAProxy's `fall`."""
         return 5 * max(self.timeout, 2)

@@ -26,7 +26,10 @@ OK = http.client.OK
 LOGIN = "/auth/authenticate"
 GONE = "ni Patroni ni PostgreSQL n'y écoutent plus"
 FAILURES = (OSError, http.client.HTTPException, ValueError)
-SILENT = "ne répond pas"
+# A silent node's kernel still accepts connections; an unreachable one's does not.
+SILENT, UNREACHABLE = "ne répond pas", "sa machine ne répond pas"
+# The agent writes here why it takes the leader lock, for docker/monitor/promotions.py.
+TAKEOVER = Path("/run/patroni/takeover")
 # Touched by this node's monitor (docker/monitor).
 WAL_RECEIVED, PROBE_PASSED = Path("/run/patroni/wal-received"), Path("/run/patroni/probe-passed")
 
@@ -121,7 +124,8 @@ class Nodes:
         except (ConnectionRefusedError, http.client.RemoteDisconnected):
             pass  # the gateway is dead, or has no Patroni behind it
         except (OSError, http.client.HTTPException):
-            return SILENT
+            # The attribute is set once the TCP handshake is done, before TLS begins.
+            return SILENT if connection.sock else UNREACHABLE
         finally:
             connection.close()
         return GONE if self._postgres_port_closed(node) else "Patroni n'y tourne plus"

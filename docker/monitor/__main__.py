@@ -17,6 +17,7 @@ from monitor.history import History
 from monitor.locks import Locks
 from monitor.node import Node
 from monitor.probe import Probe
+from monitor.promotions import Promotions
 from monitor.readers import Readers
 from monitor.repair import Repair
 from monitor.replica import Replica
@@ -53,11 +54,14 @@ def main() -> None:
     repair = Repair(node.name, node.prefix, Etcd(etcd).call, Replica(probe, readers))
     health = Health(Etcd(etcd).call, probe, readers, repair)
     archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
+    promotions = Promotions(node.name, Etcd(etcd).call)
     jobs = (
         probe.turn,
         readers.turn,
         readers.locks.turn,
         health.turn,
+        health.space.turn,
+        lambda: promotions.turn(health.keys),
         Counters(node).turn,
         lambda: archive.turn(health.keys),
         lambda: history.turn(health.keys),

@@ -14,6 +14,7 @@ from monitor.probe import PERIOD_SECONDS as PROBE_SECONDS
 from monitor.probe import Probe
 from monitor.readers import Readers
 from monitor.repair import Repair
+from monitor.space import Space
 
 PERIOD_SECONDS = 1.0
 # The timeout is multiplied by this during a stop or restart, whose checkpoint may be long.
@@ -29,18 +30,21 @@ class Health:
         self, call: Callable[..., Any], probe: Probe, readers: Readers, repair: Repair
     ) -> None:
         self.call, self.probe, self.readers, self.repair = call, probe, readers, repair
-        self.node = probe.node
+        self.node, self.space = probe.node, Space()
+        self._full_seconds = 0.0
         self.keys = Keys(self.node.prefix, [])
         self._key = LeasedKey(call, f"{self.node.prefix}health/{self.node.name}")
-        self._passes, self._failing_seconds = 0, 0.0
+        self._passes, self._failing_seconds, self._stall = 0, 0.0, ""
         self._published: dict[str, Any] = {}
 
     def turn(self) -> float:
         """Read etcd and publish the health; return the seconds until the next update."""
         self.keys = read(self.call, self.node.prefix)
         self.readers.synchronous = self.node.name in self.keys.sync_standbys
+        self._stall = self._update_stall()
         health = {
-            "stalled": self._update_stall(),
+            "stalled": self._stall or self._update_full_disk(),
+            "disks": self.space.as_json(),
             "checksum_failures": self.probe.checksum_failures,
             "refused": self.probe.refused,
             "locked": self.readers.locks.holder(),
@@ -69,7 +73,7 @@ class Health:
         previous_passes = self._passes
         self._passes = self.probe.passes
         probe_passed = self._passes != previous_passes
-        reported_stall: str = self._published.get("stalled", "")
+        reported_stall = self._stall
         own = self.keys.json(f"members/{self.node.name}")
         running = (own.get("role"), own.get("state")) == ("primary", "running")
         leads = self.keys.primary == self.node.name and (running or self.probe.served)
@@ -89,6 +93,18 @@ class Health:
             return self.probe.step
         return ""
 
+    def _update_full_disk(self) -> str:
+        """Report a stall once a primary's data disk stays full while its standbys have room."""
+        is_full = self.keys.primary == self.node.name and "data" in self.space.full
+        self._full_seconds = self._full_seconds + PERIOD_SECONDS if is_full else 0.0
+        room = [
+            self.keys.json(f"health/{node}").get("disks", {}).get("room")
+            for node in self.keys.sync_standbys
+        ]
+        if self._full_seconds >= self.keys.overload_timeout and room and all(room):
+            return "son disque de données est plein"
+        return ""
+
     def _metrics(self, own: dict[str, Any]) -> str:
         """Return the metrics. Every node reports stalls, as a stalled one may not be scraped."""
         stalled = (
@@ -96,7 +112,9 @@ class Health:
             for node, row in self.keys.below("health/").items()
             if node in self.node.settings["etcd3"]["members"]
         )
+        promoted = int(self.keys.json("promotion").get("time", 0))
         return (
+            f"citadelle_failover_last_timestamp_seconds {promoted}\n"
             f"citadelle_checksum_failures {own['checksum_failures']}\n"
             f"citadelle_repair_blocked {int(bool(own['repair_blocked']))}\n{''.join(stalled)}"
         )

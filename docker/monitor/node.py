@@ -118,8 +118,10 @@ class Node:
             return ""
         return " ".join(done.stderr.split())[-200:] or f"code {done.returncode}"
 
-    def ask(self, host: str, path: str, order: dict[str, Any] | None = None) -> int:
-        """Return the HTTP status of a GET to Patroni, or of a POST of ``order``."""
+    def ask(
+        self, host: str, path: str, order: dict[str, Any] | None = None, method: str = "POST"
+    ) -> int:
+        """Return the HTTP status of a GET to Patroni, or of a request that sends ``order``."""
         rest = self.settings["restapi"]
         port = int(rest["listen"].rpartition(":")[2])
         context = tls(*self._files)
@@ -132,7 +134,7 @@ class Node:
             else:
                 login = "{username}:{password}".format(**rest["authentication"]).encode()
                 headers = {"Authorization": f"Basic {base64.b64encode(login).decode()}"}
-                connection.request("POST", path, json.dumps(order), headers)
+                connection.request(method, path, json.dumps(order), headers)
             return connection.getresponse().status
 
 

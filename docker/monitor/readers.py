@@ -17,6 +17,7 @@ import psycopg
 from failover.others import WAL_RECEIVED, touched_within
 from psycopg.rows import DictRow
 
+from monitor import standbys
 from monitor.locks import Locks
 from monitor.node import NAME, PGDATA, Connection, Node
 
@@ -73,6 +74,7 @@ class Readers:
         self.node, self.locks, self.synchronous = node, locks, False
         self._connection: Connection | None = None
         self._replay: DictRow = {}
+        self._standbys = standbys.Standbys()
         self._read_at = self._unblocked_at = 0.0
         # This is when a promotion began or last advanced; it is None outside a promotion.
         self._promotion_advanced_at: float | None = None
@@ -107,13 +109,16 @@ class Readers:
             if self._connection:
                 self._connection.close()
             self._connection, self._replay = None, {}
-        return PERIOD_SECONDS if self._replay else IDLE_SECONDS
+            return IDLE_SECONDS
+        return PERIOD_SECONDS if self._replay else standbys.PERIOD_SECONDS
 
     def _check(self, connection: Connection) -> None:
         row = connection.execute(REPLAY).fetchone()
         if not row:
             self._replay = {}
+            # On a primary, this connection serves two other checks.
             self.locks.cancel_blockers(connection)
+            self._standbys.check(connection)
             return
         self._record_progress(row)
         row["suspects"] = self._suspects(connection, row)

@@ -44,8 +44,8 @@ def test_one_synchronous_standby(cluster: Cluster) -> None:
 
 
 def test_synchronous_standby_is_not_remote(cluster: Cluster) -> None:
-    """With asynchronous remote replication, commits must not wait for the other site."""
-    if cluster.settings.remote_replication != "asynchrone":
+    """While the preferred site is whole, commits must not wait for the other site."""
+    if cluster.settings.remote_replication == "synchrone":
         pytest.skip("REMOTE_REPLICATION=synchrone")
     standby = next(n for n, r in _roles(cluster).items() if r == "sync_standby")
     assert cluster.topology.datacenter(standby) == cluster.topology.preferred_datacenter

@@ -28,6 +28,7 @@ MECHANISMS = named(
     *("postgres-tue", "pod-gele", "pod-isole", "guetteur-fige", "etcd-quorum-perdu"),
     *("patroni-tue-postgres-vivant", "etcd-membre-efface", "passerelle-tuee"),
     *("pgbouncer-tue", "replica-efface", "disque-wal-plein", "lien-coupe"),
+    *("primaire-suspendu", "replica-gele", "repartiteur-gele"),
 )
 
 

@@ -100,6 +100,7 @@ VALUES = {
     "ALERT_WEBHOOK_PORT": "443",
     "ALERT_WEBHOOK_PATH": "/",
     "SUCCESSION_SECONDS": "2",
+    "SILENT_MACHINE_SECONDS": "8",
     "BACKUP_SCHEDULE": "complète le dimanche à 2 h, différentielle chaque jour à 2 h",
     "BACKUP_DRILL": "le lundi à 5 h",
     "BACKUP_VERIFY": "le samedi à 5 h",

@@ -8,7 +8,7 @@ from io import StringIO
 
 import pytest
 from dotenv import dotenv_values
-from failover.agent import LATE_SECONDS, POLL_SECONDS
+from failover.agent import POLL_SECONDS
 from failover.others import ANSWER_SECONDS
 
 from citadelle.base.workspace import ROOT
@@ -89,17 +89,15 @@ def seconds(name: str, place: str) -> float:
 
 
 TTL, LOOP, SILENCE = (seconds(n, "Patroni") for n in ("ttl", "loop_wait", "succession_seconds"))
+UNREACHABLE = seconds("silent_machine_seconds", "Patroni")
 ELECTION = seconds("election-timeout", "etcd")
 # These are the shortest and longest detection times, keyed by the page's text after the colon.
 DETECTION = {
     "Patroni constate la panne à son prochain cycle": (0.0, LOOP),
     "plus rien n'écoute sur le primaire": (SILENCE / 2, SILENCE / 2 + POLL_SECONDS),
-    # The lease was renewed up to one loop before the failure, and is overdue one second after the
-    # next loop.
-    "le primaire ne répond plus, et son bail est en retard": (
-        SILENCE,
-        max(SILENCE + POLL_SECONDS, LOOP + LATE_SECONDS),
-    ),
+    "sa machine ne répond plus": (UNREACHABLE, UNREACHABLE + POLL_SECONDS),
+    # The lease was renewed up to one loop before the failure.
+    "son bail n'est plus renouvelé depuis le délai long": (5 * SILENCE - LOOP, 5 * SILENCE),
     # An etcd member waits one to two election timeouts, by which time SILENCE has elapsed.
     "etcd doit d'abord élire un leader": (ELECTION, 2 * ELECTION),
 }
@@ -152,7 +150,7 @@ def test_fault_exists_and_its_target_is_possible(row: tuple[str, ...]) -> None:
     low, high = interval(row[5])
 
     assert fault.max_gap_seconds is not None
-    assert (low + high) / 2 <= fault.max_gap_seconds
+    assert (low + high) / 2 <= fault.held(None, TOPOLOGY).max_gap_seconds
 
 
 def test_short_freeze_does_not_trigger_a_failover() -> None:
@@ -161,5 +159,5 @@ def test_short_freeze_does_not_trigger_a_failover() -> None:
 
 
 def test_nobody_waits_for_the_lease() -> None:
-    """The slowest failover takes less than half the time that is left on the lease."""
-    assert max(interval(row[5])[1] for row in ROWS) < (TTL - LOOP) / 2
+    """The slowest failover takes less than the time that is left on the lease."""
+    assert max(interval(row[5])[1] for row in ROWS) < TTL - LOOP

@@ -455,6 +455,14 @@ SCENES = (
     Scene("slot lu trop lentement", logical("pg1", retained=600 << 20), ("SlotLogiqueAbandonne",)),
     Scene("slot sans limite", logical("pg1", retained=2 * GIB, limit=0), ("SlotLogiqueAbandonne",)),
     Scene("slot invalidé", logical("pg1", idle="4000", retained=3 * GIB), ("SlotLogiquePerdu",)),
+    Scene(
+        "vieux multixact", {AGE.replace("frozenxid", "minmxid"): "1500000000"}, ("MultixactsAges",)
+    ),
+    Scene(
+        "failover imprévu",
+        {series("citadelle_failover_last_timestamp_seconds", instance="pg2"): "_x110 550x40"},
+        ("FailoverImprevu",),
+    ),
     Scene("vieille transaction", {AGE: "1500000000"}, ("TransactionsAgees",)),
     Scene(
         "disque plein",

@@ -35,6 +35,8 @@ MEASURES = (
     "pg_replication_slot_wal_status",
     "pg_stat_archiver_failed_count",
     "pg_database_wraparound_age_datfrozenxid_seconds",
+    "pg_database_wraparound_age_datminmxid_seconds",
+    "citadelle_failover_last_timestamp_seconds",
     'node_filesystem_avail_bytes{job="machine"}',
     'node_filesystem_avail_bytes{job="depot"}',
     "citadelle_backup_last_timestamp_seconds",

@@ -35,7 +35,7 @@ from citadelle.clients.pgbouncer import Database
 from citadelle.databases import every_database, slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from citadelle.observe import routes, translate
+from citadelle.observe import disks, routes, snapshot, translate
 
 # What a synchronous standby may still have to replay: less than a second of work.
 LAG_BYTES = 16 * 1024 * 1024
@@ -54,6 +54,8 @@ NEEDED_SECONDS = 3.0
 RENEWALS = 4
 # The former primary starts again, perhaps after a rewind, and is chosen in Patroni's next round.
 STANDBY_SECONDS = 120.0
+# A replica that already streams is chosen within this time.
+RETURN_SECONDS = 15.0
 # That round is brought forward this many times at most; the gateway logs each request.
 WAKES = 4
 STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
@@ -114,6 +116,8 @@ def run(
         plan = prepare(cluster, target, end_readers=True)
     if emptied := unlogged_warning(cluster.topology, plan.leader):
         console.print(f"[yellow]⚠[/] {progress.plain(emptied)}.")
+    if disks.is_data_full(etcd.read_keys(cluster), plan.leader):
+        return _await_failover(cluster, steps, plan)
     wait = DrainOptions(
         drain_timeout or DrainTimeout(), direct=True, prepare=partial(_ready, cluster, plan)
     )
@@ -137,17 +141,47 @@ def run(
                 )
             held.resume()
     seconds = time.monotonic() - start
-    with steps.step("Un réplica synchrone suit le nouveau primaire"):
-        # Until then, no failover would be possible without data loss.
-        alone = partial(_missing_standby, patroni, plan.target, count())
-        wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE, poll=0.2)
+    _await_standby(patroni, steps, plan.target)
     without_standby = time.monotonic() - promoted
+    topology = cluster.topology
+    is_near = not topology.is_remote(plan.leader) and topology.priority(plan.leader)
+    if topology.settings.remote_replication == "secours" and is_near:
+        with steps.step("Le réplica synchrone est dans le centre préféré"):
+            await_preferred(cluster, plan.target)
     etcd_member.place_leader(cluster, steps)
     problem = held.problem() or late or None
     return Switchover(plan, timeline, held.durations, seconds, problem, without_standby)
 
 
-def await_preferred(cluster: Cluster, leader: str) -> None:
+def _await_standby(patroni: Patroni, steps: Steps, leader: str) -> None:
+    with steps.step("Un réplica synchrone suit le nouveau primaire"):
+        # Until then, no failover would be possible without data loss.
+        alone = partial(_missing_standby, patroni, leader, count())
+        wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE, poll=0.2)
+
+
+def _await_failover(cluster: Cluster, steps: Steps, plan: SwitchoverPlan) -> Switchover:
+    """Let the failover agent replace a primary whose disk is full: a checkpoint would crash it."""
+    full = f"le disque de {plan.leader} est plein"
+    if not disks.has_room(etcd.read_keys(cluster), plan.target):
+        raise _refused([f"{full}, et {plan.target} manque aussi de place : {disks.REMEDY}"])
+    if not cluster.settings.succession_seconds:
+        raise _refused([f"{full}, et il ne peut pas s'arrêter proprement : {disks.REMEDY}"])
+    start, patroni, balancers = time.monotonic(), Patroni(cluster), Routing(cluster)
+    with steps.step(f"Failover : {full}"):
+        wait_until(
+            lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target),
+            "Failover",
+            STANDBY_SECONDS,
+            "Voir « invoke status ».",
+        )
+    promoted, timeline = time.monotonic(), int(patroni.state(plan.target).get("timeline", 0))
+    _await_standby(patroni, steps, plan.target)
+    problem = f"Bascule faite par un failover, qui a coupé les sessions : {full}."
+    return Switchover(plan, timeline, {}, promoted - start, problem, time.monotonic() - promoted)
+
+
+def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECONDS) -> None:
     """Give a standby of the preferred datacentre the time to be synchronous again.
 
     While it restarted, a remote one may have taken its place, and would be promoted.
@@ -159,9 +193,7 @@ def await_preferred(cluster: Cluster, leader: str) -> None:
         ready = any(m.name in near and m.role == "sync_standby" for m in patroni.members())
         return None if ready or not near else "le réplica synchrone est distant"
 
-    wait_until(
-        missing, "Réplica synchrone du centre préféré", STANDBY_SECONDS, "Voir « invoke status »."
-    )
+    wait_until(missing, "Réplica synchrone du centre préféré", seconds, "Voir « invoke status ».")
 
 
 def _missing_standby(patroni: Patroni, leader: str, wakes: Iterator[int]) -> str | None:
@@ -183,6 +215,10 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     """Check and plan a switchover; raise CitadelleError with every reason to refuse it."""
     patroni = Patroni(cluster)
     leader = patroni.require_leader()
+    may_be_remote = cluster.settings.remote_replication == "secours"
+    if may_be_remote and snapshot.returning_standby(cluster.topology, patroni.members()):
+        with suppress(CitadelleError):  # a damaged node never becomes synchronous
+            await_preferred(cluster, leader, RETURN_SECONDS)
     seen, members, chosen = (_caught_up if end_readers else _poll_members)(cluster, leader, target)
     problems = cluster_problems(seen) + etcd.alarms(cluster)
     if chosen in cluster.pg and (

@@ -11,6 +11,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff import namespace
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
+from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
 # After a fault, how long a cluster that is not healthy may go without progress.
@@ -23,6 +24,21 @@ FAILOVER_HOLD_SECONDS = 8.0
 # The write gap targets for a primary that refuses connections, and for a silent one.
 KILLED_GAP_SECONDS = 2.5
 SILENT_GAP_SECONDS = 4.0
+# The second target allows for this much silence; `Fault.delay` adds the rest.
+SHORTEST_SILENCE_SECONDS = 2
+# The write gap target when a standby or a load balancer freezes.
+FROZEN_GAP_SECONDS = 5.0
+
+
+def unreachable_delay(s: Settings) -> float:
+    """Return the extra wait for a primary whose machine does not answer."""
+    silence = max(s.silent_machine_seconds, s.succession_seconds)
+    return max(silence - SHORTEST_SILENCE_SECONDS, 0)
+
+
+def overload_delay(s: Settings) -> float:
+    """Return the extra wait for a silent primary whose machine accepts connections."""
+    return max(5 * s.succession_seconds, s.silent_machine_seconds, 10) - SHORTEST_SILENCE_SECONDS
 
 
 class FaultContext:
@@ -105,7 +121,8 @@ class Fault:
     ``promotes`` says whether a new timeline starts, ``succeeded`` whether a standby takes the
     leader lock by fast failover (docs/succession.md), and ``min_gap_seconds`` is the shortest
     expected write gap. With ``watched``, the probes must have reached the old primary during the
-    fault; otherwise it is unknown whether it accepted writes.
+    fault; otherwise it is unknown whether it accepted writes. ``delay`` gives the seconds that the
+    settings add to the failover, and so to the fault's duration and to its target.
     """
 
     name: str
@@ -125,10 +142,13 @@ class Fault:
     leased: bool = False
     min_gap_seconds: float | None = None
     watched: bool = False
+    delay: Callable[[Settings], float] | None = None
 
     def hold(self, topology: Topology) -> float:
         """Return how long the fault lasts on this cluster, in seconds."""
-        return self.hold_seconds + (topology.settings.patroni_ttl if self._leased(topology) else 0)
+        if self._leased(topology):
+            return self.hold_seconds + topology.settings.patroni_ttl
+        return self.hold_seconds + (self.delay(topology.settings) if self.delay else 0)
 
     def held(self, seconds: float | None, topology: Topology) -> Fault:
         """Return the fault with the expectations that apply when it lasts ``seconds``.
@@ -139,6 +159,9 @@ class Fault:
         found = self
         if self.succeeded and self._leased(topology):
             found = replace(self, succeeded=False, max_gap_seconds=None)
+        elif self.delay and self.max_gap_seconds:
+            target = self.max_gap_seconds + self.delay(topology.settings)
+            found = replace(self, max_gap_seconds=target)
         if seconds is None or seconds >= self.hold(topology):
             return found
         return replace(found, promotes=None, succeeded=None, min_gap_seconds=None, watched=False)

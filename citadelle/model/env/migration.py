@@ -44,6 +44,9 @@ def compatible_defaults(values: Mapping[str, str]) -> dict[str, str]:
     found = {"PGBOUNCER_SESSION_STATE": "avertissement"}
     # The site's firewalls do not know the direct flow yet.
     found["POOLED_PATH_BETWEEN_MACHINES"] = "tunnel"
+    # An existing site keeps its failover delay and its replication mode.
+    found["SILENT_MACHINE_SECONDS"] = str(number("SUCCESSION_SECONDS"))
+    found["REMOTE_REPLICATION"] = "asynchrone"
     memory = number("PG_SHARED_BUFFERS_MB") + SESSION_MB * number("PG_MAX_CONNECTIONS") + BESIDE_MB
     if memory > number("PG_MEMORY_MB"):
         found["PG_MEMORY_MB"] = str(memory)

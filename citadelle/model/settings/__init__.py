@@ -179,6 +179,7 @@ class Settings:
     alert_ca: str = variables.text()
 
     succession_seconds: int = variables.integer(0, 300, SECONDS)
+    silent_machine_seconds: int = variables.integer(0, 300, SECONDS)
 
     backup_schedule: tuple[ScheduledJob, ...] = variables.backup_schedule()
     backup_drill: ScheduledJob | None = variables.scheduled_job()

@@ -62,6 +62,14 @@ class Proxy:
         )
         return next((result for result in results if result in UNREACHED), "")
 
+    def is_down(self, node: str) -> bool:
+        """Tell whether the health checks keep writes away from a node."""
+        return any(
+            (row["pxname"], row["svname"]) == (f"check_{haproxy.READ_WRITE}", node)
+            and row["status"].startswith("DOWN")
+            for row in self.statistics
+        )
+
     def drift(self) -> Iterator[RouteDrift]:
         """Yield what differs from the state in which this HAProxy starts."""
         for row in self.servers:

@@ -90,6 +90,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(switchover, "unlogged_warning", lambda *_: "")
     monkeypatch.setattr(switchover.pgbackrest, "damaged_nodes", lambda _: [])
     monkeypatch.setattr(switchover.etcd, "alarms", lambda _: [])
+    monkeypatch.setattr(switchover.etcd, "read_keys", lambda _: switchover.etcd.Keys())
     monkeypatch.setattr("citadelle.apply.switchover.pause.Pause.left", lambda _: PATIENCE_SECONDS)
     monkeypatch.setattr(switchover, "NEEDED_SECONDS", PATIENCE_SECONDS)
     return cluster

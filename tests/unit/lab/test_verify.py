@@ -509,7 +509,7 @@ def test_plugin_orders_and_records_modules(tmp_path):
         ("tests/site/_dns_servers.py", {"site"}),
         ("tests/etcd/test_login.py", {"etcd", "airgap", "engine"}),
         ("tests/databases/_transfers.sql", {"databases"}),
-        ("tests/site/_loops.py", {"site", "compat", "life"}),
+        ("tests/site/_loops.py", {"site", "compat", "life", "chaos", "airgap"}),
         ("tests/conftest.py", {*stages.STAGES}),
         ("docker/Dockerfile", {*stages.STAGES}),
         (".env.example", {*stages.STAGES}),

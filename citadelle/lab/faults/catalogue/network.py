@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from citadelle.lab.faults import partitions
+from citadelle.lab.faults import containers, partitions
 from citadelle.lab.faults.fault import (
     FAILOVER_HOLD_SECONDS,
+    FROZEN_GAP_SECONDS,
     SILENT_GAP_SECONDS,
     Fault,
     FaultContext,
+    unreachable_delay,
 )
 
 # Longer than `wal_sender_timeout` (10 s) and two rounds of Patroni, which then gives up on the
 # silent standby (config/patroni/patroni.yml.j2).
 SILENT_SECONDS = 20.0
-# This is half of `wal_sender_timeout`; commits wait until the primary drops the standby.
-GIVEN_UP_SECONDS = 5.0
+# Commits wait at least this long before the primary drops the standby (docker/monitor/standbys.py).
+GIVEN_UP_SECONDS = 2.0
 # Long enough for a few hundred commits over the slow line.
 SLOW_SECONDS = 15.0
 
@@ -45,6 +47,7 @@ FAULTS = (
         inject=_isolate,
         restore=partitions.heal,
         expectation="L'ancien primaire n'acquitte plus rien ; le réplica lui succède.",
+        delay=unreachable_delay,
         hold_seconds=FAILOVER_HOLD_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
         promotes=True,
@@ -76,6 +79,21 @@ FAULTS = (
         promotes=False,
         succeeded=False,
         min_gap_seconds=GIVEN_UP_SECONDS,
+        max_gap_seconds=FROZEN_GAP_SECONDS,
+    ),
+    Fault(
+        name="replica-gele",
+        title="Pod du réplica synchrone figé",
+        what="Tous les processus du pod gelés pendant vingt secondes.",
+        inject=lambda context: containers.pause(context, *containers.pod(context.standby)),
+        restore=containers.revive,
+        expectation="Pas de bascule : les commits attendent que Patroni renonce à ce réplica.",
+        hold_seconds=SILENT_SECONDS,
+        promotes=False,
+        succeeded=False,
+        min_gap_seconds=GIVEN_UP_SECONDS,
+        max_gap_seconds=FROZEN_GAP_SECONDS,
+        max_pooled_errors=0,
     ),
     Fault(
         name="reseau-lent",

@@ -10,6 +10,7 @@ from citadelle.lab.faults.fault import (
     SILENT_GAP_SECONDS,
     Fault,
     FaultContext,
+    overload_delay,
 )
 from citadelle.lab.faults.loads import IN_FLIGHT
 
@@ -126,11 +127,24 @@ POD_FAULTS = (
         inject=_pause,
         restore=containers.revive,
         expectation="Un seul primaire : l'ancien, réveillé, ne peut rien acquitter.",
+        delay=overload_delay,
         hold_seconds=FAILOVER_HOLD_SECONDS,
         max_gap_seconds=SILENT_GAP_SECONDS,
         max_pooled_errors=IN_FLIGHT,
         promotes=True,
         succeeded=True,
+    ),
+    Fault(
+        name="primaire-suspendu",
+        title="Pod du primaire suspendu cinq secondes",
+        what="Tous les processus du pod gelés, comme pendant un snapshot.",
+        inject=_pause,
+        restore=containers.revive,
+        expectation="Pas de bascule, aucune session coupée.",
+        hold_seconds=5,
+        max_pooled_errors=0,
+        promotes=False,
+        succeeded=False,
     ),
     Fault(
         name="pod-tue",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import Fault, FaultContext
+from citadelle.lab.faults.fault import FROZEN_GAP_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.topology.roles import UID, Role
 
@@ -42,6 +42,17 @@ FAULTS = (
         hold_seconds=AWAY_SECONDS,
         max_gap_seconds=2,
         max_pooled_errors=IN_FLIGHT,
+        promotes=False,
+    ),
+    Fault(
+        name="repartiteur-gele",
+        title="HAProxy figé",
+        what="Le premier HAProxy gelé pendant vingt-cinq secondes.",
+        inject=lambda context: containers.pause(context, context.cluster.haproxy[0]),
+        restore=containers.revive,
+        expectation="Pas de bascule : PgBouncer passe par l'autre ; ses clients directs attendent.",
+        hold_seconds=25,
+        max_gap_seconds=FROZEN_GAP_SECONDS,
         promotes=False,
     ),
     Fault(

@@ -8,11 +8,11 @@ import time
 
 import pytest
 from failover.agent import FAST_POLL_SECONDS, POLL_SECONDS, FailoverAgent
-from failover.others import GONE, PROBE_PASSED, WAL_RECEIVED
+from failover.others import GONE, PROBE_PASSED, SILENT, UNREACHABLE, WAL_RECEIVED
 
 from tests.unit.docker.failover_lab import CONFIG, PREFIX, SYNC, Etcd
 
-MUTE, DEMOTED = "ne répond pas", "Patroni y répond 503"
+MUTE, DEMOTED = UNREACHABLE, "Patroni y répond 503"
 # A lease that was just renewed has this many whole seconds left.
 FRESH = 18
 PREFERRED = {"tags": {"failover_priority": 200}}
@@ -164,7 +164,7 @@ def test_unfit_standby_takes_nothing(log: pytest.LogCaptureFixture) -> None:
     lab.suffer(GONE, 30)
 
     assert lab.holder == "pg1"
-    assert "pg2 ne peut pas prendre sa place (ne répond pas)" in log.messages[1]
+    assert "pg2 ne peut pas prendre sa place (sa machine ne répond pas)" in log.messages[1]
 
 
 @pytest.mark.parametrize("name", ["leader", "sync"])
@@ -253,3 +253,31 @@ def test_agent_turned_off_during_a_failure_takes_nothing_and_can_be_turned_on_ag
     lab.etcd.put("config", CONFIG)
     lab.suffer(MUTE, 3)
     assert lab.holder == "pg2"
+
+
+def test_idle_primary_that_accepts_connections_gets_the_long_delay():
+    lab = Lab()
+    lab.suffer(SILENT, 9)
+    assert lab.holder == "pg1"
+    lab.etcd.left = 9
+    lab.suffer(SILENT, 1)
+
+    assert lab.holder == "pg2"
+
+
+@pytest.mark.parametrize(("state", "seconds"), [(UNREACHABLE, 8), (DEMOTED, 2), (GONE, 1)])
+def test_only_a_silent_machine_gets_its_own_delay(state, seconds):
+    lab = Lab(config=CONFIG | {"silent_machine_seconds": 8})
+    lab.suffer(state, seconds - 0.2)
+    assert lab.holder == "pg1"
+    lab.suffer(state, 0.3)
+
+    assert lab.holder == "pg2"
+
+
+def test_primary_that_resumes_with_an_error_is_kept():
+    lab = Lab(config=CONFIG | {"silent_machine_seconds": 8})
+    lab.suffer(UNREACHABLE, 6)
+    lab.suffer(DEMOTED, 0.5)
+
+    assert lab.holder == "pg1"

@@ -10,6 +10,10 @@ core.event_sub({ "SERVER_CHECK" }, function(_, event)
     if event.check.result ~= "FAILED" or health.cur == 0 or health.cur > health.fall - 2 then
         return
     end
+    -- SILENT_MACHINE_SECONDS : la machine du primaire n'est peut-être que suspendue.
+    if event.proxy_name == "check_rw" and event.check.reason.short == "L4TOUT" then
+        return
+    end
     if certain[event.check.reason.short] then
         server:check_force_down()
     -- Un réplica muet garde ses sessions, et n'en reçoit plus.

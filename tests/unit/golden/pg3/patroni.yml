@@ -110,6 +110,8 @@ etcd3:
     # Secondes de silence d'un primaire après lesquelles son réplica synchrone lui succède, sans
     # attendre la fin du bail (docs/succession.md) ; 0 : jamais. Lu par l'agent de failover de chaque pod.
     succession_seconds: 2
+    # De même quand sa machine ne répond plus du tout : elle n'est peut-être que suspendue.
+    silent_machine_seconds: 8
     # Réplication synchrone : un commit acquitté est sur deux nœuds, donc jamais perdu.
     synchronous_mode: true
     # Nombre de réplicas dont un commit attend l'accord : un, du centre préféré d'abord ; avec

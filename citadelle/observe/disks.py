@@ -1,0 +1,57 @@
+"""Report the PostgreSQL nodes' full disks, as docker/monitor/space.py publishes them in etcd."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Any
+
+from citadelle.backup.repository import format_time
+from citadelle.clients.etcd import Keys
+from citadelle.model.topology import Topology
+
+CONTENTS = {"data": "données", "wal": "WAL", "logs": "journaux"}
+REMEDY = "agrandissez-le, ou faites-y de la place (docs/alertes.md#disquepresqueplein)"
+# Lost records are reported for this long.
+LOSS_SECONDS = 7 * 86400
+
+
+def is_data_full(keys: Keys, node: str) -> bool:
+    """Tell whether a node can no longer extend a table."""
+    return "data" in _measures(keys, node).get("full", [])
+
+
+def has_room(keys: Keys, node: str) -> bool:
+    """Tell whether a node has enough free space to replace a primary whose disk is full."""
+    return bool(_measures(keys, node).get("room"))
+
+
+def problems(topology: Topology, keys: Keys) -> Iterator[str]:
+    """Yield a message for each node that has a full disk."""
+    for node in topology.pg:
+        if contents := _contents(keys, node, "full"):
+            yield f"le disque de {node} ({contents}) est plein : {REMEDY}"
+
+
+def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
+    """Yield the disks that are nearly full, and the audit trails that a full one has cut."""
+    for node in topology.pg:
+        if contents := _contents(keys, node, "low"):
+            yield f"le disque de {node} ({contents}) est plein à plus de 90 % : {REMEDY}"
+        filled = _measures(keys, node).get("logs_filled", 0)
+        if time.time() - filled < LOSS_SECONDS:
+            when = format_time(datetime.fromtimestamp(filled, UTC), topology.settings)
+            yield (
+                f"{node} : le disque des journaux s'est rempli le {when}, et les enregistrements "
+                "d'audit qui n'y tenaient plus sont perdus"
+            )
+
+
+def _measures(keys: Keys, node: str) -> dict[str, Any]:
+    return dict(keys.json(f"health/{node}").get("disks", {}))
+
+
+def _contents(keys: Keys, node: str, state: str) -> str:
+    names = _measures(keys, node).get(state, [])
+    return ", ".join(text for name, text in CONTENTS.items() if name in names)

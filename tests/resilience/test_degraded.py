@@ -1,0 +1,137 @@
+"""Test a new site's answer to one part that is silent, cut off or full, on real small disks."""
+
+import os
+import shutil
+import subprocess
+from contextlib import ExitStack, contextmanager, suppress
+
+import psycopg
+import pytest
+
+from citadelle.clients import connect
+from citadelle.clients.patroni import Patroni
+from citadelle.lab.faults import containers, partitions
+from tests.arena import raised
+from tests.resilience._scene import until
+from tests.site._loops import disk
+
+pytestmark = [
+    pytest.mark.disruptive,
+    pytest.mark.slow,
+    pytest.mark.skipif(os.geteuid() != 0, reason="mount demande root"),
+]
+MEGABYTES = {"data": 300, "wal": 8000, "logs": 100}
+GROW = "INSERT INTO kept SELECT generate_series(2, 200000)"
+
+
+@pytest.fixture(scope="module")
+def disks(tmp_path_factory):
+    """The mount points of the two nodes of the preferred datacentre."""
+    folder, found = tmp_path_factory.mktemp("disks"), {"pg1": {}, "pg2": {}}
+    with ExitStack() as stack:
+        for node, paths in found.items():
+            for kind, size in MEGABYTES.items():
+                paths[kind] = str(stack.enter_context(disk(folder, f"{kind}-{node}", size)).path)
+        yield found
+
+
+@pytest.fixture(scope="module")
+def arena(disks):
+    places = {node: {"disks": paths} for node, paths in disks.items()}
+    with raised("degrade", places, REMOTE_REPLICATION="secours") as cluster:
+        yield cluster
+
+
+@contextmanager
+def filled(folder):
+    file = f"{folder}/filler"
+    subprocess.run(["fallocate", "-l", str(shutil.disk_usage(folder).total), file], check=False)
+    try:
+        yield
+    finally:
+        subprocess.run(["rm", file], check=True)
+
+
+def roles(scene):
+    return {member.role: member.name for member in Patroni(scene.cluster).members()}
+
+
+def test_remote_replica_is_the_second_copy_while_the_near_one_is_frozen(scene):
+    containers.pause(scene, *containers.pod(scene.standby))
+    scene.write("INSERT INTO kept VALUES (2)")
+
+    assert scene.sql(scene.primary, "SHOW synchronous_standby_names") == scene.remote
+
+
+def test_switchovers_stay_in_the_preferred_datacentre_and_are_no_failover(scene):
+    before = scene.status()["last_failover"]
+    scene.task("switchover")
+    scene.task("switchover")
+
+    after = scene.status()
+    assert (after["leader"], after["last_failover"]) == (scene.primary, before)
+
+
+def test_machine_that_is_silent_for_five_seconds_keeps_its_sessions(scene):
+    rules = partitions.isolation(scene.cluster.topology)
+    with connect.connection(scene.cluster, "rw") as session:
+        partitions.apply(scene, scene.primary, rules)
+        try:
+            scene.sql(scene.primary, "SELECT pg_sleep(4)")  # removing the rules takes a second
+        finally:
+            partitions.heal(scene)
+        session.execute("INSERT INTO kept VALUES (2)")
+
+    assert roles(scene)["leader"] == scene.primary
+
+
+def test_firewall_between_the_primary_and_the_load_balancers_is_named(scene):
+    rules = partitions.from_nodes(scene.cluster.topology, scene.cluster.haproxy)
+    partitions.apply(scene, scene.primary, rules)
+    try:
+        scene.wait_problem(f"haproxy1 ne joint pas le primaire {scene.primary}")
+        scene.wait_alert("EntreeSansServeur")
+    finally:
+        partitions.heal(scene)
+
+
+def test_full_log_disk_is_reported_even_after_it_is_freed(scene, disks):
+    with filled(disks[scene.primary]["logs"]):
+        scene.wait_problem(f"{scene.primary} (journaux) est plein")
+        scene.write("INSERT INTO kept VALUES (2)")
+    until(lambda: scene.status()["healthy"], "Cluster sain")
+
+    assert "enregistrements d'audit" in " ".join(scene.status()["warnings"])
+
+
+def test_full_primary_is_replaced_only_once_its_standby_has_room(scene, disks):
+    with ExitStack() as primary:
+        with filled(disks[scene.standby]["data"]):
+            primary.enter_context(filled(disks[scene.primary]["data"]))
+            scene.wait_problem(f"{scene.primary} (données) est plein")
+            assert "manque aussi de place" in scene.task("switchover", code=2)
+            scene.sql(scene.primary, "SELECT pg_sleep(15)")  # longer than the failover's delay
+            assert roles(scene)["leader"] == scene.primary
+        scene.wait_promoted(scene.standby)
+
+        assert scene.rows() == [1]
+        scene.write(GROW)
+        scene.wait_alert("FailoverImprevu")
+        assert "disque de données est plein" in scene.status()["last_failover"]["cause"]
+
+
+@pytest.mark.parametrize("tool", ["invoke", "patronictl"])
+def test_switchover_of_a_full_primary_ends_with_the_standby_serving(scene, disks, tool):
+    with filled(disks[scene.primary]["data"]):
+        with pytest.raises(psycopg.errors.DiskFull):
+            scene.write(GROW)
+        if tool == "invoke":
+            assert "Bascule faite par un failover" in scene.task("switchover", code=1)
+        else:
+            with suppress(AssertionError):  # patronictl may give up before the promotion
+                order = f"switchover --candidate {scene.standby} --force"
+                scene.task("patronictl", "--arguments", order)
+        scene.wait_promoted(scene.standby)
+
+        assert scene.rows() == [1]
+        scene.write(GROW)

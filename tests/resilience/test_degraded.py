@@ -8,9 +8,11 @@ from contextlib import ExitStack, contextmanager, suppress
 import psycopg
 import pytest
 
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import containers, partitions
+from citadelle.model.cluster import Cluster
 from tests.arena import raised
 from tests.resilience._scene import until
 from tests.site._loops import disk
@@ -20,14 +22,14 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(os.geteuid() != 0, reason="mount demande root"),
 ]
-MEGABYTES = {"data": 300, "wal": 8000, "logs": 100}
+MEGABYTES = {"data": 300, "wal": 8000, "logs": 100, "larger": 2000}
 GROW = "INSERT INTO kept SELECT generate_series(2, 200000)"
 
 
 @pytest.fixture(scope="module")
 def disks(tmp_path_factory):
-    """The mount points of the two nodes of the preferred datacentre."""
-    folder, found = tmp_path_factory.mktemp("disks"), {"pg1": {}, "pg2": {}}
+    """The mount points of each node."""
+    folder, found = tmp_path_factory.mktemp("disks"), {"pg1": {}, "pg2": {}, "pg3": {}}
     with ExitStack() as stack:
         for node, paths in found.items():
             for kind, size in MEGABYTES.items():
@@ -35,10 +37,16 @@ def disks(tmp_path_factory):
         yield found
 
 
+def declared(disks, data):
+    return {
+        node: {"disks": {"data": paths[data], "wal": paths["wal"], "logs": paths["logs"]}}
+        for node, paths in disks.items()
+    }
+
+
 @pytest.fixture(scope="module")
 def arena(disks):
-    places = {node: {"disks": paths} for node, paths in disks.items()}
-    with raised("degrade", places, REMOTE_REPLICATION="secours") as cluster:
+    with raised("degrade", declared(disks, "data"), REMOTE_REPLICATION="secours") as cluster:
         yield cluster
 
 
@@ -135,3 +143,23 @@ def test_switchover_of_a_full_primary_ends_with_the_standby_serving(scene, disks
 
         assert scene.rows() == [1]
         scene.write(GROW)
+
+
+def test_up_moves_every_full_node_to_its_larger_disk(scene, disks):
+    home = scene.cluster.home
+    with ExitStack() as stack:
+        for paths in disks.values():
+            stack.enter_context(filled(paths["data"]))
+        for node in disks:
+            with suppress(CitadelleError):  # it crashes the node
+                scene.sql(node, "CHECKPOINT")
+        text = home.machines.read_text()
+        for paths in disks.values():
+            text = text.replace(paths["data"], paths["larger"])
+        home.machines.write_text(text)
+        scene.task("up", "--yes")
+        scene.cluster = Cluster.load(home)
+
+        assert scene.rows() == [1]
+        scene.write(GROW)
+        assert scene.status()["healthy"]

@@ -47,6 +47,8 @@ SPILLED_BYTES_PER_DAY = 20 * GIB
 READ_BLOCKS, CACHED = 10_000_000, 0.9
 WAITING_SECONDS = 1
 LOCK_WAIT_SECONDS = 10
+# A commit is on the primary and on one standby.
+COPIES = 2
 
 
 class Urgency(IntEnum):
@@ -92,10 +94,12 @@ def _unused_second_copy(status: Status) -> Iterator[Advice]:
     streaming = (m.name for m in status.members if m.state == "streaming" and m.name in topology.pg)
     unused = [name for name in streaming if not topology.sync_priority(name)]
     is_alone = not any(member.role == "sync_standby" for member in status.members)
-    if unused and is_alone and topology.settings.synchronous_strict == "non":
+    has_no_spare = sum(bool(topology.sync_priority(node)) for node in topology.pg) <= COPIES
+    if unused and (is_alone or has_no_spare) and topology.settings.synchronous_strict == "non":
+        when = "Le primaire" if is_alone else "Dès qu'un nœud manque à son centre, le primaire"
         yield Advice(
-            Urgency.NOW,
-            f"Le primaire acquitte seul ses commits, alors que {unused[0]} le suit",
+            Urgency.NOW if is_alone else Urgency.LATER,
+            f"{when} acquitte seul ses commits, alors que {unused[0]} le suit",
             "Ce réplica distant peut en être la seconde copie ; chaque commit attendrait le lien.",
             "écrivez REMOTE_REPLICATION=secours dans .env, puis « invoke up » (docs/centres.md)",
         )

@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from citadelle.base.workspace import ROOT, version
+from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._dumps import loaded_rows, masked_dump
@@ -90,6 +91,13 @@ def test_no_outage_and_nothing_left(new, before):
     assert "Coupure du service" not in before.said
     assert (plan["actions"], plan["drift"]) == ([], [])
     assert json.loads(new.invoke("status", "--json"))["healthy"]
+
+
+def test_replication_mode_and_delay_for_a_silent_machine_are_kept(new, before):
+    patroni = Patroni(Cluster.load(new.home))
+
+    assert patroni.configuration(patroni.require_leader())["silent_machine_seconds"] == 2
+    assert not patroni.state("pg3")["tags"].get("sync_priority")
 
 
 def test_password_changed_since_the_restored_instant_is_kept(new, before):

@@ -11,7 +11,8 @@ from citadelle.model.drift import Drift, Effect
 from citadelle.observe import doctor
 from citadelle.observe.doctor import Urgency
 from citadelle.observe.doctor_facts import Facts
-from tests.unit.observe.test_status import status_with
+from tests.unit import factory
+from tests.unit.observe.test_status import replica, status_with
 
 # These are the figures of a healthy, idle server.
 QUIET: Facts = {
@@ -191,3 +192,25 @@ def test_names_drive_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     said = capsys.readouterr().out
     assert "\x1b]" not in said
     assert "[red]" in said
+
+
+@pytest.mark.parametrize(
+    ("mode", "near", "expected"),
+    [
+        ("asynchrone", [], [Urgency.NOW]),
+        ("asynchrone", [replica()], [Urgency.LATER]),
+        ("secours", [replica()], []),
+    ],
+)
+def test_remote_replica_is_proposed_as_the_second_copy(mode, near, expected):
+    topology = factory.topology(REMOTE_REPLICATION=mode)
+    seen = status_with(*near, replica("replica", name="pg3"), topology=topology)
+
+    assert [a.urgency for a in doctor.advise(seen, QUIET) if "=secours" in a.remedy] == expected
+
+
+def test_wraparound_advice_names_the_table_and_its_worker():
+    old = [QUIET["identifiers"][0] | {"age": 600_000_000}]
+    found = doctor.advise(status_with(), QUIET | {"identifiers": old})
+
+    assert "public.actes ; le VACUUM du pid 4242" in " ".join(advice.reason for advice in found)

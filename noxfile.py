@@ -52,7 +52,7 @@ def lint(session: nox.Session) -> None:
 
 @nox.session(tags=["static"])
 def types(session: nox.Session) -> None:
-    """Types : mypy strict sur les sources, celles des images comprises."""
+    """Types : mypy strict sur les sources, sauf les quatre fichiers qu'exclut pyproject.toml."""
     _python(session, "mypy")
 
 

@@ -25,7 +25,16 @@ from citadelle.commands import (
     upgrade,
     watch,
 )
-from citadelle.commands.db import dumps, manage, reports, roles, transfers
+from citadelle.commands.db import (
+    dumps,
+    extension_task,
+    manage,
+    password_task,
+    replication,
+    reports,
+    roles,
+    transfers,
+)
 
 namespace = Collection(
     *(cluster.env_, cluster.build, cluster.start, cluster.down, cluster.destroy),
@@ -84,8 +93,13 @@ GROUPS = {
         restore.restore_forget,
     ),
     "db": (
-        *(manage.db_add, manage.db_password, manage.db_extension, manage.db_import),
-        *(manage.db_slot, roles.db_role, reports.db_rights),
+        *(
+            manage.db_add,
+            password_task.db_password,
+            extension_task.db_extension,
+            replication.db_import,
+        ),
+        *(replication.db_slot, roles.db_role, reports.db_rights),
         *(transfers.db_load, transfers.db_clone, transfers.db_drop),
         *(reports.db_list, reports.db_show, dumps.db_dump, dumps.db_mask),
     ),

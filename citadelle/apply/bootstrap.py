@@ -1,10 +1,4 @@
-"""Start a cluster from any state, step by step: images, files, etcd, then PostgreSQL.
-
-Two changes need more than a delivery of files. etcd stores its members' peer URLs in its own data,
-so the old quorum must learn a new ETCD_PEER_PORT before the members restart on it (etcd operations
-guide, « Update advertise peer URLs »). Docker cannot change the subnet of a network under running
-containers, so the cluster is stopped first.
-"""
+"""Start a cluster from any state, step by step: images, files, etcd, then PostgreSQL."""
 
 from __future__ import annotations
 
@@ -12,20 +6,24 @@ import contextlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import NoReturn
 
-import yaml
-
 from citadelle import pki
-from citadelle.apply import applied, readiness, reload, teardown, version_check
+from citadelle.apply import (
+    applied,
+    dynamic_config,
+    network_changes,
+    readiness,
+    reload,
+    version_check,
+)
 from citadelle.apply.nodes import disk_moves, election, etcd_member, etcd_version
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups, keys
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, etcd, etcd_users, pgbouncer
-from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, declared, extensions
-from citadelle.deploy import compose, containers, delivery, images, render, validate
+from citadelle.deploy import compose, containers, delivery, images, validate
 from citadelle.deploy.disk_checks import absent as absent_disks
 from citadelle.deploy.images import image_build
 from citadelle.machines import data_volumes, dns, engine_trial, preflight
@@ -80,7 +78,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
         raise CitadelleError("\n".join(f"{line}." for line in held))
     with steps.step("PostgreSQL : réplicas") as report:
         readiness.wait_replicas(cluster, report)
-        ensure_dynamic_configuration(cluster)
+        dynamic_config.ensure_dynamic_configuration(cluster)
     if ran:
         reload_files(cluster)
     with steps.step("Écriture et lecture par chaque entrée"):
@@ -180,20 +178,7 @@ def start_primary(cluster: Cluster, node: str) -> None:
         election.appoint(cluster, etcd.read_keys(cluster), node)
     start(cluster, node)
     readiness.wait_primary(cluster)
-    suspend_strict(cluster)
-
-
-def suspend_strict(cluster: Cluster) -> None:
-    """Let a primary without replicas commit, until `ensure_dynamic_configuration` runs."""
-    if cluster.settings.synchronous_strict == "oui":
-        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
-        console.print("[yellow]⚠[/] SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
-
-
-def resume_strict(cluster: Cluster) -> None:
-    """Undo `suspend_strict`, once a replica streams."""
-    if cluster.settings.synchronous_strict == "oui":
-        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": True})
+    dynamic_config.suspend_strict(cluster)
 
 
 def stop_postgres(cluster: Cluster) -> None:
@@ -241,14 +226,14 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
     if pending := delivery.pending(cluster):
         with steps.step("Configurations validées par HAProxy"):
             validate.proxies(cluster, pending)
-    old = with_old_etcd_ports(cluster)
+    old = network_changes.with_old_etcd_ports(cluster)
     if old is not None and engine.names(
         "volume", machines=cluster.topology.machines, cluster=cluster.name
     ):
         with steps.step("etcd : nouveau port des membres"):
-            update_peer_urls(old, cluster)
+            network_changes.update_peer_urls(old, cluster)
     if may_stop:
-        renumber_networks(cluster, steps)
+        network_changes.renumber_networks(cluster, steps)
     compose.write(cluster)
     with steps.step("Livraison des fichiers"):
         others = [c for c in cluster.topology.consumers if c.role is not Role.PG]
@@ -345,18 +330,8 @@ def reconcile(cluster: Cluster) -> declared.RefusedError | None:
         accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
     except declared.RefusedError as error:
         refused = error
-    ensure_dynamic_configuration(cluster)
+    dynamic_config.ensure_dynamic_configuration(cluster)
     return refused
-
-
-def ensure_dynamic_configuration(cluster: Cluster) -> None:
-    """Bring Patroni's dynamic configuration, which is stored in etcd, in line with .env."""
-    wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
-    patroni = Patroni(cluster)
-    if wanted["synchronous_mode_strict"] and all(m.state != "streaming" for m in patroni.members()):
-        # Leave it unchanged: turned on now, it would block every commit until a replica is cloned.
-        del wanted["synchronous_mode_strict"]
-    patroni.ensure_configuration(wanted)
 
 
 def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> None:
@@ -371,59 +346,3 @@ def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> 
     console.print(f"{verdict}. Autorité des clients : {authority}")
     for problem in closed:
         console.print(f"[red]✘[/] {plain(problem)}", soft_wrap=True)
-
-
-def _last_environment(cluster: Cluster) -> dict[str, str]:
-    """Return build/compose.env as the last `up` wrote it; nothing if it is another cluster's."""
-    values = compose.read_env(cluster.home.compose_env)
-    ca = pki.fingerprint(cluster.home)
-    same = (values.get("CLUSTER_NAME"), values.get("CA_FINGERPRINT")) == (cluster.name, ca)
-    return values if same else {}
-
-
-def with_old_etcd_ports(cluster: Cluster) -> Cluster | None:
-    """Return the cluster with etcd's previous ports, or None if the peer port has not changed."""
-    values = _last_environment(cluster)
-    peer, client = values.get("ETCD_PEER_PORT"), values.get("ETCD_CLIENT_PORT")
-    if not (peer and client) or int(peer) == cluster.settings.etcd_peer_port:
-        return None
-    return cluster.with_settings(etcd_client_port=int(client), etcd_peer_port=int(peer))
-
-
-def update_peer_urls(old: Cluster, new: Cluster) -> None:
-    """Give the members' new peer URLs to the quorum, which still runs on its old ports."""
-    compose.up(new, *new.etcd)
-    etcd.wait_quorum(old)
-    client = etcd.Etcd(old)
-    client.login("root", new.settings.etcd_root_password.reveal())
-    port = new.settings.etcd_peer_port
-    for member in client.call("/cluster/member/list", {})["members"]:
-        urls = [f"https://{member['name']}:{port}"]
-        if member["peerURLs"] != urls:
-            client.call("/cluster/member/update", {"ID": member["ID"], "peerURLs": urls})
-
-
-def renumber_networks(cluster: Cluster, steps: Steps) -> None:
-    """Stop the cluster if one of its networks needs another subnet: Docker cannot change it.
-
-    Raises:
-        CitadelleError: with nothing stopped, when another container is on such a network.
-    """
-    if not (networks := _renumbered(cluster)):
-        return
-    attached = {name for network in networks for name in network.members}
-    if others := sorted(attached - {*teardown.services(cluster)}):
-        raise CitadelleError(
-            f"Les réseaux du cluster sont à recréer, et {', '.join(others)} s'y trouve. Le cluster "
-            "n'a pas été arrêté : « docker network disconnect RÉSEAU CONTENEUR », « invoke up », "
-            "puis « docker network connect »."
-        )
-    with steps.step("Arrêt du cluster : ses réseaux changent"):
-        teardown.down(cluster)
-
-
-def _renumbered(cluster: Cluster) -> list[engine.networks.Network]:
-    """Return the cluster's networks whose subnet is no longer the one described."""
-    wanted = {f"{cluster.name}_{name}": str(net) for name, net in cluster.topology.subnets.items()}
-    names = [name for name in owned(cluster, "network") if name in wanted]
-    return [one for one in map(engine.networks.get, names) if wanted[one.name] not in one.subnets]

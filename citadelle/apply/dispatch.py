@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from citadelle.apply import bootstrap, readiness, reload, teardown
+from citadelle.apply import bootstrap, dynamic_config, readiness, reload, teardown
 from citadelle.apply.maintenance import node_maintenance
 from citadelle.apply.nodes import node_restart
 from citadelle.apply.nodes.node_restart import OperationContext
@@ -82,7 +82,7 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
             if action.changes:
                 reload.reconnect(cluster)
         elif action.kind is Kind.CONFIGURE:
-            bootstrap.ensure_dynamic_configuration(cluster)
+            dynamic_config.ensure_dynamic_configuration(cluster)
             reload.wait_dynamic_configuration(cluster)
             reload.reconnect(cluster)
         elif action.kind is Kind.REMOVE:

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import psycopg
 import pytest
 
-from citadelle.apply import bootstrap
+from citadelle.apply import dynamic_config
 from citadelle.clients import connect, etcd
 from citadelle.deploy import images
 from citadelle.lab.faults import containers, processes
@@ -84,7 +84,7 @@ def test_cancelled_commit_is_not_acknowledged_then_lost(scene):
 def test_strict_mode_waits_for_any_replica(scene):
     """The remote replica is enough. With no replica, commits wait until one is back."""
     cluster = scene.cluster
-    bootstrap.ensure_dynamic_configuration(cluster.with_settings(synchronous_strict="oui"))
+    dynamic_config.ensure_dynamic_configuration(cluster.with_settings(synchronous_strict="oui"))
     try:
         containers.kill(scene, scene.standby)
         until(lambda: etcd.read_keys(cluster).complete == [scene.primary], "Réplica rayé")
@@ -96,6 +96,6 @@ def test_strict_mode_waits_for_any_replica(scene):
             containers.revive(scene)
             insert.result()
     finally:
-        bootstrap.ensure_dynamic_configuration(cluster)
+        dynamic_config.ensure_dynamic_configuration(cluster)
 
     assert (acknowledged, scene.rows()) == (set(), [1, 2, 3])

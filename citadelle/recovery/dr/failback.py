@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import bootstrap, readiness, restart_stopped
+from citadelle.apply import dynamic_config, readiness, restart_stopped
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
@@ -115,7 +115,7 @@ def run(
         rebuilt = _rejoin_postgres(cluster, steps, takeover, rebuild=rebuild)
     with steps.step("Réplicas, réplica synchrone, entrées"):
         readiness.wait_settled(cluster)
-        bootstrap.resume_strict(cluster)
+        dynamic_config.resume_strict(cluster)
     before()
     done = _switch_back(cluster, steps)
     dr_state.forget(cluster.home)

@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 import httpx
 import psycopg
 
-from citadelle.apply import bootstrap
+from citadelle.apply import dynamic_config
 from citadelle.apply.nodes import election
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
@@ -179,7 +179,7 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
         _require_still_lost(cluster, takeover)
         standby.force_promotion(cluster, takeover.node)
         _promote(cluster, takeover)
-    bootstrap.suspend_strict(cluster)
+    dynamic_config.suspend_strict(cluster)
     with _recorded_step(cluster.home, steps, takeover, "Écriture par les entrées du site distant"):
         wait_writable(cluster)
     takeover.finished = takeover.finished or _now()

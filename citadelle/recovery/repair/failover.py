@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from citadelle.apply import bootstrap, readiness
+from citadelle.apply import dynamic_config, readiness
 from citadelle.apply.nodes import election
 from citadelle.apply.nodes.election import Position
 from citadelle.base import progress
@@ -123,7 +123,7 @@ def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) ->
         standby.force_promotion(cluster, plan.node)
         readiness.wait_primary(cluster)
     if len({*plan.survivors} - {*plan.left_out}) == 1:
-        bootstrap.suspend_strict(cluster)
+        dynamic_config.suspend_strict(cluster)
     with steps.step("Écriture par chaque entrée"):
         promote.wait_writable(cluster)
     console.print(f"{Patroni(cluster).require_leader()} est le primaire.")

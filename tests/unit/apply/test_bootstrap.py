@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import applied, bootstrap
+from citadelle.apply import applied, bootstrap, network_changes
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
@@ -27,8 +27,8 @@ def recorded_steps(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(bootstrap.etcd_version, "check_image", lambda _: None)
     monkeypatch.setattr(images, "name", lambda *_: "image")
     monkeypatch.setattr(engine, "names", lambda *_, **_k: ["citadelle_data-etcd1"])
-    monkeypatch.setattr(bootstrap, "with_old_etcd_ports", lambda *_: factory.CLUSTER)
-    monkeypatch.setattr(bootstrap, "update_peer_urls", lambda *_: found.append("etcd"))
+    monkeypatch.setattr(network_changes, "with_old_etcd_ports", lambda *_: factory.CLUSTER)
+    monkeypatch.setattr(network_changes, "update_peer_urls", lambda *_: found.append("etcd"))
     monkeypatch.setattr(compose, "write", lambda *_: found.append("mémoire"))
     monkeypatch.setattr(delivery, "pending", lambda *_: ["haproxy1", "pg1"])
     monkeypatch.setattr(validate, "proxies", lambda *_: found.append("HAProxy"))

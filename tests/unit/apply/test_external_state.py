@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
-from citadelle.apply import bootstrap
+from citadelle.apply import network_changes
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
@@ -38,17 +38,17 @@ def last_started_with(tmp_path: Path, **values: str) -> Cluster:
 
 def test_new_cluster_has_no_old_etcd_ports(tmp_path: Path) -> None:
     """A cluster that never ran has nothing to move."""
-    assert bootstrap.with_old_etcd_ports(factory.cluster(Home(tmp_path))) is None
+    assert network_changes.with_old_etcd_ports(factory.cluster(Home(tmp_path))) is None
 
 
 def test_unchanged_peer_port_needs_no_move(tmp_path: Path) -> None:
     """Nothing has to move when the peer port is unchanged."""
-    assert bootstrap.with_old_etcd_ports(last_started_with(tmp_path)) is None
+    assert network_changes.with_old_etcd_ports(last_started_with(tmp_path)) is None
 
 
 def test_etcd_is_reached_on_its_old_ports_after_a_change(tmp_path: Path) -> None:
     """When the peer port changes, etcd is still reached on its previous two ports."""
-    old = bootstrap.with_old_etcd_ports(
+    old = network_changes.with_old_etcd_ports(
         last_started_with(tmp_path, ETCD_PEER_PORT="4", ETCD_CLIENT_PORT="5")
     )
     assert old is not None
@@ -59,4 +59,4 @@ def test_etcd_is_reached_on_its_old_ports_after_a_change(tmp_path: Path) -> None
 def test_ports_of_another_cluster_are_ignored(tmp_path: Path, name: str) -> None:
     """Ports that another cluster recorded in this home are ignored."""
     cluster = last_started_with(tmp_path, ETCD_PEER_PORT="4", **{name: "autre"})
-    assert bootstrap.with_old_etcd_ports(cluster) is None
+    assert network_changes.with_old_etcd_ports(cluster) is None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import bootstrap, readiness, restart_stopped
+from citadelle.apply import dynamic_config, readiness, restart_stopped
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -29,7 +29,7 @@ def fail_back(monkeypatch, home, restarting):
         (quorum, "is_sole_member"),
         (fence, "lift"),
         (readiness, "wait_settled"),
-        (bootstrap, "resume_strict"),
+        (dynamic_config, "resume_strict"),
         (failback, "_switch_back"),
     ):
         monkeypatch.setattr(module, name, lambda *_: None)

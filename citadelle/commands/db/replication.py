@@ -1,0 +1,132 @@
+"""The tasks of logical replication: manage a slot, or import a database."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+from invoke.context import Context
+from invoke.tasks import task
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, console, plain
+from citadelle.commands.shared import (
+    YES,
+    ask_secret,
+    cluster_lock,
+    confirm_on_terminal,
+    current_cluster,
+    handle_errors,
+    warn,
+)
+
+if TYPE_CHECKING:
+    pass
+
+
+@task(
+    name="slot",
+    positional=["name"],
+    help={
+        "name": "Son nom.",
+        "drop": "Le supprimer : son consommateur devra tout recopier.",
+        **YES,
+    },
+)
+def db_slot(_c: Context, name: str, drop: bool = False, yes: bool = False) -> None:
+    """Dire où en est un slot de réplication logique, ou le supprimer.
+
+    Encore dans databases.yml, « invoke up » le recrée à l'instant présent.
+    """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.clients.postgres import run_sql
+    from citadelle.databases import declared, slots, state
+
+    with handle_errors(), cluster_lock("db.slot --drop", when=drop):
+        cluster = current_cluster()
+        leader = Patroni(cluster).require_leader()
+        found = declared.observe(cluster.topology, leader)
+        if name not in found.slots and (state.SLOT, name) not in found.applied:
+            known = ", ".join(found.slots) or "aucun"
+            raise CitadelleError(f"Pas un slot logique : {name} (connus : {known}).")
+        if drop:
+            confirm_on_terminal(
+                f"Sans le slot {name}, son consommateur devra tout recopier.", yes=yes
+            )
+            slots.drop(cluster.topology, leader, name)
+            run_sql(cluster.topology, leader, declared.forget_sql((state.SLOT, name)))
+        console.print(plain(slots.describe(cluster.topology, leader, name)), soft_wrap=True)
+
+
+@task(
+    name="import",
+    positional=["name"],
+    help={
+        "name": "La base, ici : « invoke db.add » la crée.",
+        "source": "Son nom là-bas, s'il est autre.",
+        "finish": "L'application est arrêtée : prendre ses dernières écritures, et finir.",
+        "abandon": "Ne plus suivre l'autre serveur ; ce qui est copié reste.",
+        **YES,
+    },
+)
+def db_import(
+    _c: Context,
+    name: str,
+    source: str = "",
+    finish: bool = False,
+    abandon: bool = False,
+    yes: bool = False,
+) -> None:
+    """Reprendre une base d'un autre PostgreSQL, qui sert jusqu'au dernier instant.
+
+    Elle est copiée, puis suit chaque écriture. docs/migration.md dit comment la préparer.
+    """
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import comparison, imports
+
+    with (
+        handle_errors("une copie commencée continue, et la même commande la suit"),
+        ExitStack() as lock,
+    ):
+        lock.enter_context(cluster_lock("db.import", name))
+        cluster = current_cluster()
+        if name not in cluster.settings.databases:
+            known = ", ".join(cluster.settings.databases)
+            raise CitadelleError(f"Pas une base : {name} (connues : {known}).")
+        found = imports.Import(cluster, Patroni(cluster).require_leader(), name)
+        if not found.known():
+            if abandon or finish:
+                raise CitadelleError(f"« {name} » ne suit aucun autre serveur.")
+            if not cluster.settings.import_address:
+                raise CitadelleError(
+                    "Aucun chemin vers l'autre serveur : IMPORT_ADDRESS dans .env, puis "
+                    "« invoke up »."
+                )
+            password = ask_secret(f"Mot de passe de « {imports.ACCOUNT} », là-bas : ")
+            found.begin(source or name, password, warn)
+        if abandon:
+            confirm_on_terminal(f"« {name} » ne pourra plus rattraper l'autre serveur.", yes=yes)
+            found.leave()
+            console.print(f"« {name} » ne suit plus l'autre serveur ; ses tables restent.")
+            return
+        # The copy takes hours, and goes on by itself through a switchover.
+        lock.close()
+        steps = Steps()
+        with steps.step(f"Copie de « {name} »") as report:
+            found.follow(report)
+        if not finish:
+            console.print(plain(comparison.verdict(found.differences())), soft_wrap=True)
+            console.print(
+                "Chaque écriture suit désormais. Le moment venu : arrêtez l'application, puis "
+                f"« invoke db.import {name} --finish ».",
+                soft_wrap=True,
+            )
+            return
+        with (
+            cluster_lock("db.import", name),
+            steps.step("Dernières écritures et séquences") as report,
+        ):
+            found = imports.Import(cluster, Patroni(cluster).require_leader(), name)
+            differences = found.finish(report)
+        console.print(plain(comparison.verdict(differences)), soft_wrap=True)
+        console.print(f"« {name} » est ici : son application peut y écrire.")

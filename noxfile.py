@@ -40,6 +40,7 @@ def lint(session: nox.Session) -> None:
     programs = (path for path in found if path.is_file() and not path.suffix)
     scripts = ["bootstrap", ".ci/run", ".ci/unit", *map(str, sorted(Path("scripts").glob("*.sh")))]
     scripts += sorted(str(path) for path in programs if path.read_bytes().startswith(b"#!/bin/"))
+    scripts += sorted(map(str, Path("citadelle").rglob("*.sh")))
     # The lock file has shellcheck for x86_64 only.
     if platform.machine() != "x86_64" and not shutil.which("shellcheck"):
         session.warn(

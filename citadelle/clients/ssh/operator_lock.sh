@@ -1,0 +1,107 @@
+# shellcheck shell=dash disable=SC2154  # operator_lock.py sets the variables, and calls these functions
+# A lock is a directory, which every account can open, and a record beside it names its holder. The
+# last holder removes the directory, so a lock only counts if its directory is still there.
+umask 022; set -C; export LC_ALL=C
+own=$(id -u).$$ records='' held='' queued='' waiter=
+
+lock() {  # descriptor, directory, -s or -x, seconds
+  for _ in 1 2 3; do
+    mkdir -p "$2"
+    { eval "command exec $1<\"\$2\""; } 2>/dev/null || continue
+    flock "$3" -w "$4" "$1" || return 1
+    if [ "$2" -ef "/dev/fd/$1" ]; then return 0; fi
+  done
+  exit 1
+}
+unlock() {  # descriptor, directory
+  if [ "$2" != "$place" ] && flock -xn "$1" && [ "$2" -ef "/dev/fd/$1" ]; then
+    rmdir "$2" 2>/dev/null
+  fi
+  eval "exec $1<&-"
+}
+read_holder() {
+  # shellcheck disable=SC2012  # only ls sorts by time in POSIX
+  record=$(ls -t "$place/citadelle-conduit$1".* 2>/dev/null | head -n 1)
+  holder=$(head -n 1 "$record" 2>/dev/null)
+}
+refuse() { printf 'busy %s\n' "${holder:-?}"; exit 1; }
+
+take() {  # descriptor, name
+  folder=$place/citadelle-verrou$2
+  # A full disk has no room for a new directory: the single lock of 1.3.0 then stands for all.
+  if ! mkdir -p "$folder" 2>/dev/null && flock -xn 9 2>/dev/null; then write_records; return; fi
+  if ! lock "$1" "$folder" -x 0.3; then
+    read_holder "$2"
+    case $urgent$holder in yes*"$idle" | yes*"$interruptible") ;; *) refuse ;; esac
+    request=$place/demande-${record##*/}
+    printf '%s\n' "$who" 2>/dev/null >"$request"
+    printf 'asking %s\n' "$holder"
+    lock "$1" "$folder" -x "$handover" || { rm -f "$request"; refuse; }
+    rm -f "$request"
+  fi
+  rm -f "$place/citadelle-conduit$2".* 2>/dev/null
+  held="$held $1:${folder#"$place"}" records="$records citadelle-conduit$2.$own"
+  write_records
+}
+require_free() {  # name
+  [ -d "$place/citadelle-verrou$1" ] || return 0
+  if ! lock 3 "$place/citadelle-verrou$1" -s 0.3; then
+    read_holder "$1"
+    case $holder in *"$idle") ;; *) refuse ;; esac
+  fi
+  unlock 3 "$place/citadelle-verrou$1"
+}
+# Up to 1.3.0, every command takes one exclusive lock, which later releases share.
+exclude_earlier_release() {  # name, whether to keep it
+  folder=$place${1:+/citadelle-verrou$1}
+  if lock 9 "$folder" -s 0.3; then
+    if [ "$2" = yes ]; then records="citadelle-conduit$1.$own"; fi
+  else
+    read_holder "$1"
+    task=${holder#*invoke }
+    case " $tolerated " in *" ${task%% *} "*) [ -n "$task" ] || refuse ;; *) refuse ;; esac
+    if [ "$2" = yes ]; then
+      # This locks our descriptor as soon as that task ends, before the next one can start.
+      flock -s 9 >/dev/null 2>&1 &
+      waiter=$! queued=$folder queued_record=citadelle-conduit$1.$own
+    fi
+  fi
+  if [ "$2" = yes ]; then held="9:${folder#"$place"}"; else unlock 9 "$folder"; fi
+}
+
+write_records() {
+  for name in $records; do
+    rm -f "$place/$name"; printf '%s\n' "$who$state" >"$place/$name"
+  done
+}
+poll() {
+  if [ -n "$queued" ] && flock -sn 9; then
+    waiter=
+    if [ "$queued" -ef /dev/fd/9 ] || lock 9 "$queued" -s 0; then
+      queued='' records="$records $queued_record"; write_records
+    fi
+  fi
+  for name in $records; do
+    [ -s "$place/demande-$name" ] || continue
+    case $state in
+      "$idle") printf 'lost %s\n' "$(head -n 1 "$place/demande-$name")"; exit ;;
+      "$interruptible") printf 'stop %s\n' "$(head -n 1 "$place/demande-$name")" ;;
+    esac
+  done
+}
+serve() {
+  echo held
+  while read -r order; do
+    case $order in
+      poll) poll ;;
+      state*) poll; state=${order#state}; write_records; echo held ;;
+      *) exit ;;
+    esac
+  done
+}
+release() {
+  if [ -n "$waiter" ]; then kill "$waiter" 2>/dev/null; fi
+  for name in $records; do rm -f "$place/$name"; done
+  for one in $held; do unlock "${one%%:*}" "$place${one#*:}"; done
+  echo ended 2>/dev/null
+}

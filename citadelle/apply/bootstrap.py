@@ -25,6 +25,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, declared, extensions
 from citadelle.deploy import compose, containers, delivery, images, validate
 from citadelle.deploy.disk_checks import absent as absent_disks
+from citadelle.deploy.disk_checks import pending as pending_moves
 from citadelle.deploy.images import image_build
 from citadelle.machines import data_volumes, dns, engine_trial, preflight
 from citadelle.model.cluster import Cluster
@@ -63,6 +64,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
         with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):
             start(cluster, *cluster.pg)
             election.elect(cluster)
+    spare = _replace_full_primary(cluster, steps, spare)
     with steps.step("PostgreSQL : primaire"):
         if not etcd.initialized(cluster):
             _initialize(cluster)
@@ -94,6 +96,20 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
     disk_moves.clean_up(cluster)
     _report_problems(cluster, refused)
     return steps
+
+
+def _replace_full_primary(cluster: Cluster, steps: Steps, spare: Collection[str]) -> set[str]:
+    """Move a serving primary off its full disk; return the ``spare`` containers that still run.
+
+    A move removes all the containers of its node.
+    """
+    if not spare:
+        return set()
+    if full := disk_moves.on_full_disk(cluster, {m.node for m in pending_moves(cluster)}):
+        start(cluster, *cluster.topology.container_names, spare=_running(cluster) & {*spare})
+        for node in full:
+            disk_moves.move_after_failover(cluster, steps, node)
+    return _running(cluster) & {*spare}
 
 
 def _report_problems(cluster: Cluster, refused: declared.RefusedError | None) -> None:

@@ -370,11 +370,13 @@ def _carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
             )
         steps.durations += bootstrap.up(cluster).durations
         return scope
-    if any(not action.containers for action in plan.of(Kind.START, Kind.ADD)):
+    full = {*disk_moves.on_full_disk(cluster, {move.node for move in plan.observed.moves})}
+    if full or any(not action.containers for action in plan.of(Kind.START, Kind.ADD)):
         if new := join.joining_nodes(cluster):
             join.add(cluster, new, steps)
             return replace(scope, balancers_first=True)
-        steps.durations += bootstrap.up(cluster, _serving(plan)).durations
+        spare = _serving(plan) - (full - {plan.observed.health.leader})
+        steps.durations += bootstrap.up(cluster, spare).durations
         return scope
     if not plan.online or plan.observed.edition != images.current_edition():
         bootstrap.ensure_images(cluster, steps)

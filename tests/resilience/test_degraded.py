@@ -157,8 +157,8 @@ def test_up_moves_every_full_node_to_its_larger_disk(scene, disks):
         for paths in disks.values():
             text = text.replace(paths["data"], paths["larger"])
         home.machines.write_text(text)
-        scene.task("up", "--yes")
         scene.cluster = Cluster.load(home)
+        scene.task("up", "--yes")
 
         assert scene.rows() == [1]
         scene.write(GROW)

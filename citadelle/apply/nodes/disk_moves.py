@@ -13,8 +13,8 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
-from citadelle.clients import engine
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import engine, etcd
 from citadelle.clients.oneoff import disk_volumes, prune_guard
 from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.clients.oneoff.disk_volumes import (
@@ -32,11 +32,14 @@ from citadelle.deploy.disk_checks import Move
 from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import WAL, devices, is_wal, node_of, paths
+from citadelle.observe import disks
 from citadelle.observe.operations import restore_state
 
 Report = Callable[[str], None]
 # Where docker/postgres/disks.py leaves the former WAL after copying it to its own disk.
 FORMER_WAL = "/pgdata/pg_wal.ancien"
+# A standby that was just moved starts, catches up and becomes synchronous within this time.
+FAILOVER_SECONDS = 120
 
 
 def resume(cluster: Cluster, steps: Steps) -> bool:
@@ -61,6 +64,7 @@ def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ())
     # Patroni keeps its container running while PostgreSQL fails to start on a full disk.
     waiting = {m.node for m in moves if m.node in replaced} - urgent
     urgent |= {node for node in waiting if Patroni(cluster).state(node).get("state") != "running"}
+    urgent.update(on_full_disk(cluster, waiting))
     for node in dict.fromkeys(one.node for one in moves):
         # A restore in progress relies on the volumes as they were when it began.
         if node == restore_state.node(cluster) and restore_state.read(cluster).stage:
@@ -68,6 +72,27 @@ def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ())
         if node in urgent or cluster.topology.container(node) not in _running(cluster, node):
             with steps.step(f"{node} : changement de disque") as report:
                 move(cluster, node, report)
+
+
+def on_full_disk(cluster: Cluster, nodes: Collection[str]) -> list[str]:
+    """Return those of these nodes whose data disk is full, and which a checkpoint would crash."""
+    if nodes:
+        with suppress(CitadelleError):  # etcd may not run yet
+            keys = etcd.read_keys(cluster)
+            return [node for node in nodes if disks.is_data_full(keys, node)]
+    return []
+
+
+def move_after_failover(cluster: Cluster, steps: Steps, node: str) -> None:
+    """Move a full primary. If no standby replaces it, the service stops during the copy."""
+
+    def still_leads() -> str | None:
+        return "pas encore" if Patroni(cluster).leader() in (node, None) else None
+
+    with suppress(CitadelleError), steps.step(f"Failover : le disque de {node} est plein"):
+        wait_until(still_leads, "Failover", FAILOVER_SECONDS)
+    with steps.step(f"{node} : changement de disque") as report:
+        move(cluster, node, report)
 
 
 def move(cluster: Cluster, node: str, report: Report) -> None:

@@ -111,7 +111,7 @@ class Verification:
         stages: list[Result] = []
         start = time.monotonic()
         try:
-            with _cluster(place) as environment:
+            with _cluster(place, quick=not self.wanted.sandbox_only) as environment:
                 stages.append(Result("cluster", time.monotonic() - start))
                 for run in runs:
                     stages.append(self._stage(run, environment))
@@ -207,14 +207,16 @@ class Verification:
 
 
 @contextmanager
-def _cluster(place: Home | None) -> Iterator[dict[str, str]]:
+def _cluster(place: Home | None, *, quick: bool) -> Iterator[dict[str, str]]:
     """Yield the variables that lead the tests to a home's running cluster, or to a sandbox."""
     if place:
         console.print(f"Cluster en marche : « {env_file.load(place.env_file).cluster_name} ».")
         yield {HOME_VARIABLE: str(place.path), DISPOSABLE_VARIABLE: ""}
         return
+    # The quick tests run in a new site's replication mode.
+    mode = {"REMOTE_REPLICATION": "secours"} if quick else {}
     # A restore drill has to write for longer than this delay.
-    cluster = sandbox.prepare("verify", BACKUP_ARCHIVE_SECONDS="20")
+    cluster = sandbox.prepare("verify", BACKUP_ARCHIVE_SECONDS="20", **mode)
     console.print(f"Cluster à part : « {cluster.name} ».")
     try:
         bootstrap.up(cluster)

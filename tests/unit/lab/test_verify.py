@@ -93,7 +93,7 @@ class Nox:
 def test_short_set_runs_the_essential_tests_only(monkeypatch, reports):
     """This applies to the long stages, unless one is asked for by name."""
     nox = Nox()
-    monkeypatch.setattr(runner, "_cluster", lambda _: nullcontext({}))
+    monkeypatch.setattr(runner, "_cluster", lambda _, **__: nullcontext({}))
     play(monkeypatch, nox)
     play(monkeypatch, nox, "security")
 
@@ -115,7 +115,7 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
             getattr(noxfile, argv[argv.index("--session") + 1])(session)
         return 0
 
-    monkeypatch.setattr(runner, "_cluster", lambda _: nullcontext({}))
+    monkeypatch.setattr(runner, "_cluster", lambda _, **__: nullcontext({}))
     monkeypatch.setattr(selection, "_impossible", dict)
     monkeypatch.setattr(watchdog, "run", nox)
     runner.main(["--complet"])
@@ -374,7 +374,7 @@ def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
     monkeypatch.setattr(runner, "_running", lambda _: False)
     play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
     monkeypatch.setattr(runner, "_running", lambda _: True)
-    monkeypatch.setattr(runner, "_cluster", lambda _: nullcontext({}))
+    monkeypatch.setattr(runner, "_cluster", lambda _, **__: nullcontext({}))
 
     assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume") == 1
 

@@ -370,7 +370,8 @@ def _carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
             )
         steps.durations += bootstrap.up(cluster).durations
         return scope
-    full = {*disk_moves.on_full_disk(cluster, {move.node for move in plan.observed.moves})}
+    moving = {move.node for move in plan.observed.moves if not scope.node}
+    full = {*disk_moves.on_full_disk(cluster, moving)}
     if full or any(not action.containers for action in plan.of(Kind.START, Kind.ADD)):
         if new := join.joining_nodes(cluster):
             join.add(cluster, new, steps)

@@ -22,6 +22,7 @@ from citadelle.clients.etcd import QUARANTINE, Keys, Member
 from citadelle.databases import access
 from citadelle.databases.dump.loader import LOADER
 from citadelle.model.topology import Topology
+from citadelle.observe import disks
 
 # `up` writes this to /sync while it looks for the most advanced node, so that Patroni promotes
 # none.
@@ -103,7 +104,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
     yield from quarantined(topology, keys)
     for node in topology.pg:
         health = keys.json(f"health/{node}")
-        if why := health.get("stalled", ""):
+        if (why := health.get("stalled", "")) and not disks.is_data_full(keys, node):
             yield f"{node} est bloqué, {why} : voyez sa machine, puis « invoke restart {node} »"
         if (why := health.get("locked", "")) and keys.texts.get("leader") == node:
             yield (

@@ -167,10 +167,11 @@ class FailoverAgent:
         if own_priority == 0:
             yield f"{self.name} n'est jamais promu (priorité 0)"
         preferred = [name for name in keys.sync_standbys if keys.priority(name) > own_priority]
-        if self._seconds_past_timeout() < HEAD_START_SECONDS * len(preferred):
+        head_start = HEAD_START_SECONDS * len(preferred)
+        if self._seconds_past_timeout() < head_start:
             yield "un réplica synchrone préféré passe d'abord"
         if lease_age is not None:
-            yield from self._liveness_evidence(lease_age)
+            yield from self._liveness_evidence(lease_age - head_start)
         if why := self.ask(self.name, "/replica"):
             yield f"{self.name} ne peut pas prendre sa place ({why})"
 

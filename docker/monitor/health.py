@@ -32,6 +32,7 @@ class Health:
         self.call, self.probe, self.readers, self.repair = call, probe, readers, repair
         self.node, self.space = probe.node, Space()
         self._full_seconds = 0.0
+        self._candidates: list[str] = []
         self.keys = Keys(self.node.prefix, [])
         self._key = LeasedKey(call, f"{self.node.prefix}health/{self.node.name}")
         self._passes, self._failing_seconds, self._stall = 0, 0.0, ""
@@ -41,6 +42,7 @@ class Health:
         """Read etcd and publish the health; return the seconds until the next update."""
         self.keys = read(self.call, self.node.prefix)
         self.readers.synchronous = self.node.name in self.keys.sync_standbys
+        self.readers.standbys.observe(self.keys)
         self._stall = self._update_stall()
         health = {
             "stalled": self._stall or self._update_full_disk(),
@@ -95,13 +97,16 @@ class Health:
 
     def _update_full_disk(self) -> str:
         """Report a stall once a primary's data disk stays full while its standbys have room."""
-        is_full = self.keys.primary == self.node.name and "data" in self.space.full
-        self._full_seconds = self._full_seconds + PERIOD_SECONDS if is_full else 0.0
-        room = [
-            self.keys.json(f"health/{node}").get("disks", {}).get("room")
-            for node in self.keys.sync_standbys
-        ]
-        if self._full_seconds >= self.keys.overload_timeout and room and all(room):
+        keys, previous = self.keys, self._candidates
+        self._candidates = [node for node in keys.sync_standbys if keys.priority(node)]
+        room = [keys.json(f"health/{n}").get("disks", {}).get("room") for n in self._candidates]
+        is_full = keys.primary == self.node.name and "data" in self.space.full
+        # The delay starts again with each candidate, so that a near one can replace a remote one.
+        if is_full and keys.timeout and room and all(room) and self._candidates == previous:
+            self._full_seconds += PERIOD_SECONDS
+        else:
+            self._full_seconds = 0.0
+        if self._full_seconds >= keys.overload_timeout:
             return "son disque de données est plein"
         return ""
 

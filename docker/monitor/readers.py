@@ -74,7 +74,7 @@ class Readers:
         self.node, self.locks, self.synchronous = node, locks, False
         self._connection: Connection | None = None
         self._replay: DictRow = {}
-        self._standbys = standbys.Standbys()
+        self.standbys = standbys.Standbys()
         self._read_at = self._unblocked_at = 0.0
         # This is when a promotion began or last advanced; it is None outside a promotion.
         self._promotion_advanced_at: float | None = None
@@ -118,7 +118,7 @@ class Readers:
             self._replay = {}
             # On a primary, this connection serves two other checks.
             self.locks.cancel_blockers(connection)
-            self._standbys.check(connection)
+            self.standbys.check(connection)
             return
         self._record_progress(row)
         row["suspects"] = self._suspects(connection, row)

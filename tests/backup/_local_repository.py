@@ -95,7 +95,7 @@ class LocalRepository:
 
     @contextmanager
     def restored(self, plan):
-        """Run restore.py on what is already there, and yield the rows that it has printed."""
+        """Run replay.py on what is already there, and yield the rows that it has printed."""
         argv = (*pgbackrest.program("restore/replay"), json.dumps(plan))
         with jobs.reports(engine.exec_command(self.container, *argv)) as output:
             rows = []
@@ -111,7 +111,7 @@ class LocalRepository:
 
 @contextmanager
 def started(image, free="2g", more_mounts=()):
-    """Yield a repository without a backup; ``free`` is the space that restore.py sees."""
+    """Yield a repository without a backup; ``free`` is the space that replay.py sees."""
     owner = UID[Role.COPY]
     mounts = [
         Volume("", HOME),

@@ -1,6 +1,6 @@
 """Test masks on one PostgreSQL; age and pg_restore alone open the result.
 
-With CITADELLE_PG_IMAGE, which names a pg image, these tests need no cluster.
+With CITADELLE_PG_IMAGE, which names a mask image, these tests need no cluster.
 """
 
 import json

@@ -1,6 +1,6 @@
 """Benchmark a mask of eight columns beside 1.3.0, whose code comes from git, in one container.
 
-It prints figures and asserts no timing: python -m tests.databases.bench_mask PG_IMAGE ROWS…
+It prints figures and asserts no timing: python -m tests.databases.bench_mask MASK_IMAGE ROWS…
 """
 
 import json

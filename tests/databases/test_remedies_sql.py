@@ -231,7 +231,7 @@ def test_closed_database_is_opened_to_the_superuser_only(server):
 
 def test_old_databases_are_frozen(server, monkeypatch):
     """Only autovacuum can enter template0, so it gets no command."""
-    monkeypatch.setattr(doctor, "OLD_XID_AGE", 150)
+    monkeypatch.setitem(doctor.AGES, "age", ("transactions", 150, "toute écriture"))
     server.sql(TRANSACTIONS)
 
     assert BASE in cure(server, lambda facts: filter(commands, doctor._wraparound(facts)))

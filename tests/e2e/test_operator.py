@@ -48,6 +48,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
     keys |= {
         "better_etcd_leader",
         "unstarted",
+        "last_failover",
         "fencer",
         "packages_as_of",
         "backups",

@@ -23,6 +23,7 @@ from citadelle.audit.reads import fresh
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
 from citadelle.deploy import containers
+from citadelle.lab.faults.fault import unreachable_delay
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import vip
 from citadelle.model.topology.roles import UID, Role
@@ -231,7 +232,7 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
         host.boot()
         wait_until(lambda: problems(served), f"{holder} de retour", BACK_SECONDS)
 
-    assert gap <= GAP_SECONDS
+    assert gap <= GAP_SECONDS + (unreachable_delay(served.settings) if holder == "srv1" else 0)
     assert seen == (str(OPERATOR),)
     assert holder not in _holders(lab)
 

@@ -15,6 +15,7 @@ from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import connect, pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
+from citadelle.lab.faults.fault import unreachable_delay
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.model.cluster import Cluster
@@ -86,7 +87,7 @@ def test_power_cut(lab: Laboratory, cluster: Cluster) -> None:
     gap = load.result.longest_gap_seconds
     print(f"Écart entre deux écritures : {gap} s")
     assert gap is not None
-    assert gap <= GAP_SECONDS
+    assert gap <= GAP_SECONDS + unreachable_delay(cluster.settings)
 
 
 def test_silent_machine_is_unknown(cluster: Cluster) -> None:

@@ -1,4 +1,4 @@
-"""Test that by default the remote replica is never synchronous nor promoted automatically."""
+"""Test that an `asynchrone` remote replica is never synchronous nor promoted automatically."""
 
 from __future__ import annotations
 

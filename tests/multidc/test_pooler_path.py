@@ -32,7 +32,8 @@ PAIRS = tuple(zip(PGBOUNCER, HAPROXY, strict=True))
 
 def pooler_connections(arena: Cluster, balancer: str) -> int:
     """Return how many connections of poolers a load balancer has taken since it started."""
-    return frontends.total(arena.topology, balancer, "stot", "rw_pool", "ro_pool")
+    # The frontends also count the empty probes of docker/pgbouncer/balancer.py.
+    return frontends.total(arena.topology, balancer, "stot", "rw_pool", "ro_pool", side="BACKEND")
 
 
 def open_many(arena: Cluster, pooler: str) -> None:

@@ -162,4 +162,6 @@ def test_up_moves_every_full_node_to_its_larger_disk(scene, disks):
 
         assert scene.rows() == [1]
         scene.write(GROW)
-        assert scene.status()["healthy"]
+        seen = scene.status()
+        assert seen["healthy"]
+        assert seen["leader"] != scene.remote

@@ -84,13 +84,17 @@ def on_full_disk(cluster: Cluster, nodes: Collection[str]) -> list[str]:
 
 
 def move_after_failover(cluster: Cluster, steps: Steps, node: str) -> None:
-    """Move a full primary. If no standby replaces it, the service stops during the copy."""
+    """Move a full primary; raise CitadelleError if no standby replaces it first."""
 
     def still_leads() -> str | None:
         return "pas encore" if Patroni(cluster).leader() in (node, None) else None
 
-    with suppress(CitadelleError), steps.step(f"Failover : le disque de {node} est plein"):
-        wait_until(still_leads, "Failover", FAILOVER_SECONDS)
+    advice = (
+        "Donnez aussi de la place à son réplica synchrone, puis relancez. Sinon, « invoke down » "
+        "puis « invoke up » le déplacent, avec une coupure."
+    )
+    with steps.step(f"Failover : le disque de {node} est plein"):
+        wait_until(still_leads, "Failover", FAILOVER_SECONDS, advice)
     with steps.step(f"{node} : changement de disque") as report:
         move(cluster, node, report)
 

@@ -281,3 +281,14 @@ def test_primary_that_resumes_with_an_error_is_kept():
     lab.suffer(DEMOTED, 0.5)
 
     assert lab.holder == "pg1"
+
+
+def test_preferred_standby_also_goes_first_after_the_long_delay():
+    lab = Lab(sync={**SYNC, "sync_standby": "pg2,pg3"}, members_pg3=PREFERRED)
+    lab.etcd.left = 9
+    lab.suffer(SILENT, 10)
+    assert lab.holder == "pg1"
+    lab.etcd.left = 8
+    lab.suffer(SILENT, 1)
+
+    assert lab.holder == "pg2"

@@ -100,6 +100,7 @@ class History:
         self.python("integrity.check(); repair.repair('sftp', None); relist.relist()")
 
     def files(self, pattern, root=REPOSITORY_PATH):
+        # ls fails when nothing matches, which is an ordinary result here.
         return self.server.shell(f"cd {root}; ls -d {pattern} 2> /dev/null || true").split()
 
     def copied(self, pattern):

@@ -53,6 +53,7 @@ def arena(disks):
 @contextmanager
 def filled(folder):
     file = f"{folder}/filler"
+    # fallocate fails for lack of space, and ext4 keeps the blocks that it has taken.
     subprocess.run(["fallocate", "-l", str(shutil.disk_usage(folder).total), file], check=False)
     try:
         yield

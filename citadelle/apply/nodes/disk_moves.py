@@ -38,7 +38,7 @@ from citadelle.observe.operations import restore_state
 Report = Callable[[str], None]
 # Where docker/postgres/disks.py leaves the former WAL after copying it to its own disk.
 FORMER_WAL = "/pgdata/pg_wal.ancien"
-# A standby that was just moved starts, catches up and becomes synchronous within this time.
+# A standby with much WAL to replay needs longer; the primary is then left as it is.
 FAILOVER_SECONDS = 120
 
 
@@ -90,8 +90,9 @@ def move_after_failover(cluster: Cluster, steps: Steps, node: str) -> None:
         return "pas encore" if Patroni(cluster).leader() in (node, None) else None
 
     advice = (
-        "Donnez aussi de la place à son réplica synchrone, puis relancez. Sinon, « invoke down » "
-        "puis « invoke up » le déplacent, avec une coupure."
+        "Il faut un réplica synchrone qui ait de la place : relancez quand « invoke status » en "
+        "montre un. Sinon, « invoke down » puis « invoke up » déplacent le primaire, avec une "
+        "coupure."
     )
     with steps.step(f"Failover : le disque de {node} est plein"):
         wait_until(still_leads, "Failover", FAILOVER_SECONDS, advice)

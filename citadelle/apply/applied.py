@@ -131,9 +131,9 @@ def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]
     return found
 
 
-def read(cluster: Cluster) -> Record | None:
+def read(cluster: Cluster, through: Sequence[str] = ()) -> Record | None:
     """Return the record, or None if there is none; raise CitadelleError if etcd does not answer."""
-    found = etcd.as_root(cluster).call("/kv/range", etcd.key_of(KEY)).get("kvs")
+    found = etcd.as_root(cluster, through).call("/kv/range", etcd.key_of(KEY)).get("kvs")
     if not found:
         return None
     try:
@@ -321,9 +321,10 @@ def _version(cluster: Cluster) -> str:
     """Return the version last applied, from etcd or else from this workstation's record."""
     found = containers.observe(cluster)[0]
     running = [node for node in cluster.etcd if node in found and found[node].status == "running"]
-    if len(running) > len(cluster.etcd) // 2:
+    # After a takeover, a single member is the quorum.
+    if len(running) > len(cluster.etcd) // 2 or (running and cluster.home.takeover.exists()):
         with suppress(CitadelleError):
-            if known := read(cluster):
+            if known := read(cluster, running):
                 return known.version
     memory = cluster.home.applied_version
     version = memory.read_text(encoding="utf-8") if memory.is_file() else ""

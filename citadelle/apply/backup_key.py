@@ -113,7 +113,7 @@ def _store(cluster: Cluster, known: Mapping[str, Secret], current: str = "") -> 
     """Write the keys to .env, and return the cluster as that file then describes it."""
     values = backup_keys.as_variables(known, current or cluster.settings.backup_stanza)
     env.store(cluster.home, keyring.load(cluster.home), values)
-    return Cluster.load(cluster.home)
+    return cluster.reloaded()
 
 
 def _image(cluster: Cluster) -> str:

@@ -15,6 +15,7 @@ from citadelle.apply import (
     reload,
     version_check,
 )
+from citadelle.apply.degraded import missed_restore, refusals, withdrawn_access
 from citadelle.apply.nodes import disk_moves, election, etcd_member, etcd_version
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups, keys
@@ -32,8 +33,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.settings import MAJOR
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
-from citadelle.observe import diagnosis, etcd_checks, operations, show, status
-from citadelle.observe.operations import restore_state
+from citadelle.observe import absence, diagnosis, etcd_checks, operations, show, status
 from citadelle.observe.snapshot import Status
 
 # PostgreSQL's shutdown checkpoint has a minute (stop_grace_period in docker/compose.yaml).
@@ -54,8 +54,11 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
     disk_moves.resume(cluster, steps)
     if absent := absent_disks(cluster):
         _up_without(cluster, steps, absent, spare)
+    former_rules = withdrawn_access.delivered_rules(cluster)
     prepare(cluster, steps, spare)
+    missed_restore.reset_returned(cluster, steps)
     operations.check(cluster, operations.Step.START_POSTGRES)
+    missed_restore.release_cancelled(cluster)
     if ran:
         # Reload first: a certificate may have expired, and a node must know its new replicas.
         with contextlib.suppress(CitadelleError):
@@ -72,8 +75,8 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
         _reopen_poolers(cluster, ran)
         readiness.wait_primary(cluster)
     with steps.step("Comptes et configuration partagée"):
-        refused = reconcile(cluster)
-        data_volumes.ensure_unarchived(cluster, *cluster.pg)
+        refused = reconcile(cluster, former_rules)
+        data_volumes.ensure_unarchived(cluster, *cluster.topology.present(cluster.pg))
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
     if held := [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]:
@@ -83,6 +86,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
         dynamic_config.ensure_dynamic_configuration(cluster)
     if ran:
         reload_files(cluster)
+    withdrawn_access.release(cluster.topology, Patroni(cluster).require_leader())
     with steps.step("Écriture et lecture par chaque entrée"):
         readiness.wait_endpoints(cluster)
     with steps.step("Santé de tous les conteneurs"):
@@ -122,6 +126,7 @@ def _report_problems(cluster: Cluster, refused: declared.RefusedError | None) ->
 
 def _initialize(cluster: Cluster) -> None:
     """Start the node that initializes the cluster, or all the near ones if there are data."""
+    _require_all_data(cluster)
     near = [node for node in cluster.pg if not cluster.topology.is_remote(node)]
     if election.identifiers(cluster):
         start(cluster, *near)
@@ -129,6 +134,16 @@ def _initialize(cluster: Cluster) -> None:
         version_check.warn_new_cluster(cluster)
         start(cluster, max(near, key=cluster.topology.priority))
     readiness.wait_primary(cluster)
+
+
+def _require_all_data(cluster: Cluster) -> None:
+    """Refuse to choose a primary, when etcd knows none, while the best one may be absent."""
+    if cluster.topology.lacks_postgresql:
+        raise refusals.error(
+            cluster.topology,
+            "un etcd vide ne peut pas choisir de primaire : relancez à leur retour, ou remplacez "
+            "leur machine (docs/machines.md#perte-dune-machine)",
+        )
 
 
 def _up_without(
@@ -141,8 +156,7 @@ def _up_without(
     after = "Les autres nœuds tournent."
     try:
         prepare(cluster, steps, left, [node for node in cluster.etcd if node in absent])
-        if restore_state.node(cluster) not in absent:
-            operations.check(cluster, operations.Step.START_POSTGRES)
+        operations.check(cluster, operations.Step.START_POSTGRES)
         if not etcd.initialized(cluster):
             # The absent disk may have the only data: another node would make an empty cluster.
             raise CitadelleError("Aucun PostgreSQL n'est démarré sans ce disque.")
@@ -167,18 +181,21 @@ def prepare(
     with steps.step("Quorum d'etcd, authentification"):
         etcd.wait_quorum(cluster, down)
         if etcd_users.is_blank(cluster):
+            _require_all_data(cluster)
             # A running Patroni rejects an etcd cluster that is newer than the one it knew.
             stop_postgres(cluster)
             election.suspend(cluster)
         etcd_users.ensure_auth(cluster)
         applied.record(cluster)
-    for warning in etcd_checks.warnings(cluster, (n for n in cluster.etcd if n not in down)):
+    members = [node for node in cluster.topology.present(cluster.etcd) if node not in down]
+    for warning in etcd_checks.warnings(cluster, members):
         console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
     install_postgres(cluster, steps, whole=not down)
 
 
 def _running(cluster: Cluster) -> set[str]:
-    return {name for name, one in containers.observe(cluster)[0].items() if one.running}
+    found = containers.observe(cluster)[0]
+    return {name for name in cluster.topology.present(found) if found[name].running}
 
 
 def _reopen_poolers(cluster: Cluster, ran: Collection[str]) -> None:
@@ -200,7 +217,8 @@ def start_primary(cluster: Cluster, node: str) -> None:
 def stop_postgres(cluster: Cluster) -> None:
     """Stop every PostgreSQL node, the primary last, so that no failover happens."""
     leader = Patroni(cluster).leader()
-    for nodes in ([node for node in cluster.pg if node != leader], [leader]):
+    replicas = [node for node in cluster.topology.present(cluster.pg) if node != leader]
+    for nodes in (replicas, [leader]):
         compose.project(cluster).stop(*(cluster.topology.service(node) for node in nodes if node))
 
 
@@ -244,7 +262,7 @@ def install(cluster: Cluster, steps: Steps, *, may_stop: bool = False) -> None:
             validate.proxies(cluster, pending)
     old = network_changes.with_old_etcd_ports(cluster)
     if old is not None and engine.names(
-        "volume", machines=cluster.topology.machines, cluster=cluster.name
+        "volume", machines=cluster.topology.reachable, cluster=cluster.name
     ):
         with steps.step("etcd : nouveau port des membres"):
             network_changes.update_peer_urls(old, cluster)
@@ -290,19 +308,6 @@ def require_known(topology: Topology, node: str) -> None:
         raise CitadelleError(f"Nœud inconnu : {node} (connus : {known}).")
 
 
-def restart(cluster: Cluster, node: str) -> None:
-    """Restart the containers of one node, except its pause container."""
-    operations.check(cluster, operations.Step.RESTART_NODE, node)
-    require_known(cluster.topology, node)
-    names = [
-        name
-        for name in cluster.topology.services(node)
-        if name not in cluster.topology.pause_containers
-    ]
-    engine.containers.restart(*map(cluster.topology.container, names), grace=STOP_SECONDS)
-    readiness.wait_healthy(cluster)
-
-
 def _before_patroni(topology: Topology) -> tuple[str, ...]:
     """Return every container but Patroni's: etcd's authentication must be on before it starts."""
     return tuple(c.name for c in topology.containers if c.role is not Role.PG)
@@ -315,7 +320,7 @@ def start(cluster: Cluster, *services: str, spare: Collection[str] = ()) -> None
     else:
         compose.up(cluster, *services, orphans=False)
     cut = containers.disconnected(cluster.topology, containers.observe(cluster)[0])
-    if names := [name for name in cut if name in services]:
+    if names := [name for name in cluster.topology.present(cut) if name in services]:
         engine.containers.restart(*map(cluster.topology.container, names))
 
 
@@ -336,14 +341,18 @@ def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> Non
         engine.containers.stop(*map(topology.container, group), grace=grace)
 
 
-def reconcile(cluster: Cluster) -> declared.RefusedError | None:
+def reconcile(
+    cluster: Cluster, former_rules: Mapping[str, str] | None = None
+) -> declared.RefusedError | None:
     """Bring the accounts and Patroni's dynamic configuration in line with the files.
 
     A refusal of databases.yml is returned, because the rest of the cluster must start anyway.
     """
-    refused = None
+    refused, leader = None, Patroni(cluster).require_leader()
+    withdrawn_access.refuse_on_absent(cluster, leader, former_rules or {})
     try:
-        accounts.ensure(cluster.topology, Patroni(cluster).require_leader())
+        if accounts.ensure(cluster.topology, leader):
+            withdrawn_access.outdate_replicas(cluster.topology, leader)
     except declared.RefusedError as error:
         refused = error
     dynamic_config.ensure_dynamic_configuration(cluster)
@@ -360,5 +369,7 @@ def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> 
         f"Fini en {total:.0f} s, mais des accès sont fermés" if closed else f"Prêt en {total:.0f} s"
     )
     console.print(f"{verdict}. Autorité des clients : {authority}")
+    for note in absence.notes(cluster.topology):
+        console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)
     for problem in closed:
         console.print(f"[red]✘[/] {plain(problem)}", soft_wrap=True)

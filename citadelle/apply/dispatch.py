@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 
 from citadelle.apply import bootstrap, dynamic_config, readiness, reload, teardown
+from citadelle.apply.degraded import withdrawn_access
 from citadelle.apply.maintenance import node_maintenance
 from citadelle.apply.nodes import node_restart
 from citadelle.apply.nodes.node_restart import OperationContext
@@ -78,7 +79,9 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
             if any(reloadable.PARAMETERS in one.files for one in batch):
                 reload.reconnect(cluster)
         elif action.kind is Kind.SQL:
-            accounts.ensure(cluster.topology, Patroni(cluster).require_leader(), report)
+            leader = Patroni(cluster).require_leader()
+            accounts.ensure(cluster.topology, leader, report)
+            withdrawn_access.outdate_replicas(cluster.topology, leader)
             if action.changes:
                 reload.reconnect(cluster)
         elif action.kind is Kind.CONFIGURE:
@@ -97,10 +100,15 @@ def _restart(operation: OperationContext, action: Action) -> None:
     cluster, node = operation.cluster, action.target
     readiness.wait_healthy(cluster, HEALTH_SECONDS)
     serves = rollout.serving(cluster.topology, node) & {*action.containers}
+    # A failover may have made it the primary since the plan.
+    leads = node in cluster.pg and Patroni(cluster).leader() == node
     if action.kind is Kind.RESTART_PRIMARY:
         node_restart.restart_primary(operation, node)
-    # A failover may have made it the primary since the plan.
-    elif (serves or action.kind is Kind.SWITCHOVER) and Patroni(cluster).leader() == node:
+    elif leads and action.outage and not rollout.successors(cluster.topology, node):
+        node_restart.replace_primary(operation, action)
+        operation.wait_back(f"{node} de retour")
+        return
+    elif leads and (serves or action.kind is Kind.SWITCHOVER):
         switchover.await_preferred(cluster, node)
         outcome = switchover.run(cluster, operation.steps, drain_timeout=operation.drain_timeout)
         operation.notes += [outcome.problem] if outcome.problem else []
@@ -108,6 +116,7 @@ def _restart(operation: OperationContext, action: Action) -> None:
     if action.kind in (Kind.RESTART, Kind.REPLACE):
         node_restart.restart(operation, action)
     if action.kind is not Kind.SWITCHOVER:
-        operation.wait_back(f"{node} de retour, cluster sain")
+        healthy = "" if cluster.topology.absence.names else ", cluster sain"
+        operation.wait_back(f"{node} de retour{healthy}")
     if node in cluster.etcd:
         operation.notes += etcd_checks.warnings(cluster, [node])

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from typing import Any
+
 import yaml
 
 from citadelle.base.progress import console
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Member, Patroni
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Topology
 
 
 def suspend_strict(cluster: Cluster) -> None:
@@ -20,14 +24,27 @@ def suspend_strict(cluster: Cluster) -> None:
 def resume_strict(cluster: Cluster) -> None:
     """Undo `suspend_strict`, once a replica streams."""
     if cluster.settings.synchronous_strict == "oui":
-        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": True})
+        patroni, strict = Patroni(cluster), {"synchronous_mode_strict": True}
+        if cluster.topology.lacks_postgresql:
+            strict = applicable(cluster.topology, strict, patroni.members())
+        patroni.ensure_configuration(strict)
 
 
 def ensure_dynamic_configuration(cluster: Cluster) -> None:
     """Bring Patroni's dynamic configuration, which is stored in etcd, in line with .env."""
     wanted = yaml.safe_load(render.dynamic_configuration(cluster.topology))
     patroni = Patroni(cluster)
-    if wanted["synchronous_mode_strict"] and all(m.state != "streaming" for m in patroni.members()):
-        # Leave it unchanged: turned on now, it would block every commit until a replica is cloned.
-        del wanted["synchronous_mode_strict"]
-    patroni.ensure_configuration(wanted)
+    patroni.ensure_configuration(applicable(cluster.topology, wanted, patroni.members()))
+
+
+def applicable(
+    topology: Topology, wanted: Mapping[str, Any], members: Sequence[Member]
+) -> dict[str, Any]:
+    """Return ``wanted``, without strict mode if turning it on now would block every commit."""
+    standbys = [member for member in members if member.state == "streaming"]
+    if topology.lacks_postgresql:
+        standbys = [member for member in standbys if member.role == "sync_standby"]
+    found = dict(wanted)
+    if found.get("synchronous_mode_strict") and not standbys:
+        del found["synchronous_mode_strict"]
+    return found

@@ -18,6 +18,7 @@ from citadelle.apply import (
     libraries,
     readiness,
 )
+from citadelle.apply.degraded import refusals, withdrawn_access
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves, etcd_member, join
@@ -38,7 +39,7 @@ from citadelle.deploy.images import freshness
 from citadelle.machines import dns, pooled_path, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.validation import catalog_rules
-from citadelle.observe import operations, routes, status
+from citadelle.observe import absence, operations, routes, status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki.site import activation
@@ -54,7 +55,7 @@ Approve = Callable[[Plan], None]
 
 def require_rolling(plan: Plan) -> None:
     """Refuse a plan unless the cluster is healthy and can be changed one node at a time."""
-    if plan.observed.health.drained:
+    if plan.desired.topology.present(plan.observed.health.drained):
         raise CitadelleError(f"{plan.observed.health.maintenance}.")
     _refuse_outage(plan)
     for action in plan.of(Kind.START, Kind.ADD):
@@ -79,6 +80,10 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     pki.require(cluster)
     if scope.node:
         bootstrap.require_known(cluster.topology, scope.node)
+        if not cluster.topology.is_present(scope.node):
+            raise refusals.error(
+                cluster.topology, f"{scope.node} ne redémarre pas : « invoke status »"
+            )
     plan = _plan(cluster, scope)
     applied.refuse_unlimited(cluster, plan.observed.record)
     if _in_maintenance(cluster, plan):
@@ -88,10 +93,12 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
 
 def _in_maintenance(cluster: Cluster, plan: Plan) -> bool:
     """Tell whether drained nodes must stay stopped; a site takeover overrides a maintenance."""
-    return bool(plan.observed.health.drained) and dr_state.load(cluster.home) is None
+    drained = cluster.topology.present(plan.observed.health.drained)
+    return bool(drained) and dr_state.load(cluster.home) is None
 
 
 def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan:
+    refusals.check(cluster, plan)
     if not strays:
         preflight.refuse_undeclared_nodes(cluster)
     backup_key.check_plan(cluster, plan)
@@ -182,6 +189,7 @@ def run(
     """
     plan = _begin(operation, scope, strays=strays)
     if not _in_maintenance(operation.cluster, plan):
+        _keep_substitute_standby(operation, plan)
         return _converge(operation, plan, scope, approve, strays=strays)
     approve(plan)
     for action in plan.actions:
@@ -203,6 +211,14 @@ def run(
         raise CitadelleError(f"{seen.maintenance}. D'ici là, vos changements attendent.")
     operation.notes.append(f"{seen.maintenance}.")
     return seen
+
+
+def _keep_substitute_standby(operation: OperationContext, plan: Plan) -> None:
+    """Let a remote standby be synchronous again, if a drained machine has been turned off."""
+    health = plan.observed.health
+    if health.drained and not health.topology.absence.after_takeover:
+        for action in maintenance_plan.repairs(health):
+            dispatch.act(operation, [action])
 
 
 def _converge(
@@ -237,7 +253,8 @@ def _converge(
         with operation.steps.step("Annuaire joint depuis chaque PostgreSQL"):
             ldap_check.confirm(cluster, plan)
     seen = _finish(operation, plan)
-    if not (plan.actions or scope.node) and activation.advance(cluster):
+    everywhere = not (plan.actions or scope.node or cluster.topology.absence.names)
+    if everywhere and activation.advance(cluster):
         return run(operation, approve=approve, strays=strays)
     return seen
 
@@ -275,6 +292,7 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
         state = pool.submit(status.observe, cluster, health)
         tidied = pool.submit(disk_moves.clean_up, cluster)
         etcd_users.ensure_auth(cluster)
+        _release_access(cluster, plan)
         readiness.wait_endpoints(cluster, trouble)
     tidied.result()
     freshness.cache_dates(cluster.home, health.running)
@@ -291,6 +309,24 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
     if not left:
         readiness.wait_vip(cluster, steps)
     return state.result() if len(steps.durations) == done else None
+
+
+def _changes_access(plan: Plan) -> bool:
+    """Tell whether a node has yet to get or to load its access rules."""
+    rules = withdrawn_access.FILES.values()
+    return any(path in rules for action in plan.actions for path in action.files)
+
+
+def _withdraw_access(cluster: Cluster, plan: Plan) -> None:
+    """Before new access rules replace the former ones, restrict the absent nodes as well."""
+    if (leader := plan.observed.health.leader) and _changes_access(plan):
+        former = withdrawn_access.delivered_rules(cluster)
+        withdrawn_access.refuse_on_absent(cluster, leader, former)
+
+
+def _release_access(cluster: Cluster, plan: Plan) -> None:
+    if (leader := plan.observed.health.leader) and not _changes_access(plan):
+        withdrawn_access.release(cluster.topology, leader)
 
 
 def _show_in_force(plan: Plan, names: Iterable[str]) -> None:
@@ -313,26 +349,28 @@ def apply_online(operation: OperationContext, *, certificates: bool = False) -> 
     # A certificate that awaits the site's CA must not block the renewal of the cluster's own.
     (pki.require_own if certificates else pki.require)(cluster)
     plan = _plan(cluster, PENDING)
+    refusals.check(cluster, plan)
     _refuse_outage(plan)
-    health, watch = plan.observed.health, cluster.topology.watch
+    health = plan.observed.health
+    for machine in health.silent.keys() - cluster.topology.absence.silent.keys():
+        raise CitadelleError(f"{health.silent[machine]}\nRelancée, la commande se passe d'elle.")
     if not (pause_container := plan.observed.containers.get(f"{health.leader}-net")):
         raise CitadelleError("Aucun primaire : « invoke up » démarre le cluster avec ces fichiers.")
     actions = _certificates(plan) if certificates else plan.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
-    if health.silent:  # the expiry alert must still fire for the unreachable machines
-        actions = [one for one in actions if not (certificates and one.target in watch)]
     if not certificates:  # no disk moves here, but new WAL limits would be delivered
         wal_room.check(cluster, replace(plan.observed, moves=()))
         libraries.refuse_pending(cluster, plan.observed.record)
+        _withdraw_access(cluster, plan)
     applied.record(cluster, applied.CERTIFICATES if certificates else "")
-    only = _renewed if certificates else None
+    # The expiry alert must still fire for the absent nodes.
+    renewed = reloadable.is_leaf if cluster.topology.absence.names else _renewed
+    only = renewed if certificates else None
     # Deliver with the running image: newer images may not be built yet.
     dispatch.perform(
         operation, actions, partial(dispatch.deliver_files, operation, pause_container.image, only)
     )
-    if health.silent:
-        raise CitadelleError(
-            f"Fait, sauf sur {', '.join(health.silent)}, qui ne répond pas : relancez à son retour."
-        )
+    for note in absence.notes(cluster.topology):
+        console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)
 
 
 def _renewed(path: str) -> bool:
@@ -360,6 +398,7 @@ def _carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
     """Carry out a plan, or only its start step; return the scope of the next round."""
     cluster, steps = operation.cluster, operation.steps
     _require_libraries(operation, plan)
+    _withdraw_access(cluster, plan)
     if everything := plan.of(Kind.REPLACE_ALL):
         if everything[0].changes:
             # Leave a marker: after compose.env is rewritten, nothing else shows that the old and

@@ -38,7 +38,7 @@ def check_settings(cluster: Cluster, record: Record | None) -> None:
 
 
 def _has_volumes(cluster: Cluster) -> bool:
-    return bool(engine.names("volume", machines=cluster.topology.machines, cluster=cluster.name))
+    return bool(engine.names("volume", machines=cluster.topology.reachable, cluster=cluster.name))
 
 
 def _had(record: Record, name: str, value: str) -> bool:

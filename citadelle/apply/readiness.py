@@ -52,10 +52,20 @@ def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: No
 def _unready(patroni: Patroni) -> str | None:
     """Return the state of the nodes unless every replica streams, one of them synchronously."""
     members = patroni.members()
-    streaming = sum(m.state == "streaming" for m in members)
-    synchronous = any(m.role == "sync_standby" for m in members)
-    wanted = len(patroni.topology.pg) - 1
-    return None if streaming == wanted and synchronous else _states(patroni)
+    present = patroni.topology.present(patroni.topology.pg)
+    streaming = sum(m.state == "streaming" and patroni.topology.is_present(m.name) for m in members)
+    synchronous = any(m.role == "sync_standby" for m in members) or not _expects_standby(patroni)
+    return None if streaming == len(present) - 1 and synchronous else _states(patroni)
+
+
+def _expects_standby(patroni: Patroni) -> bool:
+    """Tell whether a present replica may be synchronous, by the tags with which it runs."""
+    topology = patroni.topology
+    if not topology.lacks_postgresql:
+        return True
+    states = [patroni.state(node) for node in topology.present(topology.pg)]
+    replicas = [state for state in states if state.get("role") != "primary"]
+    return any(state.get("tags", {}).get("sync_priority") for state in replicas)
 
 
 def _states(patroni: Patroni) -> str:
@@ -111,10 +121,10 @@ def wait_endpoints(cluster: Cluster, trouble: str = "") -> None:
 def wait_healthy(
     cluster: Cluster, seconds: float = HEALTH_SECONDS, but: Collection[str] = ()
 ) -> None:
-    """Wait until the cluster's status reports no problem; ``but`` need not run."""
+    """Wait until the cluster's status reports no obstacle; ``but`` need not run."""
 
     def missing() -> str | None:
-        return "; ".join(status.health(cluster).problems(but)) or None
+        return "; ".join(status.health(cluster).obstacles(but)) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
     # No progress marks here: a caller that starts a clone follows it with `wait_replicas`.
@@ -124,7 +134,7 @@ def wait_healthy(
 def wait_vip(cluster: Cluster, steps: Steps) -> None:
     """Wait until a write through the virtual IP address succeeds, if the cluster has one."""
     topology = cluster.topology
-    if not topology.vip:
+    if not topology.present(topology.vip_nodes):
         return
     alone = {"host": topology.vip, "port": cluster.settings.pgbouncer_port}
 

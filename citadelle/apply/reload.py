@@ -93,10 +93,10 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
 
 def wait_dynamic_configuration(cluster: Cluster) -> None:
     """Wait until each Patroni has applied the dynamic parameters that need no restart."""
-    wanted = desired.of(cluster)
+    wanted, nodes = desired.of(cluster), cluster.topology.present(cluster.pg)
 
     def missing() -> str | None:
-        late = (n for n in cluster.pg if parameters.awaited(wanted, observed.server(cluster, n)))
+        late = (n for n in nodes if parameters.awaited(wanted, observed.server(cluster, n)))
         return ", ".join(late) or None
 
     wait_until(missing, "Paramètres partagés", SECONDS)
@@ -140,7 +140,7 @@ def _haproxy(cluster: Cluster, container: Container, files: Collection[str]) -> 
 
 def reconnect(cluster: Cluster) -> None:
     """Have the poolers replace each server connection once it is free, to get the new settings."""
-    for pooler in cluster.pgbouncer:
+    for pooler in cluster.topology.present(cluster.pgbouncer):
         try:
             with pgbouncer.closing_console(cluster, pooler) as console:
                 pgbouncer.reconnect(console)

@@ -64,7 +64,7 @@ def remove_mislabelled(cluster: Cluster, steps: Steps) -> None:
                 engine.containers.stop(*_without_pod(cluster, machine))
                 engine.networks.remove(*networks)
 
-    engine.each(cluster.topology.machines, remove)
+    engine.each(cluster.topology.reachable, remove)
 
 
 def _without_pod(cluster: Cluster, machine: Machine) -> list[str]:

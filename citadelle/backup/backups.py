@@ -177,11 +177,21 @@ def gap_warnings(repository: Repository, s: Settings) -> Iterator[str]:
 
 
 def require(topology: Topology) -> None:
-    """Raise CitadelleError unless machines.yml has a repository."""
+    """Raise CitadelleError unless machines.yml has a repository, and its machine answers."""
     if not topology.backup:
         raise CitadelleError(
             "Aucun dépôt de sauvegardes : ajoutez backup1 à machines.yml, puis « invoke certs up »."
         )
+    if reason := topology.absence.silent.get(topology.machine(topology.backup[0]).name):
+        raise CitadelleError(
+            f"{reason}\nLa machine de {topology.backup[0]} ne répond pas, et cette commande a "
+            "besoin de son dépôt. Relancez à son retour, ou reprenez le dépôt de sa copie sur une "
+            "autre machine (docs/machines.md#perte-dune-machine)."
+        )
+
+
+def _is_available(topology: Topology) -> bool:
+    return any(topology.is_present(f"{node}-jobs") for node in topology.backup)
 
 
 def require_running(cluster: Cluster) -> None:
@@ -199,7 +209,7 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
 
     Until then, the repository rejects the WAL that PostgreSQL sends.
     """
-    if not cluster.topology.backup:
+    if not _is_available(cluster.topology):
         return
     known = pgbackrest.state(cluster.topology)
     s = cluster.settings
@@ -215,7 +225,7 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
 
 def ensure_first(cluster: Cluster, steps: Steps) -> None:
     """Take the first backup if there is none."""
-    if cluster.topology.backup and not pgbackrest.state(cluster.topology)["backups"]:
+    if _is_available(cluster.topology) and not pgbackrest.state(cluster.topology)["backups"]:
         with steps.step("Première sauvegarde") as report:
             take(cluster, "full", report)
 

@@ -37,7 +37,7 @@ def refuse_dropped(cluster: Cluster, image: str) -> None:
     This reads the repository's volumes, so it holds with --force, and while the cluster is down.
     """
     topology, s = cluster.topology, cluster.settings
-    for node in topology.backup:
+    for node in topology.present(topology.backup):
         conf, data = (delivery.volume(topology, v) for v in (f"conf-{node}-jobs", f"backup-{node}"))
         if not {conf, data} <= {*owned(cluster, "volume", [conf.machine])}:
             continue

@@ -52,6 +52,7 @@ def parameters(cluster: Cluster, service: str) -> dict[str, Any]:
     pooled = service.startswith("pooled")
     endpoint = "pooled" if pooled else service
     points = [e for e in cluster.topology.endpoints if e.service == endpoint]
+    points = [e for e in points if cluster.topology.is_present(e.node)] or points
     return {
         "host": ",".join(e.host for e in points),
         "port": ",".join(str(e.port) for e in points),
@@ -128,8 +129,13 @@ def monitoring_round_trip(cluster: Cluster) -> None:
     rw, ro = (parameters(cluster, one) | account | {"dbname": "postgres"} for one in ("rw", "ro"))
     with psycopg.connect(**rw, autocommit=True) as writer:
         [(written,)] = writer.execute(WRITE).fetchall()
-    with psycopg.connect(**ro, autocommit=True) as reader:
-        _await_commit(reader, written)
+    if _has_replica(cluster):
+        with psycopg.connect(**ro, autocommit=True) as reader:
+            _await_commit(reader, written)
+
+
+def _has_replica(cluster: Cluster) -> bool:
+    return len(cluster.topology.present(cluster.pg)) > 1
 
 
 def round_trip(cluster: Cluster) -> None:
@@ -141,6 +147,8 @@ def round_trip(cluster: Cluster) -> None:
     writer, *readers = ("pooled", "pooled_ro") if strict else ("rw", "pooled", "ro", "pooled_ro")
     written = write(cluster, writer)
     for service in readers:
+        if service.endswith("ro") and not _has_replica(cluster):
+            continue
         with connection(cluster, service) as reader:
             _await_commit(reader, written)
 

@@ -21,6 +21,7 @@ from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.model.topology.credentials import PATRONI_USER
+from citadelle.model.topology.inventory import possible_names
 
 # Three members that start together elect a leader within seconds, even on two slow cores.
 QUORUM_SECONDS = 60
@@ -34,11 +35,12 @@ LEADER_STATE_KEYS = (
     "status",
     "succession/",
     "sync",
-    "quarantine/",
 )
 
 # With a node's name appended, this key keeps its Patroni from running (docker/overrides/etcd3.py).
 QUARANTINE = "quarantine/"
+# Its value is the promoted node, or tells that a restore is doing or has done without this one.
+RESTORING, RESTORED = "restoring ", "restored"
 
 
 @dataclass(frozen=True)
@@ -69,13 +71,15 @@ class Etcd:
 
     def __init__(self, cluster: Cluster, nodes: Sequence[str] = ()) -> None:
         self.topology = cluster.topology
-        self.nodes = nodes or cluster.etcd
+        self.nodes = nodes or cluster.topology.present(cluster.etcd) or cluster.etcd
         self.tls = https.context(cluster.home, "dcs-client")
         self.token = ""
         self._login: dict[str, object] = {}
 
     def member(self, node: str) -> Member:
         """Return the health and the role of one member."""
+        if not self.topology.is_present(node):
+            return Member(node, healthy=False, leader=False)
         try:
             health = self._get(node, "/health").json()
             metrics = self._get(node, "/metrics").text
@@ -176,9 +180,9 @@ class EtcdError(CitadelleError):
     """etcd refused a request. The message comes from etcd."""
 
 
-def as_root(cluster: Cluster) -> Etcd:
+def as_root(cluster: Cluster, through: Sequence[str] = ()) -> Etcd:
     """Return an etcd client that is logged in as root."""
-    client = Etcd(cluster)
+    client = Etcd(cluster, through)
     client.login("root", cluster.settings.etcd_root_password.reveal())
     return client
 
@@ -191,11 +195,11 @@ def alarms(cluster: Cluster) -> list[str]:
 
 
 def wait_quorum(cluster: Cluster, but: Sequence[str] = ()) -> None:
-    """Wait until there is one leader and every member not listed in ``but`` is healthy."""
+    """Wait until there is one leader and every present member not in ``but`` is healthy."""
     client = Etcd(cluster)
 
     def missing() -> str | None:
-        members = [member for member in client.members() if member.name not in but]
+        members = [m for m in client.members() if m.name in client.nodes and m.name not in but]
         if all(m.healthy for m in members) and sum(m.leader for m in members) == 1:
             return None
         if alarmed := next((m for m in members if m.alarm), None):
@@ -240,13 +244,15 @@ def range_of(text: str) -> dict[str, object]:
     return {"key": _b64(key), "range_end": _b64(end)}
 
 
-def forget_primary(cluster: Cluster, identifier: str = "") -> None:
+def forget_primary(cluster: Cluster, identifier: str = "", quarantined: Sequence[str] = ()) -> None:
     """Delete Patroni's record of a former primary, whose WAL position no longer applies.
 
     ``identifier`` is the system identifier of the new data, if they come from another cluster.
+    Only the ``quarantined`` nodes stay in quarantine.
     """
     client, start = as_root(cluster), prefix(cluster.topology)
-    for name in LEADER_STATE_KEYS:
+    released = [QUARANTINE + node for node in possible_names("pg") if node not in quarantined]
+    for name in (*LEADER_STATE_KEYS, *released):
         key = f"{start}{name}"
         client.call("/kv/deleterange", range_of(key) if name.endswith("/") else key_of(key))
     if identifier:

@@ -51,8 +51,8 @@ class Routing:
         self.auth = (s.haproxy_admin_user, s.haproxy_admin_password.reveal())
 
     def routes(self) -> Routes:
-        """Return the current routes of every load balancer."""
-        return {balancer: self._backends(balancer) for balancer in self.topology.haproxy}
+        """Return the current routes of every load balancer that is present."""
+        return {one: self._backends(one) for one in self.topology.present(self.topology.haproxy)}
 
     def _backends(self, balancer: str) -> Mapping[str, frozenset[str]]:
         page = self._statistics(balancer)

@@ -36,6 +36,8 @@ class Patroni:
 
     def request(self, node: str, method: str, path: str, **options: Any) -> httpx.Response:  # noqa: ANN401  # passed on
         """Send one request to one node; raise httpx.HTTPError when it does not answer."""
+        if not self.topology.is_present(node):
+            raise httpx.ConnectError(f"{node} est absent")
         address = self.topology.inside(node, "pg")
         port = self.topology.settings.patroni_rest_port
         return https.request(self.tls, method, address, port, path, server_name=node, **options)

@@ -117,10 +117,11 @@ def listens(topology: Topology, pooler: str) -> bool:
 
 @contextmanager
 def consoles(cluster: Cluster) -> Iterator[dict[str, Connection]]:
-    """Yield an open console of every pooler, by name."""
+    """Yield an open console of every pooler that is present, by name."""
     with ExitStack() as stack:
         yield {
-            name: stack.enter_context(closing_console(cluster, name)) for name in cluster.pgbouncer
+            name: stack.enter_context(closing_console(cluster, name))
+            for name in cluster.topology.present(cluster.pgbouncer)
         }
 
 

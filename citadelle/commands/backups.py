@@ -18,6 +18,7 @@ from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
     ask_secret,
+    available_cluster,
     cluster_lock,
     current_cluster,
     handle_errors,
@@ -62,7 +63,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
     from citadelle.clients import pgbackrest
 
     with handle_errors(GOES_ON), cluster_lock("backup"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         backups.require(cluster.topology)
         kind = next((k for k, v in BACKUP_TYPES.items() if v == TYPES.get(folded(kind))), kind)
         if kind not in BACKUP_TYPES:
@@ -82,7 +83,7 @@ def backup_list(_c: Context, json: bool = False) -> None:
     from citadelle.clients.patroni import Patroni
 
     with handle_errors():
-        cluster = current_cluster()
+        cluster = available_cluster()
         backups.require(cluster.topology)
         leader = Patroni(cluster).leader()
         with suppress(CitadelleError):  # the state that follows says what is wrong
@@ -173,7 +174,7 @@ def backup_export(_c: Context, to: str = "") -> None:
     with handle_errors(export.RESUME), cluster_lock("backup.export"):
         if not to.strip():
             raise CitadelleError("--to : nommez un dossier.")
-        cluster = current_cluster()
+        cluster = available_cluster()
         done = export.write(cluster, Path(to).expanduser().resolve(), Steps())
         console.print(f"Export écrit et relu : {plain(str(done))}", soft_wrap=True)
         console.print(
@@ -187,7 +188,7 @@ def backup_check(_c: Context, json: bool = False) -> None:
     """Vérifier l'archivage, les fichiers et les copies ; code 1 si quelque chose manque."""
     with handle_errors():
         with messages_to_stderr(when=json):
-            problems = _check(current_cluster(), Steps())
+            problems = _check(available_cluster(), Steps())
         if json:
             write_json({"problems": problems})
         else:
@@ -224,7 +225,7 @@ def backup_verify(_c: Context) -> None:
     from citadelle.clients import pgbackrest
 
     with handle_errors(GOES_ON):
-        cluster = current_cluster()
+        cluster = available_cluster()
         backups.require(cluster.topology)
         with Steps().step("Lecture de tout le dépôt (pgbackrest verify)") as report:
             backups.verify(cluster, report)

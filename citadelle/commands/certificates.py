@@ -15,6 +15,7 @@ from citadelle.base.workspace import home
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     JSON,
+    available_cluster,
     cluster_lock,
     complete_env,
     create_env,
@@ -69,13 +70,19 @@ def certs_renew(_c: Context) -> None:
     from citadelle.apply.nodes.node_restart import OperationContext
 
     with handle_errors("la même commande reprend où elle en était"), cluster_lock("certs.renew"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         pki.fingerprint(cluster.home)  # fails without an authority, rather than creating one
         applied.refuse_older(cluster)
         issued = pki.ensure(cluster)
         executor.apply_online(OperationContext(cluster), certificates=True)
-        console.print(f"{quantity(len(issued), 'certificat émis')} ; tous sont en service.")
+        absence = cluster.topology.absence
+        where = " sur les autres nœuds" if absence.names else ""
+        console.print(f"{quantity(len(issued), 'certificat émis')} ; tous sont en service{where}.")
         warn(pki.renewal_warnings(cluster))
+        if silent := ", ".join(absence.silent):
+            raise CitadelleError(
+                f"Fait, sauf sur {silent}, qui ne répond pas : relancez à son retour."
+            )
 
 
 @task(

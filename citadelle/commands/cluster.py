@@ -20,10 +20,12 @@ from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
     YES,
+    available_cluster,
     cluster_lock,
     complete_env,
     confirm,
     confirm_on_terminal,
+    confirm_outage,
     create_env,
     current_cluster,
     handle_errors,
@@ -149,9 +151,9 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
     from citadelle.observe import drift, status
 
     with handle_errors():
-        cluster = current_cluster()
         if watch:
-            _watch(cluster)
+            _watch(current_cluster())
+        cluster = available_cluster()
         with ThreadPoolExecutor(3) as pool:
             changed = pool.submit(drift.of_running, cluster)
             health = status.health(cluster)
@@ -177,7 +179,7 @@ def doctor(_c: Context, json: bool = False) -> None:
     from citadelle.observe import doctor_facts, status
 
     with handle_errors():
-        cluster = current_cluster()
+        cluster = available_cluster()
         seen = status.observe(cluster)
         seen = replace(seen, operations=status.operations_in_progress(cluster, seen))
         if not seen.leader:
@@ -225,15 +227,20 @@ def _watch(cluster: Cluster) -> None:
 
 @task(help={"node": "Nœud à redémarrer : etcd1, pg2, haproxy1, pgbouncer1...", **YES})
 def restart(_c: Context, node: str, yes: bool = False) -> None:
-    """Redémarrer un nœud et attendre que le cluster soit sain."""
-    from citadelle.apply import bootstrap
+    """Redémarrer un nœud et attendre qu'il serve de nouveau."""
+    from citadelle.apply import restart as restart_
 
     with handle_errors(), cluster_lock("restart"):
-        cluster = current_cluster()
-        bootstrap.require_known(cluster.topology, node)
-        confirm_on_terminal(f"{node} redémarrera, et coupera ses clients.", yes=yes)
+        cluster = available_cluster()
+        before = restart_.prepare(cluster, node)
+        outage = restart_.outage(before, node)
+        if outage and cluster.topology.absence.names:
+            confirm_outage(outage, yes=yes)
+        else:
+            warn(filter(None, [outage]))
+            confirm_on_terminal(f"{node} redémarrera, et coupera ses clients.", yes=yes)
         with Steps().step(f"Redémarrage de {node}"):
-            bootstrap.restart(cluster, node)
+            restart_.run(cluster, node, before)
 
 
 @task(

@@ -9,7 +9,13 @@ from invoke.tasks import task
 
 from citadelle.base.numbers import count
 from citadelle.base.progress import console, plain, table
-from citadelle.commands.shared import YES, cluster_lock, confirm, current_cluster, handle_errors
+from citadelle.commands.shared import (
+    YES,
+    available_cluster,
+    cluster_lock,
+    confirm,
+    handle_errors,
+)
 
 if TYPE_CHECKING:
     from citadelle.clients.oneoff.disk_volumes import Store
@@ -19,7 +25,7 @@ if TYPE_CHECKING:
 def _stores(cluster: Cluster) -> list[Store]:
     from citadelle.clients.oneoff.disk_volumes import store
 
-    return [store(cluster, machine) for machine in cluster.topology.machines]
+    return [store(cluster, machine) for machine in cluster.topology.reachable]
 
 
 @task(name="list", default=True)
@@ -29,7 +35,7 @@ def disks_list(_c: Context) -> None:
     from citadelle.deploy import disk_checks
 
     with handle_errors():
-        cluster, numbers = current_cluster(), ("Mio", "Mio libres")
+        cluster, numbers = available_cluster(), ("Mio", "Mio libres")
         grid = table("Disques", "Volume", "Machine", "Disque", *numbers, numbers=numbers)
         for own in _stores(cluster):
             locations = own.locations()
@@ -48,7 +54,7 @@ def disks_forget(_c: Context, yes: bool = False) -> None:
     from citadelle.apply.nodes import disk_moves
 
     with handle_errors(), cluster_lock("disks.forget"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         if not (found := [name for own in _stores(cluster) for name in disk_moves.leftovers(own)]):
             console.print("Aucune ancienne copie.")
             return
@@ -74,7 +80,7 @@ def disks_accept(_c: Context, node: str, yes: bool = False) -> None:
             confirm("Tapez le nom du nœud : ", node, "Rien n'a été touché.")
 
     with handle_errors(), cluster_lock("disks.accept"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         bootstrap.require_known(cluster.topology, node)
         disk_moves.accept(cluster, node, confirmed)
         console.print("« invoke up » le démarre.")

@@ -9,7 +9,13 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, printable
 from citadelle.commands import shared
 from citadelle.commands.dr import CONFIRM, YES
-from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors, warn
+from citadelle.commands.shared import (
+    available_cluster,
+    cluster_lock,
+    current_cluster,
+    handle_errors,
+    warn,
+)
 
 AGAIN = "relancez la même commande"
 
@@ -33,7 +39,7 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
             shared.confirm(asked, node, "Rien n'a été touché.")
 
     with handle_errors(AGAIN), cluster_lock("node.rebuild"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         rebuild.run(cluster, node, confirmed, Steps())
         console.print(f"{node} est de nouveau en service.")
 

@@ -23,10 +23,10 @@ from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     YES,
     ask_secret,
+    available_cluster,
     cluster_lock,
     confirm,
     confirm_on_terminal,
-    current_cluster,
     handle_errors,
     parse_moment,
     warn,
@@ -100,7 +100,7 @@ def restore(
     )
     with handle_errors(after), cluster_lock(_needs_row(base, aside=aside, plan=plan)):
         _check_scope(base, table, aside=aside, old_passwords=old_passwords)
-        cluster = current_cluster()
+        cluster = available_cluster()
         # A script that passes an empty --base must not restore the whole cluster.
         if (yes and not (base or aside)) or confirm not in ("", base or cluster.name):
             raise CitadelleError(
@@ -224,7 +224,7 @@ def restore_tunnel(_c: Context, base: str = "") -> None:
     from citadelle.recovery.restore import side_copy
 
     with handle_errors("la copie reste"):
-        backups.require((cluster := current_cluster()).topology)
+        backups.require((cluster := available_cluster()).topology)
         machine = cluster.topology.machine(cluster.topology.backup[0])
         endpoint = tunnel.libpq(machine, "127.0.0.1", side_copy.port(cluster))
         _report_copy(cluster, _declared(cluster, base), endpoint)
@@ -318,7 +318,7 @@ def restore_back(_c: Context, kept: str, yes: bool = False) -> None:
             confirm(f"Tapez le nom de la base ({name}) : ", name, "Rien n'a été remplacé.")
 
     with handle_errors("la même commande reprend"), cluster_lock("restore.back"):
-        _report_kept(one_database.revert(current_cluster(), kept, confirmed))
+        _report_kept(one_database.revert(available_cluster(), kept, confirmed))
 
 
 def _confirm(cluster: Cluster, to: str, *, agreed: bool = False) -> None:
@@ -353,7 +353,7 @@ def restore_cancel(_c: Context, yes: bool = False) -> None:
 
     with handle_errors("la même commande reprend"), cluster_lock("restore.cancel"):
         confirm_on_terminal("Ce qui est déjà restauré sera effacé.", yes=yes)
-        console.print(in_place.cancel(current_cluster(), Steps()))
+        console.print(in_place.cancel(available_cluster(), Steps()))
 
 
 @task(name="forget", help={"yes": "Ne pas demander de confirmation."})
@@ -362,7 +362,7 @@ def restore_forget(_c: Context, yes: bool = False) -> None:
     from citadelle.recovery.restore import in_place
 
     with handle_errors(), cluster_lock("restore.forget"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         if not yes:
             asked = f"Tapez le nom du cluster ({cluster.name}) : "
             confirm(asked, cluster.name, "Rien n'a été supprimé.")
@@ -378,7 +378,7 @@ def drill_restore(_c: Context) -> None:
     from citadelle.lab import restore_drill
 
     with handle_errors("rien n'en reste"), cluster_lock("drill.restore"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         drill = restore_drill.run(cluster, Steps())
         restore_drill.write_report(cluster, drill)
         warn(drill.problems)
@@ -398,7 +398,7 @@ def restore_drop(_c: Context, yes: bool = False) -> None:
     from citadelle.recovery.restore import dump_copy, one_database, side_copy
 
     with handle_errors(), cluster_lock("restore.drop"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         confirm_on_terminal("La copie restaurée sera supprimée, et ses sessions coupées.", yes=yes)
         with Steps().step("Copie supprimée"):
             side_copy.drop(cluster)

@@ -18,9 +18,10 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     YES,
+    available_cluster,
     cluster_lock,
-    confirm,
     confirm_on_terminal,
+    confirm_outage,
     current_cluster,
     handle_errors,
     messages_to_stderr,
@@ -62,11 +63,11 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
     """Dire ce que ferait « invoke up », et ce qui a été changé à la main."""
     from citadelle.apply import executor
     from citadelle.apply.plan import planner
-    from citadelle.observe import drift
+    from citadelle.observe import absence, drift
     from citadelle.pki.site import activation
 
     with handle_errors():
-        cluster = current_cluster()
+        cluster = available_cluster()
         if history:
             _history(cluster, as_json=json)
             return
@@ -80,7 +81,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
             content = {"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost}
             write_json(content | {"drift": [one.as_json() for one in changed]})
             return
-        later = [*activation.unfinished(cluster.home)]
+        later = [*activation.unfinished(cluster.home), *absence.notes(cluster.topology)]
         later += [str(state)] if (state := found.observed.health.maintenance) else []
         for line in (*lost, *later, *found.warnings):
             console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
@@ -108,6 +109,12 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
         console.print("Rien n'est encore inscrit : « invoke up » commence l'historique.")
 
 
+def _outage(found: Plan) -> str:
+    """Return the announcement of a plan's outage, if it has one."""
+    causes = "; ".join(f"{one.target} : {one.reason}" for one in found.actions if one.outage)
+    return f"Coupure du service à venir ({causes}). Les données restent." if causes else ""
+
+
 def _approver(*, yes: bool) -> Callable[[Plan], None]:
     """Return the function that shows each plan of `up`, and has its cuts confirmed."""
     from citadelle.apply.plan import planner
@@ -119,10 +126,9 @@ def _approver(*, yes: bool) -> Callable[[Plan], None]:
         nonlocal restarts_accepted
         if found.observed.containers:
             planner.show(found.actions)
-        if outages := "; ".join(f"{a.target} : {a.reason}" for a in found.actions if a.outage):
-            warn([f"Coupure du service à venir ({outages}). Les données restent."])
-            if sys.stdin.isatty() and not yes:
-                confirm("Tapez « oui » pour continuer : ", "oui", "Rien n'a été touché.")
+        if outage := _outage(found):
+            asks = sys.stdin.isatty() or bool(found.desired.topology.absence.names)
+            confirm_outage(outage, yes=yes or not asks)
             restarts_accepted = True
         elif found.of(Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY):
             confirm_on_terminal(RESTARTS, yes=restarts_accepted)
@@ -166,7 +172,7 @@ def up(
 
     approve = _approver(yes=yes)
     with handle_errors(), cluster_lock("up"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         settle_records(cluster)
         if revert_drift:
             confirm_on_terminal("Tout ce qui a été changé à la main sera annulé.", yes=yes)
@@ -225,7 +231,7 @@ def switchover(
         handle_errors("« invoke status » dit qui est primaire"),
         cluster_lock("switchover", when=not plan),
     ):
-        cluster, asked = current_cluster(), drain_timeout(wait, terminate_after)
+        cluster, asked = available_cluster(), drain_timeout(wait, terminate_after)
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
@@ -272,14 +278,21 @@ def roll(
     from citadelle.apply import executor
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan.rollout import Scope
+    from citadelle.observe import absence
+
+    def approve(found: Plan) -> None:
+        executor.require_rolling(found)
+        if found.desired.topology.absence.names and (outage := _outage(found)):
+            confirm_outage(outage, yes=yes)
 
     with handle_errors("« invoke roll » recommence, nœud par nœud"), cluster_lock("roll"):
         work = OperationContext(
-            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+            available_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
         )
         confirm_on_terminal(RESTARTS, yes=yes)
-        executor.run(work, Scope(force=not pending, node=node))
+        executor.run(work, Scope(force=not pending, node=node), approve)
         work.show()
+        warn(absence.notes(work.cluster.topology))
 
 
 @task(

@@ -14,6 +14,7 @@ from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
     YES,
+    available_cluster,
     cluster_lock,
     confirm_on_terminal,
     current_cluster,
@@ -61,15 +62,19 @@ def rotate(  # noqa: C901  # one branch for each option
     from citadelle.apply.backup_key import rotate as rotate_backup_key
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.rotation import EXTERNAL_PLANES
-    from citadelle.observe import operations
+    from citadelle.observe import absence, operations
 
     changes = any((authority, passwords, certificates, all, backup_key, departure))
     lock = cluster_lock(
         "rotate --backup-key" if backup_key or departure else "rotate", when=changes
     )
     with handle_errors("la même commande reprend où elle en était"), lock:
-        cluster = current_cluster()
-        operations.check(cluster, operations.Step.ROTATE)
+        # Nodes with old and new certificates of one authority still trust each other.
+        needs_all = any((authority, passwords, all, backup_key, departure)) or not certificates
+        load = current_cluster if needs_all else available_cluster
+        cluster = load()
+        is_degraded = bool(cluster.topology.absence.names)
+        operations.check(cluster, operations.Step.APPLY if is_degraded else operations.Step.ROTATE)
         planes = _planes(authority)
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         others = bool(all or passwords or certificates or planes)
@@ -87,14 +92,14 @@ def rotate(  # noqa: C901  # one branch for each option
             planes = [plane for plane in planes if plane in EXTERNAL_PLANES]
         elif passwords:
             rotation.rotate_passwords(cluster, work)
-        cluster = current_cluster()
+        cluster = load()
         if certificates and not all:
             rotation.rotate_certificates(cluster, work)
         if planes:
             rotation.rotate_authorities(cluster, planes, work)
         if backup_key:
             rotate_backup_key(cluster, work.steps)
-        warn(dict.fromkeys(work.notes))
+        warn([*dict.fromkeys(work.notes), *absence.notes(cluster.topology)])
         if others or not backup_key:
             _show(cluster)
 

@@ -72,6 +72,10 @@ def handle_errors(resume: str = "« invoke up » reprend où il en était") -> I
         raise Exit(f"erreur : {message}{where}.", code=2) from None
     except KeyboardInterrupt:
         raise Exit(f"Interrompu ; {resume}.", code=130) from None
+    finally:
+        # The next task of the same command line tries every machine again.
+        if ssh := sys.modules.get("citadelle.clients.ssh"):
+            ssh.given_up.clear()
 
 
 @contextlib.contextmanager
@@ -148,6 +152,13 @@ def current_cluster(*, namesake: bool = False) -> Cluster:
         if not namesake:
             coexistence.refuse_namesake(cluster)
     return cluster
+
+
+def available_cluster() -> Cluster:
+    """Load the cluster for a command that can do without its absent nodes."""
+    from citadelle.observe import absence
+
+    return absence.find(current_cluster())
 
 
 def require_unchanged(cluster: Cluster) -> None:
@@ -266,6 +277,16 @@ def confirm_on_terminal(consequence: str, *, yes: bool) -> None:
         warn([consequence])
         if ask("Tapez « oui » pour continuer : ").lower() not in ("oui", "o", "yes", "y"):
             raise Exit("Rien n'a été touché.", code=2)
+
+
+def confirm_outage(consequence: str, *, yes: bool) -> None:
+    """Announce an outage and have it accepted, even by a script."""
+    warn([consequence])
+    try:
+        if not yes:
+            confirm("Tapez « oui » pour continuer : ", "oui", "Rien n'a été touché.")
+    except EOFError:
+        raise CitadelleError("--yes accepte cette coupure ; rien n'a été touché.") from None
 
 
 def settle_records(cluster: Cluster) -> None:

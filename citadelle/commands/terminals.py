@@ -11,7 +11,7 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.commands.shared import (
-    current_cluster,
+    available_cluster,
     exit_with,
     handle_errors,
     require_container,
@@ -48,7 +48,7 @@ def psql(
 
     with handle_errors("l'ordre en cours peut continuer sur le serveur : voyez « invoke top »"):
         session = psql_session.Session(path, base, user, node, command or [], file)
-        exit_with(session.run(current_cluster()))
+        exit_with(session.run(available_cluster()))
 
 
 @task(
@@ -85,7 +85,7 @@ def patronictl(_c: Context, arguments: str = "list") -> None:
 def sh(_c: Context, node: str) -> None:
     """Ouvrir un shell dans un conteneur."""
     with handle_errors():
-        cluster = current_cluster()
+        cluster = available_cluster()
         if node == "tools":
             run_in_toolbox("bash")
         require_container(cluster, node)

@@ -12,7 +12,12 @@ from rich.table import Table
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, duration, quantity
 from citadelle.base.progress import console, plain, table
-from citadelle.commands.shared import cluster_lock, current_cluster, handle_errors
+from citadelle.commands.shared import (
+    available_cluster,
+    cluster_lock,
+    current_cluster,
+    handle_errors,
+)
 
 if TYPE_CHECKING:
     from citadelle.model.cluster import Cluster
@@ -29,7 +34,7 @@ def tune(_c: Context, write: bool = False) -> None:
     Le plus petit PostgreSQL décide. Vos autres réglages de PG_SETTINGS restent.
     """
     with handle_errors("le cluster n'a pas été touché"):
-        cluster = current_cluster()
+        cluster = available_cluster()
         changes = _propose(cluster)
         if not changes:
             console.print("Rien à changer : .env a déjà ces valeurs.")

@@ -48,6 +48,7 @@ WHERE to_regclass('citadelle.dropping') IS NOT NULL \gexec
 UNUSED = """
 SELECT coalesce(json_object_agg(rolname, ARRAY(
   SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid
+  AND NOT pg_get_userbyid(roleid) ^@ 'citadelle_refuses_par_'
   AND (shobj_description(roleid, 'pg_authid') IS DISTINCT FROM {brought}
     OR pg_get_userbyid(roleid) = ANY (ARRAY[{serving}]::name[])))), json_build_object())
 FROM pg_roles r WHERE rolname = ANY (ARRAY[{roles}]::name[])

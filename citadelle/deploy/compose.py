@@ -342,8 +342,8 @@ def project(cluster: Cluster) -> engine.compose.Project:
 def up(
     cluster: Cluster, *names: str, alone: bool = False, start: bool = True, orphans: bool = True
 ) -> None:
-    """Create or replace containers, as `Project.up` does, unless their disks are being moved."""
-    services = [*map(cluster.topology.service, names)]
+    """Create or replace the containers of present nodes, unless their disks are being moved."""
+    services = [*map(cluster.topology.service, cluster.topology.present(names))]
     disk_checks.refuse_unfinished(cluster, services)
     project(cluster).up(*services, alone=alone, start=start, orphans=orphans)
 

@@ -223,7 +223,7 @@ def create_volumes(cluster: Cluster, machines: Sequence[Machine] = ()) -> None:
                     name, labels(cluster), owner=owner(name.removeprefix(f"{cluster.name}_"))
                 )
 
-    engine.each(machines or cluster.topology.machines, create)
+    engine.each(machines or cluster.topology.reachable, create)
 
 
 def deliver(
@@ -233,6 +233,7 @@ def deliver(
     only: Callable[[str], bool] | None = None,
 ) -> list[str]:
     """Fill the consumers' volumes, with ``only`` some paths if given; return those that changed."""
+    consumers = [one for one in consumers if cluster.topology.is_present(one.name)]
     machines = [*dict.fromkeys(cluster.topology.machine(c.node) for c in consumers)]
     create_volumes(cluster, machines)
 
@@ -266,7 +267,7 @@ def listing_anywhere(cluster: Cluster) -> dict[str, dict[str, Delivered]]:
     """Do as `listing` on each machine that has a pod's image, even without any container."""
     tools = {
         machine: identifier
-        for machine in cluster.topology.machines
+        for machine in cluster.topology.reachable
         for identifier in engine.images.identifiers(f"{cluster.name}/pod", machine).values()
     }
     return _listing(cluster, tools, ())
@@ -305,4 +306,5 @@ def pending(cluster: Cluster) -> list[str]:
     found = engine.containers.find(*owned(cluster, "container"))
     current = {cluster.topology.short(one.name): one.labels.get(LABEL) for one in found}
     wanted = digests(cluster)
-    return [c.name for c in cluster.topology.containers if current.get(c.name) != wanted[c.name]]
+    names = cluster.topology.present(cluster.topology.container_names)
+    return [name for name in names if current.get(name) != wanted[name]]

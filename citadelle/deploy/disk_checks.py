@@ -69,17 +69,19 @@ def moves(cluster: Cluster, machine: Machine, locations: Mapping[str, str]) -> l
 
 def pending(cluster: Cluster, silent: Collection[str] = ()) -> tuple[Move, ...]:
     """Return the pending moves of all machines but the ``silent`` (unreachable) ones."""
-    machines = (one for one in cluster.topology.machines if one.name not in silent)
+    machines = (one for one in cluster.topology.reachable if one.name not in silent)
     found = engine.each(
         machines, lambda m: moves(cluster, m, disk_volumes.store(cluster, m).locations())
     )
-    return tuple(move for own in found.values() for move in own)
+    return tuple(
+        move for own in found.values() for move in own if cluster.topology.is_present(move.node)
+    )
 
 
 def absent(cluster: Cluster) -> dict[str, str]:
     """Return a French message for each node that has a volume on a missing disk."""
     found = {}
-    for machine in cluster.topology.machines:
+    for machine in cluster.topology.reachable:
         store = disk_volumes.store(cluster, machine)
         for volume, place in missing(cluster, store).items():
             node = node_of(volume)
@@ -106,7 +108,7 @@ def check(cluster: Cluster) -> None:
     A machine that has no image yet is checked later, before its volumes are created.
     """
     problems: list[str] = []
-    for machine in cluster.topology.machines:
+    for machine in cluster.topology.reachable:
         store = disk_volumes.store(cluster, machine)
         locations = store.locations()
         moving = moves(cluster, machine, locations)

@@ -96,11 +96,12 @@ def proxies(cluster: Cluster, names: Iterable[str]) -> None:
 
 
 def patroni(cluster: Cluster, names: Iterable[str]) -> None:
-    """Check Patroni's files from inside the pod, because its validator must reach etcd."""
+    """Check Patroni's files from inside the pod, as its validator must reach every etcd member."""
     containers = _of(cluster, names, Role.PG)
     if containers:
         settings(cluster)
-    _check_all(cluster, containers)
+    if cluster.topology.present(cluster.etcd) == cluster.etcd:
+        _check_all(cluster, containers)
 
 
 def settings(cluster: Cluster) -> None:
@@ -141,7 +142,7 @@ def libraries(cluster: Cluster, image: str) -> None:
 def _huge_pages(cluster: Cluster) -> None:
     """Refuse huge_pages=on if a machine has reserved too few: its nodes would not start."""
     topology = cluster.topology
-    for machine in dict.fromkeys(map(topology.machine, cluster.pg)):
+    for machine in dict.fromkeys(map(topology.machine, topology.present(cluster.pg))):
         nodes = [node for node in cluster.pg if topology.machine(node) == machine]
         image = topology.there(images.name(topology, "pg"), nodes[0])
         each, *there = map(int, _run_trial(cluster, image, PAGES).split())

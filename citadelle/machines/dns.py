@@ -31,7 +31,7 @@ def check(cluster: Cluster) -> None:
             for one in servers
             if compose.recorded_dns_name(cluster.settings, one) not in applied
         }
-        if new:
+        if new and cluster.topology.is_present(container.name):
             wanted.setdefault(cluster.topology.machine(container.node), set()).update(new)
     problems = [one for machine, new in wanted.items() for one in _problems(cluster, machine, new)]
     if problems:

@@ -66,7 +66,7 @@ def find(cluster: Cluster, found: Neighbours) -> list[Collision]:
 
 def refusals(cluster: Cluster) -> list[str]:
     """Return, in French, the collisions that keep the cluster from starting."""
-    found = engine.each(cluster.topology.machines, lambda one: neighbours.find(cluster, one))
+    found = engine.each(cluster.topology.reachable, lambda one: neighbours.find(cluster, one))
     return [f"{one.machine.name} : {one.message}." for one in find(cluster, found) if one.refused]
 
 

@@ -33,7 +33,7 @@ def check(cluster: Cluster) -> None:
     """Raise CitadelleError with every reason not to start, one per line."""
     pki.require(cluster)
     engine.require()
-    machines = cluster.topology.machines
+    machines = cluster.topology.reachable
     problems = [
         *_single_remote_machine(cluster),
         *_moved(cluster),
@@ -65,7 +65,7 @@ def refuse_undeclared_nodes(cluster: Cluster) -> None:
 
 def undeclared_nodes(cluster: Cluster) -> list[str]:
     """Return the nodes that have containers or data but are missing from machines.yml."""
-    machines = cluster.topology.machines
+    machines = cluster.topology.reachable
     containers = engine.names("container", machines=machines, cluster=cluster.name)
     names = map(cluster.topology.short, containers)
     found = {name.partition("-")[0] for name in names} | nodes_with_data(cluster)
@@ -75,7 +75,7 @@ def undeclared_nodes(cluster: Cluster) -> list[str]:
 def nodes_with_data(cluster: Cluster) -> set[str]:
     """Return the nodes that have a data volume."""
     start = f"{cluster.name}_data-"
-    names = engine.names("volume", machines=cluster.topology.machines, cluster=cluster.name)
+    names = engine.names("volume", machines=cluster.topology.reachable, cluster=cluster.name)
     return {name.removeprefix(start) for name in names if name.startswith(start)}
 
 
@@ -85,7 +85,7 @@ def refuse_new_members(cluster: Cluster, reason: str = "") -> None:
     `join.add` adds members one at a time to a healthy quorum. ``reason`` says why it cannot.
     """
     known = nodes_with_data(cluster)
-    new = [node for node in cluster.etcd if node not in known]
+    new = [node for node in cluster.topology.present(cluster.etcd) if node not in known]
     if new and any(_has_run(cluster, node) for node in cluster.etcd if node in known):
         raise CitadelleError(
             f"{', '.join(new)} : un membre d'etcd n'entre que dans un cluster en marche et sain, "
@@ -112,7 +112,7 @@ def _unfit(cluster: Cluster, machine: Machine) -> Iterator[str]:
 
 def _single_remote_machine(cluster: Cluster) -> Iterator[str]:
     """Refuse a single-machine cluster that is driven over SSH, which would give no protection."""
-    for machine in cluster.topology.machines:
+    for machine in cluster.topology.reachable:
         if machine.ssh and not cluster.topology.several:
             yield refusal(
                 machine.line,

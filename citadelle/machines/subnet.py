@@ -89,7 +89,7 @@ def overlaps(cluster: Cluster, facts: Mapping[Machine, survey.Facts]) -> list[Ov
 
 def refusals(cluster: Cluster) -> Iterator[str]:
     """Yield, in French, the overlaps that keep the cluster from starting."""
-    facts = engine.each(cluster.topology.machines, survey.network_facts)
+    facts = engine.each(cluster.topology.reachable, survey.network_facts)
     return (
         f"{one.machine.name} : {one.message}." for one in overlaps(cluster, facts) if one.refused
     )

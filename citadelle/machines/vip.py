@@ -37,8 +37,8 @@ def refusals(cluster: Cluster) -> Iterator[str]:
     if wanted is None:
         return
     start = f"VIRTUAL_ADDRESS = {wanted}"
-    found = engine.each(topology.machines, _addresses)
-    candidates = [topology.machine(node) for node in topology.vip_nodes]
+    found = engine.each(topology.reachable, _addresses)
+    candidates = [topology.machine(node) for node in topology.present(topology.vip_nodes)]
     wrong = [
         f"{start} : le réseau de {machine.name} est {own.network} (« ip address »). Prenez-y une "
         "adresse libre, avec ce masque."
@@ -47,7 +47,7 @@ def refusals(cluster: Cluster) -> Iterator[str]:
         if str(own.ip) == machine.address and own.network != wanted.network
     ]
     yield from wrong
-    if wrong or _in_service(cluster):
+    if wrong or not candidates or _in_service(cluster):
         return
     if rival := next(_rivals(cluster, candidates), None):
         yield (

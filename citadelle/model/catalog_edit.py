@@ -226,7 +226,8 @@ def _end(node: Node) -> int:
 
 def _with_catalog(cluster: Cluster, declared: Catalog) -> Cluster:
     settings = replace(cluster.settings, declared=declared)
-    return replace(cluster, topology=validated_topology(settings, cluster.topology.inventory))
+    topology = validated_topology(settings, cluster.topology.inventory)
+    return replace(cluster, topology=replace(topology, absence=cluster.topology.absence))
 
 
 def _write(cluster: Cluster, content: str, future: Cluster) -> None:

@@ -39,6 +39,11 @@ class Cluster:
             self, topology=dataclasses.replace(self.topology, settings=settings)
         )
 
+    def reloaded(self) -> Cluster:
+        """Return the cluster as its files describe it now, with the same absent nodes."""
+        topology = self.load(self.home).topology
+        return Cluster(dataclasses.replace(topology, absence=self.topology.absence), self.home)
+
     @classmethod
     def load(cls, home: Home) -> Cluster:
         """Return the cluster of a home, as its files describe it now."""

@@ -18,7 +18,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
-from citadelle.clients.etcd import QUARANTINE, Keys, Member
+from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, Keys, Member
 from citadelle.databases import access
 from citadelle.databases.dump.loader import LOADER
 from citadelle.model.topology import Topology
@@ -193,9 +193,17 @@ def lost_site_advice(topology: Topology, name: str, leader: str | None, *, quoru
 
 
 def quarantined(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield a message for each node that a forced failover put in quarantine."""
+    """Yield a message for each node in quarantine that is present."""
     for node in topology.pg:
-        if QUARANTINE + node in keys.texts:
+        reason = keys.texts.get(QUARANTINE + node)
+        if reason is None or not topology.is_present(node):
+            continue
+        if reason.startswith((RESTORING, RESTORED)):
+            yield (
+                f"{node} a manqué une restauration, et reste arrêté : une fois celle-ci finie, "
+                "« invoke up » met ses données de côté et le recopie"
+            )
+        else:
             yield (
                 f"{node} est en quarantaine depuis « invoke failover » : il peut avoir des "
                 f"écritures que le primaire n'a pas (docs/reparation.md). « invoke node.rebuild "

@@ -66,7 +66,7 @@ def session_needs(cluster: Cluster) -> Iterator[Row]:
 def pool_rows(cluster: Cluster) -> Iterator[Row]:
     """Yield the pools of every pooler that answers; `status` reports those that do not."""
     shared = {one.name for one in pools.entries(cluster.topology) if one.shares_sessions}
-    for pooler in cluster.pgbouncer:
+    for pooler in cluster.topology.present(cluster.pgbouncer):
         with suppress(CitadelleError), pgbouncer.closing_console(cluster, pooler) as console:
             rates = pgbouncer.login_rates(console)
             for pool in pgbouncer.pools(console):

@@ -35,7 +35,7 @@ def to_new_primary(topology: Topology, target: str) -> Iterator[str]:
         if result := proxy.unreached(target):
             yield f"{proxy.name} ne joint pas {target} (contrôle de santé : {result})"
         cut = [d for d in blocked if d.reads and d.name in (proxy.name, f"{d.node}-gw")]
-        readers = {*topology.pg} - {target}
+        readers = {*topology.present(topology.pg)} - {target}
         if readers <= {one.node for one in cut}:
             reasons = " ; ".join(_message(one) for one in cut if one.node in readers)
             yield f"{proxy.name} n'aurait plus de réplica pour les lectures : {reasons}"

@@ -84,7 +84,7 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
         else (topology.haproxy, ports[path])
     )
     return [
-        f"--host={','.join(hosts)}",
+        f"--host={','.join(topology.present(hosts) or hosts)}",
         f"--port={port}",
         f"--username={user or owner}",
         # A bare name that contains "=" would be parsed as a connection string. Without a terminal,

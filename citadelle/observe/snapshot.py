@@ -18,7 +18,7 @@ from citadelle.deploy import containers
 from citadelle.model.drift import Drift, Effect
 from citadelle.model.topology import Topology
 from citadelle.model.validation import inventory_rules
-from citadelle.observe import diagnosis, drift, translate
+from citadelle.observe import absence, diagnosis, drift, translate
 from citadelle.observe.operations import Operation
 from citadelle.observe.operations.maintenance_state import Maintenance
 from citadelle.observe.probe import Trouble
@@ -145,11 +145,12 @@ class Status:
             container.name
             for container in self.topology.containers
             if self.containers[container.name] == "absent"
+            and self.topology.is_present(container.name)
             and self.containers[self.topology.services(container.node)[0]] != "absent"
         ]
 
     def problems(self, but: Collection[str] = ()) -> list[str]:
-        """Return, in French, the faults of the cluster itself, which block planned operations.
+        """Return, in French, the faults of the cluster itself.
 
         ``but`` lists the containers that need not run.
         """
@@ -166,6 +167,18 @@ class Status:
         if sum(m.leader for m in self.etcd) != 1:
             found.append("etcd n'a pas un leader et un seul")
         return found + replication_problems(self.topology, self.members, self.paused)
+
+    def obstacles(self, but: Collection[str] = (), without: Collection[str] = ()) -> list[str]:
+        """Return the problems that block planned operations: all but those of the absent nodes.
+
+        ``without`` lists other nodes or containers to disregard.
+        """
+        ignored = {*self.topology.absence.names, *without}
+        starts = [name + end for name in ignored for end in (" ", "-")]
+        starts += self.topology.absence.silent.values()
+        if ignored.intersection(self.topology.pg):
+            starts.append(NO_STANDBY)
+        return [one for one in self.problems(but) if not one.startswith(tuple(starts))]
 
     def access_problems(self) -> list[str]:
         """Return, in French, what is closed to clients; the cluster itself may be well."""
@@ -201,7 +214,7 @@ class Status:
 
         If ``complete`` is false, the containers that this version adds to nodes may be absent.
         """
-        found = self.problems(() if complete else self.new_containers)
+        found = self.obstacles(() if complete else self.new_containers)
         if problems := "; ".join(problem for problem in found if problem not in but):
             raise CitadelleError(f"Cluster pas sain, rien de plus n'est touché : {problems}")
         return self
@@ -218,6 +231,7 @@ class Status:
             *backups.warnings(self.topology, self.saved),
             *self.unfinished,
             *self.pending,
+            *absence.notes(self.topology),
             *filter(None, [self.expiry, self.unkept]),
         ]
 
@@ -253,6 +267,7 @@ class Status:
             "operations": [{"kind": one.kind, "command": one.command} for one in self.operations],
             **release.as_json(),
             "silent_machines": [*self.silent],
+            "absent_nodes": sorted(self.topology.absence.names),
             "virtual_address": (
                 {"address": self.topology.vip, "holders": self.vip_holders}
                 if self.topology.vip

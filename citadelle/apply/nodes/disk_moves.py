@@ -45,7 +45,7 @@ FAILOVER_SECONDS = 120
 def resume(cluster: Cluster, steps: Steps) -> bool:
     """Finish the moves interrupted after their copy was verified; tell whether there were any."""
     done = len(steps.durations)
-    for machine in cluster.topology.machines:
+    for machine in cluster.topology.reachable:
         store = disk_volumes.store(cluster, machine)
         for volume in [v.removeprefix(SWITCH) for v in store.locations() if v.startswith(SWITCH)]:
             with steps.step(f"{volume} : fin de son déplacement"):
@@ -241,7 +241,7 @@ def clean_up(cluster: Cluster) -> None:
     """Once all runs, protect only the volumes that no service uses, and drop stale disk gauges."""
     prune_guard.protect_everywhere(cluster)
     wanted = devices(cluster.topology)
-    for machine in cluster.topology.machines:
+    for machine in cluster.topology.reachable:
         store = disk_volumes.store(cluster, machine)
         for volume in store.locations():
             if volume.startswith("gauge") and volume not in wanted and not store.users(volume):
@@ -260,7 +260,7 @@ def forget(cluster: Cluster) -> None:
     disk_checks.refuse_unfinished(cluster, cluster.topology.nodes)
     for problem in disk_checks.absent(cluster).values():
         raise CitadelleError(f"{problem} Rien n'a été supprimé.")
-    for machine in cluster.topology.machines:
+    for machine in cluster.topology.reachable:
         store = disk_volumes.store(cluster, machine)
         found = leftovers(store)
         for node in {*map(node_of, found)}:

@@ -144,5 +144,5 @@ def appoint(cluster: Cluster, seen: etcd.Keys, node: str, left_out: Iterable[str
 def release_empty(cluster: Cluster) -> None:
     """End the quarantine of nodes that have no data to keep: their machine was replaced."""
     if held := {*etcd.read_keys(cluster).below(etcd.QUARANTINE)}:
-        empty = (held & {*cluster.pg}) - {*identifiers(cluster)}
+        empty = (held & {*cluster.topology.present(cluster.pg)}) - {*identifiers(cluster)}
         etcd.delete_keys(cluster, *(etcd.QUARANTINE + node for node in empty))

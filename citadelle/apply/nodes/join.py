@@ -32,14 +32,15 @@ def joining_nodes(cluster: Cluster) -> tuple[str, ...]:
     Otherwise return nothing: `bootstrap.up` then starts everything.
     """
     topology, words = cluster.topology, containers.health(cluster)
-    new = tuple(node for node in topology.nodes if words[topology.services(node)[0]] == "absent")
+    nodes = topology.present(topology.nodes)
+    new = tuple(node for node in nodes if words[topology.services(node)[0]] == "absent")
     # A first backup1 or watch1 adds backup agents or metrics exporters to the existing nodes.
     beside = any(
         words[c.name] == "absent" and c.node not in new
         for c in topology.containers
-        if c.role in (Role.AGENT, Role.METRICS)
+        if c.role in (Role.AGENT, Role.METRICS) and topology.is_present(c.name)
     )
-    if not new or len(new) == len(topology.nodes) or beside:
+    if not new or new == nodes or beside:
         return ()
     # A machine that died may have taken the only synchronous replica with it.
     cured = [NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
@@ -93,7 +94,7 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
             bootstrap.start_only(cluster, [name for name in own if name.endswith("-log")])
     _start_copies(cluster, steps, by_kind["pg"])
     if by_kind["haproxy"]:
-        gateway_names.admit(cluster.topology, before.pg)
+        gateway_names.admit(cluster.topology, cluster.topology.present(before.pg))
     for node in (n for kind in KINDS[2:] for n in by_kind[kind]):
         with steps.step(f"{node} : démarrage"):
             bootstrap.start_only(cluster, cluster.topology.services(node))

@@ -82,6 +82,8 @@ class OperationContext:
         """Wait until the cluster is healthy again."""
         with self.steps.step(title):
             readiness.wait_healthy(self.cluster, BACK_SECONDS)
+            if self.cluster.topology.lacks_postgresql:
+                readiness.wait_replicas(self.cluster)
 
 
 def restart(operation: OperationContext, action: Action) -> None:
@@ -117,6 +119,7 @@ def _renew(
         bootstrap.stop_in_order(operation.cluster, names)
         return
     topology = operation.cluster.topology
+    names = topology.present(names)
     containers = [topology.container(name) for name in names]
 
     def started() -> list[datetime]:
@@ -179,6 +182,15 @@ def restart_primary(operation: OperationContext, node: str) -> None:
     operation.note(held)
 
 
+def replace_primary(operation: OperationContext, action: Action) -> None:
+    """Restart the pod of a primary that has no successor; the operator has accepted the outage."""
+    topology, node = operation.cluster.topology, action.target
+    with operation.steps.step(f"{node} : redémarrage du primaire sur place") as report:
+        switchover.checkpoint(topology, [node])
+        _renew(operation, action, topology.services(node), report)
+        readiness.wait_primary(operation.cluster)
+
+
 def _restart_replica(operation: OperationContext, action: Action) -> None:
     """Restart a replica's pod, after moving the reads away from it."""
     topology, steps, node = operation.cluster.topology, operation.steps, action.target
@@ -212,7 +224,7 @@ def _wait_other_reader(operation: OperationContext, node: str) -> None:
     """Wait until another replica serves readers, unless the primary does as a last resort."""
     if operation.cluster.settings.haproxy_ro_primary == "secours":
         return
-    if len(operation.cluster.pg) == ONE_READER:
+    if len(operation.cluster.topology.present(operation.cluster.pg)) == ONE_READER:
         operation.notes.append(
             f"{node}, seul réplica : les lectures ont manqué pendant son redémarrage. "
             "HAPROXY_RO_PRIMARY=secours les donne alors au primaire."

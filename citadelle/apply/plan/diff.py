@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from citadelle.apply import dynamic_config
 from citadelle.apply.plan import parameters, rollout
 from citadelle.apply.plan.actions import Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
@@ -75,7 +76,7 @@ def _replace_all(desired: Desired, observed: Observed) -> Action | None:
     running = [name for name, one in observed.containers.items() if one.started]
     if not running:
         return None
-    changes = tuple(_cluster_wide(desired, observed))
+    changes = tuple(cluster_wide(desired, observed))
     outdated = rollout.outdated(desired, observed)
     closed = [p for p in observed.health.closed if f"{p}-net" in outdated]
     if changes:
@@ -95,7 +96,7 @@ def _replace_all(desired: Desired, observed: Observed) -> Action | None:
     return Action(Kind.REPLACE_ALL, CLUSTER, reason, OUTAGE, changes, outage=True)
 
 
-def _cluster_wide(desired: Desired, observed: Observed) -> Iterator[Change]:
+def cluster_wide(desired: Desired, observed: Observed) -> Iterator[Change]:
     """Yield the ports, networks, authorities and secrets on which all nodes must agree."""
     before = observed.environment
     for name, wanted in sorted(desired.environment.items()) if before else ():
@@ -120,7 +121,9 @@ def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
         yield Action(Kind.START, CLUSTER, "rien ne tourne", "le service commence")
         return
     new = [
-        node for node in topology.nodes if health.containers[topology.services(node)[0]] == "absent"
+        node
+        for node in topology.present(topology.nodes)
+        if health.containers[topology.services(node)[0]] == "absent"
     ]
     if new and health.leader:
         yield from (Action(Kind.ADD, node, "nouveau nœud") for node in new)
@@ -134,7 +137,7 @@ def unhealthy(observed: Observed) -> list[str]:
     # A new password of the application is refused until PostgreSQL has it.
     logins = [f"{p} : {why}" for p, why in health.refusals.items() if p not in health.closed]
     cured = logins if observed.accounts else []
-    return [one for one in health.problems(health.new_containers) if one not in cured]
+    return [one for one in health.obstacles(health.new_containers) if one not in cured]
 
 
 def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
@@ -152,12 +155,16 @@ def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
 def _undelivered(desired: Desired, observed: Observed, consumer: str) -> set[str]:
     """Return the files that are missing, different or superfluous in a consumer's volume."""
     there = {path: one.sha256 for path, one in observed.files.get(consumer, {}).items()}
-    return {path for path, _ in there.items() ^ desired.files[consumer].items()}
+    different = {path for path, _ in there.items() ^ desired.files[consumer].items()}
+    if desired.topology.absence.names:  # the expiry alert must still fire for the absent nodes
+        different.discard(reloadable.EXPIRY_RULES)
+    return different
 
 
 def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
     for consumer in desired.topology.consumers:
-        if desired.topology.machine(consumer.node).name in observed.health.silent:
+        is_silent = desired.topology.machine(consumer.node).name in observed.health.silent
+        if is_silent or not desired.topology.is_present(consumer.name):
             continue
         if paths := tuple(sorted(_undelivered(desired, observed, consumer.name))):
             changes = desired.causes.get(consumer.name, ())
@@ -167,7 +174,8 @@ def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
 def _configure(desired: Desired, observed: Observed) -> Iterator[Action]:
     if observed.shared is None:
         return
-    if changes := tuple(_differences(desired.shared, observed.shared)):
+    wanted = dynamic_config.applicable(desired.topology, desired.shared, observed.health.members)
+    if changes := tuple(_differences(wanted, observed.shared)):
         yield Action(Kind.CONFIGURE, CLUSTER, "configuration partagée de Patroni", changes=changes)
 
 

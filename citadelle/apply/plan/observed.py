@@ -115,7 +115,9 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
     """Observe the cluster; the caller passes ``health`` if it has just observed it."""
     found, silent = (health.inspected, health.silent) if health else containers.observe(cluster)
     states = containers.states(cluster.topology, found, silent)
-    running = [node for node in cluster.pg if states[node] in containers.RUNNING]
+    running = [
+        node for node in cluster.topology.present(cluster.pg) if states[node] in containers.RUNNING
+    ]
     with ThreadPoolExecutor(len(cluster.pg) + 6) as pool:
         # Commands in containers take longest, so they run while the components are queried.
         files = pool.submit(delivery.listing, cluster, found)
@@ -139,7 +141,7 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
         containers={
             name: _instance(one, found.get(f"{name.partition('-')[0]}-net"))
             for name, one in found.items()
-            if one.lasting
+            if one.lasting and cluster.topology.is_present(name)
         },
         files=files.result(),
         servers={node: output for node, asked in servers.items() if (output := asked.result())},

@@ -156,6 +156,10 @@ def pending(cluster: Cluster, health: Status) -> tuple[list[str], list[Drift]]:
         what = "Le cluster s'écarte de ce qui a été appliqué"
     else:
         what = "Des changements attendent"
+    if not applied.conflict(cluster, record):
+        concerned = {action.target.partition("-")[0] for action in actions}
+        if nodes := ", ".join(node for node in cluster.topology.nodes if node in concerned):
+            notes.append(f"Ces nœuds ne sont pas à jour : {nodes}. Lancez « invoke up ».")
     return [*notes, f"{what} ({quantity(len(actions), 'action')}) : « invoke plan »."], drift
 
 

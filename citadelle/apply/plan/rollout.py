@@ -7,7 +7,7 @@ switchover, the load balancers, the poolers, the backup repository, then monitor
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from citadelle.apply.plan import parameters
 from citadelle.apply.plan.actions import Action, Change, Kind
@@ -34,9 +34,10 @@ EFFECTS = {
     "backup": "rien ; une sauvegarde en cours est à refaire",
     "watch": "rien",
 }
-# The effect when the cluster has no other node of that kind.
+# The effect when no other node of that kind can do its work.
 ALONE = {
-    "etcd": "seul etcd : les écritures s'arrêtent s'il tarde à revenir",
+    "etcd": "etcd perd son quorum : les écritures s'arrêtent s'il tarde à revenir",
+    "pg": "aucun nœud ne le remplace : les écritures s'arrêtent jusqu'à son retour",
     "pgbouncer": "seul PgBouncer : ses clients sont refusés quelques secondes",
 }
 
@@ -59,7 +60,7 @@ PENDING = Scope()
 def actions(desired: Desired, observed: Observed, scope: Scope) -> Iterator[Action]:
     """Yield the restarts, one node at a time."""
     topology, stale = desired.topology, outdated(desired, observed)
-    nodes = [node for node in order(observed.health) if scope.node in ("", node)]
+    nodes = [node for node in topology.present(order(observed.health)) if scope.node in ("", node)]
     if scope.balancers_first:
         nodes.sort(key=lambda node: node not in topology.haproxy)
     pg = [node for node in nodes if node in topology.pg]
@@ -159,13 +160,53 @@ def _postgresql(
         own = ()
     for node in standbys:
         yield from _restart(desired, observed, node, stale, changes.get(node, ()), force=force)
-    if leader not in nodes:
-        return
-    restart = [*_restart(desired, observed, leader, stale, force=force)]
-    if own or any(serving(desired.topology, leader) & {*one.containers} for one in restart):
-        # Patroni restarts the former primary, which is enough to apply a parameter.
-        yield Action(Kind.SWITCHOVER, leader, "le primaire doit redémarrer", WRITERS_CUT, own)
-    yield from restart
+    if leader in nodes:
+        restart = [*_restart(desired, observed, leader, stale, force=force)]
+        yield from _primary(desired.topology, leader, own, restart)
+
+
+def _primary(
+    topology: Topology, leader: str, changes: tuple[Change, ...], restart: list[Action]
+) -> list[Action]:
+    """Return the actions that apply parameters to the primary, and its containers' ``restart``."""
+    stops = any(serving(topology, leader) & {*one.containers} for one in restart)
+    if not (stops or changes):
+        return restart
+    reason, others = "le primaire doit redémarrer", successors(topology, leader)
+    # Patroni restarts the former primary, which is enough to apply a parameter.
+    switchover = Action(Kind.SWITCHOVER, leader, reason, WRITERS_CUT, changes)
+    as_near = [one for one in others if topology.is_remote(leader) or not topology.is_remote(one)]
+    if as_near or not topology.lacks_postgresql:
+        return [switchover, *restart]
+    if others:
+        reason = "le primaire revient au centre préféré"
+        back = [Action(Kind.SWITCHOVER, node, reason, WRITERS_CUT) for node in others]
+        return [switchover, *restart, *back]
+    if stops:
+        return [replace(one, changes=(*changes, *one.changes)) for one in restart]
+    in_place = Action(
+        Kind.RESTART_PRIMARY, leader, reason, ALONE["pg"], changes, (leader,), outage=True
+    )
+    return [in_place, *restart]
+
+
+def successors(topology: Topology, leader: str) -> list[str]:
+    """Return the present nodes to which a primary may hand over."""
+    others = (node for node in topology.present(topology.pg) if node != leader)
+    return [node for node in others if topology.priority(node) and topology.sync_priority(node)]
+
+
+def _is_indispensable(topology: Topology, node: str, leader: str | None) -> bool:
+    """Tell whether clients may lose the service while a node restarts."""
+    kind = kind_of(node)
+    others = [one for one in topology.present(topology.of(kind)) if one != node]
+    if kind == "etcd":
+        return 2 * len(others) <= len(topology.etcd)
+    if kind == "pg" and topology.lacks_postgresql:
+        if node == leader:
+            return not successors(topology, node)
+        return len(others) == 1 and topology.settings.synchronous_strict == "oui"
+    return kind == "pgbouncer" and not others
 
 
 def _restart(
@@ -179,7 +220,7 @@ def _restart(
 ) -> Iterator[Action]:
     """Yield a node's restart, if it needs one."""
     topology, kind = desired.topology, kind_of(node)
-    services = topology.services(node)
+    services = topology.present(topology.services(node))
     replaced = [name for name in services if name in stale]
     names = (
         services if force else tuple(n for n in services if n in stale or (n == node and changes))
@@ -195,7 +236,7 @@ def _restart(
         if move.node == node
     )
     serves = bool(serving(topology, node) & {*names})
-    alone = serves and kind in ALONE and len(topology.of(kind)) == 1
+    alone = serves and _is_indispensable(topology, node, observed.health.leader)
     effect = (ALONE if alone else EFFECTS)[kind] if serves or kind == "backup" else "rien"
     if _may_move_vip(topology, node, names):
         effect = f"{effect} ; {VIP_MOVES}" if serves else VIP_MOVES

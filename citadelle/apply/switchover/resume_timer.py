@@ -120,7 +120,9 @@ def wait_ended(topology: Topology) -> None:
 
     def missing() -> str | None:
         with ThreadPoolExecutor() as pool:
-            return "en cours" if any(pool.map(alive, topology.pgbouncer)) else None
+            return (
+                "en cours" if any(pool.map(alive, topology.present(topology.pgbouncer))) else None
+            )
 
     advice = "Une autre bascule en cours ? Sinon, réessayez."
     wait_until(missing, "Minuteur de reprise d'une autre commande", ENDED_SECONDS, advice)
@@ -160,4 +162,4 @@ def _sh(topology: Topology, pooler: str, script: str, *arguments: str) -> None:
 def _everywhere(topology: Topology, work: Callable[[str], None]) -> None:
     """Run ``work`` for every pooler in parallel; raise the first error once all have ended."""
     with ThreadPoolExecutor(len(topology.pgbouncer)) as pool:
-        list(pool.map(work, topology.pgbouncer))
+        list(pool.map(work, topology.present(topology.pgbouncer)))

@@ -187,7 +187,8 @@ def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECO
     While it restarted, a remote one may have taken its place, and would be promoted.
     """
     topology, patroni = cluster.topology, Patroni(cluster)
-    near = {n for n in topology.pg if not topology.is_remote(n) and topology.priority(n)} - {leader}
+    others = {*topology.present(topology.pg)} - {leader}
+    near = {node for node in others if not topology.is_remote(node) and topology.priority(node)}
 
     def missing() -> str | None:
         ready = any(m.name in near and m.role == "sync_standby" for m in patroni.members())

@@ -214,4 +214,4 @@ def owned(
 ) -> list[str]:
     """Return the names of the cluster's objects of one kind, by default on every machine."""
     found = {"cluster": cluster.name, "ca": pki.fingerprint(cluster.home)}
-    return engine.names(kind, machines=machines or cluster.topology.machines, **(found | more))
+    return engine.names(kind, machines=machines or cluster.topology.reachable, **(found | more))

@@ -72,7 +72,7 @@ def protect(
 
 def protect_everywhere(cluster: Cluster, *, stopping: bool = False) -> None:
     """Protect the volumes on every machine."""
-    engine.each(cluster.topology.machines, lambda one: protect(cluster, one, stopping=stopping))
+    engine.each(cluster.topology.reachable, lambda one: protect(cluster, one, stopping=stopping))
 
 
 def _create(cluster: Cluster, name: str, pod: str, volumes: Iterable[str]) -> None:

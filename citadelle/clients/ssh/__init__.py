@@ -90,6 +90,8 @@ class UnreachableError(CitadelleError):
 
 
 _recent_failures: dict[Machine, tuple[float, UnreachableError]] = {}
+# The running command does without these machines; each has the reason.
+given_up: dict[Machine, str] = {}
 
 
 def forward_socket(machine: Machine, target: str) -> Path:
@@ -158,6 +160,8 @@ def command_line(machine: Machine, command: str, *, terminal: bool = False) -> l
 
 def _connected(machine: Machine) -> Path:
     """Return the control socket of the machine's connection, opening the connection if needed."""
+    if machine in given_up:
+        raise UnreachableError(given_up[machine])
     control = _control(machine)
     if not _listens(control):
         with _locked(control):

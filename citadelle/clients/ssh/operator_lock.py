@@ -10,6 +10,7 @@ import socket
 import subprocess
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -153,9 +154,13 @@ def acquire(
 def _command_line(machines: Sequence[Machine], command: str) -> list[str]:
     """Return the command line for the first machine that answers, which all operators share."""
     problems = []
-    for machine in machines:
+    # All are tried at once, so that two silent machines cost one timeout.
+    pool = ThreadPoolExecutor(len(machines))
+    attempts = [pool.submit(ssh.command_line, machine, command) for machine in machines]
+    pool.shutdown(wait=False)
+    for attempt in attempts:
         try:
-            return ssh.command_line(machine, command)
+            return attempt.result()
         except ssh.UnreachableError as error:
             problems.append(str(error))
     raise CitadelleError("\n".join(problems))

@@ -72,6 +72,8 @@ def close(machine: Machine) -> None:
 
 
 def _link(machine: Machine) -> relay.Link | None:
+    if machine in ssh.given_up:
+        raise ssh.UnreachableError(ssh.given_up[machine])
     with _locks[machine]:
         if machine not in _links or ((known := _links[machine]) and not known.alive):
             _links[machine] = _start(machine)

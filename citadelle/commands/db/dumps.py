@@ -18,8 +18,8 @@ from citadelle.base.numbers import quantity, size
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.restore import LATEST
 from citadelle.commands.shared import (
+    available_cluster,
     cluster_lock,
-    current_cluster,
     handle_errors,
     parse_moment,
     warn,
@@ -85,7 +85,7 @@ def _write_sql(name: str, to: str, *, create: bool) -> None:
     from citadelle.databases.dump.source import Source
     from citadelle.observe import show
 
-    name = show.declared_database(s := (cluster := current_cluster()).settings, name)
+    name = show.declared_database(s := (cluster := available_cluster()).settings, name)
     writer.require(path := _destination(to, name, ".sql"))
     source = Source.node(cluster.topology, Patroni(cluster).require_leader(), name)
     dump = writer.Dump(s, s.catalog.database(name), source, create)
@@ -108,7 +108,7 @@ def _write_sealed(name: str, to: str, recipient: str, at: str, mask: str | None)
     keys = [identity.recipient(recipient).key]
     rules = mask_file.load(Path(mask).expanduser()) if mask else None
     with cluster_lock("db.dump --recipient"):
-        name = show.declared_database(s := (cluster := current_cluster()).settings, name)
+        name = show.declared_database(s := (cluster := available_cluster()).settings, name)
         backups.require(cluster.topology)
         sealed_writer.require(path := _destination(to, name, sealed_writer.SUFFIX))
         if moment := None if at.strip().lower() == LATEST else parse_moment(cluster, "--at", at):
@@ -149,7 +149,7 @@ def db_mask(
     with handle_errors("le fichier n'est pas à moitié écrit"):
         if check and (accept or persons):
             raise CitadelleError("--check n'écrit rien : lancez d'abord la commande sans lui.")
-        cluster = current_cluster()
+        cluster = available_cluster()
         name = show.declared_database(cluster.settings, name)
         path = _destination(to, name, ".masque.yml")
         if (check or accept) and not path.exists():

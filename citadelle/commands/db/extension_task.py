@@ -11,8 +11,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.commands.db.manage import valid_name
 from citadelle.commands.shared import (
+    available_cluster,
     cluster_lock,
-    current_cluster,
     handle_errors,
 )
 
@@ -47,7 +47,7 @@ def db_extension(
         else cluster_lock("db.extension --update", when=update)
     )
     with handle_errors(), lock:
-        cluster = current_cluster()
+        cluster = available_cluster()
         leader, s = Patroni(cluster).require_leader(), cluster.settings
         if update:
             _update_extension(cluster, leader, name, base, schema)

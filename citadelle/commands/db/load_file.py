@@ -18,7 +18,7 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import locks
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.db.manage import declare, give_password, valid_name
-from citadelle.commands.shared import current_cluster, warn
+from citadelle.commands.shared import available_cluster, warn
 from citadelle.databases import accounts, declared, kept_databases
 from citadelle.databases.dump import (
     dumpall,
@@ -270,7 +270,7 @@ def warn_secrets(cluster: Cluster, settings: Pairs) -> None:
 
 def reloaded(before: Cluster) -> Cluster:
     """Read the files again after a load, refusing edits made meanwhile that nobody has applied."""
-    cluster = current_cluster()
+    cluster = available_cluster()
     record = applied.read(cluster) if cluster != before else None
     if record and record.inputs != applied.inputs(cluster):
         raise CitadelleError(

@@ -11,8 +11,8 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import (
+    available_cluster,
     cluster_lock,
-    current_cluster,
     handle_errors,
 )
 
@@ -61,7 +61,7 @@ def db_add(
         wanted = [word for words in extension or () for word in variables.listed(words)]
         keys = {"owner": owner, "locale": locale, "encoding": encoding, "extensions": wanted}
         keys |= {"pool_mode": pool_mode, "pool_size": pool_size, "lc_collate": lc_collate}
-        cluster = declare(current_cluster(), name := valid_name(name), keys)
+        cluster = declare(available_cluster(), name := valid_name(name), keys)
         role = cluster.settings.databases[name]
         if accounts.was_opened(cluster.topology, Patroni(cluster).require_leader(), role):
             new = "« invoke db.password » en donne un autre"

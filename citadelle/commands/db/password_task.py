@@ -11,9 +11,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.commands.db.manage import give_password, valid_name
 from citadelle.commands.shared import (
     YES,
+    available_cluster,
     cluster_lock,
     confirm_on_terminal,
-    current_cluster,
     handle_errors,
 )
 
@@ -38,6 +38,7 @@ def db_password(
 
     Sans coupure : --second, puis l'application change de compte, puis sans --second.
     """
+    from citadelle.apply.degraded import withdrawn_access
     from citadelle.clients.patroni import Patroni
     from citadelle.databases import accounts, declared
     from citadelle.model.parsing.quoting import suffixed
@@ -46,7 +47,7 @@ def db_password(
     # A reader gets its rights inside the database, which a load would replace.
     databases = [name] if reader else []
     with handle_errors(), cluster_lock("db.password", *map(valid_name, databases)):
-        cluster = current_cluster()
+        cluster = available_cluster()
         if second and reader:
             raise CitadelleError("--second ou --reader : un compte à la fois.")
         base, role = _account(cluster, valid_name(name), of_base=second or reader)
@@ -67,6 +68,7 @@ def db_password(
             role = accounts.create_reader_account(cluster.topology, leader, base)
         # A read-only account is given the replicas' URLs.
         give_password(cluster, base, role, "_ro" if reader else "")
+        withdrawn_access.outdate_replicas(cluster.topology, leader)
 
 
 def _require_free_name(cluster: Cluster, owner: str, *, second: bool) -> None:

@@ -13,9 +13,9 @@ from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import (
     YES,
     ask_secret,
+    available_cluster,
     cluster_lock,
     confirm_on_terminal,
-    current_cluster,
     handle_errors,
     warn,
 )
@@ -43,7 +43,7 @@ def db_slot(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
     from citadelle.databases import declared, slots, state
 
     with handle_errors(), cluster_lock("db.slot --drop", when=drop):
-        cluster = current_cluster()
+        cluster = available_cluster()
         leader = Patroni(cluster).require_leader()
         found = declared.observe(cluster.topology, leader)
         if name not in found.slots and (state.SLOT, name) not in found.applied:
@@ -89,7 +89,7 @@ def db_import(
         ExitStack() as lock,
     ):
         lock.enter_context(cluster_lock("db.import", name))
-        cluster = current_cluster()
+        cluster = available_cluster()
         if name not in cluster.settings.databases:
             known = ", ".join(cluster.settings.databases)
             raise CitadelleError(f"Pas une base : {name} (connues : {known}).")

@@ -13,7 +13,7 @@ from citadelle.base.progress import Steps, console, plain, table
 from citadelle.base.workspace import SITE
 from citadelle.commands.shared import (
     JSON,
-    current_cluster,
+    available_cluster,
     exit_with,
     handle_errors,
     warn,
@@ -36,7 +36,7 @@ def db_list(_c: Context, json: bool = False) -> None:
     from citadelle.databases import listing
 
     with handle_errors():
-        found = listing.describe(current_cluster())
+        found = listing.describe(available_cluster())
         if json:
             write_json({"databases": found})
             return
@@ -65,7 +65,7 @@ def db_show(_c: Context, name: str, json: bool = False) -> None:
     from citadelle.observe import show
 
     with handle_errors():
-        name = show.declared_database((cluster := current_cluster()).settings, name)
+        name = show.declared_database((cluster := available_cluster()).settings, name)
         one = next(one for one in listing.describe(cluster) if one["name"] == name)
         if json:
             write_json(one)
@@ -104,7 +104,7 @@ def db_rights(_c: Context) -> None:
         # Delete the previous review first, so that it cannot pass for the result of a failed run.
         pages.forget(pages.REPORTS, rights.STEM)
         (pages.REPORTS / f"{rights.STEM}.csv").unlink(missing_ok=True)
-        cluster = current_cluster()
+        cluster = available_cluster()
         leader = Patroni(cluster).require_leader()
         with Steps().step("Lecture des droits") as report:
             accounts, unread = rights.review(cluster, leader, report)

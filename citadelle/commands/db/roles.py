@@ -10,7 +10,7 @@ from invoke.tasks import task
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, printable
 from citadelle.commands.db.manage import valid_name
-from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors
+from citadelle.commands.shared import available_cluster, cluster_lock, confirm, handle_errors
 
 if TYPE_CHECKING:
     from citadelle.databases.role_removal import Removal
@@ -38,7 +38,7 @@ def db_role(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
         handle_errors("la même commande finit la suppression"),
         cluster_lock("db.role --drop", when=drop),
     ):
-        cluster, name = current_cluster(), valid_name(name.removeprefix("+"))
+        cluster, name = available_cluster(), valid_name(name.removeprefix("+"))
         leader = Patroni(cluster).require_leader()
         removal = role_removal.plan(cluster.topology, leader, name)
         for line in role_removal.describe(removal):

@@ -16,7 +16,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.db.manage import valid_name
-from citadelle.commands.shared import cluster_lock, confirm, current_cluster, handle_errors, warn
+from citadelle.commands.shared import available_cluster, cluster_lock, confirm, handle_errors, warn
 
 if TYPE_CHECKING:
     from citadelle.databases import dropping
@@ -76,7 +76,7 @@ def db_load(
             raise CitadelleError("--date-order vaut DMY (jour/mois) ou MDY (mois/jour).")
         if replace:
             load_replace.require_options(base, owner, script=script)
-        cluster = current_cluster()
+        cluster = available_cluster()
         dump = open_dump(cluster, path, identity, script=script)
         if (whole := dump.kind is reader.Kind.DUMPALL and not source) and (base or owner):
             raise CitadelleError(
@@ -121,7 +121,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         cluster_lock("db.clone", valid_name(source), valid_name(name)),
         _many_queries(),
     ):
-        cluster, source, name = current_cluster(), valid_name(source), valid_name(name)
+        cluster, source, name = available_cluster(), valid_name(source), valid_name(name)
         s, leader = cluster.settings, Patroni(cluster).require_leader()
         found = declared.observe(cluster.topology, leader)
         if source in SYSTEM_DATABASES or source not in found.databases:
@@ -153,7 +153,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
 def _many_queries() -> AbstractContextManager[None]:
     from citadelle.clients import engine
 
-    topology = current_cluster().topology
+    topology = available_cluster().topology
     return engine.reusing(map(topology.container, topology.pg))
 
 
@@ -206,7 +206,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         handle_errors("la même commande finit la suppression"),
         cluster_lock("db.drop", valid_name(name)),
     ):
-        cluster, name = current_cluster(), valid_name(name)
+        cluster, name = available_cluster(), valid_name(name)
         if name == cluster.settings.app_database or name in SYSTEM_DATABASES:
             raise CitadelleError(f"« {name} » ne se supprime pas : le cluster en a besoin.")
         leader = Patroni(cluster).require_leader()

@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from citadelle.model.parsing.quoting import LISTS, format_list, parse_list
+from citadelle.model.topology.credentials import REFUSED_GROUP
 
 YES, GRANTABLE, EMPTY = "oui", "oui, WITH GRANT OPTION", "''"
 # As the subject of a grant, this is PUBLIC; as that of a setting, every role.
@@ -89,7 +90,8 @@ WITH object (name, owner, acl, initial) AS (
 ), membership AS (
   SELECT rolname::text, pg_get_userbyid(roleid)::text AS parent,
     bool_or(admin_option) AS admin, bool_or(inherit_option) AS inherits, bool_or(set_option) AS sets
-  FROM pg_auth_members JOIN pg_authid a ON a.oid = member GROUP BY 1, 2
+  FROM pg_auth_members JOIN pg_authid a ON a.oid = member
+  WHERE NOT pg_get_userbyid(roleid) ^@ '{REFUSED_GROUP}' GROUP BY 1, 2
 ), fact (topic, role, place, detail, value) AS (
   SELECT topic, rolname::text, '', detail, value FROM pg_authid, LATERAL (VALUES
     ('login', '', CASE WHEN rolcanlogin THEN '{YES}' END),
@@ -133,7 +135,8 @@ SELECT jsonb_build_array(
     WHERE value IS NOT NULL),
   (SELECT jsonb_object_agg(rolname, jsonb_build_array(rolpassword IS NOT NULL,
     coalesce(description, ''))) FROM pg_authid a
-    LEFT JOIN pg_shdescription ON (classoid, objoid) = (a.tableoid, a.oid)),
+    LEFT JOIN pg_shdescription ON (classoid, objoid) = (a.tableoid, a.oid)
+    WHERE rolcanlogin OR NOT rolname ^@ '{REFUSED_GROUP}'),
   ARRAY(SELECT lower(name) FROM pg_settings WHERE context <> 'user'),
   ARRAY(SELECT DISTINCT jsonb_build_array(pg_get_userbyid(refobjid), datname, deptype = 'o')
     FROM pg_shdescription JOIN pg_shdepend ON (refclassid, refobjid) = (classoid, objoid)

@@ -100,7 +100,7 @@ def _to_build(topology: Topology, more: Collection[str], *, anew: bool) -> list[
 def send(cluster: Cluster, steps: Steps) -> None:
     """Send the needed images to every machine, so that one archive serves them all."""
     names = [images.name(cluster.topology, stage) for stage in images.needed(cluster.topology)]
-    machines = dict.fromkeys(cluster.topology.machines, names)
+    machines = dict.fromkeys(cluster.topology.reachable, names)
     shipping.ship(machines, _parent(CONTEXT), steps)
 
 
@@ -136,7 +136,7 @@ def fetch(cluster: Cluster, machine: Machine, tags: Collection[str], steps: Step
     if not own:
         return
     # A single machine is not trusted to decide what all the others will run.
-    known = engine.each(cluster.topology.machines, lambda one: shipping.contents(one, own))
+    known = engine.each(cluster.topology.reachable, lambda one: shipping.contents(one, own))
     mine = known[machine]
     if other := [m.name for m, theirs in known.items() if theirs != {n: mine[n] for n in theirs}]:
         raise CitadelleError(

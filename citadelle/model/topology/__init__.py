@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 
@@ -51,6 +51,25 @@ def address_share(direct: int) -> int:
 
 
 @dataclass(frozen=True)
+class Absence:
+    """What a command does without (observe/absence.py). No rendered file depends on it."""
+
+    # These are nodes, or single containers of a node.
+    names: frozenset[str] = frozenset()
+    # This is the error of each unreachable machine.
+    silent: Mapping[str, str] = field(default_factory=dict)
+    after_takeover: bool = False
+
+    @property
+    def command(self) -> str:
+        """The command that brings these nodes level once they are back."""
+        return "invoke dr.failback" if self.after_takeover else "invoke up"
+
+    def __str__(self) -> str:
+        return ", ".join(sorted(self.names or self.silent))
+
+
+@dataclass(frozen=True)
 class Topology:
     """Addresses, datacentres and ports of one cluster."""
 
@@ -58,6 +77,27 @@ class Topology:
     inventory: Inventory
     # The operator's tools run on this machine; by default, on that of the first PostgreSQL node.
     tools_on: Machine | None = None
+    absence: Absence = field(default_factory=Absence, compare=False)
+
+    def is_present(self, name: str) -> bool:
+        """Tell whether the running command may use a node or a container."""
+        if name == OPERATOR.name:
+            return self.machine(name) in self.reachable
+        return self.absence.names.isdisjoint((name, name.partition("-")[0]))
+
+    def present(self, names: Iterable[str]) -> tuple[str, ...]:
+        """Return those of these nodes or containers that are not absent."""
+        return tuple(filter(self.is_present, names))
+
+    @property
+    def reachable(self) -> tuple[Machine, ...]:
+        """The servers, except those that the running command has found silent."""
+        return tuple(one for one in self.machines if one.name not in self.absence.silent)
+
+    @property
+    def lacks_postgresql(self) -> bool:
+        """Whether a PostgreSQL node is absent."""
+        return self.present(self.pg) != self.pg
 
     def of(self, kind: str) -> tuple[str, ...]:
         """Return the nodes of one kind, by number."""

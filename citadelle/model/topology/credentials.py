@@ -22,6 +22,8 @@ PATRONI_USER = "patroni"
 NO_USER = "–"
 # The backup agents use this PostgreSQL role; it has no password and logs in only by their socket.
 BACKUP_ROLE = "citadelle_backup"
+# With a node's name appended, this is the group whose members that node refuses.
+REFUSED_GROUP = "citadelle_refuses_par_"
 # These are all the listeners that check a password; most also check a certificate.
 PASSWORD_LISTENERS = {
     "postgresql-loopback": "PostgreSQL, superutilisateur, boucle locale du pod",

@@ -38,7 +38,7 @@ def runtime(topology: Topology, among: Collection[str] | None = None) -> Runtime
     readers = dict.fromkeys(proxies.names(topology), True) | dict.fromkeys(
         topology.pgbouncer, False
     )
-    names = [name for name in readers if among is None or name in among]
+    names = [name for name in topology.present(readers) if among is None or name in among]
 
     def one(name: str) -> Proxy | Pooler | str:
         try:

@@ -111,6 +111,11 @@ BLOCKED_BY: Mapping[Step, tuple[Kind, ...]] = {
     Step.UNDO_FAULTS: (Kind.TAKEOVER, Kind.UPGRADE),
     Step.CHANGE_LOAD_DATABASES: (Kind.TAKEOVER, Kind.UPGRADE),
 }
+# A takeover does not block these steps on the surviving nodes, while the lost site is absent.
+WITHOUT_LOST_SITE = (
+    *(Step.START, Step.APPLY, Step.RESTORE),
+    *(Step.RESTART_NODE, Step.ADD_NODE, Step.REBUILD_NODE),
+)
 
 
 @dataclass(frozen=True)
@@ -132,6 +137,10 @@ def check(cluster: Cluster, step: Step, node: str = "", but: Collection[Kind] = 
     asks the operator about the kinds in ``but``.
     """
     what, blockers = step.value.format(node=node), {*BLOCKED_BY[step]} - {*but}
+    topology = cluster.topology
+    is_lost = bool(node) and not (topology.is_present(node) or topology.is_remote(node))
+    if topology.absence.after_takeover and step in WITHOUT_LOST_SITE and not is_lost:
+        blockers.discard(Kind.TAKEOVER)
     if blockers & {Kind.TAKEOVER, Kind.UPGRADE}:
         set_aside(cluster, blockers.intersection(_judged(cluster, Verdict.ENDED)))
     if Kind.TAKEOVER in blockers and (found := _takeover(cluster)):
@@ -159,9 +168,9 @@ def in_progress(
         _replacement(cluster),
         _maintenance(maintenance),
     ]
-    if states[restore_state.node(cluster)] != containers.UNKNOWN:
-        with suppress(CitadelleError):
-            found.append(_restore(restore_state.peek(cluster)))
+    reachable = [node for node in cluster.pg if states[node] != containers.UNKNOWN]
+    with suppress(CitadelleError):
+        found.append(_restore(restore_state.peek(cluster, [leader] if leader else reachable)))
     if leader:
         with suppress(CitadelleError):
             found.extend(_loads(cluster, leader))

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -17,6 +18,9 @@ from citadelle.model.cluster import Cluster
 RECORD = f"{DATA}/restauration-inachevee"
 # A finished restore keeps the data that it has replaced in this folder of each node.
 FORMER = f"{DATA}/avant-restauration"
+# They are here until then. Resuming an unfinished restore thus never overwrites the data that it
+# set aside, and never mistakes them for those of a finished restore.
+PENDING = f"{DATA}/restauration-en-cours"
 # The stages: the data are being restored; they are complete and may have served; they are being
 # discarded.
 RESTORING, SETTLED, CANCELLING = "restoring", "settled", "cancelling"
@@ -34,26 +38,48 @@ class Record(NamedTuple):
 
 
 def node(cluster: Cluster) -> str:
-    """Return the node whose data are restored."""
-    return next(name for name in cluster.pg if not cluster.topology.is_remote(name))
+    """Return the node whose data are being restored, or else the one that a restore would take."""
+    return _find(cluster)[0]
 
 
 def read(cluster: Cluster) -> Record:
     """Return the record, as root and however long its disk takes."""
-    if _volume(cluster) not in owned(cluster, "volume"):
+    return _find(cluster)[1]
+
+
+def _find(cluster: Cluster) -> tuple[str, Record]:
+    """Look on every node: the usual one may have been absent when the restore began."""
+    topology, volumes = cluster.topology, owned(cluster, "volume")
+    nodes = sorted(topology.present(cluster.pg) or cluster.pg, key=topology.is_remote)
+
+    def on(name: str) -> Record:
+        if _volume(cluster, name) in volumes:
+            with suppress(engine.UnmountedDiskError):
+                return _parse(run_on_node(cluster, name, READ))
         return Record("", "")
-    return _parse(run_on_node(cluster, node(cluster), READ))
+
+    with ThreadPoolExecutor() as pool:
+        records = dict(zip(nodes, pool.map(on, nodes), strict=True))
+    # Of two records, the first is that of a node that was lost in the middle of its restore.
+    restoring = [name for name in nodes if records[name].stage]
+    promotable = [name for name in nodes if topology.priority(name)] or nodes
+    chosen = restoring[-1] if restoring else promotable[0]
+    return chosen, records[chosen]
 
 
-def peek(cluster: Cluster) -> Record:
-    """Return the record for `status`: without privileges, and within a time limit."""
-    topology, name = cluster.topology, node(cluster)
+def peek(cluster: Cluster, nodes: Sequence[str]) -> Record:
+    """Return the record of these nodes for `status`: without privileges, within a time limit."""
+    records = (_peek(cluster, name) for name in cluster.topology.present(nodes))
+    return next((record for record in records if record.stage), Record("", ""))
+
+
+def _peek(cluster: Cluster, name: str) -> Record:
+    topology, volume = cluster.topology, _volume(cluster, name)
     if any(one.running for one in engine.containers.find(topology.container(name))):
         output = engine.execute(topology.container(name), "sh", "-c", READ, seconds=PEEK_SECONDS)
-    elif _volume(cluster) in owned(cluster, "volume", [topology.machine(name)]):
+    elif volume in owned(cluster, "volume", [topology.machine(name)]):
         image = topology.there(images.name(topology, "pg"), name)
-        mounts = [Volume(_volume(cluster), DATA, read_only=True)]
-        reader = Confined(image, user="postgres", mounts=mounts)
+        reader = Confined(image, user="postgres", mounts=[Volume(volume, DATA, read_only=True)])
         output = reader.run("sh", "-c", READ, seconds=START_SECONDS)
     else:
         output = ""
@@ -69,8 +95,8 @@ def keeping_former(cluster: Cluster) -> Iterator[str]:
             yield name
 
 
-def _volume(cluster: Cluster) -> str:
-    return f"{cluster.name}_data-{node(cluster)}"
+def _volume(cluster: Cluster, name: str) -> str:
+    return f"{cluster.name}_data-{name}"
 
 
 def _parse(text: str) -> Record:

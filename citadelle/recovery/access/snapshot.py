@@ -44,10 +44,11 @@ SELECT jsonb_build_object(
       'powers', ARRAY(SELECT power FROM (VALUES ('SUPERUSER', rolsuper), ('CREATEDB', rolcreatedb),
         ('CREATEROLE', rolcreaterole), ('REPLICATION', rolreplication),
         ('BYPASSRLS', rolbypassrls)) AS all_powers (power, held) WHERE held),
-      'groups', ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = a.oid),
+      'groups', ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = a.oid
+        AND NOT pg_get_userbyid(roleid) ^@ 'citadelle_refuses_par_'),
       'databases', ARRAY(SELECT datname FROM pg_database, aclexplode(datacl)
         WHERE grantee = a.oid)))
-    FROM pg_authid a WHERE rolname !~ '^pg_'));
+    FROM pg_authid a WHERE rolname !~ '^(pg|citadelle_refuses_par)_'));
 """
 UNDONE = r"SELECT 'TABLE citadelle.undone' WHERE to_regclass('citadelle.undone') IS NOT NULL \gexec"
 

@@ -8,16 +8,19 @@ ordinary planned switchover follows.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import dynamic_config, readiness, restart_stopped
+from citadelle.apply import bootstrap, dynamic_config, readiness, restart_stopped
+from citadelle.apply.degraded import missed_restore
 from citadelle.apply.nodes import etcd_member
+from citadelle.apply.plan import planner
 from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, wait_until
+from citadelle.base.progress import Steps, console, plain, wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff.disk_volumes import store
@@ -26,10 +29,10 @@ from citadelle.deploy import containers, disk_checks
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.disk_layout import node_of, paths
-from citadelle.observe import node_progress
+from citadelle.observe import node_progress, status
 from citadelle.observe.operations import dr_state
 from citadelle.observe.operations.dr_state import Takeover
-from citadelle.recovery.dr import assessment, fence, quorum
+from citadelle.recovery.dr import assessment, catch_up, fence, quorum
 
 # This covers crash recovery and the start of streaming; a rewind or a copy extends the wait.
 STREAM_SECONDS = 180
@@ -93,8 +96,12 @@ def run(
             f"Phrase « {confirmation_phrase(takeover)} » non confirmée : rien n'a été changé."
         )
     rebuilt: tuple[str, ...] = ()
+    outdated = (
+        catch_up.deliver(cluster, steps, _returning_nodes(cluster.topology)) if recreated else ()
+    )
     if recreated:
-        _rejoin_etcd(cluster, steps, takeover)
+        _rejoin_etcd(cluster, steps, takeover, outdated)
+        missed_restore.reset_returned(cluster, steps)
     else:
         # The takeover stopped before any irreversible step, so the old quorum is intact.
         with steps.step(f"etcd de {takeover.lost} : redémarrage"):
@@ -104,6 +111,7 @@ def run(
                 *assessment.lost_site(cluster.topology, cluster.etcd),
             )
     with steps.step(f"Nœuds de {takeover.lost} : démarrage"):
+        catch_up.recreate(cluster, [node for node in outdated if node not in cluster.etcd])
         fence.lift(
             cluster.topology,
             takeover.policies,
@@ -111,15 +119,23 @@ def run(
                 cluster.topology, (*cluster.pg, *cluster.haproxy, *cluster.pgbouncer)
             ),
         )
+    if outdated:
+        # A node that came back by itself may have expired certificates, and cannot stream yet.
+        with suppress(CitadelleError):
+            bootstrap.reload_files(cluster)
     if recreated:
         rebuilt = _rejoin_postgres(cluster, steps, takeover, rebuild=rebuild)
     with steps.step("Réplicas, réplica synchrone, entrées"):
+        if outdated:
+            catch_up.reload(cluster)
         readiness.wait_settled(cluster)
         dynamic_config.resume_strict(cluster)
     before()
     done = _switch_back(cluster, steps)
     dr_state.forget(cluster.home)
     _require_healthy(cluster, steps)
+    for note in planner.pending(cluster, status.health(cluster))[0]:
+        console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)
     return Failback(tuple(steps.durations), time.monotonic() - start, rebuilt, done)
 
 
@@ -168,7 +184,9 @@ def _require_primary(cluster: Cluster, takeover: Takeover) -> None:
         )
 
 
-def _rejoin_etcd(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
+def _rejoin_etcd(
+    cluster: Cluster, steps: Steps, takeover: Takeover, outdated: Collection[str]
+) -> None:
     """Rejoin the lost etcd members one by one; a member that already votes is not wiped."""
     for node in assessment.lost_site(cluster.topology, cluster.etcd):
         with steps.step(f"{node} : effacé, de retour dans le quorum"):
@@ -178,6 +196,7 @@ def _rejoin_etcd(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
             )
             fence.restore_policies(cluster.topology, takeover.policies, node)
             if not _votes(cluster.topology, client, node):
+                catch_up.recreate(cluster, {node}.intersection(outdated))
                 etcd_member.replace(cluster, node, client)
             fence.lift(cluster.topology, takeover.policies, node)
             _await_member(client, node)

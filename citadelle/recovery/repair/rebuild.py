@@ -15,7 +15,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
-from citadelle.observe import node_progress, operations, translate
+from citadelle.observe import absence, node_progress, operations, translate
 from citadelle.recovery.repair import etcd_repair
 
 STOP_SECONDS, POLL_SECONDS = 60, 5
@@ -35,6 +35,8 @@ def run(cluster: Cluster, node: str, confirmed: Callable[[], None], steps: Steps
     """Rebuild the node; CitadelleError before the wipe unless the others have all its data."""
     bootstrap.require_known(cluster.topology, node)
     operations.check(cluster, operations.Step.REBUILD_NODE, node)
+    absence.require_present(cluster.topology, node)
+    cluster = absence.including(cluster, node)
     if node in cluster.etcd:
         _rebuild_member(cluster, node, confirmed, steps)
     elif node in cluster.pg:

@@ -10,6 +10,8 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from citadelle.apply import applied, bootstrap
+from citadelle.apply.degraded import missed_restore, refusals, withdrawn_access
+from citadelle.apply.plan import planner
 from citadelle.backup import backups, export, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -18,20 +20,23 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
 from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
-from citadelle.machines.data_volumes import CREATE_PGDATA, DATA, PGDATA, refuse_full, run_on_node
+from citadelle.machines.data_volumes import CREATE_PGDATA, PGDATA, refuse_full, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe import operations
 from citadelle.observe.operations import restore_state
-from citadelle.observe.operations.restore_state import CANCELLING, FORMER, RESTORING, SETTLED
+from citadelle.observe.operations.restore_state import (
+    CANCELLING,
+    FORMER,
+    PENDING,
+    RESTORING,
+    SETTLED,
+)
 from citadelle.recovery.access import enforcement, report, snapshot
 from citadelle.recovery.dr import assessment, quorum
 from citadelle.recovery.restore import copies, target
 from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
 
-# The folder's name records the stage. Resuming an unfinished restore never overwrites the data that
-# it set aside, and never mistakes them for those of a finished restore.
-PENDING = f"{DATA}/restauration-en-cours"
 PUT_ASIDE = f"""
 if [ ! -e {PENDING} ]; then
   if [ -e {PGDATA} ]; then mv {PGDATA} {PENDING}; else mkdir {PENDING}; fi
@@ -112,6 +117,8 @@ def _check(cluster: Cluster) -> None:
     backups.require(cluster.topology)
     # The confirmation of the restore is also the answer about these records.
     operations.check(cluster, operations.Step.RESTORE, but=operations.unconfirmed(cluster))
+    if cluster.topology.absence.names:
+        refusals.check(cluster, planner.make(cluster))
     preflight.check(cluster)
     applied.refuse_older(cluster)
 
@@ -218,7 +225,8 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
                 raise CitadelleError(f"{error}\n« invoke up » relance le cluster.") from None
         copy.remove()
         restore_state.write(cluster, RESTORING, request.identity)
-        for each in cluster.pg:
+        missed_restore.begin(cluster)
+        for each in cluster.topology.present(cluster.pg):
             run_on_node(
                 cluster,
                 each,
@@ -233,12 +241,14 @@ def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
     with steps.step("Verrous et mots de passe, arrêt propre"):
         server = cluster.topology.short(copy.name)
         enforcement.run(cluster, server, copy.pod, old_passwords=request.old_passwords)
+        # The restored catalog does not say whom an absent pooler must refuse.
+        withdrawn_access.refuse_on_absent(cluster, server, {"pgbouncer": withdrawn_access.OPEN})
         # The poolers check the clients' networks, so they need today's rules before any login.
         with suppress(CitadelleError):  # the end of the restore reports a reload that fails
             bootstrap.reload_files(cluster)
         copy.stop()
         copy.run("sh", "-euc", FINALIZE)
-        etcd.forget_primary(cluster)
+        etcd.forget_primary(cluster, quarantined=missed_restore.left_out(cluster))
         restore_state.write(cluster, SETTLED, request.identity)
 
 
@@ -252,6 +262,7 @@ def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
             bootstrap.stop_postgres(cluster)
             if resumed:  # it may have accepted writes, so both data sets are kept
                 _keep_former(cluster)
+                missed_restore.finish(cluster)
                 restore_state.write(cluster, "")
                 raise
             restore_state.write(cluster, RESTORING, restore_state.read(cluster).request)
@@ -259,6 +270,7 @@ def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
             raise CitadelleError(f"{error}\n{advice}") from None
         # The primary now accepts writes, which a later restore would have to keep too.
         _keep_former(cluster)
+        missed_restore.finish(cluster)
         restore_state.write(cluster, "")
 
 
@@ -311,7 +323,10 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
     with steps.step("Données d'avant la restauration remises en place"):
         restore_state.write(cluster, CANCELLING)
         copy.remove()
-        roles = {node: run_on_node(cluster, node, PUT_BACK).strip() for node in cluster.pg}
+        roles = {
+            node: run_on_node(cluster, node, PUT_BACK).strip()
+            for node in cluster.topology.present(cluster.pg)
+        }
         restore_state.write(cluster, "")
         snapshot.forget(cluster, copy.pod)
     if not any(roles.values()):
@@ -326,7 +341,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
 
 def _keep_former(cluster: Cluster) -> None:
     """Rename the data that were set aside, to keep them until `restore.forget`."""
-    for node in cluster.pg:
+    for node in cluster.topology.present(cluster.pg):
         run_on_node(cluster, node, KEEP_FORMER)
 
 
@@ -336,7 +351,7 @@ def _refuse_full(cluster: Cluster, size: int) -> None:
         "Les données d'aujourd'hui y restent : faites de la place, ou retrouvez celles d'alors à "
         "côté (--aside)."
     )
-    for node in cluster.pg:
+    for node in cluster.topology.present(cluster.pg):
         image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
         needed = size - int(run_on_node(cluster, node, RESTORED_BYTES))
         refuse_full(image, f"{cluster.name}_data-{node}", needed, advice)
@@ -345,7 +360,11 @@ def _refuse_full(cluster: Cluster, size: int) -> None:
 def nodes_with_former_data(cluster: Cluster) -> list[str]:
     """Return the nodes that still keep the data from before a restore."""
     script = f"if [ -e {FORMER} ]; then echo yes; fi"
-    return [node for node in cluster.pg if run_on_node(cluster, node, script).strip()]
+    return [
+        node
+        for node in cluster.topology.present(cluster.pg)
+        if run_on_node(cluster, node, script).strip()
+    ]
 
 
 def forget_former(cluster: Cluster) -> None:

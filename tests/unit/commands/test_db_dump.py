@@ -21,7 +21,7 @@ def removed(certified_cluster, tmp_path, monkeypatch):
     """The copies that the command removes."""
     found = []
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(dumps, "current_cluster", lambda: certified_cluster)
+    monkeypatch.setattr(dumps, "available_cluster", lambda: certified_cluster)
     monkeypatch.setattr(dumps, "cluster_lock", nullcontext)
     monkeypatch.setattr(Copy, "remove", lambda copy: found.append((copy.name, copy.network)))
     return found

@@ -19,7 +19,7 @@ NAME = Column("patronyme", 1, "text", "text", "S", element="text")
 def catalog(certified_cluster, tmp_path, monkeypatch):
     found = [Table(1, ("public", "a"), (NAME,)), Table(2, ("public", "b"), (NAME,))]
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(dumps, "current_cluster", lambda: certified_cluster)
+    monkeypatch.setattr(dumps, "available_cluster", lambda: certified_cluster)
     monkeypatch.setattr(Patroni, "require_leader", lambda _: "pg1")
     monkeypatch.setattr(tables, "read", lambda _: found)
     return found

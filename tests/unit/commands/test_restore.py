@@ -23,7 +23,7 @@ def test_one_table_is_not_the_whole_cluster(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_unknown_database_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """The refusal lists the declared databases, and comes before any copy is made."""
-    monkeypatch.setattr(restore, "current_cluster", factory.cluster)
+    monkeypatch.setattr(restore, "available_cluster", factory.cluster)
     monkeypatch.setattr(side_copy, "restore", lambda *_: pytest.fail("restored"))
 
     with pytest.raises(Exit, match=r"Pas une base déclarée : dpi \(app\)\.\s.*« invoke up »"):

@@ -1,0 +1,1 @@
+"""Change a cluster while some of its nodes are absent, and prepare for their return."""

@@ -1,0 +1,84 @@
+"""Compare two versions of the access rules of PostgreSQL or PgBouncer. No I/O.
+
+Only the syntax that config/ writes is understood.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv4Network
+
+FIELD, NAME = re.compile(r'(?:"[^"]*"|[^\s"])+'), re.compile(r'(?:"[^"]*"|[^,"])+')
+ALL, REJECT, ANYWHERE = "all", "reject", "0.0.0.0/0"
+
+
+@dataclass(frozen=True)
+class Rule:
+    """One `hostssl` line; ``method`` includes its options."""
+
+    databases: frozenset[str]
+    users: frozenset[str]
+    network: IPv4Network
+    method: str
+
+
+def parse(text: str) -> list[Rule]:
+    """Return the rules for TLS connections, in order."""
+    rules = []
+    for line in text.splitlines():
+        if line.startswith("hostssl"):
+            _, databases, users, address, *method = FIELD.findall(line)
+            network = IPv4Network(ANYWHERE if address == ALL else address)
+            rules.append(Rule(_names(databases), _names(users), network, " ".join(method)))
+    return rules
+
+
+def _names(field: str) -> frozenset[str]:
+    return frozenset(
+        name[1:-1].replace('""', '"') if name.startswith('"') else name
+        for name in NAME.findall(field)
+    )
+
+
+def databases(rules: Sequence[Rule]) -> set[str]:
+    """Return the databases that rules name; `all` stands for those that none names."""
+    return {name for rule in rules for name in rule.databases}
+
+
+def restricted(
+    old: Sequence[Rule],
+    new: Sequence[Rule],
+    accounts: Mapping[str, Collection[str]],
+    among: Collection[str],
+) -> list[str]:
+    """Return the accounts that ``old`` admits to one of these databases, and ``new`` does not.
+
+    ``accounts`` gives the groups of each. Another method of authentication is also a restriction.
+    """
+    found = []
+    for account, groups in accounts.items():
+        names = {ALL, account, *(f"+{group}" for group in (account, *groups))}
+        before = [rule for rule in old if rule.users & names]
+        after = [rule for rule in new if rule.users & names]
+        if before != after and any(_loses_access(before, after, name) for name in among):
+            found.append(account)
+    return found
+
+
+def _loses_access(old: Sequence[Rule], new: Sequence[Rule], database: str) -> bool:
+    before = [rule for rule in old if rule.databases & {ALL, database}]
+    after = [rule for rule in new if rule.databases & {ALL, database}]
+    # The first matching rule can only change where a network begins or ends.
+    networks = {rule.network for rule in (*before, *after)}
+    starts = {int(network[0]) for network in networks}
+    ends = {(int(network[-1]) + 1) % 2**32 for network in networks}
+    return any(
+        _method(before, address) not in (REJECT, _method(after, address))
+        for address in map(IPv4Address, starts | ends)
+    )
+
+
+def _method(rules: Sequence[Rule], address: IPv4Address) -> str:
+    return next((rule.method for rule in rules if address in rule.network), REJECT)

@@ -1,0 +1,131 @@
+"""Keep a node that returns with old files from admitting an account whose access was withdrawn.
+
+Locks and passwords are in the catalog, which replicates. Networks and methods are in files, so each
+PostgreSQL and PgBouncer refuses the members of a group that has its name. An account that new files
+restrict joins the group of each absent node, and the group is dropped once that node has the files.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+
+from citadelle.apply.degraded import hba_rules
+from citadelle.apply.degraded.hba_rules import Rule
+from citadelle.base.progress import console, plain, printable
+from citadelle.clients.oneoff import prune_guard, volume_files
+from citadelle.clients.oneoff.confined import owned
+from citadelle.clients.postgres import run_sql
+from citadelle.deploy import delivery
+from citadelle.model.cluster import Cluster
+from citadelle.model.network import pools
+from citadelle.model.parsing.quoting import identifier
+from citadelle.model.topology import Topology
+from citadelle.model.topology.credentials import REFUSED_GROUP
+from citadelle.model.topology.inventory import kind_of
+
+FILES = {"pg": "pg_hba.conf", "pgbouncer": "pgbouncer_hba.conf"}
+# These rules stand for a file whose former content is unknown.
+OPEN = "hostssl all all all scram-sha-256"
+# These statements must not wait for a synchronous standby, which may be the absent node.
+SESSION = "SET default_transaction_read_only = off; SET synchronous_commit = local;\n"
+ACCOUNTS = f"""
+SELECT coalesce(json_object_agg(a.rolname, ARRAY(SELECT g.rolname FROM pg_roles g
+  WHERE pg_has_role(a.oid, g.oid, 'MEMBER') AND NOT g.rolname ^@ '{REFUSED_GROUP}')), '{{}}')
+FROM pg_roles a WHERE NOT a.rolsuper AND a.rolname !~ '^pg_'
+  AND (a.rolcanlogin OR NOT EXISTS (SELECT FROM pg_auth_members WHERE roleid = a.oid)
+    OR EXISTS (SELECT FROM pg_database WHERE datdba = a.oid));
+"""  # noqa: S608  # a constant
+GROUPS = f"SELECT rolname FROM pg_roles WHERE rolname ^@ '{REFUSED_GROUP}';"  # noqa: S608  # same
+CREATE = "SELECT 'CREATE ROLE {0} NOLOGIN' WHERE to_regrole('{0}') IS NULL \\gexec\n"
+NEXT_SEGMENT = "SELECT pg_logical_emit_message(false, 'citadelle', ''), pg_switch_wal();\n"
+SEGMENT_MB, MOST_SEGMENTS = 16, 16
+
+
+def _absent(topology: Topology, kind: str) -> list[str]:
+    return [node for node in topology.of(kind) if not topology.is_present(node)]
+
+
+def delivered_rules(cluster: Cluster) -> dict[str, str]:
+    """Return, for each kind of node of which one is absent, the rules that the others have now."""
+    topology = cluster.topology
+    return {kind: _delivered(cluster, kind) for kind in FILES if _absent(topology, kind)}
+
+
+def _delivered(cluster: Cluster, kind: str) -> str:
+    topology, script = cluster.topology, '[ ! -e "/volume/$1" ] || cat "/volume/$1"'
+    for node in topology.present(topology.of(kind)):
+        volume = delivery.volume(topology, f"conf-{node}")
+        image = prune_guard.pod_image(cluster.name, volume.machine)
+        if image and volume in owned(cluster, "volume", [volume.machine]):
+            text = volume_files.run(
+                cluster,
+                f"conf-{node}",
+                script,
+                FILES[kind],
+                user=0,
+                rights=["DAC_OVERRIDE"],
+                image=image,
+            )
+            if text:
+                return text
+    return OPEN
+
+
+def refuse_on_absent(cluster: Cluster, primary: str, former: Mapping[str, str]) -> None:
+    """Have the absent nodes refuse the accounts that are restricted since the ``former`` rules."""
+    topology = cluster.topology
+    for kind, text in former.items():
+        nodes = _absent(topology, kind)
+        if not (nodes and (accounts := _restricted(cluster, primary, nodes[0], text))):
+            continue
+        sql, members = SESSION, ", ".join(map(identifier, accounts))
+        for group in (REFUSED_GROUP + node for node in nodes):
+            sql += f"{CREATE.format(group)}GRANT {group} TO {members};\n"
+        run_sql(topology, primary, sql)
+        outdate_replicas(topology, primary)
+        warning = (
+            f"L'accès de {printable(', '.join(accounts))} est restreint. Du retour de "
+            f"{', '.join(nodes)} jusqu'à « {topology.absence.command} », il y sera refusé."
+        )
+        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+
+
+def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[str]:
+    topology, s = cluster.topology, cluster.settings
+    container = next(one for one in topology.containers if one.name == node)
+    wanted = delivery.files(cluster, container)[FILES[kind_of(node)]].decode()
+    old, new = _for_clients(topology, former), _for_clients(topology, wanted)
+    if node in topology.pg:
+        databases = hba_rules.databases([*old, *new])
+    else:  # PostgreSQL refuses a database that is no longer declared, whatever a pooler lets by
+        databases = {
+            entry.name for entry in pools.entries(topology) if entry.database in s.databases
+        }
+    accounts = json.loads(run_sql(topology, primary, ACCOUNTS))
+    for internal in (s.replicator_user, s.rewind_user, s.pgbouncer_auth_user, s.monitoring_user):
+        accounts.pop(internal, None)
+    return hba_rules.restricted(old, new, accounts, databases)
+
+
+def _for_clients(topology: Topology, text: str) -> list[Rule]:
+    """Parse rules without those for the cluster's own nodes, which change when one joins."""
+    internal = (topology.subnets["pg"], topology.subnets["pool"])
+    rules = hba_rules.parse(text)
+    return [one for one in rules if not any(one.network.subnet_of(net) for net in internal)]
+
+
+def outdate_replicas(topology: Topology, primary: str) -> None:
+    """Skip enough WAL that HAProxy sends no reads to a returning replica before it is up to now."""
+    if _absent(topology, "pg"):
+        # The first switch may only skip the end of a segment.
+        segments = 1 + math.ceil(topology.settings.haproxy_ro_max_lag_mb / SEGMENT_MB)
+        run_sql(topology, primary, SESSION + NEXT_SEGMENT * min(segments, MOST_SEGMENTS))
+
+
+def release(topology: Topology, primary: str) -> None:
+    """Drop the groups of the present nodes; the caller has made them load the current rules."""
+    for group in run_sql(topology, primary, GROUPS).splitlines():
+        if topology.is_present(group.removeprefix(REFUSED_GROUP)):
+            run_sql(topology, primary, f"{SESSION}DROP ROLE {identifier(group)};")

@@ -1,0 +1,75 @@
+"""Find, once for a command, the nodes that it must do without.
+
+A node is absent when its machine is silent, when it is frozen, or when its site was lost and has
+not failed back. What it misses needs no record: the plan shows it when the node returns.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import ssh
+from citadelle.deploy import containers
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Absence, Topology
+from citadelle.observe.operations import dr_state
+
+
+def find(cluster: Cluster) -> Cluster:
+    """Return the cluster with its absent nodes marked; SSH no longer tries their machines."""
+    topology = cluster.topology
+    try:
+        found, silent = containers.observe(cluster)
+        lost = _lost_nodes(cluster, found, silent)
+    except CitadelleError:  # the command itself reports a missing engine or a damaged record
+        return cluster
+    if len(silent) == len(topology.machines):
+        return cluster
+    ssh.given_up.update({one: silent[one.name] for one in topology.machines if one.name in silent})
+    unreachable = {node for node in topology.nodes if topology.machine(node).name in silent}
+    frozen = {name for name, one in found.items() if one.status == "paused"}
+    names = unreachable | lost | frozen.intersection(topology.container_names)
+    absence = Absence(frozenset(names), silent, after_takeover=bool(lost))
+    return replace(cluster, topology=replace(topology, absence=absence))
+
+
+def _lost_nodes(cluster: Cluster, found: containers.Found, silent: dict[str, str]) -> set[str]:
+    """Return the nodes that a takeover has fenced, unless one is back or all are new."""
+    takeover, topology = dr_state.load(cluster.home), cluster.topology
+    if not (takeover and takeover.finished and takeover.node in found):
+        return set()
+    fenced_kinds = (*cluster.etcd, *cluster.pg, *cluster.haproxy, *cluster.pgbouncer)
+    lost = {node for node in fenced_kinds if topology.datacenter(node) == takeover.lost}
+    existing = [found[node] for node in lost if node in found]
+    if any(one.running or one.restart_policy != "no" for one in existing):
+        return set()
+    is_silent = any(topology.machine(node).name in silent for node in lost)
+    return lost if existing or is_silent else set()
+
+
+def notes(topology: Topology) -> list[str]:
+    """Say, in French, which nodes get no change, and what brings them level."""
+    absence = topology.absence
+    if not absence.names:
+        return []
+    return [
+        f"Ces nœuds sont absents, et ne reçoivent aucun changement : {absence}. À leur retour, "
+        f"« {absence.command} » les met à niveau."
+    ]
+
+
+def require_present(topology: Topology, node: str) -> None:
+    """Raise CitadelleError if a node's machine is silent."""
+    if reason := topology.absence.silent.get(topology.machine(node).name):
+        raise CitadelleError(
+            f"{reason}\n{node} est sur cette machine, et rien n'a été touché. Relancez à son "
+            "retour, ou remplacez-la (docs/machines.md#perte-dune-machine)."
+        )
+
+
+def including(cluster: Cluster, node: str) -> Cluster:
+    """Return the cluster in which a frozen node is present, because it is about to be restarted."""
+    topology = cluster.topology
+    left = replace(topology.absence, names=topology.absence.names - {*topology.services(node)})
+    return replace(cluster, topology=replace(topology, absence=left))

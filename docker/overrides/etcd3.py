@@ -1,7 +1,7 @@
 """Make Patroni and patronictl trust etcd for cluster state, but not for addresses or commands.
 
 An attacker with an etcd member, or Patroni's etcd password, can write what every pod reads, and
-Patroni 4.1.5 trusts all of it: commands (``restore_command``, ``create_replica_methods``), a
+Patroni 4.1.6 trusts all of it: commands (``restore_command``, ``create_replica_methods``), a
 parameter name with a line break, or an address to which it then sends passwords. Here a value is
 accepted only where patroni.yml expects one: the shared settings, and the state of its members.
 """

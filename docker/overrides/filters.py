@@ -7,7 +7,7 @@ import re
 from typing import Any
 
 WORD = re.compile(r"\w*")
-# What Patroni writes of a member (Ha.touch_member, 4.1.5), without its two addresses.
+# What Patroni writes of a member (Ha.touch_member, 4.1.6), without its two addresses.
 STATE = frozenset(
     {"checkpoint_after_promote", "pause", "pending_restart", "pending_restart_reason"}
     | {"receive_lsn", "replay_lsn", "replication_state", "role", "scheduled_restart", "state"}

@@ -67,12 +67,22 @@ def remove_garbled_lock(file: Path) -> None:
 
 
 def start_detached(pipe: Any, command: list[str], env: dict[str, str]) -> None:  # noqa: ANN401  # a Pipe
-    """Replace Patroni's ``pg_ctl_start``, whose new process spends seconds importing Patroni."""
-    server = None
-    try:
+    """Replace Patroni's ``pg_ctl_start``, whose new process spends seconds importing Patroni.
+
+    Patroni allows the start, then acknowledges the PID. A server that it has not acknowledged is
+    killed, since it would outlive Patroni's shutdown.
+    """
+    with pipe:
+        if not pipe.recv():
+            return
         server = subprocess.Popen(command, env=env, start_new_session=True)
-    finally:
-        pipe.send(None if server is None else server.pid)
+        try:
+            pipe.send(server.pid)
+            pipe.recv()
+        except (EOFError, OSError):
+            server.kill()
+            server.wait()
+            return
     status = Path(command[command.index("-D") + 1], "postmaster.pid")
     for _ in range(40):  # after these two seconds, Patroni looks only once a second
         with suppress(OSError):

@@ -20,6 +20,7 @@ from patroni.ha import Ha
 from patroni.postgresql import Postgresql
 from patroni.postgresql.config import ConfigHandler
 from patroni.postgresql.mpp import Null
+from patroni.postgresql.postmaster import PostmasterProcess
 from patroni.postgresql.rewind import Rewind
 
 NODE = yaml.safe_load(Path("/etc/citadelle/patroni.yml").read_text())
@@ -58,6 +59,15 @@ def case_archive_command_is_that_of_postgresql():
 
     assert Rewind(server).get_archive_command() == (real if real != "(disabled)" else None)
     assert not server.get_guc_value.called
+
+
+def case_server_starts_only_if_patroni_agrees():
+    """Our launcher follows Patroni's handshake; ``true`` stands in for PostgreSQL."""
+    # The launcher's process would try to import this program, which came from standard input.
+    del sys.modules["__main__"].__file__
+    with tempfile.TemporaryDirectory() as folder:
+        assert PostmasterProcess.start("true", folder, "none", [], lambda _: False) is None
+        assert PostmasterProcess.start("true", folder, "none", []) is not None
 
 
 def _stopped_after(timeouts):
@@ -99,7 +109,9 @@ def case_logical_consumers_wait_for_the_synchronous_standbys():
             handler.config_writer = ConfigHandler.config_writer.__get__(handler)
             handler._server_parameters = CaseInsensitiveDict({"synchronous_standby_names": names})
             ConfigHandler.write_postgresql_conf(handler)
-            found = [line.split()[2] for line in file if "synchronized_standby_slots" in line]
+            # Patroni has replaced the file, so it is opened again.
+            lines = Path(file.name).read_text().splitlines()
+        found = [line.split()[2] for line in lines if "synchronized_standby_slots" in line]
         assert found == slots
 
 

@@ -74,7 +74,7 @@ REFUSED_VALUES = {
     ),
 }
 
-# Patroni takes these only from its dynamic configuration (ConfigHandler.CMDLINE_OPTIONS, 4.1.5).
+# Patroni takes these only from its dynamic configuration (ConfigHandler.CMDLINE_OPTIONS, 4.1.6).
 # Each has the cluster's default and the minimum, in the unit of pg_settings.setting. Patroni
 # silently ignores a lower value; nine nodes need ten senders and slots.
 NUMBERS = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import multiprocessing
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from postgres import launch
@@ -66,9 +67,11 @@ def test_lock_is_removed_only_if_it_names_no_process(tmp_path, content, kept):
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # the server outlives its Popen
 def test_start_waits_for_its_own_postmaster(tmp_path):
     """The file of a crashed postmaster also says « ready »."""
-    status, (patroni, pipe) = tmp_path / "postmaster.pid", multiprocessing.Pipe(False)
+    status, (patroni, pipe) = tmp_path / "postmaster.pid", multiprocessing.Pipe()
     status.write_text("1\n/data\nready   \n")
     script = r'sleep 0.1; printf "$$\n/data\nready   \n" > "$1/postmaster.pid"; exec sleep 60'
+    patroni.send(True)
+    patroni.send(True)
 
     launch.start_detached(pipe, ["sh", "-c", script, "-D", str(tmp_path)], {})
     session = os.getsid(pid := patroni.recv())
@@ -79,10 +82,35 @@ def test_start_waits_for_its_own_postmaster(tmp_path):
 
 def test_patroni_is_told_of_a_failed_start(tmp_path):
     """It would otherwise wait for ever for the process number."""
-    patroni, pipe = multiprocessing.Pipe(False)
+    patroni, pipe = multiprocessing.Pipe()
+    patroni.send(True)
 
     with pytest.raises(FileNotFoundError):
         launch.start_detached(pipe, [str(tmp_path / "absent")], {})
 
     assert patroni.poll()
-    assert patroni.recv() is None
+    with pytest.raises(EOFError):
+        patroni.recv()
+
+
+def test_nothing_starts_while_patroni_stops(tmp_path):
+    patroni, pipe = multiprocessing.Pipe()
+    patroni.send(False)
+
+    launch.start_detached(pipe, [str(tmp_path / "absent")], {})
+
+    with pytest.raises(EOFError):
+        patroni.recv()
+
+
+def test_server_that_patroni_does_not_acknowledge_is_killed(tmp_path):
+    patroni, pipe = multiprocessing.Pipe()
+    command = ["sh", "-c", "exec sleep 60", "-D", str(tmp_path)]
+
+    with ThreadPoolExecutor() as pool, patroni:
+        pool.submit(launch.start_detached, pipe, command, {})
+        patroni.send(True)
+        pid = patroni.recv()
+
+    with pytest.raises(ProcessLookupError):
+        os.kill(pid, 0)

@@ -43,10 +43,8 @@ def _known_timeline(server: Postgresql, leader_timeline: int | None) -> object:
     return _patroni_cached_timeline(server, leader_timeline)
 
 
-_patroni_write_response = override(
-    RestApiHandler, "write_response", "status_code body content_type headers", _with_metrics
-)
-_patroni_get = override(RestApiHandler, "do_GET", "write_status_code_only", _health_check)
+_patroni_write_response = override(RestApiHandler, "write_response", "389146d63bed", _with_metrics)
+_patroni_get = override(RestApiHandler, "do_GET", "277d0070dd8c", _health_check)
 _patroni_cached_timeline = override(
-    Postgresql, "replica_cached_timeline", "primary_timeline", _known_timeline
+    Postgresql, "replica_cached_timeline", "dcc1b224dcb2", _known_timeline
 )

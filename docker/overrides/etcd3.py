@@ -115,8 +115,8 @@ def _filtered_config(dcs: Etcd3, node: dict[str, Any]) -> object:
 
 require(Etcd3, "_client", "_name", "_CONFIG", "_MEMBERS", "retry")
 require(PatroniEtcd3Client, "_token", "password", "call_rpc", "set_base_uri")
-_patroni_authenticate = method(PatroniEtcd3Client, "authenticate", "retry auth_request_func")
-_patroni_init = override(Etcd3, "__init__", "config mpp", _init_nearest)
-_patroni_load = override(Etcd3, "_postgresql_cluster_loader", "path", _load_if_it_has_users)
-_patroni_from_nodes = override(Etcd3, "_cluster_from_nodes", "nodes", _from_filtered_nodes)
-_patroni_set_history = override(Etcd3, "set_history_value", "value", _set_changed_history)
+_patroni_authenticate = method(PatroniEtcd3Client, "authenticate", "e934e12e820e")
+_patroni_init = override(Etcd3, "__init__", "32dbbea59253", _init_nearest)
+_patroni_load = override(Etcd3, "_postgresql_cluster_loader", "d78e91656a80", _load_if_it_has_users)
+_patroni_from_nodes = override(Etcd3, "_cluster_from_nodes", "ed82461ada46", _from_filtered_nodes)
+_patroni_set_history = override(Etcd3, "set_history_value", "5b5a0710c780", _set_changed_history)

@@ -25,4 +25,4 @@ def _with_slots(handler: ConfigHandler, configuration: CaseInsensitiveDict | Non
 
 
 require(ConfigHandler, "_server_parameters")
-_patroni_write = override(ConfigHandler, "write_postgresql_conf", "configuration", _with_slots)
+_patroni_write = override(ConfigHandler, "write_postgresql_conf", "884391c37889", _with_slots)

@@ -72,9 +72,9 @@ def _effective_tags(loop: Ha) -> dict[str, Any]:
 
 require(Ha, "state_handler", "dcs", "cluster")
 require(Postgresql, "wal_dir", "is_starting", "name")
-_patroni_prepromote = override(Ha, "process_sync_replication_prepromote", "", _skip_taken_timelines)
-_patroni_is_healthiest = override(Ha, "is_healthiest_node", "", _healthiest_or_closed)
-_patroni_tags = override(Ha, "get_effective_tags", "", _effective_tags)
-_patroni_start = override(
-    Postgresql, "start", "timeout task block_callbacks role after_start", _start_on_own_timeline
+_patroni_prepromote = override(
+    Ha, "process_sync_replication_prepromote", "29eb4b23136e", _skip_taken_timelines
 )
+_patroni_is_healthiest = override(Ha, "is_healthiest_node", "98e358ccbbda", _healthiest_or_closed)
+_patroni_tags = override(Ha, "get_effective_tags", "9eb97ad50f94", _effective_tags)
+_patroni_start = override(Postgresql, "start", "3dfac79dd0cb", _start_on_own_timeline)

@@ -69,8 +69,8 @@ def _write_a_record(primary: str) -> None:
 
 
 require(Rewind, "_postgresql")
-override(Rewind, "cleanup_archive_status", "", lambda _: None)
-_patroni_archive = override(Rewind, "_archive_ready_wals", "", lambda _: None)
-_patroni_recover = override(Rewind, "ensure_clean_shutdown", "", _recover_with_marks)
-_patroni_execute = override(Rewind, "execute", "leader", _execute_if_readable)
-_patroni_rewind = override(Rewind, "pg_rewind", "conn_kwargs", _keep_then_rewind)
+override(Rewind, "cleanup_archive_status", "8cd5209092a2", lambda _: None)
+_patroni_archive = override(Rewind, "_archive_ready_wals", "357552330788", lambda _: None)
+_patroni_recover = override(Rewind, "ensure_clean_shutdown", "7bdd7e0d4c2c", _recover_with_marks)
+_patroni_execute = override(Rewind, "execute", "8b3b49cc8bd7", _execute_if_readable)
+_patroni_rewind = override(Rewind, "pg_rewind", "6c10b1c2d609", _keep_then_rewind)

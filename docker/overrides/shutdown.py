@@ -82,14 +82,9 @@ def _await_archiver(server: Postgresql, postmaster: psutil.Process) -> None:
                 process.kill()
 
 
-override(Rewind, "get_archive_command", "", _pinned_archive_command)
-override(postgresql.postmaster, "pg_ctl_start", "cmdline env", start_detached)
-_patroni_stop = override(
-    Postgresql,
-    "stop",
-    "mode block_callbacks checkpoint on_safepoint on_shutdown before_shutdown stop_timeout",
-    _stop_without_sleep,
-)
+override(Rewind, "get_archive_command", "1891379fa88e", _pinned_archive_command)
+override(postgresql.postmaster, "pg_ctl_start", "20cbe9d1ae8d", start_detached)
+_patroni_stop = override(Postgresql, "stop", "8eaeff34ac3e", _stop_without_sleep)
 require(Postgresql, "is_running", "wal_dir")
 require(postgresql, "STOP_POLLING_INTERVAL")
 postgresql.STOP_POLLING_INTERVAL = 0.05

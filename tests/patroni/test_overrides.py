@@ -33,12 +33,13 @@ def test_case(topology, case):
     [
         ("dcs/etcd3.py", "s/_cluster_from_nodes/_parse/", "_cluster_from_nodes is gone"),
         ("dcs/etcd3.py", r"s/\._token/._ticket/g", "has no _token"),
-        ("ha.py", "s/def is_healthiest_node(self/&, why/", "Ha.is_healthiest_node takes .why."),
+        ("ha.py", "s/def is_healthiest_node(self/&, why/", "Ha.is_healthiest_node has changed"),
+        ("postgresql/postmaster.py", "s/conn.poll(0.1)/conn.poll(1)/", "pg_ctl_start has changed"),
         ("postgresql/__init__.py", "s/STOP_POLLING_/STOP_/", "has no STOP_POLLING_INTERVAL"),
     ],
 )
 def test_another_patroni_is_refused(cluster, file, change, said):
-    """The overrides refuse to load if a method or attribute is renamed or a signature changes."""
+    """The overrides refuse to load if a name is gone, or if a replaced function has changed."""
     image = Confined(compose.image(cluster, "pg"), options=["--tmpfs=/tmp"])
 
     with pytest.raises(CitadelleError, match=said):

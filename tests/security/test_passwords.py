@@ -100,15 +100,14 @@ def test_right_password_is_accepted(cluster: Cluster, listener: Listener, accoun
 # This script checks the credentials with Patroni's own code and configuration, so that the right
 # password is never sent with a request that could change something.
 JUDGE = """
-import base64, sys, types
-from patroni.api import RestApiServer
+import base64
+from patroni.api import _AccessPolicy
 from patroni.config import Config
 own = Config('/etc/citadelle/patroni.yml').get('restapi')
 key = base64.b64encode(own['auth'].encode())
-server = types.SimpleNamespace(_RestApiServer__auth_key=key)
-server.check_basic_auth_key = lambda shown: RestApiServer.check_basic_auth_key(server, shown)
+policy = _AccessPolicy((), False, auth_key=key, require_client_cert=False)
 shown = base64.b64encode(%r.encode()).decode()
-print(RestApiServer.check_auth_header(server, 'Basic ' + shown) or 'accepted')
+print(policy.check_auth_header('Basic ' + shown) or 'accepted')
 """
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate
 from typing import NamedTuple
 
 from backup.repository.wal_index import SEGMENT_BYTES, Range
@@ -36,11 +35,12 @@ def forks(history: str) -> dict[int, int]:
     After a PITR to before a failover, PostgreSQL still lists the later timelines, with the ends
     that they had. None of them goes beyond the lowest end that follows it.
     """
-    rows = [(int(parent), lsn(at)) for parent, at in FORK.findall(history)]
-    # This is the running minimum, from the last row back to the first.
-    ends = list(accumulate((end for _, end in reversed(rows)), min))
-    parents = [parent for parent, _ in rows]
-    return dict(zip(parents, reversed(ends), strict=True))
+    rows = FORK.findall(history)
+    ends = [lsn(position) for _, position in rows]
+    for row in reversed(range(len(rows) - 1)):
+        ends[row] = min(ends[row], ends[row + 1])
+    parents = [int(parent) for parent, _ in rows]
+    return dict(zip(parents, ends, strict=True))
 
 
 class Record(NamedTuple):
@@ -53,13 +53,17 @@ class Record(NamedTuple):
     @property
     def name(self) -> str:
         """The name of the record's file, which is empty."""
-        return "{:08X}-{:08X}-{:08X}.leader".format(*self)
+        return f"{self.sequence:08X}-{self.timeline:08X}-{self.highest:08X}.leader"
 
 
 def records(names: Iterable[str]) -> list[Record]:
     """Parse the leader records among these file names, oldest first."""
-    found = filter(None, map(RECORD.fullmatch, names))
-    return sorted(Record(*(int(part, 16) for part in one.groups())) for one in found)
+    found = []
+    for name in names:
+        if match := RECORD.fullmatch(name):
+            sequence, timeline, highest = (int(part, 16) for part in match.groups())
+            found.append(Record(sequence, timeline, highest))
+    return sorted(found)
 
 
 class Branch(NamedTuple):
@@ -70,12 +74,16 @@ class Branch(NamedTuple):
 
     def holds(self, timeline: int, position: int) -> bool:
         """Tell whether a backup or a node that ends there can go on along this branch."""
-        return timeline == self.tip or position <= self.ends.get(timeline, -1)
+        if timeline == self.tip:
+            return True
+        return timeline in self.ends and position <= self.ends[timeline]
 
     def start(self, timeline: int) -> int | None:
         """Return where one of its timelines begins; None for any other."""
+        if timeline != self.tip and timeline not in self.ends:
+            return None
         earlier = [end for parent, end in self.ends.items() if parent < timeline]
-        return max(earlier, default=0) if self.holds(timeline, 0) else None
+        return max(earlier, default=0)
 
     def timeline_of(self, segment: int) -> int:
         """Return from which timeline a segment is read: at a fork, from the new one."""
@@ -86,8 +94,13 @@ class Branch(NamedTuple):
         """Return the part of a range that a replay reads."""
         if segments.timeline == self.tip:
             return segments
-        last = min(segments.last, self.ends.get(segments.timeline, 0) // SEGMENT_BYTES - 1)
-        return segments._replace(last=last) if last >= segments.first else None
+        if segments.timeline not in self.ends:
+            return None
+        fork_segment = self.ends[segments.timeline] // SEGMENT_BYTES
+        last = min(segments.last, fork_segment - 1)
+        if last < segments.first:
+            return None
+        return segments._replace(last=last)
 
 
 class Timeline(NamedTuple):
@@ -111,9 +124,10 @@ class Tree:
     @property
     def timelines(self) -> set[int]:
         """The timelines that have a history, a backup or a segment."""
-        described = (number for number, one in self.histories.items() if one.ends)
-        saved = (timeline for timeline, _ in self.backups)
-        return {*described, *saved, *(one.timeline for one in self.segments)}
+        with_history = {number for number, history in self.histories.items() if history.ends}
+        with_backup = {timeline for timeline, _ in self.backups}
+        with_wal = {segments.timeline for segments in self.segments}
+        return with_history | with_backup | with_wal
 
     def branch(self, tip: int) -> Branch:
         """Return a timeline's branch, with its ancestors."""
@@ -121,8 +135,10 @@ class Tree:
 
     def until(self, timeline: int) -> float:
         """Return when a timeline's last file arrived."""
-        first = self.histories[timeline].arrived if timeline in self.histories else 0.0
-        return max([first, *(one.until for one in self.segments if one.timeline == timeline)])
+        arrivals = [one.until for one in self.segments if one.timeline == timeline]
+        if timeline in self.histories:
+            arrivals.append(self.histories[timeline].arrived)
+        return max(arrivals, default=0.0)
 
     def before(self, limit: int) -> Tree:
         """Return the tree without timeline ``limit`` and the later ones."""
@@ -131,7 +147,7 @@ class Tree:
             histories={number: one for number, one in self.histories.items() if number < limit},
             segments=[one for one in self.segments if one.timeline < limit],
             records=[one for one in self.records if one.timeline < limit],
-            backups=[one for one in self.backups if one[0] < limit],
+            backups=[(timeline, date) for timeline, date in self.backups if timeline < limit],
         )
 
 
@@ -149,14 +165,23 @@ class Choice(NamedTuple):
 
 def choose(tree: Tree, leader: int = 0) -> Choice:
     """Choose the cluster's branch; ``leader`` is the current leader's timeline, if any."""
-    present = tree.timelines
-    free = 1 + max([1, leader, *present, *tree.histories, *(r.highest for r in tree.records)])
+    free = _first_free_number(tree, leader)
     candidates = _candidates(tree, leader)
     branch = tree.branch(max(candidates))
-    if rivals := _rivals(tree, branch) & candidates:
-        rivals.add(branch.tip)
-        return Choice(tree.branch(max(rivals, key=tree.until)), free, rivals=sorted(rivals))
-    return Choice(branch, free, _strays(tree, branch))
+    rivals = _rivals(tree, branch) & candidates
+    if not rivals:
+        return Choice(branch, free, strays=_strays(tree, branch))
+    rivals.add(branch.tip)
+    last_written = max(rivals, key=tree.until)
+    return Choice(tree.branch(last_written), free, rivals=sorted(rivals))
+
+
+def _first_free_number(tree: Tree, leader: int) -> int:
+    """Return the timeline number above all that are taken; 1 always is."""
+    taken = {1, leader} | tree.timelines
+    taken.update(tree.histories)
+    taken.update(record.highest for record in tree.records)
+    return max(taken) + 1
 
 
 def _candidates(tree: Tree, leader: int) -> set[int]:
@@ -175,36 +200,50 @@ def _candidates(tree: Tree, leader: int) -> set[int]:
 
 def _strays(tree: Tree, branch: Branch) -> list[int]:
     """Return the timelines that are known never to have held the leader lock."""
-    leaders = {branch.tip, *(one.timeline for one in tree.records)}
-    held = leaders.union(*(tree.branch(one).ends for one in leaders))
-    # Before the first record, a timeline may have been the cluster's until a PITR left it.
-    unknown = [n for n, one in tree.histories.items() if one.restored and n <= min(leaders)]
-    known_from = max(unknown, default=0) if branch.ends else min(leaders)
-    return sorted(one for one in tree.timelines - held if one > known_from)
+    leaders = {branch.tip} | {record.timeline for record in tree.records}
+    held_lock = set(leaders)
+    for leader in leaders:
+        held_lock.update(tree.branch(leader).ends)
+    first_leader = min(leaders)
+    if branch.ends:
+        # Before the first record, a timeline may have been the cluster's until a PITR left it.
+        restored = [number for number, history in tree.histories.items() if history.restored]
+        known_after = max((number for number in restored if number <= first_leader), default=0)
+    else:
+        # Without a history file, any earlier timeline may be an ancestor.
+        known_after = first_leader
+    return sorted(number for number in tree.timelines - held_lock if number > known_after)
 
 
 def _rivals(tree: Tree, branch: Branch) -> set[int]:
     """Return the timelines that went on beside a branch; a former primary's last WAL does not."""
     if not branch.ends:
         return set()
+    began = tree.histories[branch.tip].arrived
+    outlived = tree.until(branch.tip) - OUTLIVED_SECONDS
     # pgBackRest takes no backup while it sees two primaries.
-    saved = (at for timeline, at in tree.backups if timeline == branch.tip)
-    since = max(
-        tree.histories[branch.tip].arrived, tree.until(branch.tip) - OUTLIVED_SECONDS, *saved
-    )
-    return {one.timeline for one in tree.segments if branch.clip(one) != one and one.until > since}
+    backup_dates = [date for timeline, date in tree.backups if timeline == branch.tip]
+    since = max(began, outlived, *backup_dates)
+    off_branch = [segments for segments in tree.segments if branch.clip(segments) != segments]
+    return {segments.timeline for segments in off_branch if segments.until > since}
 
 
 def restores(tree: Tree, leader: int = 0) -> dict[int, float]:
     """Return the timelines with which the cluster went back in time, and when."""
     strays = choose(tree, leader).strays
-    return {n: one.arrived for n, one in tree.histories.items() if one.restored and n not in strays}
+    return {
+        number: history.arrived
+        for number, history in tree.histories.items()
+        if history.restored and number not in strays
+    }
 
 
 def choose_at(tree: Tree, moment: float | None, leader: int = 0) -> Choice:
     """Return the cluster's branch of a past moment: a later PITR may have left it."""
     now = choose(tree, leader)
-    later = [n for n, at in restores(tree, leader).items() if moment is not None and at >= moment]
+    if moment is None:
+        return now
+    later = [number for number, date in restores(tree, leader).items() if date >= moment]
     if not later:
         return now
     before_restore = choose(tree.before(min(later)))
@@ -216,9 +255,17 @@ def followed(tree: Tree, leader: int = 0) -> list[Branch]:
 
     Below a timeline whose history file is lost, the one before it counts too.
     """
-    past = (tree.before(number) for number in restores(tree, leader))
-    found = [choose(tree, leader).branch, *(choose(one).branch for one in past if one.timelines)]
-    for branch in found:
-        if not branch.ends and (earlier := tree.before(branch.tip)).timelines:
-            found.append(choose(earlier).branch)  # the loop visits this one too
+    pending = [choose(tree, leader).branch]
+    for number in restores(tree, leader):
+        before_restore = tree.before(number)
+        if before_restore.timelines:
+            pending.append(choose(before_restore).branch)
+    found = []
+    while pending:
+        branch = pending.pop(0)
+        found.append(branch)
+        if not branch.ends:
+            earlier = tree.before(branch.tip)
+            if earlier.timelines:
+                pending.append(choose(earlier).branch)
     return found

@@ -55,6 +55,7 @@ def test_what_is_no_source_changes_nothing(sources: Path, name: str) -> None:
         ("backup/mask/word_lists.py", "mask"),
         ("backup/copies/rclone.py", "mirror"),
         ("backup/mirror.py", "mirror"),
+        ("backup/forks", "pg mask tools"),
         ("backup/keep-wal", "pg mask tools"),
         ("backup/repository/timelines.py", "pg mirror mask tools"),
         ("extension/pool.c", "pg mask tools"),

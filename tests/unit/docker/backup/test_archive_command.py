@@ -65,8 +65,9 @@ def test_wal_that_a_pitr_abandoned_is_not_fetched(tmp_path, timeline, segment, w
     (tmp_path / "pg_wal/00000004.history").write_text("1\t0/9000000\tnone\n\n2\t0/5000A00\tPITR\n")
     (tmp_path / "fetch-wal").write_text("4")
     (tmp_path / "pgbackrest").symlink_to("/bin/true")
-    script = (ROOT / "docker/monitor/fetch-wal").read_text().replace("/run/patroni", ".")
-    argv = ["sh", "-c", script, "sh", f"{timeline:08X}{segment:016X}", "pg_wal/RECOVERYXLOG"]
+    program = ROOT / "docker/monitor/fetch-wal"
+    script = program.read_text().replace("/run/patroni", ".")
+    argv = ["sh", "-c", script, program, f"{timeline:08X}{segment:016X}", "pg_wal/RECOVERYXLOG"]
 
     done = subprocess.run(argv, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=False)
 

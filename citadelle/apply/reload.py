@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from citadelle.apply import applied
 from citadelle.apply.plan import desired, observed, parameters
 from citadelle.apply.plan.actions import Action
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine, haproxy, https, pgbouncer, postgres
@@ -45,13 +46,7 @@ WHERE error IS NOT NULL AND NOT EXISTS
    AND context = 'postmaster');
 """
 RELOAD = "SELECT clock_timestamp(), pg_reload_conf();"
-# printf is a shell builtin, so the private key reaches the socket without being on a command line.
-SET_CERTIFICATE = f"""
-for file; do
-  printf 'set ssl cert %s <<\\n%s\\n\\n' "$file" "$(cat "$file")" | socat - {haproxy.ADMIN_SOCKET}
-  echo "commit ssl cert $file" | socat -t 10 - {haproxy.ADMIN_SOCKET}
-done
-"""
+SET_CERTIFICATE = shell.load(__file__, "set_certificate.sh", admin_socket=haproxy.ADMIN_SOCKET)
 
 # This runs inside the pod. A TLS 1.3 server sends its certificate before it asks for the client's.
 ON_LOOPBACK = "import ssl, sys; print(ssl.get_server_certificate(('127.0.0.1', sys.argv[1])))"

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
@@ -17,14 +18,7 @@ from citadelle.model.topology import Topology
 COPY_SECONDS = 48 * 3600
 
 ANSWER_SECONDS = 10
-# This prints each process's CPU time in ticks (proc_pid_stat(5)), then its title.
-PROCESSES = r"""
-for process in /proc/[0-9]*; do
-  read -r stat < "$process/stat" || continue
-  set -- ${stat##*) }
-  echo "$((${12} + ${13})) $(tr '\0\n' '  ' < "$process/cmdline")"
-done 2> /dev/null
-"""
+PROCESSES = shell.load(__file__, "list_processes.sh")
 WORK = re.compile(
     r"^(\d+) (?:\S*/)?(pg_rewind|pg_basebackup|pgbackrest(?= .* restore)|postgres --single"
     r"|postgres: \S+ startup(?= *$))",

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
@@ -32,31 +33,7 @@ ENDED_SECONDS = 35
 # Starting a process in a container takes up to a second on two busy cores.
 ARM_SECONDS = 5
 
-# Arguments: token file, token, seconds, socket directory, port, then psql's option for each RESUME.
-# PgBouncer refuses a RESUME of what is not paused or no longer declared: that is success. After any
-# other failure, all are tried again, for a minute.
-TIMER = f"""
-set -u
-file=$1 token=$2 left=$3 whole=$3 directory=$4 port=$5
-shift 5
-if [ -r "$file" ] && read -r _ other < "$file" && kill -0 "$other" 2>/dev/null; then exit 3; fi
-echo "$token $$" > "$file"
-while [ "$left" -gt 0 ]; do
-  sleep 1
-  left=$((left - 1))
-  [ ! -e "$file.renew" ] || {{ rm -f "$file.renew"; left=$whole; }}
-  [ -r "$file" ] && read -r held _ < "$file" && [ "$held" = "$token" ] || exit 0
-done
-tries=60
-while [ "$#" -gt 0 ] && [ "$tries" -gt 0 ]; do
-  said=$(psql --host="$directory" --port="$port" --username=pgbouncer --no-password \\
-    --no-psqlrc --quiet "$@" {CONSOLE} 2>&1) && [ -z "$said" ] && break
-  printf '%s\\n' "$said" | grep -aqv -e "{NOT_PAUSED}" -e "no such database" || break
-  tries=$((tries - 1))
-  sleep 1
-done
-rm -f "$file"
-"""
+TIMER = shell.load(__file__, "resume_timer.sh", console=CONSOLE, not_paused=NOT_PAUSED)
 # Arguments: token file, token. Succeeds when this token's timer is alive.
 ARMED = '[ -r "$1" ] && read -r held pid < "$1" && [ "$held" = "$2" ] && kill -0 "$pid"'
 # Arguments: token file, token. Restarts the countdown of this token's timer.

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from citadelle.base import shell
 from citadelle.base.progress import printable
 from citadelle.clients import engine, pgbouncer
 from citadelle.model.drift import Drift, Effect
@@ -16,15 +17,13 @@ from citadelle.model.parsing.quoting import console_word
 from citadelle.model.topology import Topology
 
 SEPARATOR = "\x1e"
-# The private socket needs no password, so it answers even when every login fails. The first section
-# says whether a command holds a pause (apply/switchover/resume_timer.py).
-READ = f"""
-[ -r "$2" ] && read -r _ pid < "$2" && kill -0 "$pid" 2> /dev/null && echo armed
-printf '{SEPARATOR}'; cat /etc/citadelle/pgbouncer.ini /etc/pgbouncer/image.ini
-exec psql --host={pgbouncer.SOCKET_DIRECTORY} --port="$1" --username=pgbouncer -wXq --csv \\
-  -c '\\echo -n {SEPARATOR}' -c 'SHOW CONFIG' -c '\\echo -n {SEPARATOR}' -c 'SHOW DATABASES' \\
-  -c '\\echo -n {SEPARATOR}' -c 'SHOW STATE' {pgbouncer.CONSOLE}
-"""
+READ = shell.load(
+    __file__,
+    "read_pooler.sh",
+    separator=SEPARATOR,
+    socket_directory=pgbouncer.SOCKET_DIRECTORY,
+    console=pgbouncer.CONSOLE,
+)
 READ_SECONDS = 10
 # docker/pgbouncer/pools.py sets these according to demand, and cpu.py the last one.
 SELF_TUNED = (

@@ -19,6 +19,7 @@ from typing import Any
 import yaml
 
 from citadelle import pki
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
@@ -38,42 +39,7 @@ SINGLE_SECONDS = 60
 # The tmpfs holds twice the data: the copy, and etcd's own WAL files of 64 MiB each.
 COPY_SIZE = "1g"
 
-# The script reads the login (one JSON line), the range query (one JSON line), then etcd's
-# configuration. It prints one JSON line per response: anonymous request, login, members, users,
-# roles, keys. The token is passed in a file, never as an argument.
-SCRIPT = """
-set -eu
-umask 077
-port=$1 left=$2
-IFS= read -r login; printf %s "$login" > /tmp/login
-IFS= read -r question; printf %s "$question" > /tmp/question
-cat > /tmp/etcd.yml
-: > /tmp/token
-if [ -d /source ]; then cp -R /source/etcd /tmp/data; fi
-etcd --config-file=/tmp/etcd.yml 2> /tmp/log & pid=$!
-ask() {
-  curl --silent --max-time 5 --cacert /etc/citadelle/tls/ca-dcs-client.crt \\
-    --cert /etc/citadelle/tls/dcs-server.crt --key /etc/citadelle/tls/dcs-server.key \\
-    --header @/tmp/token "$@"
-}
-end=$(($(date +%s) + left))
-until ask "https://localhost:$port/health" | grep -q '"health":"true"'; do
-  if [ "$(date +%s)" -ge "$end" ] || ! kill -0 "$pid" 2> /dev/null; then
-    tail -n 4 /tmp/log >&2; exit 1
-  fi
-  sleep 1
-done
-call() { ask --data "$2" "https://localhost:$port/v3$1"; echo; }
-call /auth/user/list '{}'
-call /auth/authenticate @/tmp/login | tee /tmp/answer
-sed -n 's/.*"token":"\\([^"]*\\)".*/Authorization: \\1/p' /tmp/answer > /tmp/token
-call /cluster/member/list '{}'
-call /auth/user/list '{}'
-call /auth/role/list '{}'
-call /kv/range @/tmp/question
-kill "$pid"
-wait "$pid" || true  # its status is the signal just sent
-"""
+SCRIPT = shell.load(__file__, "query_member.sh")
 
 
 @dataclass(frozen=True)

@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from citadelle.apply.nodes import election
 from citadelle.apply.nodes.election import ANSWER_SECONDS, STALLED_SECONDS, Position
 from citadelle.backup import timelines
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
 from citadelle.base.progress import console, wait_advancing
@@ -39,11 +40,7 @@ SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{1
 PROMOTE_FLAG = "/run/patroni/promote-closed"
 
 READ_SECONDS = 1800
-# Prints the last commit, then the error that pg_waldump reports at the end of the WAL.
-READ_WAL_END = f"""
-pg_waldump --path={PGDATA}/pg_wal --timeline="$1" --start="$2" --rmgr=Transaction 2> /tmp/end \\
-  | grep -o '^[^;]* desc: COMMIT [^ ]* [^ ]* UTC' | tail -n 1
-cat /tmp/end"""
+READ_WAL_END = shell.load(__file__, "read_wal_end.sh", pgdata=PGDATA)
 LSN = r"([0-9A-F]+)/([0-9A-F]+)"
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from citadelle.backup import repository
 from citadelle.backup.restore_source import Source
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, pgbackrest, postgres
@@ -57,13 +58,14 @@ SEGMENT_BITS = 24
 # The commit comes right after the files are removed, so only a few segments are searched.
 SOUGHT_SEGMENTS = 8
 WALDUMP_DONE = "read to its end"
-# $1 is a segment and $2 the bin directory. pg_waldump may report an error at the segment's end.
-DUMP_SEGMENT = f"""
-cd {STATE_FOLDER}; trap 'rm -f "$1"' EXIT
-get() {{ {shlex.join(jobs.program_command("backup/restore/restore_command.py"))} "$@"; }}
-(cd {DATA}/pgdata; get {STATE_FOLDER} "$1" "{STATE_FOLDER}/$1" once)
-LC_ALL=C "$2/pg_waldump" --rmgr=Database "$1" 2>&1 && echo "{WALDUMP_DONE}" || true
-"""
+DUMP_SEGMENT = shell.load(
+    __file__,
+    "dump_segment.sh",
+    state_folder=STATE_FOLDER,
+    restore_command=shlex.join(jobs.program_command("backup/restore/restore_command.py")),
+    data=DATA,
+    waldump_done=WALDUMP_DONE,
+)
 WALDUMP_END = re.compile(
     rf"^{WALDUMP_DONE}$|error: (error in WAL record at|could not find (file|a valid record))",
     re.MULTILINE,

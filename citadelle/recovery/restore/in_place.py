@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 
 from citadelle.apply import applied, bootstrap
 from citadelle.backup import backups, export, repository
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine, etcd
@@ -32,31 +33,18 @@ from citadelle.recovery.restore.target import Plan
 # The folder's name records the stage. Resuming an unfinished restore never overwrites the data that
 # it set aside, and never mistakes them for those of a finished restore.
 PENDING = f"{DATA}/restauration-en-cours"
-PUT_ASIDE = f"""
-if [ ! -e {PENDING} ]; then
-  if [ -e {PGDATA} ]; then mv {PGDATA} {PENDING}; else mkdir {PENDING}; fi
-fi
-"""
+PUT_ASIDE = shell.load(__file__, "put_aside.sh", pending=PENDING, pgdata=PGDATA)
 # Prints how many bytes an interrupted restore has already written.
 RESTORED_BYTES = (
     f"if [ -e {PENDING} ] && [ -e {PGDATA} ]; then du -sb {PGDATA} | cut -f 1; else echo 0; fi"
 )
-PUT_BACK = f"""
-if [ -e {PENDING} ]; then rm -rf {PGDATA}; mv {PENDING} {PGDATA}; {CREATE_PGDATA}; fi
-if [ -e {PGDATA}/standby.signal ]; then echo replica
-elif [ -e {PGDATA}/PG_VERSION ]; then echo primary; fi
-"""
+PUT_BACK = shell.load(
+    __file__, "put_back.sh", pending=PENDING, pgdata=PGDATA, create_pgdata=CREATE_PGDATA
+)
 # A replica starts empty and copies the primary.
 EMPTY = f"rm -rf {PGDATA}"
 KEEP_FORMER = f"[ ! -e {PENDING} ] || rmdir {PENDING} 2>/dev/null || mv {PENDING} {FORMER}"
-# Queue the new timeline's history for archiving, so that no other timeline takes its number. Clear
-# the recovery settings, which a replica would otherwise inherit with its copy of the data.
-FINALIZE = f"""
-cd {PGDATA}
-newest=$(ls pg_wal/*.history | tail -n 1)
-touch "pg_wal/archive_status/$(basename "$newest").ready"
-: > postgresql.auto.conf
-"""
+FINALIZE = shell.load(__file__, "finalize.sh", pgdata=PGDATA)
 
 
 def copy_of(cluster: Cluster) -> Copy:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Mount, Tmpfs, Volume, labels
@@ -29,44 +30,8 @@ SLOTS = 50
 # The new version's data directory is built here.
 NEXT = f"{DATA}/version-suivante"
 
-# $1 is the wanted version. The script undoes or completes an interrupted run, and prints « oui » if
-# the data already have that version. The old files stay intact until the new version runs:
-# pg_upgrade only renames pg_control.
-PREPARE = f"""
-if [ ! -e {PGDATA} ]; then mv {NEXT} {PGDATA}; fi
-control={PGDATA}/global/pg_control
-if [ -e $control.old ]; then mv $control.old $control; fi
-rm -rf {NEXT} {TRASH}
-if [ "$(cat {PGDATA}/PG_VERSION)" = "$1" ]; then echo oui; exit; fi
-mkdir -m 750 {NEXT}
-chown --reference={PGDATA} {NEXT}
-"""
-# $1 and $2 are the versions, and $3 is the superuser, trusted because the container is isolated. $4
-# to $7 are the limits on slots (which may be logical), prepared transactions, locks and
-# connections. The last three must be the cluster's: Patroni never starts with less than the control
-# file says. $8 lists the libraries that must be preloaded. TimescaleDB's jobs are disabled; pg_cron
-# is not loaded, since pg_upgrade does not need it, and so runs no job. credcheck must accept the
-# roles' verifiers. PGOPTIONS overrides a database's settings that would refuse the login.
-UPGRADE = f"""
-cd /tmp
-export PGOPTIONS='-crole=none -csession_preload_libraries= -clocal_preload_libraries='
-echo 'local all all trust' > hba
-printf '%s\\n' "hba_file = '/tmp/hba'" "shared_preload_libraries = '$8'" \\
-  'timescaledb.max_background_workers = 0' 'credcheck.encrypted_password_allowed = on' \\
-  'wal_level = logical' "max_replication_slots = $4" "max_prepared_transactions = $5" \\
-  "max_locks_per_transaction = $6" "max_connections = $7" > server.conf
-old=/usr/lib/postgresql/$1/bin new=/usr/lib/postgresql/$2/bin
-$new/initdb --pgdata={NEXT} --username="$3" --encoding=UTF8 --locale=C.UTF-8 --data-checksums \\
-  --allow-group-access --auth=peer > log 2>&1 &&
-$new/pg_upgrade --link --jobs=2 --username="$3" --socketdir=/tmp \\
-  --old-bindir=$old --old-datadir={PGDATA} --old-options='-c config_file=/tmp/server.conf' \\
-  --new-bindir=$new --new-datadir={NEXT} --new-options='-c config_file=/tmp/server.conf' \\
-  > log 2>&1 || {{
-    grep -v ' ok$' log | tail -n 4
-    find {NEXT}/pg_upgrade_output.d -name '*.txt' -exec head -n 4 {{}} +
-    exit 1
-  }}
-"""
+PREPARE = shell.load(__file__, "prepare_data.sh", pgdata=PGDATA, next=NEXT, trash=TRASH)
+UPGRADE = shell.load(__file__, "pg_upgrade.sh", next=NEXT, pgdata=PGDATA)
 TAKE = f"if [ -e {NEXT} ]; then mv {PGDATA} {TRASH}; mv {NEXT} {PGDATA}; rm -rf {TRASH}; fi"
 TRIGGER = "SELECT true FROM pg_event_trigger WHERE evtname = 'citadelle_audit';"
 # Removing its digest makes the `up` that ends or undoes the upgrade set the database up again.

@@ -12,6 +12,7 @@ from citadelle.apply import bootstrap
 from citadelle.apply.nodes import join
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.pause import Pause
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import engine, etcd, haproxy, postgres
@@ -33,12 +34,14 @@ HOLD_SECONDS = 180
 ROUTED_SECONDS, REPLAYED_SECONDS = 60, 60
 # An expired lease has left etcd within this margin.
 LEASE_SECONDS = 20
-# If the data have version $1, move them to $2, replacing what an interrupted command left there.
-SET_ASIDE = f"""
-if [ "$({data_volumes.VERSION})" = "$1" ]; then rm -rf "$2"; mv {PGDATA} "$2"; fi
-rm -rf {TRASH}
-{data_volumes.CREATE_PGDATA}
-"""
+SET_ASIDE = shell.load(
+    __file__,
+    "set_aside.sh",
+    print_version=data_volumes.VERSION,
+    pgdata=PGDATA,
+    trash=TRASH,
+    create_pgdata=data_volumes.CREATE_PGDATA,
+)
 WRITTEN = "SELECT pg_current_wal_flush_lsn();"
 LATE = """
 SELECT string_agg(application_name, ', ') FROM pg_stat_replication

@@ -15,6 +15,7 @@ from citadelle.apply import bootstrap, readiness, version_check
 from citadelle.apply.plan import planner
 from citadelle.apply.switchover.pause import Pause
 from citadelle.backup import backups
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, decimal
 from citadelle.base.progress import Steps, console, plain
@@ -39,12 +40,9 @@ from citadelle.recovery.restore.copies import Copy
 from citadelle.recovery.upgrade import pg_upgrade, relaunch
 from citadelle.recovery.upgrade.pg_upgrade import DataDirectory, drop_triggers
 
-RESTORE_FORMER = f"""
-if [ -e {FORMER} ]; then
-  if [ -e {PGDATA} ]; then rm -rf {TRASH}; mv {PGDATA} {TRASH}; fi
-  mv {FORMER} {PGDATA}
-fi
-"""
+RESTORE_FORMER = shell.load(
+    __file__, "restore_former.sh", former=FORMER, pgdata=PGDATA, trash=TRASH
+)
 DELETE_FORMER = f"if [ -e {FORMER} ]; then rm -rf {TRASH}; mv {FORMER} {TRASH}; fi; rm -rf {TRASH}"
 # $1 is the former version. An interrupted upgrade may have left its data in PGDATA.
 HAS_FORMER = f"""

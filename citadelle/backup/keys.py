@@ -8,6 +8,7 @@ from hashlib import sha256
 
 from citadelle.backup import vault
 from citadelle.backup.repository import Repository, observe
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.oneoff.confined import Confined, Volume, owned
@@ -18,17 +19,7 @@ from citadelle.model.parsing import backup_keys
 from citadelle.model.settings import Settings
 
 ROTATE = "« invoke rotate --backup-key »"
-# This prints the stanzas that exist and whose key was delivered, as far as the current one, each
-# with the SHA-256 of that key's line. Without /backup, every stanza is taken to exist.
-IN_USE = r"""
-cd /conf; current=$(grep -s '^repo1-path=' pgbackrest.conf | grep -o 'main-.*' || echo main)
-for name in $(ls | sed -n 's/^pgbackrest-\(main.*\)\.conf$/\1/p' | LC_ALL=C sort); do
-  if [ ! -d /backup ] || [ -e "/backup/$name/backup.info" ]; then
-    echo "$name $(sed -n 's/^repo1-cipher-pass=//p' "pgbackrest-$name.conf" | sha256sum)"
-  fi
-  [ "$name" != "$current" ] || break
-done
-"""
+IN_USE = shell.load(__file__, "keys_in_use.sh")
 
 
 def refuse_dropped(cluster: Cluster, image: str) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.oneoff.confined import Confined, Tmpfs
 from citadelle.deploy import delivery, images, render
@@ -29,64 +30,9 @@ VALIDATORS = {
     Role.GATEWAY: HAPROXY,
     Role.HAPROXY: HAPROXY,
 }
-# Starts PostgreSQL with the settings on standard input, in bootstrap mode: initdb's first step,
-# which takes a tenth of its time. Memory is reduced, because the cluster runs beside it. A module's
-# settings are read only by a full server, which merely warns about those that it rejects.
-START = r"""
-cd /tmp
-cat > base.conf
-set -- -c config_file=/tmp/base.conf "$@"
-small='-c shared_buffers=16MB -c huge_pages=off'
-refused() { grep -E 'WARNING|FATAL|PANIC|HINT|DETAIL|LOG: .*parameter' log >&2; exit 1; }
-mkdir -m 700 boot
-mkdir -p boot/{global,base/1,pg_multixact/{members,offsets},pg_logical/{snapshots,mappings}} \
-    boot/pg_{wal,xact,subtrans,notify,replslot,twophase,tblspc,stat,dynshmem,serial,commit_ts}
-touch boot/postgresql.auto.conf
-basename "${0%/bin}" | tee boot/PG_VERSION > boot/base/1/PG_VERSION
-"$0/postgres" --boot -F -X 16777216 -D boot "$@" $small < /dev/null 2> log || refused
-set -- "$@" -c shared_preload_libraries=pg_stat_statements
-if grep -q '^pg_stat_statements\.' base.conf; then
-    "$0/initdb" --pgdata=data --auth=peer --no-sync > said
-    "$0/postgres" --single -D data "$@" $small template1 < /dev/null > said 2> log || refused
-    if grep -q WARNING log; then refused; fi
-fi
-"""
-# Also prints how many huge pages one PostgreSQL needs, and how many the machine has.
-PAGES = f"""{START}
-"$0/postgres" -C shared_memory_size_in_huge_pages -D boot "$@" 2> log || refused
-sed -n 's/^HugePages_Total: *//p' /proc/meminfo
-"""
-# Starts a whole server with the nodes' libraries, since one may fail only once it serves, and then
-# with a copy's. credcheck 3.0 crashes on ALTER ROLE CURRENT_USER with some of its settings. An
-# error of these statements, or of a worker that misses its database, is no reason to refuse.
-SERVE = r"""
-cd /tmp
-cat > base.conf
-nodes=$1 copies=$2
-shift 2
-export PGHOST=/tmp PGUSER=postgres
-refused() {
-    grep -E "$1|FATAL|PANIC|terminated by|Failed process" log | cut -d ']' -f 2- >&2
-    exit 1
-}
-unknown='WARNING: .*parameter|too many background workers'
-"$0/initdb" --pgdata=data --username=postgres --auth=trust --no-sync > said
-serve() {
-    "$0/postgres" -D data -F -k /tmp -c listen_addresses= -c lc_messages=C -c shared_buffers=16MB \
-        -c huge_pages=off -c restart_after_crash=off "$@" > said 2> log &
-    until "$0/pg_isready" --quiet; do
-        kill -0 $! 2> said || refused 'LOG: .*parameter|WARNING|DETAIL|HINT'
-        sleep 0.2
-    done
-    "$0/psql" -c 'SELECT count(*) FROM pg_class' \
-        -c "ALTER ROLE CURRENT_USER PASSWORD 'Only-a-trial-of-30-characters!'" &> said || true
-    "$0/psql" -c SELECT &> said || { cat said >> log; refused psql; }
-    kill -INT $! 2> said && wait $! || refused "$unknown"
-    if grep -qE "$unknown" log; then refused "$unknown"; fi
-}
-serve -c config_file=/tmp/base.conf "$@" -c "shared_preload_libraries=$nodes"
-serve -c "shared_preload_libraries=$copies"
-"""
+START = shell.load(__file__, "trial_start.sh")
+PAGES = START + shell.load(__file__, "trial_huge_pages.sh")
+SERVE = shell.load(__file__, "trial_serve.sh")
 IMAGES = {Role.PG: "pg", Role.GATEWAY: "haproxy", Role.HAPROXY: "haproxy"}
 
 

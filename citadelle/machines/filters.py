@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
 from citadelle.clients.oneoff.confined import Confined
@@ -22,13 +23,7 @@ from citadelle.model.topology.inventory import LocatedName
 
 PROBE_IMAGE = "citadelle-filtre"
 NFT = "/usr/sbin/nft"
-# This prints, in base64, an archive of the server's nft and its libraries. It asks the dynamic
-# loader directly, because fapolicyd forbids the way in which ldd runs it.
-ARCHIVE_SCRIPT = f"""
-set -e
-libraries=$(LD_TRACE_LOADED_OBJECTS=1 {NFT} | grep -o '/[^ ]*')
-echo; tar -chPf - --hard-dereference --transform='s,^/,,' {NFT} $libraries | gzip -1 | base64 -w0
-"""
+ARCHIVE_SCRIPT = shell.load(__file__, "archive_nft.sh", nft=NFT)
 # nft prints the first when the kernel rejects a rule, and the second when nf_tables is not loaded.
 REJECTED = re.compile(r"(?:Could not process rule|cache initialization failed): (.*)")
 SYNTAX_ERROR = "syntax error"

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from rich.table import Table
 
 from citadelle import pki
+from citadelle.base import shell
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, plain, table
 from citadelle.clients import engine, ssh
@@ -36,28 +37,8 @@ LINKS = ("bin", "lib", "lib64")
 LIFE_SECONDS = 60
 # A lost packet is retransmitted after one second.
 TRY_SECONDS = 3
-# This reads "address port" lines and prints those that got no answer. /dev/tcp needs bash.
-CONNECT_SCRIPT = f"""
-export LC_ALL=C
-while read -r address port; do
-  {{ said=$(timeout {TRY_SECONDS} bash -c "exec 3<>/dev/tcp/$address/$port" 2>&1)
-    case $?$said in 0*|*refused*) ;; *) echo "$address $port" ;; esac; }} &
-done
-wait
-"""
-# This prints "address size" for each address that answers a small ping but silently drops the
-# largest packet that a pod would send. An address that answers no ping is printed alone.
-MTU_SCRIPT = r"""
-export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin
-while read -r address; do
-  { card=$(ip -o route get "$address" | sed 's/.* dev \([^ ]*\).*/\1/')
-    mtu=$(cat "/sys/class/net/$card/mtu"); [ "$mtu" -le 1500 ] || mtu=1500
-    ping -c1 -w2 "$address" >/dev/null || { echo "$address"; exit; }
-      case $(ping -c1 -w3 -Mdo -s$((mtu - 28)) "$address" 2>&1) in
-        *"bytes from"*|*mtu*|*"too long"*) ;; *" 0 received"*) echo "$address $mtu" ;; esac; } &
-done 2>/dev/null
-wait
-"""
+CONNECT_SCRIPT = shell.load(__file__, "probe_ports.sh", try_seconds=TRY_SECONDS)
+MTU_SCRIPT = shell.load(__file__, "probe_mtu.sh")
 # A blocked flow is a source machine and the listener that it cannot reach.
 BlockedFlow = tuple[Machine, OpenPort]
 

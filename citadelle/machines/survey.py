@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.clients import engine, ssh
@@ -18,45 +19,14 @@ CLOCK_SECONDS = 0.5
 MEMORY_BYTES = 1_500 * 2**20
 # This covers the images, the wheels, and three copies of an empty database with their WAL.
 DISK_BYTES = 4 * 2**30
-# This uses only standard tools, and prints one name=value line per fact, address or port.
-FACTS_SCRIPT = rf"""
-PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C
-export PATH LC_ALL
-if [ -e {tunnel.PODMAN_UNIT} ]; then
-  service=podman-citadelle.socket socket={tunnel.PODMAN} default=/var/lib/containers
-  disk=$(podman --url unix://$socket info --format '{{{{.Store.VolumePath}}}}' 2>/dev/null) || disk=
-  echo engine=Podman
-else
-  service=docker socket={tunnel.DOCKER} default=/var/lib/docker
-  disk=$(docker info --format '{{{{.DockerRootDir}}}}' 2>/dev/null)
-fi
-[ -z "$disk" ] || echo answers=1
-disk=${{disk:-$default}}
-echo "storage=$disk"
-while [ ! -d "$disk" ]; do disk=$(dirname "$disk"); done
-df -Pk "$disk" | sed -n '2s/^.* \([0-9][0-9]*\)  *[0-9]*% .*$/disk=\1/p'
-sed -n 's/^MemAvailable: *\([0-9]*\) kB$/memory=\1/p' /proc/meminfo
-df -Pk "$disk" | sed -n '2s/^[^ ]*  *\([0-9][0-9]*\) .*$/disk_total=\1/p'
-sed -n 's/^MemTotal: *\([0-9]*\) kB$/memory_total=\1/p' /proc/meminfo
-nproc | sed 's/^/processors=/'
-sed 's/^/forwards=/' /proc/sys/net/ipv4/ip_forward
-ip -o -4 address | sed 's|^.* inet \([0-9.]*\).*$|address=\1|'
-listening=' *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F]*:[0-9A-F]* 0A .*'
-cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n "s/^$listening$/port=\1/p"
-command -v dockerd | sed 's/.*/engine=Docker/'
-command -v podman | sed 's/.*/engine=Podman/'
-if [ -S $socket ] && [ ! -w $socket ]; then echo "closed=$(id -un)"; fi
-[ ! -x /usr/sbin/nft ] || echo nft=1
-"""
-# This prints the machine's routes, and the hosts that it must keep reaching.
-NETWORK_SCRIPT = r"""
-PATH=$PATH:/usr/sbin:/sbin
-{ ip -o -4 route show table all 2>/dev/null || echo; } |
-  sed 's/^./route=&/; s/^$/unread=ses routes (installez iproute2)/'
-cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null |
-  sed -n 's/^nameserver\s*\([0-9.]*\)\s*$/resolver=\1/p'
-[ -z "${SSH_CLIENT:-}" ] || echo "client=${SSH_CLIENT%% *}"
-"""
+FACTS_SCRIPT = shell.load(
+    __file__,
+    "survey_facts.sh",
+    podman_unit=tunnel.PODMAN_UNIT,
+    podman_socket=tunnel.PODMAN,
+    docker_socket=tunnel.DOCKER,
+)
+NETWORK_SCRIPT = shell.load(__file__, "survey_network.sh")
 
 Facts = Mapping[str, Sequence[str]]
 
@@ -79,40 +49,9 @@ SELINUX_SETTINGS = {
     engine.system.DOCKER: '« "selinux-enabled": true » dans /etc/docker/daemon.json',
     engine.system.PODMAN: "« label = true » dans /etc/containers/containers.conf",
 }
-# This runs after FACTS_SCRIPT, which sets $service. It follows sysctl.d(5): files are sorted by
-# name, /etc wins for a given name, and sysctl(8) then reads /etc/sysctl.conf.
-HARDENING_SCRIPT = rf"""
-folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
-{{ ls $folders 2>/dev/null | grep '\.conf$' | sort -u | while read -r name; do
-    for folder in $folders; do [ ! -e "$folder/$name" ] || {{ echo "$folder/$name"; break; }}; done
-  done; echo /etc/sysctl.conf; }} | while read -r file; do
-  grep -sHnE '^\s*-?net.ipv4.(ip_forward|conf.all.forwarding)\s*=' "$file" | sed 's/^/sysctl=/'
-done
-find /etc/sysctl.conf /etc/sysctl.d /etc/modprobe.d ! -readable -printf 'unread=%p\n' 2>/dev/null
-sed 's/^/modules_disabled=/' /proc/sys/kernel/modules_disabled 2>/dev/null
-! systemctl -q is-active fapolicyd 2>/dev/null || echo fapolicyd=1
-kernel=/lib/modules/$(uname -r)
-modules='{MODULES}'
-for module in {MERGED_MODULES}; do
-  ! grep -qs "/$module.ko" "$kernel/modules.dep" || modules="$modules $module"
-done
-# Under this policy, which is RHEL 9's, the kernel loads no module at a container's request.
-grep -qs 1 /sys/fs/selinux/enforce &&
-  grep -qs ^0 /sys/fs/selinux/booleans/domain_kernel_load_modules && for module in $modules; do
-  grep -qsx $module /etc/modules-load.d/citadelle.conf || echo "boot_modules=$module"
-done
-[ ! -r "$kernel/modules.dep" ] || for module in $modules; do
-  case $module$kernel in xt_MASQUERADE*/4.*) module=ipt_MASQUERADE ;; esac
-  grep -sHnE "^\s*install\s+$module\s+\S*(false|true)" /etc/modprobe.d/* | sed 's/^/banned=/'
-  [ -d /sys/module/$module ] || grep -qs "/$module.ko" "$kernel/modules.builtin" && continue
-  echo "unloaded=$module"
-  modinfo $module >/dev/null 2>&1 || echo "absent=$module"
-done
-if [ -d /run/systemd/system ]; then for unit in $service citadelle-noeuds citadelle-reseau; do
-  systemctl -q is-enabled $unit 2>/dev/null && systemctl -q is-active $unit || echo "unit=$unit"
-done; fi
-[ ! -e /run/citadelle-reseau/regles-perdues ] || echo rules=lost
-"""
+HARDENING_SCRIPT = shell.load(
+    __file__, "survey_hardening.sh", modules=MODULES, merged_modules=MERGED_MODULES
+)
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Interface
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
 from citadelle.clients.oneoff.confined import owned
@@ -18,17 +19,6 @@ from citadelle.model.topology.inventory import Machine
 
 PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C; export PATH LC_ALL\n"
 ADDRESSES = PATH + "ip -o -4 address"
-# Any account may send a datagram to the discard port. That triggers an ARP request, which a host
-# answers whatever its firewall. A stale entry takes 8 s to fail. /dev/udp needs bash.
-NEIGHBOUR = """
-for _ in $(seq 30); do
-  bash -c 'echo > /dev/udp/{address}/9' 2>/dev/null
-  sleep 0.4
-  said=$(ip neighbour show to {address})
-  case $said in *REACHABLE*|*PERMANENT*|*FAILED*) break ;; esac
-done
-echo "$said"
-"""
 
 
 def refusals(cluster: Cluster) -> Iterator[str]:
@@ -86,7 +76,8 @@ def _in_service(cluster: Cluster) -> bool:
 
 def neighbour(machine: Machine, address: str) -> str | None:
     """Return the MAC address of the host that answers for an address on a machine's network."""
-    output = ssh.run(machine, PATH + NEIGHBOUR.format(address=address))
+    probe = shell.load(__file__, "probe_neighbour.sh", address=address)
+    output = ssh.run(machine, PATH + probe)
     card = output.partition(" lladdr ")[2].split()
     return card[0] if card and "FAILED" not in card else None
 

@@ -28,6 +28,7 @@ from citadelle.audit.reads import (
     parameters_command,
     patroni_get,
 )
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 
@@ -46,22 +47,7 @@ REPOSITORY_FOLDERS = {
     "/var/lib/pgbackrest/archive": "WAL archivé",
     "/var/lib/pgbackrest/drill": "essais de restauration",
 }
-# This script takes the path of sysfs and some folders, and prints the unencrypted folders with
-# their device. An LVM or RAID device is encrypted if all its underlying devices are. dm-integrity
-# and dm-verity also have a CRYPT- prefix, but do not encrypt.
-LIST_UNENCRYPTED = """
-encrypted() (
-  grep -Eqs '^CRYPT-(LUKS|PLAIN)' "$1/dm/uuid" && exit
-  [ ! -e "$1/partition" ] || set -- "$1/.."
-  for below in "$1"/slaves/*; do [ -e "$below" ] && encrypted "$below" || exit 1; done
-)
-sys=$1; shift
-for folder; do
-  [ -e "$folder" ] || continue
-  device=$(stat --format=%Hd:%Ld "$folder") || exit
-  encrypted "$sys/dev/block/$device" || echo "$folder $device"
-done
-"""
+LIST_UNENCRYPTED = shell.load(__file__, "list_unencrypted.sh")
 
 
 def _encryption_at_rest(cluster: Cluster) -> Finding:

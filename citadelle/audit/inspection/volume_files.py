@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from citadelle.audit.reads import cached
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import streams
@@ -40,13 +41,7 @@ PRIVATE_KEY = re.compile(
 # unreadable files are listed afterwards. Outside etcd, files over 64 MiB are skipped: they are
 # application tables, possibly terabytes, to which no component writes.
 WITNESS = "temoin"
-SEARCH = (
-    f"cat > {WITNESS}/aiguilles; "
-    r"find . -type f \( -path './data-etcd*' -o -size -65537k \) -print0 | "
-    f"xargs -0 grep -s -a -o -F -H -Z -f {WITNESS}/aiguilles ; "
-    r"find . -type f ! -readable -printf '%p\0\n'; "
-    r"find . -mindepth 1 -maxdepth 1 -type d -empty -printf '%p\0\n'"
-)
+SEARCH = shell.load(__file__, "search_volumes.sh", witness=WITNESS)
 
 
 @dataclass(frozen=True)

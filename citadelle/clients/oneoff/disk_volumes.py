@@ -15,6 +15,7 @@ from itertools import groupby
 from pathlib import PurePosixPath
 
 from citadelle import pki
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import ROOT
@@ -58,28 +59,12 @@ print(json.dumps({
     "folders": {n: not os.path.isdir(p) or bool(os.listdir(p)) for n, p in paths.items()},
 }))
 """
-# $1 is the cluster's folder, which host accounts cannot read. $2 is the volume's folder, and $3 to
-# $6 are its owner, group, mode and SELinux label. Files on NFS cannot be relabelled, and the policy
-# lets containers use them as they are (virt_use_nfs).
-MAKE = """
-install -d -m 700 "$1"
-[ -d "$2" ] || install -d -o "$3" -g "$4" -m "$5" "$2"
-[ -z "$6" ] || case $(stat -c %C "$2") in "$6" | *:nfs_t:*) ;; *) chcon -RPh "$6" "$2" ;; esac
-sync -f .
-"""
+MAKE = shell.load(__file__, "make_folder.sh")
 # The engine gives this label to its own volumes (container-selinux, container.fc).
 SELINUX_LABEL = "system_u:object_r:container_file_t:s0"
-# Rename $1 to $2, unless that is already done. A folder that contains a file is never replaced.
-RENAME = """
-if [ -e "$1" ]; then
-  [ "$(realpath "$1")" = "/disk/$1" ]
-  [ ! -e "$2" ] || find "$2" -depth -type d -empty -delete
-  mv -T "$1" "$2"
-fi
-sync -f "$2"
-"""
+RENAME = shell.load(__file__, "rename_folder.sh")
 # Rename likewise, unless $2 already has files: $1 is then a folder that the engine recreated.
-RETIRE = f'[ -z "$(ls -A "$2")" ] || exit 0{RENAME}'
+RETIRE = f'[ -z "$(ls -A "$2")" ] || exit 0\n{RENAME}'
 ERASE = 'rm -rf --one-file-system -- "$2"; rmdir --ignore-fail-on-non-empty -- "$1"'
 
 

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from citadelle.base import files, unix_sockets
+from citadelle.base import files, shell, unix_sockets
 from citadelle.base.errors import CitadelleError
 from citadelle.model.topology.inventory import Machine
 
@@ -64,13 +64,7 @@ ADVICE = {
 
 # The password is sent only once terminal echo is off, and never appears on a command line.
 SUDO_READY = "citadelle-sudo"
-SUDO_SCRIPT = f"""
-stty -echo 2>/dev/null; echo {SUDO_READY}; read -r secret
-export LC_ALL=C
-[ "$(id -u)" != 0 ] || exec {{command}}
-[ -n "$secret" ] || exec sudo -n {{command}}
-echo "$secret" | base64 -d | sudo -S -p '' {{command}}
-"""
+SUDO_SCRIPT = shell.load(__file__, "sudo.sh", sudo_ready=SUDO_READY)
 # Under sudo's noexec option, the shell starts but cannot run any other program.
 SUDO_TRIAL = "env true || { printf citadelle-%s noexec; exit 1; }"
 VISUDO = "« visudo -f /etc/sudoers.d/zz-citadelle »"
@@ -263,7 +257,7 @@ class Sudo:
             CitadelleError: when the command fails.
         """
         inner = f"sh -c {shlex.quote(f'exec </dev/null; umask 022; {command}')}"
-        argv = command_line(self.machine, SUDO_SCRIPT.format(command=inner), terminal=self.terminal)
+        argv = command_line(self.machine, f"set -- {inner}\n{SUDO_SCRIPT}", terminal=self.terminal)
         secret = base64.b64encode(f"{self.password}\n".encode()) if self.password else b""
         pipe, name, before = subprocess.PIPE, self.machine.name, b""
         with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT) as session:

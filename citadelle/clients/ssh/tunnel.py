@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from citadelle.base import unix_sockets
+from citadelle.base import shell, unix_sockets
 from citadelle.clients import ssh
 from citadelle.clients.ssh import relay
 from citadelle.model.topology.inventory import Machine
@@ -27,15 +27,14 @@ DOCKER = "/var/run/docker.sock"
 PODMAN, PODMAN_UNIT = "/run/podman-citadelle.sock", "/etc/systemd/system/podman-citadelle.socket"
 PYTHONS = "python3.13 python3.12 python3.11 python3.9 python3"
 NO_PYTHON = 127
-# The relay's source code is sent first on standard input.
-START = f"""
-[ ! -e {PODMAN_UNIT} ] || echo {PODMAN}
-for python in {PYTHONS}; do
-  $python -ISc 'import sys; sys.exit(sys.version_info < (3, 9))' </dev/null &&
-    exec $python -ISc 'import sys; exec(sys.stdin.buffer.read({{}}))'
-done
-exit {NO_PYTHON}
-"""
+START = shell.load(
+    __file__,
+    "start_relay.sh",
+    podman_unit=PODMAN_UNIT,
+    podman_socket=PODMAN,
+    pythons=PYTHONS,
+    no_python=NO_PYTHON,
+)
 
 _locks: defaultdict[Machine, threading.Lock] = defaultdict(threading.Lock)
 _links: dict[Machine, relay.Link | None] = {}
@@ -80,7 +79,7 @@ def _link(machine: Machine) -> relay.Link | None:
 
 def _start(machine: Machine) -> relay.Link | None:
     program, pipe = Path(relay.__file__).read_bytes(), subprocess.PIPE
-    line = ssh.command_line(machine, START.format(len(program)))
+    line = ssh.command_line(machine, f"set -- {len(program)}\n{START}")
     # A new session ignores Ctrl-C, so an interrupted command can still roll back its work.
     session = subprocess.Popen(
         line, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, start_new_session=True

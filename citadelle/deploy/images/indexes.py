@@ -8,33 +8,15 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 
+from citadelle.base import shell
 from citadelle.clients.oneoff.confined import Confined, Tmpfs
 
 TESTING, PGDG = "forky", "trixie-pgdg"
 # PGDG's index need not state an end of validity, but it changes every few days.
 PGDG_VALIDITY = timedelta(days=31)
 NOBODY = 65534
-# Runs apt as nobody on a read-only root. It checks signatures; the dates are judged here.
-APT = r"""
-set -eu
-mkdir -p /tmp/lists/partial
-cat > /tmp/apt.conf <<'END'
-Dir::State "/tmp"; Dir::State::Lists "/tmp/lists"; Dir::Cache "/tmp";
-Dir::Etc::Preferences "/tmp/preferences"; Acquire::Languages "none";
-Acquire::Check-Valid-Until "false";
-END
-export APT_CONFIG=/tmp/apt.conf
-"""
-# Prints one line for each index that apt has fetched.
-PRINT = r"""
-for file in /tmp/lists/*Release; do
-  printf 'index'
-  for field in Codename Date Valid-Until; do
-    printf '|%s' "$(sed -n "s/^$field: *//p" "$file" | head -n 1)"
-  done
-  echo
-done
-"""
+APT = shell.load(__file__, "apt_setup.sh")
+PRINT = shell.load(__file__, "print_indexes.sh")
 _RELEASES_ONLY = """
 apt-get update --error-on=any --option=Acquire::Retries=0 \\
   --option=Acquire::IndexTargets::deb::Packages::DefaultEnabled=false >&2

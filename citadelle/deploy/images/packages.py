@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 
 from packaging.version import Version
 
-from citadelle.base import files
+from citadelle.base import files, shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Tmpfs
@@ -25,37 +25,19 @@ from citadelle.deploy.images.indexes import NOBODY, Index
 # The kind of a library from Debian testing that a single program loads
 # (docker/apt/install-from-testing). The image may also have Debian 13's package of that name.
 PRIVATE = "deb-testing"
-# Lists each Debian package with its source package, which Debian's advisories name (dpkg-query(1)),
-# then the private libraries of testing's programs, and the Python projects of the role.
-_READ = r"""
-set -e
-format='\t${Package}\t${Version}\t${Architecture}\t${source:Package}\t${source:Version}\n'
-dpkg-query --show --showformat="deb$format"
-for folder in /opt/testing/*; do
-  [ ! -d "$folder" ] || dpkg-query --admindir="$folder" --show --showformat="deb-testing$format"
-done
-find /opt -maxdepth 5 -name '*.dist-info' -printf 'pypi\t%f\n'
-"""
+_READ = shell.load(__file__, "list_packages.sh")
 # This pin priority identifies a security fix, and prefers it to a later point release.
 _SECURITY = 991
 _PRIVATE_SUFFIX, _PRIVATE_HEADING = f"/{indexes.TESTING}", "Private libraries"
-# Runs apt against the given dpkg status files, not the image's own. The first pin that matches an
-# archive counts, so testing's security archive has the priority of testing.
-_ASK = rf"""{indexes.APT}
-mkdir -p /tmp/held/deb /tmp/held/{PRIVATE} && tar --extract --directory=/tmp/held
-apt-get update --error-on=any >&2
-ask() {{
-  kind=$1 testing_priority=$2
-  printf 'Package: *\nPin: release %s\nPin-Priority: %s\n\n' \
-    'n={indexes.TESTING}*' $testing_priority l=Debian-Security {_SECURITY} > /tmp/preferences
-  for held in $(find /tmp/held/$kind -type f); do
-    sed -n 's/^Package: //p' "$held" | xargs apt-cache --option=Dir::State::Status="$held" policy
-  done
-}}
-ask deb -1
-echo {_PRIVATE_HEADING}
-ask {PRIVATE} {_SECURITY + 1}
-{indexes.PRINT}"""
+_CANDIDATES = shell.load(
+    __file__,
+    "package_candidates.sh",
+    private=PRIVATE,
+    testing=indexes.TESTING,
+    security_priority=_SECURITY,
+    private_heading=_PRIVATE_HEADING,
+)
+_ASK = indexes.APT + _CANDIDATES + indexes.PRINT
 _POLICY = re.compile(r"^(\S+):\n  Installed: (\S+)\n  Candidate: (\S+)\n((?: .*\n)*)", re.MULTILINE)
 _MIRROR_SECONDS = 300
 # The number of images that are read in parallel: enough for two cores.

@@ -8,23 +8,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Machine
 
-# Given a root and some PIDs, this prints the CPU time (µs) of each one's cgroup, v1 or v2. It
-# prints nothing for one that it cannot read; `read` counts the lines and reports the error.
-READ = r"""
-root=$1; shift
-for pid; do
-  groups=$root/proc/$pid/cgroup
-  old=$(sed -n 's/^[0-9]*:\([^:]*cpuacct[^:]*\):/\1/p' "$groups")
-  if [ -n "$old" ]; then sed 's/^/cpu /; s/$/e-3/' "$root/sys/fs/cgroup/$old/cpuacct.usage"
-  else sed -n 's/^usage_usec/cpu/p' "$root/sys/fs/cgroup$(sed -n 's/^0:://p' "$groups")/cpu.stat"
-  fi
-done 2>/dev/null || true
-"""
+READ = shell.load(__file__, "cpu.sh")
 # The two components that the benchmark adds to those of the cluster.
 CLIENT, PLAIN = "client", "HAProxy simple"
 # A component's name is a key of bench.json; these are shown under another.
@@ -47,7 +37,7 @@ def components(topology: Topology, leader: str) -> dict[str, tuple[str, ...]]:
 
 def read(machine: Machine, pids: Sequence[int], root: str = "") -> list[float]:
     """Return the time of these processes' containers since they started (µs)."""
-    output = ssh.run(machine, shlex.join(["set", "--", root, *map(str, pids)]) + READ)
+    output = ssh.run(machine, shlex.join(["set", "--", root, *map(str, pids)]) + "\n" + READ)
     found = [float(line[4:]) for line in output.splitlines() if line.startswith("cpu ")]
     if len(found) != len(pids):
         raise CitadelleError(

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from citadelle.base import shell
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, labels
 from citadelle.deploy import compose, render
@@ -28,18 +29,7 @@ CERTIFICATE, USERS, PASSFILE, CONFIGURATION = (
     f"/tmp/{NAME}.{suffix}"  # noqa: S108
     for suffix in ("pem", "txt", "pgpass", "ini")
 )
-# This takes the directory of the binaries and the port, reads the password, and prints a key and
-# its certificate. Both projects load pg_stat_statements.
-START_SERVER = f"""
-read -r password
-printf %s "$password" | "$1/initdb" --pgdata=/tmp/data --no-sync --locale=C.UTF-8 \\
-  --username=postgres --auth=scram-sha-256 --pwfile=/dev/stdin >/dev/null
-"$1/pg_ctl" start --silent --pgdata=/tmp/data --log=/tmp/log --options="-p $2 -k {SOCKET} \\
-  -c listen_addresses= -c max_connections=1100 -c shared_preload_libraries=pg_stat_statements \\
-  -c max_wal_size=128MB"
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 1 -subj /CN={NAME} \\
-  -keyout /dev/stdout 2>/dev/null
-"""
+START_SERVER = shell.load(__file__, "start_server.sh", socket=SOCKET, common_name=NAME)
 AWAIT_POOLER = 'until pg_isready --quiet --dbname="$1"; do sleep 0.1; done'
 BEGIN_CERTIFICATE = "-----BEGIN CERTIFICATE-----"
 

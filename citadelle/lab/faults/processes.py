@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
 
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
@@ -23,18 +24,7 @@ FAILOVER_AGENT = rf"{PYTHON}-m \(failover\|succession\)"
 POSTGRES = r"^\(postgres:\|/usr/lib/postgresql/[0-9]*/bin/postgres \)"
 HAPROXY = "^/usr/sbin/haproxy "
 
-# $1 is the pattern, and $2 is empty if at least one process must match. The rest is a command that
-# is run with each matching PID except 1. A process that has exited meanwhile is no failure.
-EACH = """
-pattern=$1; reached=$2; shift 2
-for directory in /proc/[0-9]*; do
-  pid=${directory#/proc/}
-  if [ "$pid" != 1 ] && tr '\\0' ' ' 2>/dev/null < "$directory/cmdline" | grep -q "$pattern"; then
-    if "$@" "$pid"; then reached=1; fi
-  fi
-done
-[ -n "$reached" ]
-"""
+EACH = shell.load(__file__, "each_process.sh")
 # Docker notices the end of a container in milliseconds, or in seconds on a busy machine.
 END_SECONDS = 10.0
 POSTMASTER = f'read -r pid < {PGDATA}/postmaster.pid && kill -KILL "$pid"'

@@ -23,7 +23,7 @@ def test_keys_up_to_the_current_one_are_listed(tmp_path, existing, expected):
     for name in existing:
         (tmp_path / "backup" / name).mkdir(parents=True)
         (tmp_path / "backup" / name / "backup.info").touch()
-    script = keys.IN_USE.replace("cd /conf;", "").replace(" /backup", " backup")
+    script = keys.IN_USE.replace("cd /conf || exit", "").replace(" /backup", " backup")
     argv = ["sh", "-c", script.replace('"/backup', '"backup')]
 
     lines = subprocess.check_output(argv, cwd=tmp_path, text=True).splitlines()

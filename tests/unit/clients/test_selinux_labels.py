@@ -49,7 +49,7 @@ def test_folder_is_relabelled_unless_it_is_on_nfs(tmp_path, current, wanted, rel
     arguments = ("c", "c/data", str(os.getuid()), str(os.getgid()), "750", wanted)
 
     output = subprocess.check_output(
-        ["sh", "-euc", tools + disk_volumes.MAKE, "sh", *arguments], cwd=tmp_path, text=True
+        ["sh", "-euc", f"{tools}\n{disk_volumes.MAKE}", "sh", *arguments], cwd=tmp_path, text=True
     )
 
     assert (tmp_path / "c/data").is_dir()

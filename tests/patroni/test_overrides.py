@@ -31,7 +31,7 @@ def test_case(topology, case):
 @pytest.mark.parametrize(
     ("file", "change", "said"),
     [
-        ("dcs/etcd3.py", "s/_cluster_from_nodes/_parse/", "_cluster_from_nodes is gone"),
+        ("dcs/etcd3.py", "s/def _cluster_from_nodes/def _parse/", "_cluster_from_nodes is gone"),
         ("dcs/etcd3.py", r"s/\._token/._ticket/g", "has no _token"),
         ("ha.py", "s/def is_healthiest_node(self/&, why/", "Ha.is_healthiest_node has changed"),
         ("postgresql/postmaster.py", "s/conn.poll(0.1)/conn.poll(1)/", "pg_ctl_start has changed"),

@@ -15,6 +15,7 @@ from citadelle.commands.shared import (
     cluster_lock,
     confirm,
     handle_errors,
+    warn,
 )
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ def disks_list(_c: Context) -> None:
 
     with handle_errors():
         cluster, numbers = available_cluster(), ("Mio", "Mio libres")
+        warn(cluster.topology.absence.silent.values())
         grid = table("Disques", "Volume", "Machine", "Disque", *numbers, numbers=numbers)
         for own in _stores(cluster):
             locations = own.locations()

@@ -5,8 +5,7 @@ The node is put in quarantine, and the value of its key says how far the restore
 
 from __future__ import annotations
 
-from pathlib import Path
-
+from citadelle.base import shell
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd
 from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING
@@ -14,7 +13,9 @@ from citadelle.machines.data_volumes import CREATE_PGDATA, PGDATA, run_on_node
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations.restore_state import FORMER, PENDING, RECORD
 
-SET_ASIDE = Path(__file__).with_suffix(".sh").read_text(encoding="utf-8")
+SET_ASIDE = shell.load(
+    __file__, "missed_restore.sh", pgdata=PGDATA, former=FORMER, pending=PENDING, record=RECORD
+)
 
 
 def begin(cluster: Cluster) -> None:
@@ -63,6 +64,5 @@ def reset_returned(cluster: Cluster, steps: Steps) -> None:
         with steps.step(f"{node} a manqué une restauration : ses données sont mises de côté"):
             for container in engine.containers.find(topology.container(node)):
                 engine.containers.stop(container.name)
-            paths = f"pgdata={PGDATA} former={FORMER} pending={PENDING} record={RECORD}"
-            run_on_node(cluster, node, "\n".join([paths, SET_ASIDE, CREATE_PGDATA]))
+            run_on_node(cluster, node, "\n".join([SET_ASIDE, CREATE_PGDATA]))
             etcd.delete_keys(cluster, QUARANTINE + node, f"copies/{node}", f"health/{node}")

@@ -114,13 +114,14 @@ def _render(pages: Path, target: Path) -> None:
         logging.getLogger("mkdocs").removeHandler(warnings)
 
 
-def _menu(index: str) -> list[dict[str, list[dict[str, str]]]]:
-    """Return the groups and pages of docs/index.md."""
-    groups = (group.partition("\n") for group in index.split("\n## ")[1:])
-    return [
-        {heading: [{title: page} for title, page in _ENTRY.findall(entries)]}
-        for heading, _, entries in groups
-    ]
+def _menu(index: str, level: int = 2) -> list[dict[str, object]]:
+    """Return the pages that docs/index.md lists, nested as its headings are."""
+    entries, *sections = index.split(f"\n{'#' * level} ")
+    menu: list[dict[str, object]] = [{title: page} for title, page in _ENTRY.findall(entries)]
+    for section in sections:
+        heading = section.partition("\n")[0]
+        menu.append({heading: _menu(section, level + 1)})
+    return menu
 
 
 def _anchor(heading: str, separator: str) -> str:

@@ -36,7 +36,7 @@ WAYS = {
 
 
 def describe(cluster: Cluster) -> list[dict[str, Any]]:
-    """Return the databases sorted by name, in the stable format of docs/exploitation.md."""
+    """Return the databases sorted by name, in the stable format of docs/scripts.md."""
     s, leader = cluster.settings, Patroni(cluster).require_leader()
     sql = f"SET timezone = {quoting.literal(s.time_zone)};{QUERY}"
     there, roles = json.loads(run_sql(cluster.topology, leader, sql))

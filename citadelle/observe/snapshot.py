@@ -222,7 +222,7 @@ class Status:
         ]
 
     def as_json(self) -> dict[str, Any]:
-        """Return the stable interface documented in docs/exploitation.md."""
+        """Return the stable interface documented in docs/scripts.md."""
         endpoints: dict[str, list[dict[str, Any]]] = {service: [] for service in SERVICES}
         for e in self.topology.endpoints:
             endpoints[e.service].append({"host": e.host, "port": e.port})

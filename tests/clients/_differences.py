@@ -14,7 +14,7 @@ FILE = Path(__file__).with_name("differences.yml")
 class Difference:
     """A workload step whose result differs from plain PostgreSQL's.
 
-    ``got`` gives the result for each driver, and ``told`` the sentence of docs/connexion.md.
+    ``got`` gives the result for each driver, and ``told`` the sentence of the manual.
     """
 
     entrance: str

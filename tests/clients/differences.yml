@@ -1,5 +1,5 @@
 # What an application meets here and not at a plain PostgreSQL, one by one. `got` is what came out of
-# this work (tests/clients/drivers), by driver; `told` is the sentence of docs/connexion.md.
+# this work (tests/clients/drivers), by driver; `told` is the sentence of the manual.
 
 - entrance: "5000"
   work: crowd

@@ -60,5 +60,5 @@ class Action:
     outage: bool = False
 
     def as_json(self) -> dict[str, Any]:
-        """Return the stable interface documented in docs/changements.md."""
+        """Return the stable interface documented in docs/scripts.md."""
         return asdict(self)

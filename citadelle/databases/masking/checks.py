@@ -19,7 +19,7 @@ SUBSTITUTE = (
     "numérotée décode tous les autres nombres. Il mélange aussi les dates, et épuise des "
     f"séquences. Écrivez plutôt ces règles. Le domaine {advice.SHARED_DOMAIN} garde les "
     "jointures : si une colonne ne se joint à aucune autre, label ou key seul la cache mieux "
-    "(docs/recette.md)."
+    "(docs/masque.md)."
 )
 
 
@@ -118,7 +118,7 @@ def _shifted_schedules(plan: Plan) -> Iterator[str]:
                 remedy += f", ou écrivez {by_resource}, intended: true}}"
             yield (
                 f"{field.name} : la contrainte {constraint.name} risque d'être violée, car chaque "
-                f"personne a son propre décalage. {remedy} (docs/recette.md#les-plannings)."
+                f"personne a son propre décalage. {remedy} (docs/masque.md#les-plannings)."
             )
 
 

@@ -39,6 +39,7 @@ FOLDERS = {
 NESTED = {"airgap": (*HARMLESS, "chaos"), "engine": ("etcd", "patroni", "haproxy")}
 # The pages of the manual that tests execute, with the stages that do.
 PAGES = {
+    "docs/compatibilite.md": ("clients",),
     "docs/connexion.md": ("clients",),
     "docs/pooler.md": ("pgbouncer",),
     "docs/tutoriel.md": ("lifecycle",),

@@ -42,7 +42,9 @@ def resolves(pages, page: Path, link: str) -> bool:
 def project(folder: Path, text: str) -> Path:
     """Return a project whose manual has an index and one page."""
     (folder / "docs").mkdir()
-    (folder / "docs/index.md").write_text("# Index\n\n## Groupe\n\n- [Page](page.md)\n")
+    (folder / "docs/index.md").write_text(
+        "# Index\n\n## Partie\n\n### Groupe\n\n- [Page](page.md)\n"
+    )
     (folder / "docs/page.md").write_text(f"# Page\n\n{text}\n")
     return folder
 
@@ -74,6 +76,18 @@ def test_every_page_is_searched(pages, site):
     assert found >= {f"{page.stem}.html" for page in (ROOT / "docs").glob("*.md")}
     assert "projet/env.example.html" in found
     assert [link for link in found if not resolves(pages, site / manual.HOME, link)] == []
+
+
+def test_menu_shows_the_three_parts_and_every_page_of_the_index(pages, site):
+    menu = html.unescape(pages[site / manual.HOME].partition("<nav")[2])
+    index = (ROOT / "docs/index.md").read_text(encoding="utf-8")
+
+    assert re.findall(r"<h2>(.+)</h2>", menu) == [
+        "Guide de l'exploitant",
+        "Référence",
+        "Conception, mesures et audit",
+    ]
+    assert re.findall(r'href="(.+)\.html"', menu) == re.findall(r"(?m)^- .+?\]\((.+?)\.md", index)
 
 
 def test_no_markdown_is_left_unrendered(pages):

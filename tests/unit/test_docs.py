@@ -9,6 +9,7 @@ from itertools import product
 from pathlib import Path
 
 import pytest
+import yaml
 
 from citadelle.audit.controls import CONTROLS, known_limits
 from citadelle.audit.inspection import privileges
@@ -30,30 +31,14 @@ NOT_COVERED = "Ce qui n'est PAS couvert"
 # `SDE-NT-35` is a document of ANSSI, not a control.
 IDENTIFIER = r"(?<![\w-])[A-Z]{2}-\d{2}(?!\d)"
 LINK = re.compile(r"\]\(([^)\s]+)\)")
+PRINTED_LINK = re.compile(r"\b(docs/[a-z-]+\.md)(?:#([\w-]+))?")
 SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
 LIMITS = {control.identifier for control in known_limits.CONTROLS}
 TOPOLOGY = factory.topology()
 # Only a pointer is left of these pages.
-MERGED = ("applications.md", "delais.md", "env.md", "restauration-base.md")
-RELEASED_ANCHORS = (
-    "airgap.md#machines-rhel",
-    "architecture.md#les-paquets-de-citadelle",
-    "connexion.md#vieux-clients-en-tls-12",
-    "flux.md#noms-dns",
-    "installation.md#versions-de-docker",
-    "mises-a-jour.md#mettre-à-niveau-citadelle",
-    "pannes.md#mesuré",
-    "parametres.md#ce-que-pgbouncer-garde-dun-client",
-    "performances.md#débit",
-    "performances.md#installer-et-vérifier",
-    "performances.md#sauvegarder-et-restaurer",
-    "pooler.md#mode-session",
-    "sauvegardes.md#perte-totale",
-    "secrets.md#chiffrer-les-secrets",
-    "securite.md#ce-qui-nest-pas-couvert",
-    "securite.md#filtrage-de-la-configuration-lue-dans-etcd",
-)
+MERGED = ("applications.md", "delais.md", "env.md", "fencer.md", "restauration-base.md")
+RELEASED = yaml.safe_load(Path(__file__).with_name("released_links.yml").read_bytes())
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 
@@ -139,7 +124,7 @@ def test_index_lists_every_page() -> None:
     assert pages - set(LINK.findall(text(ROOT / "docs/index.md"))) == {"index.md", *MERGED}
 
 
-@pytest.mark.parametrize("link", [*MERGED, *RELEASED_ANCHORS])
+@pytest.mark.parametrize("link", RELEASED["links"])
 def test_released_links_still_lead_somewhere(link: str) -> None:
     """Alerts, messages and READMEs of earlier releases name them."""
     name, _, anchor = link.partition("#")
@@ -147,20 +132,26 @@ def test_released_links_still_lead_somewhere(link: str) -> None:
     assert anchor in {"", *anchors(ROOT / "docs" / name)}
 
 
-def test_pages_named_by_the_product_exist() -> None:
+@pytest.mark.parametrize(("name", "title"), RELEASED["titles"])
+def test_released_titles_are_still_found_in_their_page(name: str, title: str) -> None:
+    assert title.lower() in text(ROOT / "docs" / name).lower()
+
+
+def test_pages_and_anchors_named_by_the_product_exist() -> None:
     """Alerts, messages and comments send operators to them."""
     folders = [ROOT / name for name in ("citadelle", "config", "docker", "scripts")]
     files = [path for folder in folders for path in folder.rglob("*") if path.is_file()]
     sources = [path for path in files if "__pycache__" not in path.parts]
     sources += [ROOT / ".env.example", ROOT / "machines.example.yml"]
     named = {
-        name.decode()
+        link
         for path in sources
-        for name in re.findall(rb"\bdocs/[a-z-]+\.md", path.read_bytes())
+        for link in PRINTED_LINK.findall(path.read_text(encoding="utf-8", errors="replace"))
     }
 
-    assert "docs/centres.md" in named
-    assert {name for name in named if not (ROOT / name).is_file()} == set()
+    assert ("docs/centres.md", "") in named
+    for name, anchor in named:
+        assert anchor in {"", *anchors(ROOT / name)}, name
 
 
 def test_packages_are_listed_in_import_order() -> None:

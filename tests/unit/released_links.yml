@@ -1,0 +1,89 @@
+# What the messages, alerts, comments and READMEs of releases 1.0.0 to 1.4.0 name in docs/.
+links:
+  - adresse-unique.md
+  - airgap.md
+  - airgap.md#machines-rhel
+  - alertes.md
+  - applications.md
+  - architecture.md
+  - architecture.md#les-paquets-de-citadelle
+  - archives.md
+  - autorite.md
+  - bases.md
+  - centres.md
+  - changements.md
+  - charge.md
+  - commandes.md
+  - connexion.md
+  - connexion.md#vieux-clients-en-tls-12
+  - decisions.md
+  - delais.md
+  - depannage.md
+  - deux-centres.md
+  - diagnostic.md
+  - differences.md
+  - dimensionnement.md
+  - disques.md
+  - ecarts.md
+  - env.md
+  - exploitation.md
+  - exploitation.md#ajouter-ou-retirer-un-nœud
+  - exploitation.md#vérifier-un-cluster-en-service
+  - fencer.md
+  - flux.md
+  - flux.md#noms-dns
+  - index.md
+  - installation.md
+  - installation.md#versions-de-docker
+  - machines.md
+  - migration.md
+  - mise-en-production.md
+  - mises-a-jour.md
+  - mises-a-jour.md#corrections-de-debian
+  - mises-a-jour.md#mettre-à-niveau-citadelle
+  - pannes.md
+  - pannes.md#mesuré
+  - parametres.md
+  - parametres.md#ce-que-pgbouncer-garde-dun-client
+  - parametres.md#réseau
+  - performances.md
+  - performances.md#débit
+  - performances.md#installer-et-vérifier
+  - performances.md#sauvegarder-et-restaurer
+  - personnes.md
+  - podman.md
+  - podman.md#sous-selinux
+  - pooler.md
+  - pooler.md#mode-session
+  - pooler.md#sans-mode-transaction
+  - recette.md
+  - reparation.md
+  - restauration-base.md
+  - restauration.md
+  - sauvegardes.md
+  - sauvegardes.md#perte-totale
+  - secrets.md
+  - secrets.md#chiffrer-les-secrets
+  - securite.md
+  - securite.md#ce-qui-nest-pas-couvert
+  - securite.md#filtrage-de-la-configuration-lue-dans-etcd
+  - serveurs.md
+  - succession.md
+  - supervision.md
+  - trace.md
+  - transfert.md
+  - tutorial.md
+  - tutoriel.md
+
+# Sections named in words, which the reader searches for in the page.
+titles:
+  - [airgap.md, Machines RHEL]
+  - [exploitation.md, Changer un mot de passe]
+  - [mises-a-jour.md, Changer de version d'etcd]
+  - [mises-a-jour.md, Une copie datée de Debian testing]
+  - [sauvegardes.md, Perte totale]
+  - [sauvegardes.md, Tout a brûlé]
+  - [sauvegardes.md, Un fichier abîmé ou perdu]
+  - [securite.md, Ce que les pods croient d'etcd]
+  - [securite.md, Ce qui n'est PAS couvert]
+  - [securite.md, Filtrage de la configuration lue dans etcd]

@@ -165,12 +165,19 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
             raise Exit("", code=1)
 
 
-@task(help=JSON)
-def doctor(_c: Context, json: bool = False) -> None:
+@task(help={**JSON, "report": "Écrire dans ce fichier une archive (tar.gz) pour qui vous aide."})
+def doctor(_c: Context, json: bool = False, report: str | None = None) -> None:
     """Dire quoi faire ensuite, le plus urgent d'abord, et pourquoi.
 
     Regarde l'état, les échéances, le primaire, chaque base et les poolers ; ne change rien.
+    L'archive de --report n'a ni secret, ni SQL, ni donnée ; code 1 si elle est incomplète.
     """
+    if report is not None:
+        from citadelle.commands.support import command
+
+        command.run(report, as_json=json)
+        return
+
     from citadelle.deploy import images
     from citadelle.machines import subnet
     from citadelle.observe import doctor as doctor_

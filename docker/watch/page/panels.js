@@ -37,7 +37,9 @@ export function showEntrances({ nodes, ports, poolers }) {
 
 function alertItem({ labels, annotations, activeAt }) {
   const since = `${labels.gravite}, depuis ${clock(Date.parse(activeAt) / 1000)}`;
-  const said = [annotations.resume, annotations.action].map((text) => el("p", {}, unbroken(text)));
+  const texts = [annotations.resume, annotations.action];
+  if (annotations.runbook) texts.push(`Runbook : ${annotations.runbook}`);
+  const said = texts.map((text) => el("p", {}, unbroken(text)));
   return el("li", { "data-gravite": labels.gravite }, el("small", {}, since), ...said);
 }
 

@@ -47,6 +47,16 @@ def test_what_would_send_nothing_is_refused(changes: dict[str, str], words: str)
     assert words in refusal(**RECEIVERS | changes)
 
 
+def test_every_alert_links_to_its_runbook() -> None:
+    (watcher,) = [c for c in CONTAINERS if c.role == "watch"]
+    topology = factory.topology(**RECEIVERS)
+    groups = yaml.safe_load(render.files(topology, watcher, "")["alertes.yml"])["groups"]
+
+    for rule in (rule for group in groups for rule in group["rules"]):
+        assert rule["annotations"]["runbook"] == f"docs/alertes.md#{rule['alert'].lower()}"
+    assert ".Annotations.runbook" in render.files(topology, SENDER, "")["alertmanager.yml"]
+
+
 def test_path_of_the_webhook_is_hidden() -> None:
     """It often is the webhook's only secret."""
     settings = factory.topology(**RECEIVERS).settings

@@ -15,6 +15,7 @@ from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import listeners, pools
+from citadelle.model.topology.credentials import REFUSED_GROUP
 
 Check = Callable[[Cluster], Finding]
 KEYS = "/etc/citadelle/tls"
@@ -98,8 +99,15 @@ def _clients(cluster: Cluster) -> Finding:
 def _differences(cluster: Cluster, node: str, expected: Mapping[str, str]) -> Iterator[str]:
     found = configuration(cluster, node)
     for name, value in expected.items():
-        if found.get(name) != value:
+        if found.get(name) not in (value, value + _allowed_suffix(name, node)):
             yield f"{name} = « {found.get(name, 'absent')} » (attendu : « {value} »)"
+
+
+def _allowed_suffix(name: str, node: str) -> str:
+    """Return the condition that may end auth_query; it can only refuse more accounts."""
+    group = f"pg_catalog.to_regrole('{REFUSED_GROUP}{node}')"
+    condition = f" WHERE pg_catalog.pg_has_role(usename, {group}, 'MEMBER') IS NOT TRUE"
+    return condition if name == "auth_query" else ""
 
 
 def _formatted(expected: Mapping[str, str]) -> str:

@@ -1,0 +1,168 @@
+"""Operate a cluster without some frozen nodes, then without its preferred site.
+
+The tests run in order, each from the state that the previous one left.
+"""
+
+import subprocess
+
+import pytest
+import yaml
+
+from citadelle.base.progress import wait_until
+from citadelle.clients import haproxy
+from citadelle.deploy import containers
+from citadelle.recovery.restore import in_place
+from tests import arena, operator
+from tests.jobs import ELSEWHERE, Jobs
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+FROZEN = ("etcd2", "pg2", "pgbouncer1")
+SITE = ("etcd1", "etcd2", "pg1", "pg2", "haproxy1", "pgbouncer1")
+
+
+@pytest.fixture(scope="module")
+def jobs():
+    with arena.raised("absent", REMOTE_REPLICATION="asynchrone") as cluster:
+        yield Jobs(cluster.home)
+
+
+def docker(jobs, order, nodes):
+    subprocess.run(["docker", order, *map(jobs.cluster.topology.container, nodes)], check=True)
+
+
+def test_restart_does_not_wait_for_a_stopped_node(jobs):
+    docker(jobs, "stop", ["pg3", "etcd3"])
+
+    jobs.restart_pooler()
+
+    jobs.run("up")
+
+
+def test_frozen_nodes_are_left_out(jobs):
+    for name in ("moved", "locked", "open"):
+        jobs.add_database(name)
+    docker(jobs, "pause", FROZEN)
+    jobs.absent = FROZEN
+    jobs.wait_members()
+    jobs.declare_roles(moved={"networks": [ELSEWHERE]}, locked={"login": "non"})
+
+    jobs.change_setting()
+
+    assert jobs.status()["absent_nodes"] == [*FROZEN]
+    assert not jobs.ways_in("moved") | jobs.ways_in("locked")
+
+
+def test_remote_replica_can_be_made_the_second_copy(jobs):
+    operator.change_env(jobs.home, REMOTE_REPLICATION="secours")
+
+    jobs.run("up")
+
+    assert [one["role"] for one in jobs.status()["members"]] == ["leader", "sync_standby"]
+
+
+def test_primary_returns_to_its_site_after_a_restart(jobs):
+    jobs.run("roll", "--node", "pg1")
+
+    assert jobs.status()["leader"] == "pg1"
+
+
+@pytest.mark.parametrize("task", ["restart", "roll"])
+@pytest.mark.parametrize("node", ["etcd1", "pgbouncer2"])
+def test_outage_needs_consent(jobs, task, node):
+    started = containers.inspected(jobs.cluster)[node].started
+
+    assert "--yes accepte cette coupure" in jobs.run(task, "--node", node, code=2)
+    assert containers.inspected(jobs.cluster)[node].started == started
+
+
+def test_change_that_would_shut_them_out_is_refused(jobs):
+    port = jobs.cluster.settings.etcd_peer_port
+    operator.change_env(jobs.home, ETCD_PEER_PORT=str(port + 50))
+    try:
+        assert "ETCD_PEER_PORT ne peut pas changer" in jobs.run("up", "--yes", code=2)
+    finally:
+        operator.change_env(jobs.home, ETCD_PEER_PORT=str(port))
+
+
+def test_returning_nodes_admit_nobody_whose_access_was_withdrawn(jobs):
+    docker(jobs, "unpause", FROZEN)
+    jobs.absent = ()
+    routing = haproxy.Routing(jobs.cluster)
+
+    def not_read():
+        serves = "pg2" in routing.routes()["haproxy1"]["ro"]
+        assert not jobs.ways_in("moved") | jobs.ways_in("locked")
+        return None if serves else "pg2"
+
+    wait_until(not_read, "Lectures", 120, poll=0)
+    jobs.wait_members()
+    wait_until(not_read, "Lectures", 120)
+    assert {"haproxy1 ro", "pgbouncer1 pooled"} <= jobs.ways_in("open")
+    assert any("pas à jour : pg2" in warning for warning in jobs.status()["warnings"])
+
+    jobs.run("up")
+
+    jobs.assert_level()
+    assert not jobs.ways_in("moved")
+
+
+def test_ordinary_jobs_after_a_takeover(jobs):
+    operator.change_env(jobs.home, SYNCHRONOUS_STRICT="oui")
+    jobs.run("up")
+    docker(jobs, "kill", SITE)
+    jobs.absent = SITE
+    jobs.run("dr.promote", "--confirm", "promouvoir pg3, dc1 est perdu")
+
+    jobs.play_table("later")
+    jobs.run("rotate", "--certificates")
+    jobs.run("certs.renew")
+
+    assert "dr.failback" in jobs.run("restart", "--node", "pg1", "--yes", code=2)
+
+
+def test_lone_primary_restarts_with_consent(jobs):
+    more = jobs.cluster.settings.pg_max_connections + 10
+    operator.change_env(jobs.home, PG_MAX_CONNECTIONS=str(more))
+
+    assert "Coupure du service" in jobs.run("up", code=2)
+    jobs.run("up", "--yes", "--drain", "1")
+
+    assert jobs.values("SHOW max_connections") == {str(more)}
+    jobs.assert_rows("later")
+
+
+def test_cluster_is_restored_on_the_remote_site(jobs):
+    jobs.restore_cluster("later")
+
+
+def test_replica_is_added_and_rebuilt_on_the_remote_site(jobs):
+    described = yaml.safe_load(jobs.home.machines.read_text())
+    [machine] = described["machines"].values()
+    machine["nodes"]["pg4"] = {"datacenter": "remote", "rack": "d", "priority": 5}
+    jobs.home.machines.write_text(yaml.safe_dump(described, sort_keys=False))
+
+    jobs.run("certs", "up", "--yes")
+    jobs.run("node.rebuild", "pg4", "--yes")
+
+    assert jobs.values("TABLE public.kept", "later") == {"1"}
+
+
+def test_lost_site_was_never_started(jobs):
+    found, topology = containers.inspected(jobs.cluster), jobs.cluster.topology
+    lost = [found[name] for node in SITE for name in topology.services(node)]
+
+    assert {(one.running, one.restart_policy) for one in lost} == {(False, "no")}
+
+
+def test_failback_brings_the_site_level(jobs):
+    jobs.absent = ()
+
+    jobs.run(
+        "dr.failback", "--confirm", "réintégrer dc1, ses écritures non répliquées sont abandonnées"
+    )
+
+    jobs.assert_level()
+    assert jobs.values("TABLE public.kept", "later") == {"1"}
+    assert in_place.nodes_with_former_data(jobs.cluster) == ["pg1", "pg2", "pg3"]
+    assert not jobs.ways_in("moved") | jobs.ways_in("locked")

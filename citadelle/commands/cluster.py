@@ -191,7 +191,7 @@ def doctor(_c: Context, json: bool = False, report: str | None = None) -> None:
         seen = replace(seen, operations=status.operations_in_progress(cluster, seen))
         if not seen.leader:
             why = seen.causes or [*seen.problems(), "« invoke up » relance ce qui est arrêté."]
-            why = [*why, *(operation.message for operation in seen.operations)]
+            why = [*why, *seen.full_disks, *(operation.message for operation in seen.operations)]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         try:
             found = doctor_.advise(seen, doctor_facts.read(cluster, seen.leader))

@@ -17,7 +17,6 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import (
-    available_cluster,
     current_cluster,
     exit_with,
     handle_errors,
@@ -57,7 +56,7 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
     from citadelle.observe import activity, notify_queue
 
     with handle_errors("rien n'a été changé"):
-        cluster = available_cluster()
+        cluster = current_cluster()
         if node and node not in cluster.pg:
             raise CitadelleError(f"PostgreSQL inconnu : {node}. Connus : {', '.join(cluster.pg)}.")
         node = node or Patroni(cluster).require_leader()

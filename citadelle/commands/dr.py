@@ -19,6 +19,7 @@ from citadelle.commands.shared import (
     handle_errors,
     require_one_machine,
     require_unchanged,
+    warn,
 )
 
 if TYPE_CHECKING:
@@ -90,11 +91,14 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
     Ses membres etcd sont effacés et reviennent un à un ; ses PostgreSQL passent par pg_rewind.
     Exemple : invoke dr.failback
     """
+    from citadelle.apply.plan import planner
+    from citadelle.observe import status
     from citadelle.recovery.dr import failback as failback_
 
     with handle_errors(RESUME), cluster_lock("dr.failback"):
         cluster = current_cluster()
         failback_.show(failback_.run(cluster, Steps(), _ask(confirm), rebuild=rebuild))
+        warn(planner.pending(cluster, status.health(cluster))[0])
 
 
 def _drill(task_name: str, name: str, yes: bool, runs: int = 1) -> None:

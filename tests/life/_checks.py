@@ -1,5 +1,6 @@
 """Compare a site with its model."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
@@ -8,6 +9,7 @@ from tests.life._model import APP, database_of
 
 # Of the passwords that an account had, the last ones are tried, and always the one in force.
 TRIED_PASSWORDS = 3
+DATABASE = re.compile(r"« \w+ »")
 
 
 def differences(site, model):
@@ -62,12 +64,19 @@ def _trust(site, reader, model):
 
 
 def _status(code, status, model):
-    if not _name_exactly(status["problems"], model.absent) or code != bool(model.absent):
+    # The problem of a database quotes its name; those of the nodes that are away are expected.
+    problems = [one for one in status["problems"] if not model.away or DATABASE.search(one)]
+    if status["absent_nodes"] != sorted(model.away):
+        yield f"status: {status['absent_nodes']} are absent, not {model.away}"
+    if not _name_exactly(problems, model.absent) or code != bool(model.absent or model.away):
         yield f"status: code {code}, {status['problems']}, and {model.absent} are absent"
     expected = ["upgrade"] if model.before_upgrade else []
+    if len(model.away) > 1:
+        expected.append("takeover")
     if [one["kind"] for one in status["operations"]] != expected:
         yield f"status: operations {status['operations']}"
-    if len(status["members"]) != (4 if model.fourth_node else 3):
+    nodes = ["pg1", "pg2", "pg3", *(["pg4"] if model.fourth_node else [])]
+    if {one["name"] for one in status["members"]} | {*model.away} != {*nodes, *model.away}:
         yield f"status: members {status['members']}"
     if model.vault_outdated not in (None, says_vault_outdated(status)):
         yield f"status: vault outdated is {model.vault_outdated}, with {status['warnings']}"

@@ -13,6 +13,7 @@ from collections import Counter
 from datetime import UTC, datetime
 
 from tests.life import _checks, _equipment_steps  # noqa: F401  # it registers its steps
+from tests.life._absence_steps import choices
 from tests.life._model import APP, Model
 from tests.life._site import Interruption
 from tests.life._steps import KINDS
@@ -37,13 +38,18 @@ class Life:
         """Yield steps, each of which is possible once the previous one has been played."""
         chance = random.Random(seed)  # noqa: S311  # a seed must give the same steps
         for number in range(1, count):
-            kinds = [name for name, kind in KINDS.items() if kind.choices(self.model)]
+            kinds = [name for name in KINDS if choices(name, self.model)]
+            if number == count // 4:  # every life has a loss, unless an upgrade is in progress
+                kinds = [name for name in kinds if name.startswith("lose_")] or kinds
             [name] = chance.choices(kinds, [*map(self._weight, kinds)])
-            words = [str(number), name, chance.choice(KINDS[name].choices(self.model))]
+            words = [str(number), name, chance.choice(choices(name, self.model))]
             if chance.random() < INTERRUPTED_SHARE:
                 most = chance.choice((2, 4, 14))
                 words.append(f"{chance.choice(('SIGINT', 'SIGKILL'))}@{chance.randint(1, most)}")
             yield " ".join(filter(None, words))
+        if self.model.away:
+            yield f"{count} bring_back"
+            count += 1
         yield f"{count} total_loss latest-vault"
 
     def _weight(self, name):
@@ -65,7 +71,7 @@ class Life:
 
     def _play(self, line):
         number, name, arguments, sent, nth = LINE.fullmatch(line).groups()
-        assert arguments in KINDS[name].choices(self.model), f"{line}: needs an earlier step"
+        assert arguments in choices(name, self.model), f"{line}: needs an earlier step"
         print(line, flush=True)
         self.played.append(line)
         self.site.interruption = Interruption(signal.Signals[sent], int(nth)) if sent else None

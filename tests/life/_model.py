@@ -49,6 +49,8 @@ class Model:
     # These nodes have a dedicated disk.
     on_disk: set = field(default_factory=set)
     updated: bool = False
+    # These nodes are frozen, or lost with their site.
+    away: tuple = ()
     # None means that the last commands may or may not have changed what a vault holds.
     vault_outdated: bool | None = True
     # This is what the previous workstation declared when the operator left it.

@@ -23,6 +23,7 @@ from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
+from citadelle.observe import absence
 from tests import authority, operator
 from tests.site import _loops
 
@@ -179,7 +180,7 @@ class Site:
         path.write_text(yaml.safe_dump({k: v for k, v in contents.items() if v}, sort_keys=False))
 
     def reader(self):
-        return Reader(self.cluster)
+        return Reader(absence.find(self.cluster))
 
 
 class Reader:

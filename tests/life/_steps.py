@@ -17,6 +17,8 @@ from tests.life._site import Interruption
 
 NAMES, LOCALES = ("a", "b", "c", "d"), ("fr-FR", "de-DE")
 PASSPHRASE = "quatre mots pour le coffre\n"
+PREFERRED_SITE = ("pg1", "pg2", "etcd1", "etcd2", "haproxy1", "pgbouncer1")
+FAILBACK = "réintégrer dc1, ses écritures non répliquées sont abandonnées"
 # A step's weight in the draw falls with its duration.
 QUICK, SLOW, VERY_SLOW = 6, 2, 0.5
 # 17.12 records a column option that an older PostgreSQL 18 refuses.
@@ -395,13 +397,14 @@ def switchover(site, model):
 
 @step(SLOW, lambda _: ["pg3", "etcd1", "pgbouncer1", "haproxy2", "backup1"])
 def restart(site, model, node):
-    site.run_interruptibly("restart", node)
-    site.run("start")
+    site.run_interruptibly("restart", node, "--yes")
+    if not model.away:
+        site.run("start")
 
 
 @step(SLOW, lambda _: ["pg1", "pg2", "haproxy1"])
 def roll(site, model, node):
-    site.run_interruptibly("roll", "--node", node)
+    site.run_interruptibly("roll", "--node", node, "--yes")
 
 
 @step(SLOW, lambda _: ["pg3", "etcd2"])
@@ -464,13 +467,16 @@ def failover(site, model):
     site.run("switchover")
 
 
+def take_over(site):
+    _lose(site, PREFERRED_SITE)
+    site.run_interruptibly("dr.promote", "--confirm", "promouvoir pg3, dc1 est perdu")
+
+
 @step(VERY_SLOW)
 def takeover_and_failback(site, model):
-    _lose(site, ["pg1", "pg2", "etcd1", "etcd2", "haproxy1", "pgbouncer1"])
-    site.run_interruptibly("dr.promote", "--confirm", "promouvoir pg3, dc1 est perdu")
+    take_over(site)
     vault_export(site, model)
-    sentence = "réintégrer dc1, ses écritures non répliquées sont abandonnées"
-    site.run("dr.failback", "--confirm", sentence)
+    site.run("dr.failback", "--confirm", FAILBACK)
     model.vault_outdated = True
 
 

@@ -15,11 +15,13 @@ from citadelle.base.workspace import Home
 from citadelle.clients import ssh
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.ssh import tunnel
+from citadelle.deploy import containers
 from citadelle.machines import prepare
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file
 from citadelle.observe import status
+from citadelle.observe.operations.maintenance_state import nodes_of
 from tests import operator
 from tests.machines._laboratory import Laboratory
 from tests.machines._server import ACCOUNT, PASSWORD, system
@@ -114,3 +116,21 @@ def open_firewalls(lab: Laboratory, cluster: Cluster) -> None:
     for block in invoke(cluster, "flows", "--form", "firewalld").split("# ")[1:]:
         name, *lines = block.splitlines()
         lab.hosts[name].sh("\n".join(line for line in lines if "--direct" not in line))
+
+
+@contextmanager
+def turned_off(lab, jobs, server):
+    """Cut a server's power for the block; it has started its own nodes again when this ends."""
+    lab.hosts[server].cut_power()
+    jobs.absent = nodes = nodes_of(jobs.cluster.topology, server)
+    jobs.wait_members()
+    yield
+    lab.hosts[server].boot()
+    jobs.absent = ()
+
+    def stopped():
+        # A PostgreSQL node that has missed a restore does not start.
+        states = containers.health(jobs.cluster)
+        return ", ".join(n for n in nodes if states[n] != "healthy" and n not in jobs.cluster.pg)
+
+    wait_until(lambda: stopped() or None, f"{server} de retour", BACK_SECONDS)

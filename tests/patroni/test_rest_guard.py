@@ -54,7 +54,7 @@ CHANGES = [
     "DELETE /switchover",
     "DELETE /restart",
 ]
-# The cluster does not use these endpoints, and Patroni asks for no password on /mpp.
+# The cluster does not use these endpoints.
 CLOSED = ["POST /mpp", "GET /mpp", "POST /citus", "POST /sigterm"]
 
 
@@ -115,7 +115,7 @@ def test_unused_endpoints_are_closed_even_to_the_operator(guard: Guard, order: s
 @pytest.mark.parametrize("method", ["POST_mpp", "POST_failsafe", "GET_config", "BREW"])
 @pytest.mark.parametrize("name", ["operator", HAPROXY[0]])
 def test_unknown_method_reaches_no_function(cluster: Cluster, name: str, method: str) -> None:
-    """Patroni calls `do_` plus the method name, so POST_mpp would run /mpp without a password."""
+    """Patroni calls `do_` plus the method name, so POST_mpp would run /mpp on any path."""
     request = f"{method} /health HTTP/1.1\r\nHost: {PEER}\r\nContent-Length: 0\r\n\r\n"
     place = str(cluster.topology.address(PEER, "pg")), cluster.settings.patroni_rest_port
     answer = tls.answer(*place, request.encode(), https.context(cluster.home, "rest", name), PEER)

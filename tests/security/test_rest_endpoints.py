@@ -31,7 +31,7 @@ CHANGES = (
     "DELETE /switchover",
     "POST /failsafe",
 )
-# The guard refuses these to every caller, since Patroni asks for no password on /mpp.
+# The guard refuses these to every caller, since the cluster does not use them.
 CLOSED = ("POST /mpp", "POST /citus", "POST /sigterm")
 # Patroni might treat these spellings as one of the closed paths.
 SPELLINGS = (

@@ -43,6 +43,7 @@ PAGES = {
     "docs/connexion.md": ("clients",),
     "docs/pooler.md": ("pgbouncer",),
     "docs/tutoriel.md": ("lifecycle",),
+    "docs/urgence.md": ("chaos",),
     "docs/exemples/ancien_serveur.sql": ("current", "databases", "life", "machines"),
     "docs/exemples/application.py": ("e2e",),
     "docs/exemples/databases.yml": ("applications",),

@@ -17,10 +17,9 @@ import httpx
 from citadelle.apply import bootstrap, dynamic_config, readiness, restart_stopped
 from citadelle.apply.degraded import missed_restore
 from citadelle.apply.nodes import etcd_member
-from citadelle.apply.plan import planner
 from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain, wait_until
+from citadelle.base.progress import Steps, console, wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff.disk_volumes import store
@@ -29,7 +28,7 @@ from citadelle.deploy import containers, disk_checks
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.disk_layout import node_of, paths
-from citadelle.observe import node_progress, status
+from citadelle.observe import node_progress
 from citadelle.observe.operations import dr_state
 from citadelle.observe.operations.dr_state import Takeover
 from citadelle.recovery.dr import assessment, catch_up, fence, quorum
@@ -134,8 +133,6 @@ def run(
     done = _switch_back(cluster, steps)
     dr_state.forget(cluster.home)
     _require_healthy(cluster, steps)
-    for note in planner.pending(cluster, status.health(cluster))[0]:
-        console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)
     return Failback(tuple(steps.durations), time.monotonic() - start, rebuilt, done)
 
 

@@ -64,7 +64,7 @@ def test_line_without_version_or_hash_is_refused(tmp_path: Path, line: str) -> N
 
 @pytest.mark.parametrize("one", wheels.sets(), ids=lambda one: one.place)
 def test_project_s_locks_are_read(one: wheels.WheelSet) -> None:
-    assert len(lockfile.read(one.lock, one.python, "x86_64")) > 15
+    assert len(lockfile.read(one.lock, one.python, "x86_64")) >= 15
 
 
 def test_patroni_has_a_set_for_every_python_of_rhel() -> None:

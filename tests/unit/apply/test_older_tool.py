@@ -40,7 +40,7 @@ def site(tmp_path, monkeypatch):
     found = Site(Cluster.load(home))
     pki.ensure(found.cluster)
     monkeypatch.setenv(HOME_VARIABLE, str(tmp_path))
-    monkeypatch.setattr(applied.etcd, "as_root", lambda _: found)
+    monkeypatch.setattr(applied.etcd, "as_root", lambda *_: found)
     monkeypatch.setattr(applied.containers, "observe", lambda _: (found.containers, {}))
     monkeypatch.setattr(applied, "owned", lambda *_: found.volumes)
     monkeypatch.setattr(release, "current", lambda: release.Release(found.tool, None))

@@ -9,11 +9,12 @@ import signal
 import pytest
 from invoke.exceptions import Exit
 
-from citadelle.apply import bootstrap, readiness, teardown
+from citadelle.apply import restart, teardown
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.commands import shared, terminals
 from citadelle.model.cluster import Cluster
+from citadelle.observe.snapshot import Status
 from tests.unit import factory
 
 TOPOLOGY = factory.topology()
@@ -87,7 +88,7 @@ def docker_calls(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
     """Return the list that records the calls to docker."""
     found: list[tuple[str, ...]] = []
     monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: found.append(argv))
-    monkeypatch.setattr(readiness, "wait_healthy", lambda *_: None)
+    monkeypatch.setattr(restart, "wait_progressing", lambda *_: None)
     return found
 
 
@@ -97,7 +98,7 @@ def test_restart_takes_machines_only(
 ) -> None:
     """Restarting a pause container would leave its pod in a dead network namespace."""
     with pytest.raises(CitadelleError, match=f"Nœud inconnu : {node}"):
-        bootstrap.restart(certified_cluster, node)
+        restart.prepare(certified_cluster, node)
 
     assert docker_calls == []
 
@@ -106,7 +107,7 @@ def test_restart_leaves_the_network(
     certified_cluster: Cluster, docker_calls: list[tuple[str, ...]]
 ) -> None:
     """PostgreSQL, its gateway and its sidecars restart, but not the pause container."""
-    bootstrap.restart(certified_cluster, "pg1")
+    restart.run(certified_cluster, "pg1", Status(certified_cluster.topology, "", [], [], {}))
 
     names = [f"citadelle-pg1{part}" for part in ("", "-gw", "-log", "-agent", "-metrics")]
     assert docker_calls == [("restart", "--time=60", *names)]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.apply import bootstrap, teardown
+from citadelle.apply import bootstrap, restart, teardown
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.lab import sandbox
@@ -60,7 +60,7 @@ def test_down_is_refused_after_a_takeover(home: Home) -> None:
 def test_restart_is_refused_after_a_takeover(home: Home) -> None:
     """Restarting a node of the lost site is refused."""
     with pytest.raises(CitadelleError, match=r"dr\.failback"):
-        bootstrap.restart(factory.cluster(home), "pg1")
+        restart.prepare(factory.cluster(home), "pg1")
 
 
 def test_faults_are_refused_after_a_takeover(home: Home) -> None:

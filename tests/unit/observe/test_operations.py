@@ -35,7 +35,7 @@ def site(monkeypatch, tmp_path):
 
     monkeypatch.setattr(engine.containers, "find", find)
     monkeypatch.setattr(engine, "execute", lambda *_, **__: found.restore)
-    monkeypatch.setattr(restore_state, "read", restore_state.peek)
+    monkeypatch.setattr(restore_state, "read", lambda one: restore_state.peek(one, one.pg))
     monkeypatch.setattr(load_state, "run_sql", lambda *_, **__: json.dumps(found.loads))
     monkeypatch.setattr(accounts, "was_opened", lambda *_: True)
     monkeypatch.setattr(maintenance_state, "read", lambda _: found.maintenance)

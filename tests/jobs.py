@@ -23,7 +23,9 @@ class Jobs:
 
     def __init__(self, home):
         self.home, self.absent = home, ()
-        self.passwords, self.seconds = {}, {}
+        self.passwords, self.databases = {}, {}
+        # These are the last duration of each task, and those of each `play_table`.
+        self.seconds, self.tables = {}, {}
         self.work_mem = 8
 
     @property
@@ -66,7 +68,7 @@ class Jobs:
         cluster = self.cluster
         nodes = self.present(cluster.pgbouncer if service == "pooled" else cluster.haproxy)
         point = cluster.topology.endpoint(service, node or nodes[0])
-        login = {"dbname": name, "user": name, "password": self.passwords[name]}
+        login = {"dbname": self.databases[name], "user": name, "password": self.passwords[name]}
         place = {"host": point.host, "port": point.port}
         return psycopg.connect(
             **connect.parameters(cluster, service) | login | place, autocommit=True
@@ -104,6 +106,7 @@ class Jobs:
 
     def take_password(self, name, said):
         [self.passwords[name]] = re.findall(r"cette seule fois : (\S+)", said)
+        [self.databases[name]] = re.findall(r"Base : (\w+)", said)
 
     def restart_pooler(self):
         self.run("restart", "--node", self.present(self.cluster.pgbouncer)[-1], "--yes")
@@ -133,7 +136,7 @@ class Jobs:
         self.home.databases.write_text(yaml.safe_dump(declared, sort_keys=False))
 
     def play_table(self, name):
-        """Play the four commonest jobs, and return the seconds that each took."""
+        """Play the four commonest jobs on a new database."""
         self.seconds = {}
         self.change_setting()
         self.restart_pooler()
@@ -143,7 +146,7 @@ class Jobs:
             assert "besoin de son dépôt" in said
         else:
             self.restore_database(name)
-        return dict(self.seconds)
+        self.tables[name] = dict(self.seconds)
 
     def assert_level(self):
         status, plan = self.status(), json.loads(self.run("plan", "--json"))

@@ -351,8 +351,8 @@ def reconcile(
     refused, leader = None, Patroni(cluster).require_leader()
     withdrawn_access.refuse_on_absent(cluster, leader, former_rules or {})
     try:
-        if accounts.ensure(cluster.topology, leader):
-            withdrawn_access.outdate_replicas(cluster.topology, leader)
+        with withdrawn_access.changing_accounts(cluster, leader):
+            accounts.ensure(cluster.topology, leader)
     except declared.RefusedError as error:
         refused = error
     dynamic_config.ensure_dynamic_configuration(cluster)

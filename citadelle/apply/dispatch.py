@@ -80,8 +80,8 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
                 reload.reconnect(cluster)
         elif action.kind is Kind.SQL:
             leader = Patroni(cluster).require_leader()
-            accounts.ensure(cluster.topology, leader, report)
-            withdrawn_access.outdate_replicas(cluster.topology, leader)
+            with withdrawn_access.changing_accounts(cluster, leader):
+                accounts.ensure(cluster.topology, leader, report)
             if action.changes:
                 reload.reconnect(cluster)
         elif action.kind is Kind.CONFIGURE:

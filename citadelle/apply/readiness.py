@@ -39,7 +39,11 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
 
 def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: None) -> None:
     """Wait until every replica streams, one of them synchronously; report their progress."""
-    patroni, advice = Patroni(cluster), "« invoke status » dit ce qui retient chaque réplica."
+    patroni = Patroni(cluster)
+    advice = (
+        "« invoke status » dit ce qui retient chaque réplica. S'il doit rester en panne, "
+        "« invoke up --without NŒUD » se passe de lui."
+    )
 
     def missing() -> str | None:
         found = _unready(patroni)

@@ -109,6 +109,20 @@ def _history(cluster: Cluster, *, as_json: bool) -> None:
         console.print("Rien n'est encore inscrit : « invoke up » commence l'historique.")
 
 
+def _without(cluster: Cluster, typed: str) -> Cluster:
+    """Return the cluster in which the nodes of --without are absent."""
+    from citadelle.apply import bootstrap
+    from citadelle.clients.patroni import Patroni
+    from citadelle.observe import absence
+
+    nodes = typed.lower().replace(",", " ").split()
+    for node in nodes:
+        bootstrap.require_known(cluster.topology, node)
+    if nodes and (leader := Patroni(cluster).leader()) in nodes:
+        raise CitadelleError(f"--without : {leader} est le primaire (« invoke switchover »).")
+    return absence.excluding(cluster, nodes)
+
+
 def _outage(found: Plan) -> str:
     """Return the announcement of a plan's outage, if it has one."""
     causes = "; ".join(f"{one.target} : {one.reason}" for one in found.actions if one.outage)
@@ -142,6 +156,7 @@ def _approver(*, yes: bool) -> Callable[[Plan], None]:
         "yes": "Accepter une coupure sans confirmation.",
         "force": "Appliquer ces fichiers même si un autre poste en a appliqué d'autres.",
         "revert_drift": "Annuler aussi ce qui a été changé à la main (« invoke plan » le montre).",
+        "without": "Nœuds en panne à laisser tels quels, séparés par des virgules.",
         **DRAIN_HELP,
         **WAIT_HELP,
     }
@@ -154,6 +169,7 @@ def up(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
     revert_drift: bool = False,
+    without: str = "",
 ) -> None:
     """Amener le cluster à l'état décrit, prêt à servir.
 
@@ -172,7 +188,7 @@ def up(
 
     approve = _approver(yes=yes)
     with handle_errors(), cluster_lock("up"):
-        cluster = available_cluster()
+        cluster = _without(available_cluster(), without)
         settle_records(cluster)
         if revert_drift:
             confirm_on_terminal("Tout ce qui a été changé à la main sera annulé.", yes=yes)

@@ -41,6 +41,12 @@ HIDE_FROM_LOGS = (
 VERIFIERS = r"""
 SELECT rolname || ' ' || coalesce(rolpassword, '-') FROM pg_authid WHERE rolname !~ '\n';
 """
+# An absent node that refuses an owner also refuses its reader (apply/degraded/withdrawn_access.py).
+SAME_REFUSALS = r"""
+SELECT format('GRANT %I TO %I', pg_get_userbyid(roleid), {account}) FROM pg_auth_members
+WHERE pg_get_userbyid(member) = {owner} AND pg_get_userbyid(roleid) ^@ 'citadelle_refuses_par_'
+\gexec
+"""
 OPENED = "SELECT FROM pg_authid WHERE rolname = {} AND (rolcanlogin OR rolpassword IS NOT NULL)"
 
 
@@ -174,7 +180,8 @@ def create_reader_role(topology: Topology, leader: str, owner: str) -> str:
         leader,
         f"{_create_role_sql(name)}COMMENT ON ROLE {identifier(name)} IS '{READER_COMMENT}';",
     )
-    run_sql(topology, leader, _copy_settings_sql(topology, leader, owner, name))
+    refusals = SAME_REFUSALS.format(account=literal(name), owner=literal(owner))
+    run_sql(topology, leader, refusals + _copy_settings_sql(topology, leader, owner, name))
     return name
 
 

@@ -6,10 +6,12 @@ not failed back. What it misses needs no record: the plan shows it when the node
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import ssh
+from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Absence, Topology
@@ -35,16 +37,18 @@ def find(cluster: Cluster) -> Cluster:
 
 
 def _lost_nodes(cluster: Cluster, found: containers.Found, silent: dict[str, str]) -> set[str]:
-    """Return the nodes that a takeover has fenced, unless one is back or all are new."""
+    """Return the nodes that a takeover has fenced, unless they are back or all are new."""
     takeover, topology = dr_state.load(cluster.home), cluster.topology
     if not (takeover and takeover.finished and takeover.node in found):
         return set()
     fenced_kinds = (*cluster.etcd, *cluster.pg, *cluster.haproxy, *cluster.pgbouncer)
     lost = {node for node in fenced_kinds if topology.datacenter(node) == takeover.lost}
     existing = [found[node] for node in lost if node in found]
-    if any(one.running or one.restart_policy != "no" for one in existing):
-        return set()
     is_silent = any(topology.machine(node).name in silent for node in lost)
+    if any(one.running or one.restart_policy != "no" for one in existing):
+        # Part of the site has started by itself, but the failback needs all its machines.
+        still_serves = is_silent and Patroni(cluster).state(takeover.node).get("role") == "primary"
+        return lost if still_serves else set()
     return lost if existing or is_silent else set()
 
 
@@ -73,3 +77,10 @@ def including(cluster: Cluster, node: str) -> Cluster:
     topology = cluster.topology
     left = replace(topology.absence, names=topology.absence.names - {*topology.services(node)})
     return replace(cluster, topology=replace(topology, absence=left))
+
+
+def excluding(cluster: Cluster, nodes: Iterable[str]) -> Cluster:
+    """Return the cluster in which these nodes are absent too, because the operator says so."""
+    topology = cluster.topology
+    more = replace(topology.absence, names=topology.absence.names.union(nodes))
+    return replace(cluster, topology=replace(topology, absence=more))

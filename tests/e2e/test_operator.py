@@ -55,6 +55,7 @@ def test_status_json_keys(cluster: Cluster) -> None:
         "pending_changes",
         "citadelle",
         "silent_machines",
+        "absent_nodes",
         "maintenance",
         "operations",
         "virtual_address",

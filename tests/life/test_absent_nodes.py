@@ -4,14 +4,18 @@ The tests run in order, each from the state that the previous one left.
 """
 
 import subprocess
+from datetime import datetime
 
 import pytest
 import yaml
 
-from citadelle.base.progress import wait_until
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps, wait_until
 from citadelle.clients import haproxy
 from citadelle.deploy import containers
+from citadelle.observe import absence
 from citadelle.recovery.restore import in_place
+from citadelle.recovery.restore.copies import Request
 from tests import arena, operator
 from tests.jobs import ELSEWHERE, Jobs
 
@@ -31,11 +35,13 @@ def docker(jobs, order, nodes):
     subprocess.run(["docker", order, *map(jobs.cluster.topology.container, nodes)], check=True)
 
 
-def test_restart_does_not_wait_for_a_stopped_node(jobs):
+def test_stopped_nodes_need_not_be_waited_for(jobs):
     docker(jobs, "stop", ["pg3", "etcd3"])
 
     jobs.restart_pooler()
+    jobs.run("up", "--without", "pg3,etcd3")
 
+    assert containers.health(jobs.cluster)["pg3"] == "exited"
     jobs.run("up")
 
 
@@ -46,8 +52,11 @@ def test_frozen_nodes_are_left_out(jobs):
     jobs.absent = FROZEN
     jobs.wait_members()
     jobs.declare_roles(moved={"networks": [ELSEWHERE]}, locked={"login": "non"})
+    jobs.declare_roles(newcomer={"networks": [ELSEWHERE], "databases": {"open": "read-only"}})
 
     jobs.change_setting()
+    jobs.take_password("newcomer", jobs.run("db.password", "newcomer"))
+    jobs.take_password("moved_lecture", jobs.run("db.password", "moved", "--reader"))
 
     assert jobs.status()["absent_nodes"] == [*FROZEN]
     assert not jobs.ways_in("moved") | jobs.ways_in("locked")
@@ -98,6 +107,7 @@ def test_returning_nodes_admit_nobody_whose_access_was_withdrawn(jobs):
     wait_until(not_read, "Lectures", 120, poll=0)
     jobs.wait_members()
     wait_until(not_read, "Lectures", 120)
+    assert not jobs.ways_in("newcomer") | jobs.ways_in("moved_lecture")
     assert {"haproxy1 ro", "pgbouncer1 pooled"} <= jobs.ways_in("open")
     assert any("pas à jour : pg2" in warning for warning in jobs.status()["warnings"])
 
@@ -105,6 +115,30 @@ def test_returning_nodes_admit_nobody_whose_access_was_withdrawn(jobs):
 
     jobs.assert_level()
     assert not jobs.ways_in("moved")
+
+
+def test_restore_goes_on_without_the_node_that_began_it(jobs):
+    task = ("restore", "--to", jobs.delete_rows("open"), "--confirm", jobs.cluster.name)
+    jobs.take_password("open", jobs.run("db.password", "open"))
+    with operator.started(jobs.home, *task) as first:
+        first.until("… Données rendues")
+        first.process.kill()
+    docker(jobs, "kill", ["pg1-restore"])
+    without_pg1 = absence.excluding(jobs.cluster, ["pg1"])
+
+    assert "inachevée" in jobs.run("up", "--without", "pg1", code=2)
+    with pytest.raises(CitadelleError, match="pg1 a disparu"):
+        in_place.cancel(without_pg1, Steps())
+    request = Request(datetime.fromisoformat(task[2]), task[2], None)
+    in_place.run(without_pg1, request, lambda _: None, Steps())
+
+    jobs.assert_rows("open")
+    assert "déjà eu lieu" in jobs.run(*task, code=2)
+    jobs.run("up")
+    jobs.assert_level()
+    assert jobs.values("TABLE public.kept", "open") == {"1"}
+    assert in_place.nodes_with_former_data(jobs.cluster) == ["pg1", "pg2", "pg3"]
+    jobs.run("restore.forget", "--yes")
 
 
 def test_ordinary_jobs_after_a_takeover(jobs):

@@ -3,16 +3,14 @@
 Run as root: pytest -s -m "" tests/machines/bench_absent.py
 """
 
-from tests.jobs import Jobs
-from tests.machines._cluster import turned_off
+from tests.machines import test_cluster_absent
+
+jobs = test_cluster_absent.jobs
 
 
-def test_print_durations(lab, cluster):
-    jobs = Jobs(cluster.home)
-    healthy = jobs.play_table("avec_tous")
+def test_print_durations(lab, jobs):
+    jobs.play_table("avec_tous")
     for server in ("srv2", "srv3", "srv1"):
-        with turned_off(lab, jobs, server):
-            for task, seconds in jobs.play_table(f"sans_{server}").items():
-                print(f"{server} off, {task}: {seconds:.0f} s, against {healthy[task]:.0f} s")
-        jobs.run("up")
-        jobs.assert_level()
+        test_cluster_absent.test_ordinary_jobs_with_a_server_off(lab, jobs, server)
+    for state, seconds in jobs.tables.items():
+        print(state, {task: round(one, 1) for task, one in seconds.items()})

@@ -5,31 +5,63 @@ The node is put in quarantine, and the value of its key says how far the restore
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from citadelle.base import shell
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd
 from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING
 from citadelle.machines.data_volumes import CREATE_PGDATA, PGDATA, run_on_node
 from citadelle.model.cluster import Cluster
+from citadelle.observe.operations import restore_state
 from citadelle.observe.operations.restore_state import FORMER, PENDING, RECORD
 
 SET_ASIDE = shell.load(
     __file__, "missed_restore.sh", pgdata=PGDATA, former=FORMER, pending=PENDING, record=RECORD
 )
+# This is the value for a node that went away after the restore had set its data aside.
+LOST_MIDWAY = f"{RESTORING}midway"
 
 
 def begin(cluster: Cluster) -> None:
     """Put the absent nodes in quarantine, remembering the quarantine that each was already in."""
     held = etcd.read_keys(cluster).below(QUARANTINE)
     for node in cluster.pg:
-        earlier = held.get(node, "").removeprefix(RESTORING)
-        _write(cluster, node, earlier if cluster.topology.is_present(node) else RESTORING + earlier)
+        value = held.get(node, "")
+        if cluster.topology.is_present(node):
+            _write(cluster, node, _before_restore(value))
+        elif not value.startswith(RESTORING):
+            had_begun = restore_state.read(cluster).stage
+            _write(cluster, node, LOST_MIDWAY if had_begun else RESTORING + value)
+
+
+def require_cancellable(cluster: Cluster) -> None:
+    """Raise CitadelleError if an absent node has data to put back: it may have the last commits."""
+    for node in sorted({*cluster.pg} - {*cluster.topology.present(cluster.pg)}):
+        value = etcd.read_keys(cluster).texts.get(QUARANTINE + node, "")
+        if value == LOST_MIDWAY or not value.startswith(RESTORING):
+            raise CitadelleError(
+                f"{node} a disparu pendant la restauration, avec ses données d'avant. Relancez à "
+                "son retour, ou reprenez-les du dépôt : « invoke restore --to dernier »."
+            )
 
 
 def release_cancelled(cluster: Cluster) -> None:
     """Undo `begin` after a cancelled restore; the caller has seen that none is in progress."""
     for node, value in etcd.read_keys(cluster).below(QUARANTINE).items():
-        _write(cluster, node, value.removeprefix(RESTORING))
+        if value.startswith(RESTORING):
+            _write(cluster, node, _before_restore(value))
+
+
+def _before_restore(value: str) -> str:
+    return "" if value == LOST_MIDWAY else value.removeprefix(RESTORING)
+
+
+def remove_copies(cluster: Cluster, nodes: Iterable[str]) -> None:
+    """Remove the containers that were restoring these nodes' data."""
+    for node in nodes:
+        engine.containers.remove(cluster.topology.container(f"{node}-restore"))
 
 
 def _write(cluster: Cluster, node: str, value: str) -> None:
@@ -64,5 +96,6 @@ def reset_returned(cluster: Cluster, steps: Steps) -> None:
         with steps.step(f"{node} a manqué une restauration : ses données sont mises de côté"):
             for container in engine.containers.find(topology.container(node)):
                 engine.containers.stop(container.name)
+            remove_copies(cluster, [node])
             run_on_node(cluster, node, "\n".join([SET_ASIDE, CREATE_PGDATA]))
             etcd.delete_keys(cluster, QUARANTINE + node, f"copies/{node}", f"health/{node}")

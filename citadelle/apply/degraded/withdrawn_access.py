@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 
 from citadelle.apply.degraded import hba_rules
 from citadelle.apply.degraded.hba_rules import Rule
@@ -73,23 +74,50 @@ def _delivered(cluster: Cluster, kind: str) -> str:
     return OPEN
 
 
-def refuse_on_absent(cluster: Cluster, primary: str, former: Mapping[str, str]) -> None:
+@contextmanager
+def changing_accounts(cluster: Cluster, primary: str) -> Iterator[None]:
+    """Make the block's SQL hold on the nodes that will return.
+
+    An old pooler admits any account from any network, unless its rules name that account.
+    """
+    topology = cluster.topology
+    known = json.loads(run_sql(topology, primary, ACCOUNTS)) if topology.absence.names else {}
+    try:
+        yield
+    finally:
+        refuse_on_absent(cluster, primary, {"pgbouncer": OPEN}, but=known)
+        outdate_replicas(topology, primary)
+
+
+def refuse_on_absent(
+    cluster: Cluster, primary: str, former: Mapping[str, str], but: Collection[str] = ()
+) -> None:
     """Have the absent nodes refuse the accounts that are restricted since the ``former`` rules."""
     topology = cluster.topology
+    if former.get("pg", OPEN) != OPEN and REFUSED_GROUP not in former["pg"]:
+        _warn(
+            "Les nœuds absents ont les fichiers d'une version précédente, et ignoreront toute "
+            "restriction de réseau. À leur retour, tenez-en les clients à l'écart jusqu'à "
+            f"« {topology.absence.command} »."
+        )
     for kind, text in former.items():
         nodes = _absent(topology, kind)
-        if not (nodes and (accounts := _restricted(cluster, primary, nodes[0], text))):
+        restricted = _restricted(cluster, primary, nodes[0], text) if nodes else []
+        if not (accounts := [account for account in restricted if account not in but]):
             continue
         sql, members = SESSION, ", ".join(map(identifier, accounts))
         for group in (REFUSED_GROUP + node for node in nodes):
             sql += f"{CREATE.format(group)}GRANT {group} TO {members};\n"
         run_sql(topology, primary, sql)
         outdate_replicas(topology, primary)
-        warning = (
+        _warn(
             f"L'accès de {printable(', '.join(accounts))} est restreint. Du retour de "
             f"{', '.join(nodes)} jusqu'à « {topology.absence.command} », il y sera refusé."
         )
-        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+
+
+def _warn(warning: str) -> None:
+    console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
 
 
 def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[str]:
@@ -117,7 +145,7 @@ def _for_clients(topology: Topology, text: str) -> list[Rule]:
 
 
 def outdate_replicas(topology: Topology, primary: str) -> None:
-    """Skip enough WAL that HAProxy sends no reads to a returning replica before it is up to now."""
+    """Skip enough WAL that a returning replica gets no reads until it has replayed this point."""
     if _absent(topology, "pg"):
         # The first switch may only skip the end of a segment.
         segments = 1 + math.ceil(topology.settings.haproxy_ro_max_lag_mb / SEGMENT_MB)

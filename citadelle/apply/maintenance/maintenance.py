@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from citadelle.apply import dispatch, readiness
+from citadelle.apply.degraded import missed_restore
 from citadelle.apply.maintenance import maintenance_plan, node_maintenance, other_clusters
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
@@ -279,6 +280,7 @@ def resume(operation: OperationContext, state: Maintenance) -> None:
         raise CitadelleError(f"{name} a perdu ses conteneurs : « invoke up », puis relancez.")
     if not seen.leader:
         raise _start_at_once(cluster, actions, name)
+    missed_restore.reset_returned(cluster, operation.steps)
     for action in actions:
         dispatch.act(operation, [action])
     with operation.steps.step("Réplication synchrone habituelle"):

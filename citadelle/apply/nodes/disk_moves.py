@@ -11,9 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps, wait_progressing
 from citadelle.clients import engine, etcd
 from citadelle.clients.oneoff import disk_volumes, prune_guard
 from citadelle.clients.oneoff.confined import labels, owned
@@ -32,13 +33,13 @@ from citadelle.deploy.disk_checks import Move
 from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.disk_layout import WAL, devices, is_wal, node_of, paths
-from citadelle.observe import disks
+from citadelle.observe import disks, node_progress
 from citadelle.observe.operations import restore_state
 
 Report = Callable[[str], None]
 # Where docker/postgres/disks.py leaves the former WAL after copying it to its own disk.
 FORMER_WAL = "/pgdata/pg_wal.ancien"
-# A standby with much WAL to replay needs longer; the primary is then left as it is.
+# The wait goes on for as long as a standby's recovery advances.
 FAILOVER_SECONDS = 120
 
 
@@ -95,7 +96,8 @@ def move_after_failover(cluster: Cluster, steps: Steps, node: str) -> None:
         "coupure."
     )
     with steps.step(f"Failover : le disque de {node} est plein"):
-        wait_until(still_leads, "Failover", FAILOVER_SECONDS, advice)
+        marks = partial(node_progress.markers, cluster.topology)
+        wait_progressing(still_leads, marks, "Failover", FAILOVER_SECONDS, advice)
     with steps.step(f"{node} : changement de disque") as report:
         move(cluster, node, report)
 

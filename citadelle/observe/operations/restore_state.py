@@ -9,10 +9,11 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine
+from citadelle.clients import engine, etcd
 from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import images
-from citadelle.machines.data_volumes import DATA, run_on_node
+from citadelle.machines import data_volumes
+from citadelle.machines.data_volumes import DATA, PGDATA, run_on_node
 from citadelle.model.cluster import Cluster
 
 RECORD = f"{DATA}/restauration-inachevee"
@@ -25,6 +26,7 @@ PENDING = f"{DATA}/restauration-en-cours"
 # discarded.
 RESTORING, SETTLED, CANCELLING = "restoring", "settled", "cancelling"
 READ = f"[ ! -e {RECORD} ] || cat {RECORD}"
+IS_EMPTIED = f"if [ -e {PENDING} ] && [ ! -e {PGDATA}/PG_VERSION ]; then echo yes; fi"
 PEEK_SECONDS = 6
 # A container starts slowly on a machine whose disk is busy with the restore.
 START_SECONDS = 30
@@ -49,22 +51,41 @@ def read(cluster: Cluster) -> Record:
 
 def _find(cluster: Cluster) -> tuple[str, Record]:
     """Look on every node: the usual one may have been absent when the restore began."""
-    topology, volumes = cluster.topology, owned(cluster, "volume")
+    topology = cluster.topology
     nodes = sorted(topology.present(cluster.pg) or cluster.pg, key=topology.is_remote)
+    for name, text in _read_on(cluster, nodes, READ).items():
+        if text and not _was_left_out(cluster, name):
+            return name, _parse(text)
+    usual = next(filter(topology.priority, nodes), nodes[0])
+    if topology.lacks_postgresql and any(_read_on(cluster, nodes, IS_EMPTIED).values()):
+        # The node that was being restored is absent, and has the record.
+        return usual, Record(RESTORING, "--to MOMENT")
+    return usual, Record("", "")
 
-    def on(name: str) -> Record:
+
+def _read_on(cluster: Cluster, nodes: Sequence[str], script: str) -> dict[str, str]:
+    """Run a script on each data volume that exists, with the image in use if there is one."""
+    topology, volumes = cluster.topology, owned(cluster, "volume")
+
+    def on(name: str) -> str:
         if _volume(cluster, name) in volumes:
+            used = [one.image_id for one in engine.containers.find(topology.container(name))]
+            image = topology.there(used[0] if used else images.name(topology, "pg"), name)
             with suppress(engine.UnmountedDiskError):
-                return _parse(run_on_node(cluster, name, READ))
-        return Record("", "")
+                return data_volumes.run(image, _volume(cluster, name), script)
+        return ""
 
     with ThreadPoolExecutor() as pool:
-        records = dict(zip(nodes, pool.map(on, nodes), strict=True))
-    # Of two records, the first is that of a node that was lost in the middle of its restore.
-    restoring = [name for name in nodes if records[name].stage]
-    promotable = [name for name in nodes if topology.priority(name)] or nodes
-    chosen = restoring[-1] if restoring else promotable[0]
-    return chosen, records[chosen]
+        return dict(zip(nodes, pool.map(on, nodes), strict=True))
+
+
+def _was_left_out(cluster: Cluster, name: str) -> bool:
+    """Tell whether a later restore has done without this node, whose record is then void."""
+    try:
+        reason = etcd.read_keys(cluster).texts.get(etcd.QUARANTINE + name, "")
+    except CitadelleError:
+        return False
+    return reason.startswith((etcd.RESTORING, etcd.RESTORED))
 
 
 def peek(cluster: Cluster, nodes: Sequence[str]) -> Record:
@@ -104,8 +125,8 @@ def _parse(text: str) -> Record:
     return Record(stage, request)
 
 
-def write(cluster: Cluster, stage: str, request: str = "") -> None:
-    """Record a stage; an empty one removes the record."""
+def write(cluster: Cluster, name: str, stage: str, request: str = "") -> None:
+    """Record a stage on a node; an empty one removes the record."""
     text = shlex.quote(f"{stage} {request}")
     script = f"printf %s {text} > {RECORD}.new; sync {RECORD}.new; mv {RECORD}.new {RECORD}"
-    run_on_node(cluster, node(cluster), script if stage else f"rm -f {RECORD}")
+    run_on_node(cluster, name, script if stage else f"rm -f {RECORD}")

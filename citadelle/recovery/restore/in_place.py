@@ -13,6 +13,7 @@ from citadelle.apply import applied, bootstrap
 from citadelle.apply.degraded import missed_restore, refusals, withdrawn_access
 from citadelle.apply.plan import planner
 from citadelle.backup import backups, export, repository
+from citadelle.backup.restore_source import Source
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -47,7 +48,7 @@ PUT_BACK = shell.load(
     __file__, "put_back.sh", pending=PENDING, pgdata=PGDATA, create_pgdata=CREATE_PGDATA
 )
 # A replica starts empty and copies the primary.
-EMPTY = f"rm -rf {PGDATA}"
+EMPTY = f"rm -rf {PGDATA} {restore_state.RECORD}"
 KEEP_FORMER = f"[ ! -e {PENDING} ] || rmdir {PENDING} 2>/dev/null || mv {PENDING} {FORMER}"
 FINALIZE = shell.load(__file__, "finalize.sh", pgdata=PGDATA)
 
@@ -58,6 +59,10 @@ def copy_of(cluster: Cluster) -> Copy:
     node = restore_state.node(cluster)
     name, own = topology.container(f"{node}-restore"), f"{cluster.name}_data-{node}"
     return Copy(cluster, name, own, f"container:{topology.container(f'{node}-net')}", node)
+
+
+def _nodes(cluster: Cluster) -> tuple[str, ...]:
+    return cluster.topology.present(cluster.pg)
 
 
 def run(
@@ -73,11 +78,10 @@ def run(
             misses the target, it is raised once the former data serve again.
     """
     _check(cluster)
-    copy = copy_of(cluster)
     if request.export:
         export.load_images(cluster, request.export, steps)
-    copy.source.prepare(steps)
-    record = restore_state.read(cluster)
+    Source(cluster).prepare(steps)
+    copy, record = copy_of(cluster), restore_state.read(cluster)
     if record == (SETTLED, request.identity):
         _prepare(cluster, steps)
         return _serve(copy, steps, resumed=True)
@@ -91,9 +95,8 @@ def run(
 def preview(cluster: Cluster, request: Request, steps: Steps) -> None:
     """Print what `run` would do, without stopping or replacing anything."""
     _check(cluster)
-    copy = copy_of(cluster)
-    moment = copies.preview(copy.source, request, steps)
-    _announce(copy, request, moment)
+    moment = copies.preview(Source(cluster), request, steps)
+    _announce(copy_of(cluster), request, moment)
     if nodes := ", ".join(restore_state.keeping_former(cluster)):
         console.print(
             f"Il faudra d'abord « invoke restore.forget » : les données d'avant la dernière "
@@ -196,8 +199,11 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
     cluster = copy.cluster
     archiving = target.archive_pending_wal(cluster, None)
     # This comes before `_prepare`, which stops PostgreSQL if etcd has lost its data.
-    snapshot.store(cluster, copy.pod, snapshot.Stored(_today(copy, plan["moment"])))
+    today = snapshot.Stored(_today(copy, plan["moment"]))
+    for node in _nodes(cluster):  # any of them may have to take the restore over
+        snapshot.store(cluster, node, today)
     _prepare(cluster, steps)
+    missed_restore.reset_returned(cluster, steps)
     with steps.step("PostgreSQL arrêtés, leurs données mises de côté"):
         if archiving and not target.archive_pending_wal(cluster, None):
             raise CitadelleError(
@@ -205,16 +211,16 @@ def _start(copy: Copy, request: Request, plan: Plan, steps: Steps) -> None:
                 "puis la même commande."
             )
         branch = request.timeline or (copy.source.leader() if archiving else 0)
+        missed_restore.begin(cluster)
         bootstrap.stop_postgres(cluster)
         if request.to is None:  # plan again, to include the writes made since the prompt
             try:
                 plan = target.plan(copy.source, timeline=branch)
             except CitadelleError as error:
                 raise CitadelleError(f"{error}\n« invoke up » relance le cluster.") from None
-        copy.remove()
-        restore_state.write(cluster, RESTORING, request.identity)
-        missed_restore.begin(cluster)
-        for each in cluster.topology.present(cluster.pg):
+        missed_restore.remove_copies(cluster, _nodes(cluster))
+        restore_state.write(cluster, copy.pod, RESTORING, request.identity)
+        for each in _nodes(cluster):
             run_on_node(
                 cluster,
                 each,
@@ -237,7 +243,7 @@ def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
         copy.stop()
         copy.run("sh", "-euc", FINALIZE)
         etcd.forget_primary(cluster, quarantined=missed_restore.left_out(cluster))
-        restore_state.write(cluster, SETTLED, request.identity)
+        restore_state.write(cluster, copy.pod, SETTLED, request.identity)
 
 
 def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
@@ -251,15 +257,15 @@ def _start_primary(copy: Copy, steps: Steps, *, resumed: bool) -> None:
             if resumed:  # it may have accepted writes, so both data sets are kept
                 _keep_former(cluster)
                 missed_restore.finish(cluster)
-                restore_state.write(cluster, "")
+                restore_state.write(cluster, copy.pod, "")
                 raise
-            restore_state.write(cluster, RESTORING, restore_state.read(cluster).request)
+            restore_state.write(cluster, copy.pod, RESTORING, restore_state.read(cluster).request)
             advice = "Demandez un autre moment, ou « invoke restore.cancel »."
             raise CitadelleError(f"{error}\n{advice}") from None
         # The primary now accepts writes, which a later restore would have to keep too.
         _keep_former(cluster)
         missed_restore.finish(cluster)
-        restore_state.write(cluster, "")
+        restore_state.write(cluster, copy.pod, "")
 
 
 def _serve(copy: Copy, steps: Steps, *, resumed: bool = False) -> list[str]:
@@ -271,7 +277,8 @@ def _serve(copy: Copy, steps: Steps, *, resumed: bool = False) -> list[str]:
         "Le primaire sert. Interrompue désormais, elle se termine par « invoke up backup »."
     )
     try:
-        snapshot.forget(cluster, copy.pod)
+        for node in _nodes(cluster):
+            snapshot.forget(cluster, node)
         try:
             collations.ensure(collations.on_primary(cluster), steps)
         except CitadelleError:
@@ -308,20 +315,20 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
         or Patroni(cluster).leader()
     ):
         raise CitadelleError("Aucune restauration à annuler ; « invoke up » démarre le cluster.")
+    missed_restore.require_cancellable(cluster)
     with steps.step("Données d'avant la restauration remises en place"):
-        restore_state.write(cluster, CANCELLING)
-        copy.remove()
-        roles = {
-            node: run_on_node(cluster, node, PUT_BACK).strip()
-            for node in cluster.topology.present(cluster.pg)
-        }
-        restore_state.write(cluster, "")
-        snapshot.forget(cluster, copy.pod)
+        restore_state.write(cluster, copy.pod, CANCELLING)
+        missed_restore.remove_copies(cluster, _nodes(cluster))
+        roles = {node: run_on_node(cluster, node, PUT_BACK).strip() for node in _nodes(cluster)}
+        for node in _nodes(cluster):
+            restore_state.write(cluster, node, "")
+            snapshot.forget(cluster, node)
     if not any(roles.values()):
         return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
     if len(primaries := [node for node, role in roles.items() if role == "primary"]) == 1:
         # Start the former primary first: it stopped last, and a replica may lack its last commits.
         bootstrap.prepare(cluster, steps)
+        missed_restore.release_cancelled(cluster)
         bootstrap.start_primary(cluster, primaries[0])
     steps.durations += bootstrap.up(cluster).durations
     return "Le cluster sert de nouveau ses données d'avant la restauration."
@@ -329,7 +336,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
 
 def _keep_former(cluster: Cluster) -> None:
     """Rename the data that were set aside, to keep them until `restore.forget`."""
-    for node in cluster.topology.present(cluster.pg):
+    for node in _nodes(cluster):
         run_on_node(cluster, node, KEEP_FORMER)
 
 
@@ -339,7 +346,7 @@ def _refuse_full(cluster: Cluster, size: int) -> None:
         "Les données d'aujourd'hui y restent : faites de la place, ou retrouvez celles d'alors à "
         "côté (--aside)."
     )
-    for node in cluster.topology.present(cluster.pg):
+    for node in _nodes(cluster):
         image = cluster.topology.there(images.name(cluster.topology, "pg"), node)
         needed = size - int(run_on_node(cluster, node, RESTORED_BYTES))
         refuse_full(image, f"{cluster.name}_data-{node}", needed, advice)
@@ -348,11 +355,7 @@ def _refuse_full(cluster: Cluster, size: int) -> None:
 def nodes_with_former_data(cluster: Cluster) -> list[str]:
     """Return the nodes that still keep the data from before a restore."""
     script = f"if [ -e {FORMER} ]; then echo yes; fi"
-    return [
-        node
-        for node in cluster.topology.present(cluster.pg)
-        if run_on_node(cluster, node, script).strip()
-    ]
+    return [node for node in _nodes(cluster) if run_on_node(cluster, node, script).strip()]
 
 
 def forget_former(cluster: Cluster) -> None:

@@ -46,6 +46,7 @@ TABLE = {
     "citadelle/clients/engine/*": "lifecycle engine",
     "citadelle/clients/ssh/*": "machines chaos:two_operators",
     "citadelle/machines/*": "lifecycle machines",
+    "citadelle/apply/degraded/*": "life:absent_nodes machines",
     "citadelle/apply/maintenance/*": "machines",
     "config/keepalived/*": "machines",
     "docker/vip/*": "machines",

@@ -129,6 +129,15 @@ def test_full_primary_is_replaced_only_once_its_standby_has_room(scene, disks):
         assert "disque de données est plein" in scene.status()["last_failover"]["cause"]
 
 
+def test_full_primary_can_still_change_its_synchronous_standby(scene, disks):
+    """Patroni writes postgresql.conf through a temporary file, for which there is no room."""
+    with filled(disks[scene.primary]["data"]):
+        containers.pause(scene, *containers.pod(scene.standby))
+        scene.write(connect.WRITE)
+
+        assert scene.sql(scene.primary, "SHOW synchronous_standby_names") == scene.remote
+
+
 @pytest.mark.parametrize("tool", ["invoke", "patronictl"])
 def test_switchover_of_a_full_primary_ends_with_the_standby_serving(scene, disks, tool):
     with filled(disks[scene.primary]["data"]):

@@ -9,9 +9,11 @@ from __future__ import annotations
 import configparser
 import select
 import socket
+import threading
 import time
 from contextlib import suppress
 
+from pgbouncer import lost_sessions
 from pgbouncer.console import CONFIGURATION
 
 # Together these stay below tcp_keepidle (pgbouncer.ini), whose probe ends a waiting connection.
@@ -34,23 +36,29 @@ def is_silent(address: str, port: int) -> bool:
         return not any(select.select([probe], [], [], STEP_SECONDS)[0] for _ in range(STEPS))
 
 
-def check(section: configparser.SectionProxy) -> None:
-    """Report both ports of the preferred HAProxy if it is silent while the other one answers."""
+def report_if_frozen(section: configparser.SectionProxy) -> bool:
+    """Report the preferred HAProxy if it is silent while the other one answers; say if it was."""
     ports = [int(port) for port in section["ports"].split()]
-    if is_silent(section["own"], ports[0]) and not is_silent(section["other"], ports[0]):
-        with socket.socket(type=socket.SOCK_DGRAM) as report:
-            for port in ports:
-                report.sendto(b"", (FILTER, port))
+    if not is_silent(section["own"], ports[0]) or is_silent(section["other"], ports[0]):
+        return False
+    with socket.socket(type=socket.SOCK_DGRAM) as report:
+        for port in ports:
+            report.sendto(b"", (FILTER, port))
+    return True
 
 
 def main() -> None:
     """Check for ever, whenever the pooler prefers one HAProxy."""
+    is_frozen = False
     while True:
+        was_frozen, is_frozen = is_frozen, False
         with suppress(OSError):  # the filter itself deals with a dead HAProxy
             file = configparser.RawConfigParser()
             file.read_string(CONFIGURATION.read_text(encoding="utf-8"))
-            if "balancer" in file:
-                check(file["balancer"])
+            is_frozen = "balancer" in file and report_if_frozen(file["balancer"])
+        if is_frozen and not was_frozen:
+            # Its queries may wait for a primary, while the report must be renewed on time.
+            threading.Thread(target=lost_sessions.end_all, args=[file["pools"]["port"]]).start()
         time.sleep(PERIOD_SECONDS)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import re
 import secrets
 import socket
 import struct
@@ -15,7 +16,8 @@ from pathlib import Path
 CONFIGURATION = Path("/etc/citadelle/pools.ini")
 # Sessions are reopened regularly, since a graceful shutdown also waits for them to end.
 SESSION_SECONDS, GAP_SECONDS = 60, 0.5
-CONSOLE = "pgbouncer"
+CONSOLE, LOOKUP = "pgbouncer", "postgres"
+USERS = Path("/etc/citadelle/userlist.txt")
 
 
 class Console:
@@ -101,6 +103,12 @@ def connect(port: str, *login: str) -> Iterator[Console]:
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(f"/run/pgbouncer/.s.PGSQL.{port}")
         yield Console(connection, *login)
+
+
+def account() -> list[str]:
+    """Return the name and password of the lookup role, which come first in the file."""
+    line = next(one for one in USERS.read_text(encoding="utf-8").splitlines() if one[:1] == '"')
+    return [word.replace('""', '"') for word in re.findall(r'"((?:[^"]|"")*)"', line)]
 
 
 def quoted(name: str) -> str:

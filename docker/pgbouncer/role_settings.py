@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import configparser
 import json
-import re
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from pgbouncer.console import (
     CONFIGURATION,
     CONSOLE,
     GAP_SECONDS,
+    LOOKUP,
     SESSION_SECONDS,
     Console,
+    account,
     connect,
     quoted,
 )
@@ -30,8 +30,6 @@ Row = Mapping[str, str]
 # A database, a role and their settings; an empty name stands for all.
 Setting = tuple[str, str, str]
 
-USERS = Path("/etc/citadelle/userlist.txt")
-LOOKUP = "postgres"
 PERIOD_SECONDS, CALM_SECONDS = 2, 0.01
 # The replicas get this long to replay a change.
 REPLAY_SECONDS = 0.5
@@ -82,7 +80,7 @@ class Watch:
                 # While the primary is away, a query of ours would fail a login, and PgBouncer would
                 # refuse the first client after its return. Unused entries start afresh instead.
                 if _primary_answers(entries, pools):
-                    lookup = lookup or stack.enter_context(connect(port, LOOKUP, *_account()))
+                    lookup = lookup or stack.enter_context(connect(port, LOOKUP, *account()))
                     self.unwatched = {row["name"] for row in entries} - {CONSOLE, LOOKUP}
                     if self._may_have_changed(lookup):
                         self._read(lookup, entries, pools)
@@ -140,12 +138,6 @@ def _primary_answers(entries: Sequence[Row], pools: Sequence[Row]) -> bool:
     ports = {row["port"] for row in entries if row["name"] == LOOKUP and row["paused"] != "1"}
     connected = _with(pools, *CONNECTED)
     return any(row["port"] in ports and row["name"] in connected for row in entries)
-
-
-def _account() -> list[str]:
-    """Return the name and password of the lookup role, which come first in the file."""
-    line = next(one for one in USERS.read_text(encoding="utf-8").splitlines() if one[:1] == '"')
-    return [word.replace('""', '"') for word in re.findall(r'"((?:[^"]|"")*)"', line)]
 
 
 def main() -> None:

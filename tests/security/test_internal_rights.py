@@ -154,14 +154,17 @@ def test_role_is_member_of_nothing(topology: Topology, primary: str, role: str) 
     assert postgres.rows(topology, primary, sql) == place
 
 
-def test_lookup_executes_one_function(topology: Topology, primary: str) -> None:
+def test_lookup_executes_two_functions(topology: Topology, primary: str) -> None:
     """This fails if a later version lets the role run another function of the internal schema."""
     user, _ = _logins.login(topology.settings, "pgbouncer_auth")
     sql = (
         "SELECT oid::regprocedure FROM pg_proc WHERE pronamespace = 'citadelle'::regnamespace"  # noqa: S608  # ours
-        f" AND has_function_privilege('{user}', oid, 'EXECUTE');"
+        f" AND has_function_privilege('{user}', oid, 'EXECUTE') ORDER BY proname;"
     )
-    assert postgres.rows(topology, primary, sql) == ["citadelle.pgbouncer_lookup(text)"]
+    assert postgres.rows(topology, primary, sql) == [
+        "citadelle.end_lost_sessions(integer[],timestamp with time zone)",
+        "citadelle.pgbouncer_lookup(text)",
+    ]
 
 
 def test_lookup_connects_to_one_database(topology: Topology, primary: str) -> None:

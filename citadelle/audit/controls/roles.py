@@ -26,6 +26,7 @@ from citadelle.observe import drift
 Check = Callable[[Cluster], Finding]
 CIS = "CIS PostgreSQL 17 v1.1.0, "
 LOOKUP = "citadelle.pgbouncer_lookup search_path=pg_catalog, pg_temp"
+END_SESSIONS = "citadelle.end_lost_sessions search_path=pg_catalog, pg_temp"
 STATISTICS = "extension pg_stat_statements"
 # This function exists only in databases with audited tables (config/postgresql/base.sql.j2).
 AUDIT_TRIGGER_FUNCTION = "citadelle_keep_audited search_path=pg_catalog, pg_temp"
@@ -221,7 +222,7 @@ def _definers(cluster: Cluster) -> list[tuple[str, str]]:
         for one in cluster.settings.catalog.databases
         if one.audited
     ]
-    return [("postgres", LOOKUP), *kept]
+    return [("postgres", LOOKUP), ("postgres", END_SESSIONS), *kept]
 
 
 def _allowed_links(cluster: Cluster) -> list[tuple[str, str]]:

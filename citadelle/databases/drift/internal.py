@@ -19,6 +19,7 @@ SCHEMA = "postgresql/schema.sql.j2"
 AUDIT_ROLE = "citadelle_audit"
 DATABASES = ("postgres", LISTING_DATABASE)
 LOOKUP = "FUNCTION citadelle.pgbouncer_lookup(text)"
+END_SESSIONS = "FUNCTION citadelle.end_lost_sessions(integer[],timestamp with time zone)"
 LOGIN_TRIGGER = "FUNCTION citadelle.spare_patroni()"
 ACCESS_VIEW = "TABLE citadelle.database_access"
 BACKUP_FUNCTIONS = (
@@ -72,6 +73,7 @@ def facts(s: Settings) -> Facts:
         *((s.rewind_user, f"FUNCTION {name}", "EXECUTE") for name in REWIND_FUNCTIONS),
         (s.pgbouncer_auth_user, "SCHEMA citadelle", "USAGE"),
         (s.pgbouncer_auth_user, LOOKUP, "EXECUTE"),
+        (s.pgbouncer_auth_user, END_SESSIONS, "EXECUTE"),
         (s.monitoring_user, "SCHEMA citadelle", "USAGE"),
         (s.monitoring_user, ACCESS_VIEW, "SELECT"),
     ]
@@ -109,6 +111,7 @@ def _objects(s: Settings) -> dict[str, str]:
     path = "search_path=pg_catalog, pg_temp"
     return {
         LOOKUP: f"{digests['pgbouncer_lookup']} t {path}",
+        END_SESSIONS: f"{digests['end_lost_sessions']} t {path}",
         LOGIN_TRIGGER: f"{digests['spare_patroni']} f {path}",
         "EVENT TRIGGER citadelle_patroni": "O",
         **dict.fromkeys((ACCESS_VIEW, "TABLE citadelle.declared"), YES),

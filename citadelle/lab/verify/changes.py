@@ -121,6 +121,8 @@ TABLE = {
     "config/haproxy/*": "haproxy security chaos:routing chaos:chaos",
     "config/gateway/*": "haproxy patroni security attacks",
     "config/pgbouncer/*": "pgbouncer clients chaos:pooled_switchover",
+    "docker/pgbouncer/balancer.py": "chaos:chaos chaos:degraded",
+    "docker/pgbouncer/lost_sessions.py": "chaos:degraded",
     "docker/pgbouncer/*": "pgbouncer clients databases:fifty",
     "docker/extension/*": "patroni pgbouncer clients applications chaos:commit site:people",
     # Monitoring.

@@ -165,7 +165,7 @@ RIGHTS: dict[tuple[str, str], list[str]] = {
         "citadelle_backup dans pg_checkpoint",
     ],
     (roles.FOREIGN, "postgres"): [roles.STATISTICS],
-    (roles.DEFINERS, "postgres"): [roles.LOOKUP],
+    (roles.DEFINERS, "postgres"): [roles.LOOKUP, roles.END_SESSIONS],
     (roles.OVERRIDES, ""): roles._overrides(S),
 }
 
@@ -208,8 +208,13 @@ def test_our_rights_pass(monkeypatch: pytest.MonkeyPatch) -> None:
         (roles.FOREIGN, "app", ["langage plpython3u"], "PG-36"),
         (roles.FOREIGN, "postgres", [roles.STATISTICS, "fonction C public.ouvre(text)"], "PG-36"),
         (roles.FOREIGN, "app", [roles.STATISTICS], "PG-36"),
-        (roles.DEFINERS, "postgres", [f"{roles.LOOKUP} (PUBLIC)"], "PG-37"),
-        (roles.DEFINERS, "postgres", [roles.LOOKUP, "public.autre sans search_path"], "PG-37"),
+        (roles.DEFINERS, "postgres", [f"{roles.LOOKUP} (PUBLIC)", roles.END_SESSIONS], "PG-37"),
+        (
+            roles.DEFINERS,
+            "postgres",
+            [*RIGHTS[roles.DEFINERS, "postgres"], "public.autre"],
+            "PG-37",
+        ),
         (roles.DEFINERS, "postgres", [], "PG-37"),
         (roles.DEFINERS, "app", [roles.LOOKUP], "PG-37"),
         (roles.OVERRIDES, "", [], "PG-38"),

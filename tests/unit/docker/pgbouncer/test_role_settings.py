@@ -50,7 +50,7 @@ def watch_pooler(monkeypatch):
         pooler = Pooler(states, audited)
         clock = SimpleNamespace(monotonic=lambda: pooler.now, sleep=pooler.sleep)
         monkeypatch.setattr(role_settings, "time", clock)
-        monkeypatch.setattr(role_settings, "_account", list)
+        monkeypatch.setattr(role_settings, "account", list)
         monkeypatch.setattr(role_settings, "connect", lambda *_: contextlib.nullcontext(pooler))
         role_settings.Watch().follow("1")
         return pooler

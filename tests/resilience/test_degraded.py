@@ -3,15 +3,18 @@
 import os
 import shutil
 import subprocess
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 import psycopg
 import pytest
+from pgbouncer.lost_sessions import WATCH_SECONDS
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.faults import containers, partitions
+from citadelle.lab.faults import containers, partitions, run
+from citadelle.lab.faults.catalogue import named
+from citadelle.lab.report import chaos_report
 from citadelle.model.cluster import Cluster
 from tests.arena import raised
 from tests.resilience._scene import until
@@ -94,6 +97,29 @@ def test_machine_that_is_silent_for_five_seconds_keeps_its_sessions(scene):
     assert roles(scene)["leader"] == scene.primary
 
 
+def test_transaction_behind_a_frozen_load_balancer_releases_its_locks(scene):
+    """The sessions of the other pooler, and those opened since the freeze, are left alone."""
+
+    def pooled(node):
+        point = scene.cluster.topology.endpoint("pooled", node)
+        login = connect.parameters(scene.cluster, "pooled")
+        login |= {"host": point.host, "port": point.port}
+        return closing(psycopg.connect(**login, autocommit=True))
+
+    with pooled("pgbouncer1") as lost, pooled("pgbouncer2") as other:
+        other.execute("BEGIN; INSERT INTO kept VALUES (10)")
+        lost.execute("BEGIN; UPDATE kept SET n = 2")
+        containers.pause(scene, "haproxy1")
+        other.execute("SET LOCAL lock_timeout = '60s'; UPDATE kept SET n = n + 2")
+        with pooled("pgbouncer1") as later:
+            later.execute("BEGIN; INSERT INTO kept VALUES (20)")
+            later.execute("SELECT pg_sleep(%s)", [WATCH_SECONDS])
+            later.execute("COMMIT")
+        other.execute("COMMIT")
+
+        assert other.execute("TABLE kept ORDER BY n").fetchall() == [(3,), (12,), (20,)]
+
+
 def test_firewall_between_the_primary_and_the_load_balancers_is_named(scene):
     rules = partitions.from_nodes(scene.cluster.topology, scene.cluster.haproxy)
     partitions.apply(scene, scene.primary, rules)
@@ -127,6 +153,15 @@ def test_full_primary_is_replaced_only_once_its_standby_has_room(scene, disks):
         scene.write(GROW)
         scene.wait_alert("FailoverImprevu")
         assert "disque de données est plein" in scene.status()["last_failover"]["cause"]
+
+
+def test_full_data_disk_is_a_fault_that_loses_nothing(scene):
+    (fault,) = named("disque-donnees-plein")
+
+    outcome = run.once(fault, scene, run.instruments(scene.cluster))
+
+    chaos_report.show([outcome])
+    assert outcome.failures() == []
 
 
 def test_full_primary_can_still_change_its_synchronous_standby(scene, disks):

@@ -122,7 +122,8 @@ class Fault:
     leader lock by fast failover (docs/succession.md), and ``min_gap_seconds`` is the shortest
     expected write gap. With ``watched``, the probes must have reached the old primary during the
     fault; otherwise it is unknown whether it accepted writes. ``delay`` gives the seconds that the
-    settings add to the failover, and so to the fault's duration and to its target.
+    settings add to the failover, and so to the fault's duration and to its target. ``require``
+    raises CitadelleError if the fault cannot be played on this cluster.
     """
 
     name: str
@@ -143,6 +144,7 @@ class Fault:
     min_gap_seconds: float | None = None
     watched: bool = False
     delay: Callable[[Settings], float] | None = None
+    require: Callable[[FaultContext], None] | None = None
 
     def hold(self, topology: Topology) -> float:
         """Return how long the fault lasts on this cluster, in seconds."""

@@ -134,6 +134,8 @@ def once(
             writes; KeyboardInterrupt passes once everything is restored.
     """
     await_health(tools, READY_SECONDS, "Rien n'a été provoqué. Voir « invoke status ».")
+    if fault.require:
+        fault.require(context)
     started = datetime.now(UTC).isoformat(timespec="seconds")
     incidents: list[str] = []
     with tools.watching() as judge:

@@ -17,7 +17,7 @@ from rich.table import Table
 from citadelle.base.numbers import amount, count, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console
-from citadelle.lab.faults.catalogue import FAULTS, SHORT
+from citadelle.lab.faults.catalogue import KNOWN, SHORT
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.loads import THREADS
 from citadelle.lab.faults.outcome import EndpointStats, Outcome, missed
@@ -30,7 +30,7 @@ NUMBERS = ("Perdues", "Coupure", "Failover", "Pooler", "Direct", "Santé")
 
 def catalogue() -> Table:
     """Return every fault as a table, with a mark on those that every verification plays."""
-    rows = ((fault.name, "✔" if fault.name in SHORT else "", fault.what) for fault in FAULTS)
+    rows = ((fault.name, "✔" if fault.name in SHORT else "", fault.what) for fault in KNOWN)
     columns = ("Panne", "", "Ce qui est fait")
     return writer.table("Pannes (✔ : dans chaque vérification)", columns, (), rows)
 

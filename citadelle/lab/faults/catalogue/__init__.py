@@ -29,6 +29,8 @@ FAULTS: tuple[Fault, ...] = (
     *pressure.FAULTS,
     *drills.FAULTS,
 )
+# The last one needs dedicated disks, so `--all` and the soak leave it out.
+KNOWN = (*FAULTS, storage.FULL_DATA)
 # One fault of each kind, in less than ten minutes together. The frozen and the isolated pod are the
 # dangerous ones, the last must cause no failover, and the others are the frequent ones. The lost
 # quorum also covers a dead etcd member and a primary without etcd, which must demote itself. The
@@ -54,9 +56,9 @@ def named(*names: str) -> tuple[Fault, ...]:
     Raises:
         CitadelleError: when a name is no fault's.
     """
-    known = [fault.name for fault in FAULTS]
+    known = [fault.name for fault in KNOWN]
     if unknown := [name for name in names if name not in known]:
         raise CitadelleError(
             f"Panne inconnue : {', '.join(unknown)} (« invoke chaos.list » les montre)."
         )
-    return tuple(fault for fault in FAULTS if fault.name in names)
+    return tuple(fault for fault in KNOWN if fault.name in names)

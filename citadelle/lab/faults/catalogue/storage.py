@@ -1,14 +1,15 @@
-"""Faults of storage: a full WAL disk, and replicas whose data or WAL is lost or damaged."""
+"""Faults of storage: full disks, and replicas whose data or WAL is lost or damaged."""
 
 from __future__ import annotations
 
 from citadelle.backup import backups
+from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
-from citadelle.clients import postgres
+from citadelle.clients import engine, postgres
 from citadelle.clients.oneoff import volume_files
 from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext, overload_delay
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.topology.roles import UID, Role
@@ -19,6 +20,10 @@ DATA = PGDATA.rpartition("/")[2]
 # into existing files go on, but no segment can be finished or created.
 FULL_BYTES = 16 * 1024 * 1024 - 1
 FULL_SECONDS = 10.0
+FILL = shell.load(__file__, "fill_disk.sh")
+FILLER = f"{data_volumes.DATA}/chaos-filler"
+# With the default delay of a failover, the target is 30 s, and the disk stays full for longer.
+FULL_DATA_GAP_SECONDS, FULL_DATA_SECONDS = 22.0, 27.0
 
 # This writes more segments than wal_keep_size keeps (patroni.yml), all nearly empty.
 SEGMENTS = "SELECT pg_logical_emit_message(false, 'citadelle', ''), pg_switch_wal();" * 20
@@ -49,10 +54,37 @@ def _fill(context: FaultContext) -> None:
     raise CitadelleError("Le WAL a pu grandir : le disque plein n'a pas été imité.")
 
 
+def _require_own_disk(context: FaultContext) -> None:
+    """Refuse to fill a file system that another node or the container engine also uses."""
+
+    def device(node: str, path: str) -> str:
+        return engine.execute(context.container(node), "stat", "--format=%d", path)
+
+    others = [node for node in context.cluster.pg if node != context.primary]
+    shared = {device(node, data_volumes.DATA) for node in others}
+    shared.add(device(context.primary, "/etc/citadelle"))
+    if device(context.primary, data_volumes.DATA) in shared:
+        raise CitadelleError(
+            f"Rien n'a été provoqué : les données de {context.primary} n'ont pas un système de "
+            "fichiers à elles seules. Déclarez-en un dans machines.yml (docs/disques.md)."
+        )
+    if not context.cluster.settings.succession_seconds:
+        raise CitadelleError(
+            "Rien n'a été provoqué : avec SUCCESSION_SECONDS=0, un primaire plein n'est pas "
+            "remplacé. Changez cette valeur, puis lancez « invoke up »."
+        )
+
+
+def _fill_data(context: FaultContext) -> None:
+    context.limited.add(context.primary)
+    engine.execute(context.container(context.primary), "sh", "-c", FILL, "sh", FILLER)
+
+
 def free(context: FaultContext) -> None:
-    """Lift the file size limit of PostgreSQL's processes, on the nodes that are running."""
+    """Give the running nodes their disk space back, and lift their file size limit."""
     for node in sorted(context.limited):
         if containers.state(context, node).running:
+            engine.execute(context.container(node), "rm", "--force", FILLER)
             processes.limit_files(context.container(node), None)
 
 
@@ -75,6 +107,19 @@ FAULTS = (
         expectation="PostgreSQL s'arrête (PANIC) plutôt que de perdre ; le réplica est promu.",
         hold_seconds=FULL_SECONDS,
     ),
+)
+FULL_DATA = Fault(
+    name="disque-donnees-plein",
+    title="Disque de données du primaire plein",
+    what="Son disque dédié est rempli. Cette panne n'est jouée que si --fault la nomme.",
+    inject=_fill_data,
+    restore=free,
+    expectation="Son moniteur le dit bloqué ; le réplica synchrone lui succède.",
+    hold_seconds=FULL_DATA_SECONDS,
+    max_gap_seconds=FULL_DATA_GAP_SECONDS,
+    promotes=True,
+    delay=overload_delay,
+    require=_require_own_disk,
 )
 
 

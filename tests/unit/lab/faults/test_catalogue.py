@@ -9,12 +9,21 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.lab.faults import command
-from citadelle.lab.faults.catalogue import FAULTS, SHORT, etcd, named, network, proxies, storage
+from citadelle.lab.faults.catalogue import (
+    FAULTS,
+    KNOWN,
+    SHORT,
+    etcd,
+    named,
+    network,
+    proxies,
+    storage,
+)
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.loads import IN_FLIGHT
 from tests.unit import factory
 
-NAMES = [fault.name for fault in FAULTS]
+NAMES = [fault.name for fault in KNOWN]
 PAGE = ROOT / "docs" / "pannes.md"
 # Each fault has two targets: the longest write gap in seconds, and the errors of pooled clients.
 TARGETS = {
@@ -39,7 +48,7 @@ TARGETS = {
 # to starting the cluster, and to about twenty seconds around each fault.
 SHORT_SECONDS = 120
 
-every_fault = pytest.mark.parametrize("fault", FAULTS, ids=NAMES)
+every_fault = pytest.mark.parametrize("fault", KNOWN, ids=NAMES)
 
 
 def config(name: str) -> str:

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Fill the file system of the file $1. fallocate takes all but 16 MiB at once, without writing.
 set -eu
+mkdir -p "${1%/*}"
 : >"$1"
 most=$(($(stat --file-system --format='%a * %S' "$1") - 16777216))
 if [ "$most" -gt 0 ]; then

@@ -21,7 +21,8 @@ DATA = PGDATA.rpartition("/")[2]
 FULL_BYTES = 16 * 1024 * 1024 - 1
 FULL_SECONDS = 10.0
 FILL = shell.load(__file__, "fill_disk.sh")
-FILLER = f"{data_volumes.DATA}/chaos-filler"
+# Backups and pg_rewind leave temporary files out.
+FILLER = f"{PGDATA}/base/pgsql_tmp/pgsql_tmp.chaos"
 # With the default delay of a failover, the target is 30 s, and the disk stays full for longer.
 FULL_DATA_GAP_SECONDS, FULL_DATA_SECONDS = 22.0, 27.0
 

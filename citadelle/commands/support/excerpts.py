@@ -141,6 +141,8 @@ def _postgresql(entry: Mapping[str, Any]) -> str:
     message = str(entry.get("message", ""))
     if not SERVER_SOURCES.fullmatch(entry.get("file_name", "")):
         beginning = ""
+    elif "advisory lock" in message:  # its key is often the identifier of a row
+        beginning = message.partition("[")[0]
     elif all(map(QUOTABLE.fullmatch, message.split('"')[1::2])):
         beginning = message
     else:

@@ -42,6 +42,7 @@ def entry(source, message):
         (entry("postgres.c", "duration: 3 ms  statement: SELECT CANARY"), "postgres.c"),
         (entry("pl_exec.c", f"\u2028{NOW} INFO: Lock owner: CANARY"), "pl_exec.c"),
         (entry("xlog.c", 'restore point "a" CANARY "b" created'), "restore point"),
+        (entry("proc.c", "process 7 waiting on advisory lock [1,0,CANARY,1]"), "advisory lock"),
         (entry("md.c", "CANARY")[:-3], "omises : 1"),
         (f"{NOW},1 INFO: promoted self to leader by acquiring session lock", "session lock"),
         (f"{NOW},1 INFO: succession : pg1 muet ; verrou pris", "pg1 muet ; verrou pris"),

@@ -54,7 +54,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
     disk_moves.resume(cluster, steps)
     if absent := absent_disks(cluster):
         _up_without(cluster, steps, absent, spare)
-    former_rules = withdrawn_access.delivered_rules(cluster)
+    withdrawn_access.remember_rules(cluster)
     prepare(cluster, steps, spare)
     missed_restore.reset_returned(cluster, steps)
     operations.check(cluster, operations.Step.START_POSTGRES)
@@ -75,7 +75,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
         _reopen_poolers(cluster, ran)
         readiness.wait_primary(cluster)
     with steps.step("Comptes et configuration partagée"):
-        refused = reconcile(cluster, former_rules)
+        refused = reconcile(cluster)
         data_volumes.ensure_unarchived(cluster, *cluster.topology.present(cluster.pg))
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
@@ -341,15 +341,13 @@ def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> Non
         engine.containers.stop(*map(topology.container, group), grace=grace)
 
 
-def reconcile(
-    cluster: Cluster, former_rules: Mapping[str, str] | None = None
-) -> declared.RefusedError | None:
+def reconcile(cluster: Cluster) -> declared.RefusedError | None:
     """Bring the accounts and Patroni's dynamic configuration in line with the files.
 
     A refusal of databases.yml is returned, because the rest of the cluster must start anyway.
     """
     refused, leader = None, Patroni(cluster).require_leader()
-    withdrawn_access.refuse_on_absent(cluster, leader, former_rules or {})
+    withdrawn_access.refuse_remembered(cluster, leader)
     try:
         with withdrawn_access.changing_accounts(cluster, leader):
             accounts.ensure(cluster.topology, leader)

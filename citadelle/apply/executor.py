@@ -326,6 +326,7 @@ def _withdraw_access(cluster: Cluster, plan: Plan) -> None:
 
 def _release_access(cluster: Cluster, plan: Plan) -> None:
     if (leader := plan.observed.health.leader) and not _changes_access(plan):
+        withdrawn_access.refuse_remembered(cluster, leader)
         withdrawn_access.release(cluster.topology, leader)
 
 

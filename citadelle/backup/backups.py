@@ -177,7 +177,7 @@ def gap_warnings(repository: Repository, s: Settings) -> Iterator[str]:
 
 
 def require(topology: Topology) -> None:
-    """Raise CitadelleError unless machines.yml has a repository, and its machine answers."""
+    """Raise CitadelleError unless machines.yml has a repository, and it is not absent."""
     if not topology.backup:
         raise CitadelleError(
             "Aucun dépôt de sauvegardes : ajoutez backup1 à machines.yml, puis « invoke certs up »."
@@ -187,6 +187,11 @@ def require(topology: Topology) -> None:
             f"{reason}\nLa machine de {topology.backup[0]} ne répond pas, et cette commande a "
             "besoin de son dépôt. Relancez à son retour, ou reprenez le dépôt de sa copie sur une "
             "autre machine (docs/machines.md#perte-dune-machine)."
+        )
+    if not topology.is_present(node := topology.backup[0]):
+        raise CitadelleError(
+            f"{node} est figé, et cette commande a besoin de son dépôt. Lancez « invoke restart "
+            f"{node} », puis relancez-la."
         )
 
 

@@ -86,6 +86,11 @@ class Home:
         return self.build / "remplacement"
 
     @property
+    def former_rules(self) -> Path:
+        """The access rules that absent nodes still have, until a primary knows whom they refuse."""
+        return self.build / "anciennes-regles.json"
+
+    @property
     def lock(self) -> Path:
         """The file locked by any command that changes or applies the declarations."""
         return self.build / "commande.lock"

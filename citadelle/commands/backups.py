@@ -136,7 +136,7 @@ def backup_fetch(
 
     command = "backup.fetch --repair" if repair else "backup.fetch"
     with handle_errors(export.RESUME), cluster_lock(command):
-        cluster = current_cluster()
+        cluster = available_cluster() if repair else current_cluster()
         from_copy = from_.lower() in ("", *fetch.ROLES)
         if repair and (name or not from_copy):
             raise CitadelleError("--repair lit la copie de ce dépôt : sftp ou s3, et sans --name.")
@@ -155,6 +155,7 @@ def _repair(cluster: Cluster, kind: str, at: str) -> None:
     """Repair the repository from a copy, and exit with 1 if something is still damaged."""
     from citadelle.backup import backups, dump_archives, fetch, mirror
 
+    backups.require(cluster.topology)
     then = parse_moment(cluster, "--at", at) if at else None
     found = fetch.repair(cluster, Steps(), kind, then, typed=at)
     damaged = [*backups.damage_warnings(found), *dump_archives.damage_warnings(found)]

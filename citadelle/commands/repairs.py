@@ -67,7 +67,7 @@ def etcd_repair(_c: Context, reset: bool = False, yes: bool = False, force: bool
         confirmed(f"Clés qui ne sont pas au cluster, à supprimer : {len(keys)} ({shown}…).")
 
     with handle_errors(AGAIN), cluster_lock("etcd.repair --reset" if reset else "etcd.repair"):
-        cluster = current_cluster()
+        cluster = current_cluster() if reset else available_cluster()
         if reset:
             warning = "Le service sera coupé, et etcd effacé."
             shared.settle_records(cluster)

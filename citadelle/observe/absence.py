@@ -46,10 +46,19 @@ def _lost_nodes(cluster: Cluster, found: containers.Found, silent: dict[str, str
     existing = [found[node] for node in lost if node in found]
     is_silent = any(topology.machine(node).name in silent for node in lost)
     if any(one.running or one.restart_policy != "no" for one in existing):
-        # Part of the site has started by itself, but the failback needs all its machines.
-        still_serves = is_silent and Patroni(cluster).state(takeover.node).get("role") == "primary"
-        return lost if still_serves else set()
+        # Some of its nodes have started by themselves.
+        primaries = _primaries(cluster, found)
+        if primaries & lost:
+            # Either the link is still cut and each site has a primary, or the record is outdated.
+            return lost if primaries - lost else set()
+        return lost if is_silent else set()  # the failback needs all its machines
     return lost if existing or is_silent else set()
+
+
+def _primaries(cluster: Cluster, found: containers.Found) -> set[str]:
+    patroni = Patroni(cluster)
+    running = [node for node in cluster.pg if node in found and found[node].running]
+    return {node for node in running if patroni.state(node).get("role") == "primary"}
 
 
 def notes(topology: Topology) -> list[str]:

@@ -39,14 +39,26 @@ def test_stopped_nodes_need_not_be_waited_for(jobs):
     docker(jobs, "stop", ["pg3", "etcd3"])
 
     jobs.restart_pooler()
+    operator.change_env(jobs.home, PG_SETTINGS="work_mem=7MB")
     jobs.run("up", "--without", "pg3,etcd3")
+    jobs.add_database("moved")
 
     assert containers.health(jobs.cluster)["pg3"] == "exited"
     jobs.run("up")
 
 
+def test_restore_is_refused_while_its_repository_is_frozen(jobs):
+    docker(jobs, "pause", ["backup1"])
+
+    said = jobs.run("restore", "--to", "dernier", "--confirm", jobs.cluster.name, code=2)
+
+    assert "invoke restart backup1" in said
+    jobs.run("restart", "backup1")
+    jobs.assert_rows("moved")
+
+
 def test_frozen_nodes_are_left_out(jobs):
-    for name in ("moved", "locked", "open"):
+    for name in ("locked", "open"):
         jobs.add_database(name)
     docker(jobs, "pause", FROZEN)
     jobs.absent = FROZEN
@@ -151,6 +163,8 @@ def test_ordinary_jobs_after_a_takeover(jobs):
     jobs.play_table("later")
     jobs.run("rotate", "--certificates")
     jobs.run("certs.renew")
+    jobs.run("etcd.repair")
+    assert "leases" in jobs.run("etcdctl", "--arguments", "lease list")
 
     assert "dr.failback" in jobs.run("restart", "--node", "pg1", "--yes", code=2)
 

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 
 from citadelle.apply.degraded import hba_rules
 from citadelle.apply.degraded.hba_rules import Rule
+from citadelle.base import files
 from citadelle.base.progress import console, plain, printable
 from citadelle.clients.oneoff import prune_guard, volume_files
 from citadelle.clients.oneoff.confined import owned
@@ -78,7 +79,8 @@ def _delivered(cluster: Cluster, kind: str) -> str:
 def changing_accounts(cluster: Cluster, primary: str) -> Iterator[None]:
     """Make the block's SQL hold on the nodes that will return.
 
-    An old pooler admits any account from any network, unless its rules name that account.
+    An old pooler admits any account from any network, unless its rules name that account. An old
+    PostgreSQL may have the rules of a former account of the same name.
     """
     topology = cluster.topology
     known = json.loads(run_sql(topology, primary, ACCOUNTS)) if topology.absence.names else {}
@@ -86,6 +88,9 @@ def changing_accounts(cluster: Cluster, primary: str) -> Iterator[None]:
         yield
     finally:
         refuse_on_absent(cluster, primary, {"pgbouncer": OPEN}, but=known)
+        if nodes := _absent(topology, "pg"):
+            added = json.loads(run_sql(topology, primary, ACCOUNTS)).keys() - known.keys()
+            _refuse(topology, primary, nodes, sorted(added))
         outdate_replicas(topology, primary)
 
 
@@ -105,15 +110,38 @@ def refuse_on_absent(
         restricted = _restricted(cluster, primary, nodes[0], text) if nodes else []
         if not (accounts := [account for account in restricted if account not in but]):
             continue
-        sql, members = SESSION, ", ".join(map(identifier, accounts))
-        for group in (REFUSED_GROUP + node for node in nodes):
-            sql += f"{CREATE.format(group)}GRANT {group} TO {members};\n"
-        run_sql(topology, primary, sql)
+        _refuse(topology, primary, nodes, accounts)
         outdate_replicas(topology, primary)
         _warn(
             f"L'accès de {printable(', '.join(accounts))} est restreint. Du retour de "
             f"{', '.join(nodes)} jusqu'à « {topology.absence.command} », il y sera refusé."
         )
+
+
+def _refuse(topology: Topology, primary: str, nodes: list[str], accounts: list[str]) -> None:
+    if not accounts:
+        return
+    sql, members = SESSION, ", ".join(map(identifier, accounts))
+    for group in (REFUSED_GROUP + node for node in nodes):
+        sql += f"{CREATE.format(group)}GRANT {group} TO {members};\n"
+    run_sql(topology, primary, sql)
+
+
+def remember_rules(cluster: Cluster) -> None:
+    """Save the rules that a start is about to replace, since it may end without a primary."""
+    if former := delivered_rules(cluster) | _remembered(cluster):
+        files.replace(cluster.home.former_rules, json.dumps(former).encode())
+
+
+def refuse_remembered(cluster: Cluster, primary: str) -> None:
+    """Have the absent nodes refuse the accounts that are restricted since `remember_rules`."""
+    refuse_on_absent(cluster, primary, _remembered(cluster))
+    cluster.home.former_rules.unlink(missing_ok=True)
+
+
+def _remembered(cluster: Cluster) -> dict[str, str]:
+    file = cluster.home.former_rules
+    return dict(json.loads(file.read_bytes())) if file.exists() else {}
 
 
 def _warn(warning: str) -> None:

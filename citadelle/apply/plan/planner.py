@@ -166,13 +166,20 @@ def pending(cluster: Cluster, health: Status) -> tuple[list[str], list[Drift]]:
 def refuse_pending(cluster: Cluster, *, online: bool = False) -> None:
     """Raise CitadelleError if changes are pending, so that the caller does not apply them too.
 
-    An ``online`` caller restarts nothing, so the restarts that an earlier one has left may wait.
+    An ``online`` caller restarts nothing, so the restarts that an earlier one has left may wait,
+    like the files that `up --without` has kept from a stopped node.
     """
     found = make(cluster)
     actions, record = found.changes, found.observed.record
     if actions and online and record and record.inputs == applied.inputs(cluster):
         blocking = (Kind.REPLACE_ALL, Kind.DELIVER, Kind.SQL, Kind.RELOAD)
-        actions = [action for action in actions if action.kind in blocking]
+        states = found.observed.health.containers
+        stopped = {node for node in cluster.topology.nodes if states[node] != "healthy"}
+        actions = [
+            action
+            for action in actions
+            if action.kind in blocking and action.target.partition("-")[0] not in stopped
+        ]
     if actions:
         raise CitadelleError(
             f"Des changements attendent ({targets(actions)}) : « invoke plan » les montre, "

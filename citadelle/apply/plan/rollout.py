@@ -38,6 +38,7 @@ EFFECTS = {
 ALONE = {
     "etcd": "etcd perd son quorum : les écritures s'arrêtent s'il tarde à revenir",
     "pg": "aucun nœud ne le remplace : les écritures s'arrêtent jusqu'à son retour",
+    "haproxy": "seul HAProxy : ses clients directs sont refusés quelques secondes",
     "pgbouncer": "seul PgBouncer : ses clients sont refusés quelques secondes",
 }
 
@@ -206,6 +207,8 @@ def _is_indispensable(topology: Topology, node: str, leader: str | None) -> bool
         if node == leader:
             return not successors(topology, node)
         return len(others) == 1 and topology.settings.synchronous_strict == "oui"
+    if kind == "haproxy":
+        return not others and len(topology.haproxy) > 1
     return kind == "pgbouncer" and not others
 
 

@@ -35,7 +35,10 @@ FORCE = "invoke etcd.repair --reset --force"
 def reclaim_space(cluster: Cluster, confirmed: Callable[[list[str]], None], steps: Steps) -> None:
     """Compact etcd and clear NOSPACE; delete foreign keys only if needed and ``confirmed``."""
     members = [m.name for m in Etcd(cluster).members() if m.healthy or m.alarm]
-    if 2 * len(members) <= len(cluster.etcd):
+    topology = cluster.topology
+    # A takeover has removed the lost site's members from etcd.
+    voters = topology.present(cluster.etcd) if topology.absence.after_takeover else cluster.etcd
+    if 2 * len(members) <= len(voters):
         raise CitadelleError("etcd n'a pas sa majorité : « invoke up » relance ses membres.")
     client = etcd_member.root_client(cluster, members)
     _compact(client, steps)

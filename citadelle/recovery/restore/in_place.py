@@ -309,6 +309,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
     Raises:
         CitadelleError: if there is no such restore, or a primary runs and may have new writes.
     """
+    operations.check(cluster, operations.Step.START)
     copy = copy_of(cluster)
     if (
         restore_state.read(cluster).stage not in (RESTORING, CANCELLING)

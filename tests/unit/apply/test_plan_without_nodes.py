@@ -46,7 +46,7 @@ def test_node_gets_what_it_missed_when_it_returns(certified_cluster):
         ("etcd2 pg2", "pg1", {"REMOTE_REPLICATION": "secours"}, "etcd1 etcd3", "pg1 pg3"),
         ("pg2", "pg1", {"REMOTE_REPLICATION": "asynchrone"}, "pg1", ""),
         ("pg3", "pg1", {"SYNCHRONOUS_STRICT": "oui"}, "pg2", "pg1"),
-        (SITE, "pg3", {}, "etcd3 pg3 pgbouncer2", ""),
+        (SITE, "pg3", {}, "etcd3 haproxy2 pg3 pgbouncer2", ""),
     ],
 )
 def test_roll_announces_its_outages(

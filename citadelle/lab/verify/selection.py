@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+import yaml
+
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.lab.verify import changes
@@ -46,28 +48,7 @@ LEVELS: Mapping[str, Markers] = {
         "attacks": "disruptive and not variant",
     },
 }
-# The minutes that a stage takes on two cores with cached images: its quick tests, then all of them.
-MINUTES: Mapping[str, tuple[float, float]] = {
-    **dict.fromkeys(("lint", "types"), (0.3, 0.3)),
-    **dict.fromkeys(HARMLESS, (0.4, 2)),
-    "unit": (2, 5),
-    "chaos": (1, 71),
-    "databases": (66, 66),
-    "busy": (6, 40),
-    "multidc": (10, 10),
-    "backup": (2, 52),
-    "current": (16, 16),
-    "site": (43, 43),
-    "attacks": (13, 13),
-    "lifecycle": (48, 48),
-    "life": (68, 68),
-    "compat": (46, 46),
-    "applications": (8, 8),
-    "machines": (40, 94),
-    "airgap_rpms": (1, 1),
-    "airgap": (2, 14),
-    "engine": (31, 31),
-}
+MINUTES: Mapping[str, Sequence[float]] = yaml.safe_load((ROOT / "tests/durations.yml").read_bytes())
 CLUSTER_MINUTES = 1
 
 

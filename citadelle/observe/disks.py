@@ -1,20 +1,29 @@
-"""Report the PostgreSQL nodes' full disks, as docker/monitor/space.py publishes them in etcd."""
+"""Report full disks.
+
+The PostgreSQL nodes publish theirs in etcd (docker/monitor/space.py). Prometheus measures those of
+the backup repository and of etcd.
+"""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 from typing import Any
 
 from citadelle.backup.repository import format_time
+from citadelle.base.errors import CitadelleError
 from citadelle.clients.etcd import Keys
+from citadelle.clients.prometheus import Prometheus
+from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
+from citadelle.model.topology.disk_layout import GAUGES, node_of
 
 CONTENTS = {"data": "données", "wal": "WAL", "logs": "journaux"}
 REMEDY = "agrandissez-le, ou faites-y de la place (docs/alertes.md#disquepresqueplein)"
 # Lost records are reported for this long.
 LOSS_SECONDS = 7 * 86400
+NEARLY_FULL = "node_filesystem_avail_bytes / node_filesystem_size_bytes < 0.1"
 
 
 def is_data_full(keys: Keys, node: str) -> bool:
@@ -46,6 +55,27 @@ def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
                 f"{node} : le disque des journaux s'est rempli le {when}, et les enregistrements "
                 "d'audit qui n'y tenaient plus sont perdus"
             )
+
+
+def measured_warnings(cluster: Cluster, running: Collection[str]) -> list[str]:
+    """Return the nearly full disks of the repository and of etcd, if the monitoring answers."""
+    topology = cluster.topology
+    if not any(node in running for node in topology.watch):
+        return []
+    try:
+        rows = Prometheus(cluster).query(NEARLY_FULL)
+    except CitadelleError:  # `status` must answer without it
+        return []
+    # A node also measures the dedicated disks of the etcd members of its machine.
+    owners = {
+        node_of(row["mountpoint"]) if row["mountpoint"].startswith(GAUGES) else row["instance"]
+        for row in rows
+    }
+    return [
+        f"le disque de {node} est plein à plus de 90 % : {REMEDY}"
+        for node in (*topology.etcd, *topology.backup)
+        if node in owners
+    ]
 
 
 def _measures(keys: Keys, node: str) -> dict[str, Any]:

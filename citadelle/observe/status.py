@@ -94,6 +94,7 @@ def observe(
         changed = changed or pool.submit(drift.runtime, cluster.topology, running)
         nodes = [seen.leader] if seen.leader else []
         files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in nodes]
+        other_disks = pool.submit(disks.measured_warnings, cluster, running)
         accounts = pool.submit(diagnosis.accounts, cluster.topology, seen.leader)
         crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
@@ -142,6 +143,7 @@ def observe(
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
             *disks.warnings(cluster.topology, keys),
+            *other_disks.result(),
             *expiring,
             *backups.drill_warnings(saved),
             *dump_archives.warnings(saved),

@@ -48,16 +48,24 @@ def declared(disks, data):
 
 
 @pytest.fixture(scope="module")
-def arena(disks):
-    with raised("degrade", declared(disks, "data"), REMOTE_REPLICATION="secours") as cluster:
+def etcd_disk(tmp_path_factory):
+    with disk(tmp_path_factory.mktemp("etcd"), "etcd3", 1000) as found:
+        yield str(found.path)
+
+
+@pytest.fixture(scope="module")
+def arena(disks, etcd_disk):
+    places = declared(disks, "data") | {"etcd3": {"disks": {"data": etcd_disk}}}
+    with raised("degrade", places, REMOTE_REPLICATION="secours") as cluster:
         yield cluster
 
 
 @contextmanager
-def filled(folder):
-    file = f"{folder}/filler"
+def filled(folder, leaving=0):
+    file, usage = f"{folder}/filler", shutil.disk_usage(folder)
+    size = usage.free - leaving if leaving else usage.total
     # fallocate fails for lack of space, and ext4 keeps the blocks that it has taken.
-    subprocess.run(["fallocate", "-l", str(shutil.disk_usage(folder).total), file], check=False)
+    subprocess.run(["fallocate", "-l", str(size), file], check=False)
     try:
         yield
     finally:
@@ -128,6 +136,15 @@ def test_firewall_between_the_primary_and_the_load_balancers_is_named(scene):
         scene.wait_alert("EntreeSansServeur")
     finally:
         partitions.heal(scene)
+
+
+def test_nearly_full_disk_of_etcd_is_named(scene, etcd_disk):
+    warning = "le disque de etcd3 est plein à plus de 90 %"
+    assert warning not in " ".join(scene.status()["warnings"])
+
+    with filled(etcd_disk, leaving=70 * 2**20):
+        until(lambda: warning in " ".join(scene.status()["warnings"]), warning)
+        assert warning in scene.task("doctor")
 
 
 def test_full_log_disk_is_reported_even_after_it_is_freed(scene, disks):

@@ -61,4 +61,4 @@ def test_trigger_s_function_is_demanded_where_tables_are_named(
     variables: dict[str, str], more: int
 ) -> None:
     """When no table is named, PG-37 reports that function as unexpected."""
-    assert len(roles._definers(Cluster(factory.topology(**variables), factory.NOWHERE))) == 1 + more
+    assert len(roles._definers(Cluster(factory.topology(**variables), factory.NOWHERE))) == 2 + more

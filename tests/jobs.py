@@ -143,7 +143,7 @@ class Jobs:
         self.add_database(name)
         if "backup1" in self.absent:
             said = self.run("restore", "--base", name, "--to", "dernier", "--yes", code=2)
-            assert "besoin de son dépôt" in said
+            assert "besoin de son dépôt" in said, said
         else:
             self.restore_database(name)
         self.tables[name] = dict(self.seconds)

@@ -91,6 +91,7 @@ def restore(
     --to dernier : au plus récent, quand tout est perdu.
     """
     from citadelle.apply import bootstrap
+    from citadelle.backup import backups
     from citadelle.recovery.access import report
     from citadelle.recovery.restore import in_place, one_database, side_copy
 
@@ -111,6 +112,7 @@ def restore(
         request = replace(
             _request(cluster, to, from_), timeline=timeline, old_passwords=old_passwords
         )
+        backups.require(cluster.topology)
         if table or (base and not aside):
             request = replace(request, reads=database)
         if plan:

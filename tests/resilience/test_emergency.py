@@ -122,7 +122,7 @@ def planted(scene):
         with pytest.raises(psycopg.DatabaseError, match=CANARY):
             scene.write(failing)
     with pytest.raises(psycopg.OperationalError):
-        psycopg.connect(**connect.parameters(cluster, "pooled") | {"user": CANARY})
+        psycopg.connect(**connect.parameters(cluster, "pooled") | {"options": f"-c {CANARY}=1"})
     until(lambda: CANARY in scene.log(f"{scene.primary}-log", since), "Valeur au journal")
     assert any(CANARY in scene.log(pooler, since) for pooler in cluster.pgbouncer)
 

@@ -22,10 +22,10 @@ def test_own_data_are_kept_even_if_it_runs_twice(tmp_path, folders):
         (tmp_path / name).mkdir()
         (tmp_path / name / "PG_VERSION").write_text(content)
     (tmp_path / "restauration-inachevee").touch()
-    script = missed_restore.SET_ASIDE.replace(DATA, str(tmp_path))
+    script = missed_restore.SET_ASIDE.replace(DATA, ".")
 
     for _ in range(2):
-        subprocess.run(["sh", "-euc", script], check=True)
+        subprocess.run(["sh", "-euc", script], cwd=tmp_path, check=True)
         assert [path.name for path in tmp_path.iterdir()] == ["avant-restauration"]
         assert (tmp_path / "avant-restauration/PG_VERSION").read_text() == "own"
         (tmp_path / "pgdata").mkdir()

@@ -1,6 +1,7 @@
-"""Test the upgrade from 1.4.0: what a restore leaves behind, and the pseudonyms of its masks."""
+"""Test the upgrade from 1.4.0: what a restore leaves behind, its masks and its off-site copy."""
 
 import json
+import shutil
 import subprocess
 from types import SimpleNamespace
 
@@ -9,9 +10,13 @@ import pytest
 
 from citadelle.base.workspace import ROOT, version
 from citadelle.clients.patroni import Patroni
+from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
+from tests.backup import _sftp
+from tests.backup._repository import burn, copied
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._dumps import loaded_rows, masked_dump
+from tests.operator import change_env
 
 RELEASE, VERSION = "f186b57d", "1.4.0"
 NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
@@ -44,19 +49,31 @@ public.personnes:
   naissance: {shift: id}
   diagnostic: label
 """
+COPY_FOLDER = "2*[0-9]"
 DROPPED_EXISTS = "SELECT EXISTS (SELECT FROM pg_database WHERE datname = 'ancienne')"
 
 pytestmark = pytest.mark.disruptive
 
 
 @pytest.fixture(scope="module")
-def described(described):
-    described.home.databases.write_text(FILE)
-    return described
+def sftp_root(tmp_path_factory):
+    return tmp_path_factory.mktemp("sftp")
 
 
 @pytest.fixture(scope="module")
-def before(old, new, reader):
+def described(described, sftp_root):
+    home = described.home
+    image = image_build.provide(Cluster.load(home), "mirror")
+    home.databases.write_text(FILE)
+    home.mirror.mkdir()
+    with _sftp.running(image, sftp_root) as server:
+        server.describe(home.mirror, server.port)
+        change_env(home, BACKUP_COPY_ADDRESS=server.address, BACKUP_COPY_PORT=str(server.port))
+        yield described
+
+
+@pytest.fixture(scope="module")
+def before(old, new, reader, sftp_root, tmp_path_factory):
     """Restore to before a `db.drop` with the release, upgrade, and return what was stored."""
     home = old.home
     found = SimpleNamespace(owner=account(old, "dpi"), dropped=account(old, "ancienne", "ancienne"))
@@ -71,6 +88,10 @@ def before(old, new, reader):
     old.invoke("restore", "--to", found.moment, "--confirm", Cluster.load(home).name)
     found.dump = masked_dump(old, reader, MASK, "avant")
     found.secrets = secrets(home)
+    copied(Cluster.load(home), "sftp")
+    (found.copy,) = sftp_root.glob(COPY_FOLDER)
+    found.saved_copy = tmp_path_factory.mktemp("copy")
+    shutil.copytree(found.copy, found.saved_copy, dirs_exist_ok=True)
     found.said = new.invoke("certs", "up")
     return found
 
@@ -134,7 +155,33 @@ def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, before, rea
     assert loaded_rows(new, reader, later, "apres", READ_PEOPLE) == (count, checksum)
 
 
+def test_off_site_copy_goes_on_in_its_folder(new, before, sftp_root):
+    def backups_in(folder):
+        return {path.parent.name for path in folder.glob("backup/*/2*/backup.manifest")}
+
+    new.invoke("backup")
+    state = copied(Cluster.load(new.home), "sftp")
+
+    assert (state["error"], state["lost"], state["suspects"]) == ("", [], [])
+    assert [*sftp_root.glob(COPY_FOLDER)] == [before.copy]
+    assert set() < backups_in(before.saved_copy) < backups_in(before.copy)
+
+
 @pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     """It refuses even with --force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+
+
+def test_copy_as_the_release_wrote_it_restores_a_lost_site(new, before):
+    """It comes last, because it replaces the upgraded cluster."""
+    cluster = Cluster.load(new.home)
+    burn(cluster)
+    shutil.rmtree(before.copy)
+    shutil.copytree(before.saved_copy, before.copy)
+
+    new.invoke("backup.fetch")
+    new.invoke("restore", "--to", before.moment, "--confirm", cluster.name)
+
+    assert sql(new.home, READ) == before.rows
+    assert sql(new.home, READ_PEOPLE, **account(new, "dpi")) == before.people

@@ -40,7 +40,8 @@ class Life:
         for number in range(1, count):
             kinds = [name for name in KINDS if choices(name, self.model)]
             if number == count // 4:  # every life has a loss, unless an upgrade is in progress
-                kinds = [name for name in kinds if name.startswith("lose_")] or kinds
+                loss = "lose_node" if seed % 2 else "lose_site"
+                kinds = [loss] if loss in kinds else kinds
             [name] = chance.choices(kinds, [*map(self._weight, kinds)])
             words = [str(number), name, chance.choice(choices(name, self.model))]
             if chance.random() < INTERRUPTED_SHARE:

@@ -76,7 +76,10 @@ def test_interrupted_upload_is_not_under_its_name(mirrored, sftp_root):
 
 
 def test_damaged_files_are_reported_and_repaired_from_the_copy(mirrored):
-    """The segment precedes the last backup, so that its damage starts no other backup."""
+    """The segment precedes the last backup, so that its damage starts no other backup.
+
+    The repair needs no replica, and one is frozen meanwhile.
+    """
     segment = segment_file(mirrored, backups.flush(mirrored))
     label = take(mirrored, "incr")["label"]
     bundle = shell(mirrored, f"ls {PLACE}/backup/main/{label}/bundle/*").split()[0]
@@ -88,7 +91,11 @@ def test_damaged_files_are_reported_and_repaired_from_the_copy(mirrored):
     assert bundle.removeprefix(f"{PLACE}/") in found["lost"]
     assert "backup.fetch --repair --from sftp" in refused(mirrored, "backup.verify", code=1)
 
-    succeed(mirrored, "backup.fetch", "--repair")
+    engine.cli.docker("pause", replica := mirrored.topology.container("pg3"))
+    try:
+        succeed(mirrored, "backup.fetch", "--repair")
+    finally:
+        engine.cli.docker("unpause", replica)
 
     assert shell(mirrored, 'sha256sum "$@"', segment, bundle) == before
 

@@ -11,7 +11,7 @@ import yaml
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import haproxy
+from citadelle.clients import haproxy, postgres
 from citadelle.deploy import containers
 from citadelle.observe import absence
 from citadelle.recovery.restore import in_place
@@ -72,6 +72,21 @@ def test_frozen_nodes_are_left_out(jobs):
 
     assert jobs.status()["absent_nodes"] == [*FROZEN]
     assert not jobs.ways_in("moved") | jobs.ways_in("locked")
+
+
+def test_role_drop_puts_the_absent_replica_past_the_lag_limit(jobs):
+    """HAProxy then gives it no reads until it has replayed the drop."""
+    cluster = jobs.cluster
+
+    def position():
+        return int(postgres.run_sql(cluster.topology, "pg1", "SELECT pg_current_wal_lsn() - '0/0'"))
+
+    postgres.run_sql(cluster.topology, "pg1", "CREATE ROLE leaver LOGIN")
+    before = position()
+
+    jobs.run("db.role", "leaver", "--drop", "--yes")
+
+    assert position() - before > cluster.settings.haproxy_ro_max_lag_mb * 2**20
 
 
 def test_remote_replica_can_be_made_the_second_copy(jobs):

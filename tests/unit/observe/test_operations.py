@@ -7,6 +7,7 @@ import pytest
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.databases import accounts
@@ -15,6 +16,7 @@ from citadelle.deploy import containers
 from citadelle.observe import operations
 from citadelle.observe.operations import Kind, Step, maintenance_state, restore_state
 from citadelle.observe.operations.maintenance_state import Maintenance
+from citadelle.recovery.restore import in_place
 from tests.unit import factory
 
 TAKEOVER = {"node": "pg3", "lost": "dc1", "started": "2026-11-28", "timeline": 2, "foreseen": ""}
@@ -123,6 +125,15 @@ def test_marker_is_listed_and_blocks_its_steps(site, marker, content, kind, comm
 
     assert listed(site) == [(kind, f"invoke {command}")]
     assert refused(site) == blocked
+
+
+def test_restore_is_not_cancelled_on_a_site_that_was_taken_over(site):
+    """The cancellation would start the lost site's primary."""
+    write(site, "restore", 'restoring --to "10:00"')
+    write(site, "secours.json", TAKEOVER | {"finished": "x"})
+
+    with pytest.raises(CitadelleError, match=r"dr\.failback"):
+        in_place.cancel(site.cluster, Steps())
 
 
 def test_finished_copy_or_load_is_not_in_progress(site):

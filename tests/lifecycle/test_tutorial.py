@@ -13,6 +13,7 @@ import pytest
 
 from citadelle.clients.patroni import Patroni
 from citadelle.lab import sandbox
+from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from tests import tutorial
 from tests.objects import named
@@ -59,7 +60,8 @@ class Reader:
 @pytest.fixture
 def reader() -> Iterator[Reader]:
     """A reader whose cluster has its own name, networks and ports, and is not started yet."""
-    cluster = sandbox.prepare("tutorial")
+    # A reader has the replication mode of a new site, which a sandbox does not take by itself.
+    cluster = sandbox.prepare("tutorial", REMOTE_REPLICATION=env.defaults()["REMOTE_REPLICATION"])
     yield Reader(cluster)
     sandbox.remove(cluster.home)
 

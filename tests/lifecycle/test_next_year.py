@@ -37,6 +37,8 @@ def site(usual):
         # As on RHEL, the workstation has no apt that would name a security archive.
         patch.setattr(debian, "_mirrors", dict)
         variables = {"BASE_IMAGE": _next_year.BASE, "DEBIAN_MIRROR": f"{url}/debian"}
+        # A sandbox inherits the site's other package sources, which would bypass this mirror.
+        variables |= {"DEBIAN_TESTING_MIRROR": "", "PG_PACKAGES": "debian"}
         with arena.raised("transition", **variables) as cluster:
             yield cluster
 

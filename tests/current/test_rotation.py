@@ -50,6 +50,7 @@ class Rotated:
     secrets: dict[str, Secret]
     authorities: dict[str, str]
     identity: str
+    last_failover: dict[str, str] | None
     writers: Result
     readers: Result
 
@@ -63,6 +64,7 @@ def rotated(arena: Cluster) -> Rotated:
     """
     secrets, authorities = arena.settings.secrets(), pki.authorities(arena.home)
     identity, start = pki.fingerprint(arena.home), datetime.now(UTC)
+    last_failover = status.observe(arena).last_failover
     with pytest.MonkeyPatch.context() as whole, served(arena, LIFETIME_SECONDS) as seen:
         whole.setattr(rotation, "EXTERNAL_PLANES", {})
         whole.setattr(rotation, "INTERNAL_PLANES", tuple(PLANES))
@@ -73,7 +75,7 @@ def rotated(arena: Cluster) -> Rotated:
                     rotation.rotate_passwords(arena, OperationContext(arena))
         rotation.rotate_everything(arena, OperationContext(arena))
     writers, readers = (load.result for load in seen)
-    return Rotated(start, secrets, authorities, identity, writers, readers)
+    return Rotated(start, secrets, authorities, identity, last_failover, writers, readers)
 
 
 def test_clients_saw_nothing(rotated: Rotated) -> None:
@@ -105,7 +107,11 @@ def test_every_authority_is_new(arena: Cluster, rotated: Rotated) -> None:
 def test_nothing_is_left_to_do(arena: Cluster, rotated: Rotated) -> None:
     """Each node has restarted several times, but planned restarts raise no alert."""
     cluster = Cluster.load(arena.home)
+    seen, alerts = status.observe(cluster), run.alerts(cluster, rotated.start)
 
-    assert status.observe(cluster).problems() == []
+    assert seen.problems() == []
     assert planner.make(cluster).actions == []
-    assert run.alerts(cluster, rotated.start) == {}
+    # The failover of test_import.py keeps this alert for five minutes, and it fires again when
+    # Prometheus restarts.
+    assert alerts.keys() <= {"FailoverImprevu"}
+    assert seen.last_failover == rotated.last_failover

@@ -27,7 +27,9 @@ def old(cluster: Cluster) -> Iterator[Cluster]:
     """A PostgreSQL 17 cluster for which any minor version of 18 is accepted as safe."""
     found = Cluster.load(cluster.home)
     ensure_primary(found, "pg1")
-    for database in ("postgres", "template1", found.settings.app_database):
+    # Earlier modules leave databases of their own.
+    listed = "SELECT datname FROM pg_database WHERE datallowconn;"
+    for database in postgres.run_sql(found.topology, "pg1", listed).splitlines():
         postgres.run_sql(found.topology, "pg1", AS_BEFORE, database=database)
     with pytest.MonkeyPatch.context() as patch:
         patch.setitem(upgrade_state.FIXED, "18", 0)

@@ -38,8 +38,10 @@ def check(cluster: Cluster, steps: Steps) -> None:
     found = engine.system.info()
     if found.product != engine.system.DOCKER:
         return
-    with steps.step("Image de base, essai du moteur"):
+    with steps.step("Essai du moteur"):
         image = images.ready(cluster.topology).get("pod") or debian.base_image(cluster.settings)
+        if image in (verified := images.verified_ids()):
+            image = images.require_verified(image, verified)
         name = f"{cluster.name}-essai"
         _remove(name)
         try:

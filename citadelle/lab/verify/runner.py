@@ -111,7 +111,7 @@ class Verification:
         stages: list[Result] = []
         start = time.monotonic()
         try:
-            with _cluster(place, quick=not self.wanted.sandbox_only) as environment:
+            with _cluster(place, quick=self.wanted.is_quick) as environment:
                 stages.append(Result("cluster", time.monotonic() - start))
                 for run in runs:
                     stages.append(self._stage(run, environment))

@@ -107,6 +107,12 @@ class Selection:
         return [*self.static, *self.shared, *self.apart]
 
     @property
+    def is_quick(self) -> bool:
+        """Whether the shared cluster gets no slow test, and no whole stage that causes failures."""
+        whole = (run.stage in DISRUPTIVE and run.marker is None for run in self.shared)
+        return not (self.sandbox_only or any(whole))
+
+    @property
     def minutes(self) -> int:
         """Roughly how long it all takes."""
         return math.ceil(

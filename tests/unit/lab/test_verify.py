@@ -598,6 +598,22 @@ def test_changed_adds_what_is_concerned_to_the_quick_stages(monkeypatch, sources
 
 
 @pytest.mark.parametrize(
+    ("words", "is_quick"),
+    [
+        ([], True),
+        (["--ci"], True),
+        (["pgbouncer"], True),
+        (["multidc"], False),
+        (["--ci", "multidc"], False),
+        (["--complet", "etcd"], False),
+    ],
+)
+def test_only_quick_tests_share_a_cluster_in_the_default_replication_mode(words, is_quick):
+    """The others are written for an asynchronous remote replica."""
+    assert selection.select(words).is_quick == is_quick
+
+
+@pytest.mark.parametrize(
     ("path", "cluster"),
     [
         ("docs/pannes.md", False),

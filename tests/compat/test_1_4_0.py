@@ -63,6 +63,7 @@ def sftp_root(tmp_path_factory):
 @pytest.fixture(scope="module")
 def described(described, sftp_root):
     home = described.home
+    described.invoke("certs")  # an image is labelled with its cluster's authority
     image = image_build.provide(Cluster.load(home), "mirror")
     home.databases.write_text(FILE)
     home.mirror.mkdir()

@@ -1,5 +1,6 @@
 """Test the upgrade from d460831, with an extra database, an extension, a backup and a vault."""
 
+import json
 import re
 from dataclasses import replace
 from types import SimpleNamespace
@@ -95,3 +96,15 @@ def test_nothing_is_left_to_do(new, before):
     """A second `up` causes no outage, and no restart is pending."""
     assert "Coupure" not in new.invoke("certs", "up")
     new.invoke("switchover", "status")
+
+
+def test_cluster_returns_to_an_instant_before_the_upgrade(new, before):
+    """The restored data have the release's internal objects, which are brought up to date."""
+    sql(new.home, "DELETE FROM patients")
+
+    new.invoke("restore", "--to", before.moment, "--confirm", Cluster.load(new.home).name)
+
+    assert sql(new.home, READ) == before.rows
+    assert sql(new.home, "SELECT count(*) FROM plongements", **before.extra) == (1,)
+    plan = json.loads(new.invoke("plan", "--json"))
+    assert (plan["actions"], plan["drift"]) == ([], [])

@@ -98,6 +98,14 @@ def test_nothing_is_left_to_do(new, before):
     new.invoke("switchover", "status")
 
 
+def test_database_returns_to_an_instant_before_the_upgrade(new, before):
+    sql(new.home, "DELETE FROM plongements", **before.extra)
+
+    new.invoke("restore", "--base", "dossiers", "--to", before.moment, "--yes")
+
+    assert sql(new.home, "SELECT count(*) FROM plongements", **before.extra) == (1,)
+
+
 def test_cluster_returns_to_an_instant_before_the_upgrade(new, before):
     """The restored data have the release's internal objects, which are brought up to date."""
     sql(new.home, "DELETE FROM patients")

@@ -53,8 +53,7 @@ def test_up(machine: Machine, running: str) -> None:
     """The cluster starts from the bundle's images in containerd's store, and its plan is empty."""
     assert "io.containerd.snapshotter" in check_output(machine, "docker", "info")
     assert "Prêt en" in running
-    # Every build begins with this step.
-    assert "Image de base (Debian" not in running
+    assert "Image de base" not in running
     assert json.loads(invoke(machine, "plan", "--json"))["actions"] == []
 
 

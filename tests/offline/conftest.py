@@ -24,8 +24,6 @@ PURPOSE = "offline"
 STATE = sandbox.home(PURPOSE).path
 TARGET = "/opt/citadelle"
 BUNDLE = PLUGGED
-# Every build begins with this step. The engine's trial has a similar title, and builds nothing.
-BUILD_STEP = "Image de base (Debian"
 # Starts airgap-install, and kills it as soon as it loads images.
 INTERRUPT = """
 import subprocess, sys

@@ -12,7 +12,7 @@ from citadelle.base.progress import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE
 from citadelle.deploy.images import STAGES, VERIFIED_FILE
 from tests.machine import Machine
-from tests.offline.conftest import BUILD_STEP, BUNDLE, TARGET
+from tests.offline.conftest import BUNDLE, TARGET
 
 # The etcd layer shows that tests run here. These others have their own stages, so they are
 # variants.
@@ -63,7 +63,7 @@ def test_images_are_those_signed(machine: Machine, installed: str) -> None:
 
 def test_up_uses_the_images_of_the_bundle(running: str) -> None:
     assert "Prêt en" in running
-    assert BUILD_STEP not in running
+    assert "Image de base" not in running
 
 
 @pytest.mark.parametrize("stage", STAGES)

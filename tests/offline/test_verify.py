@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.machine import Machine
-from tests.offline.conftest import BUILD_STEP, TARGET
+from tests.offline.conftest import TARGET
 
 # This allows for the whole verification on a slow machine.
 VERIFY_SECONDS = 5400
@@ -19,4 +19,4 @@ def test_verify(machine: Machine, installed: str) -> None:
     print(done.stdout)
 
     assert done.returncode == 0
-    assert BUILD_STEP not in done.stdout
+    assert "Image de base" not in done.stdout

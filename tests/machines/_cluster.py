@@ -123,10 +123,12 @@ def turned_off(lab, jobs, server):
     """Cut a server's power for the block; it has started its own nodes again when this ends."""
     lab.hosts[server].cut_power()
     jobs.absent = nodes = nodes_of(jobs.cluster.topology, server)
-    jobs.wait_members()
-    yield
-    lab.hosts[server].boot()
-    jobs.absent = ()
+    try:
+        jobs.wait_members()
+        yield
+    finally:
+        lab.hosts[server].boot()
+        jobs.absent = ()
 
     def stopped():
         # A PostgreSQL node that has missed a restore does not start.

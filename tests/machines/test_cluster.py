@@ -92,6 +92,7 @@ def test_data_come_back_from_another_machine(cluster: Cluster) -> None:
 
     with connect.connection(cluster, "rw") as connection:
         assert connection.execute("SELECT numero FROM lits").fetchone() == (1,)
+    invoke(cluster, "restore.forget", "--yes")  # a later module restores the cluster again
 
 
 def test_audit(cluster: Cluster) -> None:

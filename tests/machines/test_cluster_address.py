@@ -17,6 +17,7 @@ from typing import Any
 import psycopg
 import pytest
 
+from citadelle.apply import reload
 from citadelle.apply.nodes import etcd_member
 from citadelle.audit.controls.containers import VIP_CONTROLS
 from citadelle.audit.reads import fresh
@@ -222,6 +223,8 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
         BACK_SECONDS,
     )
     _move_address(lab, served, holder)
+    # Since haproxy1 was frozen, pgbouncer1 has connections through srv3 (docs/centres.md).
+    reload.reconnect(served)
     host = lab.hosts[holder]
     try:
         gap = _longest_gap(served, service, host)

@@ -2,6 +2,7 @@
 
 import io
 import tarfile
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import yaml
@@ -74,6 +75,21 @@ def project(machine, tmp_path):
     found.up(*(LocatedName(name, machine) for name in services))
     await_restart(machine, CONTROL)
     return found
+
+
+@pytest.mark.parametrize("machine", ["srv2"], indirect=True, ids=["docker"])
+def test_restart_policy_is_set_while_programs_exit(machine, project):
+    """A returning etcd member that was removed from its quorum is in such a loop."""
+    names = [container(name, machine) for name in STOPPED]
+    for policy in ("always", "unless-stopped") * 2:
+        with ThreadPoolExecutor(1) as pool:
+            # Docker waits longer and longer between two starts; this makes the programs exit now.
+            restarts = pool.submit(engine.containers.restart, *names, grace=1)
+            while not restarts.done():
+                engine.containers.set_restart_policy(policy, *names)
+            restarts.result()
+
+        assert {one.restart_policy for one in engine.containers.find(*names)} == {policy}
 
 
 @pytest.mark.parametrize("by_compose", [False, True], ids=["engine", "compose"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -17,6 +18,7 @@ from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 NEVER = datetime.min.replace(tzinfo=UTC)
 # This bounds the calls that wait for no program, so that a slow engine cannot delay a failover.
 SECONDS = 120.0
+RETRY_SECONDS = 0.1
 
 
 class Port(NamedTuple):
@@ -220,8 +222,22 @@ def unpause(*names: str) -> None:
 
 
 def set_restart_policy(policy: str, *names: str) -> None:
-    """Set the restart policy of the containers."""
-    _run_on(names, "update", f"--restart={policy}", seconds=SECONDS)
+    """Set the restart policy of the containers, also of those that are in a restart loop.
+
+    Docker cancels the update of a container whose program exits at that moment, because its runtime
+    then fails (update in daemon/update.go).
+    """
+    left, deadline = [*names], time.monotonic() + SECONDS
+    while left:
+        try:
+            _run_on(left, "update", f"--restart={policy}", seconds=SECONDS)
+        except CitadelleError as error:
+            if "Cannot update container" not in str(error) or time.monotonic() > deadline:
+                raise
+            time.sleep(RETRY_SECONDS)
+            left = [name for name in left if get(name).restart_policy != policy]
+        else:
+            return
 
 
 def remove(*names: str) -> None:

@@ -62,7 +62,15 @@ def _stop(topology: Topology, names: Sequence[str]) -> None:
     # Include the stopped ones: Podman may be about to restart one under its former policy.
     gentle = [one.name for one in found if one.status != "paused"]
     engine.containers.stop(*gentle, grace=bootstrap.STOP_SECONDS)
-    engine.containers.kill(*(one.name for one in map(engine.containers.get, names) if one.running))
+    running = _running(names)
+    try:
+        engine.containers.kill(*running)
+    except CitadelleError:  # the engine refuses to kill a container that has just exited
+        engine.containers.kill(*_running(running))
+
+
+def _running(names: Iterable[str]) -> list[str]:
+    return [one.name for one in map(engine.containers.get, names) if one.running]
 
 
 def restore_policies(topology: Topology, saved: dict[str, str], *nodes: str) -> None:

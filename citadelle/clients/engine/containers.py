@@ -234,7 +234,7 @@ def set_restart_policy(policy: str, *names: str) -> None:
         except CitadelleError as error:
             if "Cannot update container" not in str(error) or time.monotonic() > deadline:
                 raise
-            time.sleep(RETRY_SECONDS)
+            time.sleep(RETRY_SECONDS)  # Docker needs a moment to see that the program has exited
             left = [name for name in left if get(name).restart_policy != policy]
         else:
             return

@@ -17,7 +17,8 @@ from citadelle.clients import engine
 from citadelle.machines.data_volumes import PGDATA
 
 # Basic regular expressions on a process's command line, its arguments separated by blanks.
-PYTHON = "^/opt/patroni/bin/python3 "
+# Patroni's script names its interpreter `python`, or `python3` in images up to 1.4.0.
+PYTHON = r"^/opt/patroni/bin/python3\? "
 PATRONI = f"{PYTHON}/opt/patroni/bin/patroni "
 # Images up to 1.1.0 name the package "succession".
 FAILOVER_AGENT = rf"{PYTHON}-m \(failover\|succession\)"

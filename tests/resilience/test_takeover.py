@@ -6,7 +6,9 @@ interrupted and whichever node comes back meanwhile.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -15,7 +17,7 @@ from citadelle.apply import readiness
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, wait_until
-from citadelle.clients import engine
+from citadelle.clients import engine, etcd
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
@@ -38,6 +40,7 @@ from tests.probes.operations import in_progress
 # This covers an etcd election, a lease and a promotion, after which a second primary would show.
 SETTLED_SECONDS = 90
 AROUND_SECONDS = 5.0
+REHEARSALS = 5
 REMOTE, WITNESS = "pg3", "etcd3"
 
 pytestmark = pytest.mark.disruptive
@@ -92,6 +95,25 @@ def come_back(arena: Cluster, *nodes: str) -> None:
     fence.restore_policies(arena.topology, {}, *(node for node in nodes if node in PG))
     names = [name for node in nodes for name in arena.topology.services(node)]
     engine.cli.docker("start", *(arena.topology.container(name) for name in names))
+
+
+@contextmanager
+def etcd_writes(arena: Cluster) -> Iterator[None]:
+    """Write one key to etcd repeatedly during the block."""
+    client, key, done = etcd.as_root(arena), etcd.key_of("/essai"), threading.Event()
+
+    def write() -> None:
+        while not done.wait(0.01):
+            client.call("/kv/put", key)
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            done.set()
+    writer.result()
+    client.call("/kv/deleterange", key)
 
 
 @pytest.fixture
@@ -150,6 +172,13 @@ class TestHealthy:
         assert quorum.problems(past, WITNESS) == []
         assert past.leader in PG
         assert not quorum.is_sole_member(arena, WITNESS)
+
+    def test_rehearsal_copies_a_member_that_is_writing(self, arena: Cluster) -> None:
+        """A copy whose database is ahead of its WAL would not start."""
+        with etcd_writes(arena):
+            copies = [quorum.rehearse(arena, WITNESS) for _ in range(REHEARSALS)]
+
+        assert [quorum.problems(past, WITNESS) for past in copies] == [[]] * REHEARSALS
 
 
 @pytest.mark.slow

@@ -9,7 +9,12 @@ IFS= read -r login; printf %s "$login" > /tmp/login
 IFS= read -r question; printf %s "$question" > /tmp/question
 cat > /tmp/etcd.yml
 : > /tmp/token
-if [ -d /source ]; then cp -R /source/etcd /tmp/data; fi
+if [ -d /source ]; then
+  # The member may be writing, and etcd cannot start on a database that is ahead of its WAL.
+  mkdir -p /tmp/data/member
+  cp -R /source/etcd/member/snap /tmp/data/member
+  cp -R /source/etcd/member/wal /tmp/data/member
+fi
 etcd --config-file=/tmp/etcd.yml 2> /tmp/log & pid=$!
 ask() {
   curl --silent --max-time 5 --cacert /etc/citadelle/tls/ca-dcs-client.crt \
@@ -19,7 +24,8 @@ ask() {
 end=$(($(date +%s) + left))
 until ask "https://localhost:$port/health" | grep -q '"health":"true"'; do
   if [ "$(date +%s)" -ge "$end" ] || ! kill -0 "$pid" 2> /dev/null; then
-    tail -n 4 /tmp/log >&2; exit 1
+    grep -m 1 '^panic: ' /tmp/log >&2 || tail -n 4 /tmp/log >&2
+    exit 1
   fi
   sleep 1
 done

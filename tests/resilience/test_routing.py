@@ -11,6 +11,7 @@ from citadelle.clients import connect, etcd
 from citadelle.clients.haproxy import Routing, reads_from
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.catalogue import stalls
+from citadelle.lab.faults.run import wait_for_seconds
 from tests.resilience._scene import until
 
 pytestmark = pytest.mark.disruptive
@@ -55,8 +56,8 @@ def test_no_client_reaches_a_node_in_recovery(scene):
             lambda: etcd.read_keys(scene.cluster).texts.get("leader") == scene.standby,
             "Verrou pris",
         )
-        # Let several health checks run.
-        scene.sql(scene.standby, "SELECT pg_sleep(4)")
+        # Let several health checks run. The monitor would end a session that waited on the node.
+        wait_for_seconds(4, "Contrôles de santé")
 
         with pytest.raises(psycopg.OperationalError):
             connect.connection(scene.cluster, "rw").close()

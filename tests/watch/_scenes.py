@@ -104,6 +104,7 @@ def refused(node: str) -> str:
 
 
 GONE = "_x150"
+PRIMARY_ANSWERS = {series("pg_up", instance="pg1"): "1"}
 WRITABLE = series("haproxy_backend_active_servers", instance="haproxy1", proxy="rw")
 SCENES = (
     Scene("tout va bien", {}),
@@ -455,6 +456,14 @@ SCENES = (
     Scene("slot lu trop lentement", logical("pg1", retained=600 << 20), ("SlotLogiqueAbandonne",)),
     Scene("slot sans limite", logical("pg1", retained=2 * GIB, limit=0), ("SlotLogiqueAbandonne",)),
     Scene("slot invalidé", logical("pg1", idle="4000", retained=3 * GIB), ("SlotLogiquePerdu",)),
+    Scene("slot déclaré et présent", PRIMARY_ANSWERS | logical("pg1")),
+    Scene("slot déclaré et absent", PRIMARY_ANSWERS, ("SlotLogiquePerdu",)),
+    # No stale marker ends the series, so its last sample is returned until the end of the scene.
+    Scene(
+        "slot disparu pendant un redémarrage de Prometheus",
+        PRIMARY_ANSWERS | logical("pg1", idle="0x90 _x60"),
+        ("SlotLogiquePerdu",),
+    ),
     Scene(
         "vieux multixact", {AGE.replace("frozenxid", "minmxid"): "1500000000"}, ("MultixactsAges",)
     ),

@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from citadelle.deploy import images, render
+from citadelle.model.catalog import catalog_file
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import Role
 from tests.confined import Confined
@@ -26,6 +27,7 @@ FILES = {
     "calmes.yml": ("5s", [scene for scene in SCENES if not scene.alerts]),
     "alertes-voulues.yml": ("1m", [scene for scene in SCENES if scene.alerts]),
 }
+DECLARED = "databases: {mesures: {slots: {cdc: {role: lecteur}}}}"
 # This finds the alerts that fired at any time during a scene.
 FIRED = f'group by (alertname) (count_over_time(ALERTS{{alertstate="firing"}}[{MINUTES}m]))'
 
@@ -44,9 +46,10 @@ def promtool_test(scene: Scene) -> dict[str, object]:
 
 @pytest.fixture(scope="module")
 def rules(cluster: Cluster) -> str:
-    """Return the alert rules of the running cluster."""
+    """Return the alert rules of the running cluster, as if it declared the scenes' logical slot."""
+    topology = cluster.with_settings(declared=catalog_file.parse(DECLARED)).topology
     watcher = next(c for c in CONTAINERS if c.role is Role.WATCH)
-    return render.files(cluster.topology, watcher, "")["alertes.yml"]
+    return render.files(topology, watcher, "")["alertes.yml"]
 
 
 def test_every_alert_has_a_scene(rules: str) -> None:

@@ -2,13 +2,12 @@
 
 import json
 import shutil
-import subprocess
 from types import SimpleNamespace
 
 import psycopg
 import pytest
 
-from citadelle.base.workspace import ROOT, version
+from citadelle.base.workspace import version
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
@@ -18,8 +17,7 @@ from tests.compat._data import READ, WRITE, account, now, restore_table, secrets
 from tests.compat._dumps import loaded_rows, masked_dump
 from tests.operator import change_env
 
-RELEASE, VERSION = "f186b57d", "1.4.0"
-NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
+RELEASE = "f186b57d"
 FILE = """
 databases:
   DPI-Prod: {owner: dpi}
@@ -97,16 +95,6 @@ def before(old, new, reader, sftp_root, tmp_path_factory):
     return found
 
 
-def test_changed_product_has_a_new_version():
-    """Only version numbers are compared before a cluster is changed."""
-    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
-    changed = subprocess.check_output(
-        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
-    )
-
-    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
-
-
 def test_no_outage_and_nothing_left(new, before):
     plan = json.loads(new.invoke("plan", "--json"))
 
@@ -168,7 +156,6 @@ def test_off_site_copy_goes_on_in_its_folder(new, before, sftp_root):
     assert set() < backups_in(before.saved_copy) < backups_in(before.copy)
 
 
-@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     """It refuses even with --force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

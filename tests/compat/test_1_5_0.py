@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.base.workspace import version
+from citadelle.base.workspace import ROOT, version
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
@@ -14,7 +14,8 @@ from tests.compat._dumps import loaded_rows, masked_dump
 from tests.jobs import ELSEWHERE, Jobs
 from tests.operator import change_env
 
-RELEASE, VERSION = "5408143c", "1.5.0"
+RELEASE, VERSION = "17ec02d1", "1.5.0"
+NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
 FILE = """
 databases:
   DPI-Prod: {owner: dpi}
@@ -87,6 +88,16 @@ def before(old, new, reader):
     found.secrets = secrets(home)
     found.said = new.invoke("certs", "up")
     return found
+
+
+def test_changed_product_has_a_new_version():
+    """Only version numbers are compared before a cluster is changed."""
+    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
+    changed = subprocess.check_output(
+        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
+    )
+
+    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
 
 
 def test_no_outage_and_nothing_left(new, before):

@@ -1,19 +1,66 @@
-# What the messages, alerts, comments and READMEs of releases 1.0.0 to 1.4.0 name in docs/.
+# What the messages, alerts, comments and READMEs of releases 1.0.0 to 1.5.0 name in docs/.
 links:
   - adresse-unique.md
   - airgap.md
   - airgap.md#machines-rhel
   - alertes.md
+  - alertes.md#alertesnonparties
+  - alertes.md#archivageenechec
+  - alertes.md#archivageenretard
+  - alertes.md#archiveabimee
+  - alertes.md#archivemanquante
+  - alertes.md#aucunprimaire
+  - alertes.md#baseinaccessible
+  - alertes.md#centremuet
+  - alertes.md#certificatnonrenouvele
+  - alertes.md#certificatpresquefini
+  - alertes.md#clientsenattente
+  - alertes.md#connexionsrefusees
+  - alertes.md#copieenretard
+  - alertes.md#copiesansverrou
+  - alertes.md#deuxprimaires
+  - alertes.md#disquepresqueplein
+  - alertes.md#entreesansserveur
+  - alertes.md#essaiderestaurationancien
+  - alertes.md#etcdlent
+  - alertes.md#etcdpresqueplein
+  - alertes.md#etcdsanschef
+  - alertes.md#failoverimprevu
+  - alertes.md#fichiersperdus
+  - alertes.md#horlogefausse
+  - alertes.md#memoireepuisee
+  - alertes.md#multixactsages
+  - alertes.md#noeudmuet
+  - alertes.md#pagesabimees
+  - alertes.md#pasderepliquesynchrone
+  - alertes.md#patronienpause
+  - alertes.md#poolerenpause
+  - alertes.md#poolersature
+  - alertes.md#primairebloque
+  - alertes.md#proxysature
+  - alertes.md#replicanonrepare
+  - alertes.md#retarddereplication
+  - alertes.md#sauvegardeabimee
+  - alertes.md#sauvegardeenretard
+  - alertes.md#slotlogiqueabandonne
+  - alertes.md#slotlogiqueperdu
+  - alertes.md#supervisionaveugle
+  - alertes.md#transactionsagees
+  - alertes.md#troudanslesarchives
+  - alertes.md#verificationenretard
+  - alertes.md#walretenu
   - applications.md
   - architecture.md
   - architecture.md#les-paquets-de-citadelle
   - archives.md
   - autorite.md
   - bases.md
+  - bundle.md
   - centres.md
   - changements.md
   - charge.md
   - commandes.md
+  - compatibilite.md
   - connexion.md
   - connexion.md#vieux-clients-en-tls-12
   - decisions.md
@@ -33,9 +80,16 @@ links:
   - flux.md
   - flux.md#noms-dns
   - index.md
+  - index.md#conception-mesures-et-audit
+  - index.md#guide-de-lexploitant
+  - index.md#référence
   - installation.md
+  - installation.md#le-moteur
   - installation.md#versions-de-docker
   - machines.md
+  - machines.md#perte-dune-machine
+  - masque.md
+  - masque.md#les-plannings
   - migration.md
   - mise-en-production.md
   - mises-a-jour.md
@@ -62,6 +116,7 @@ links:
   - restauration.md
   - sauvegardes.md
   - sauvegardes.md#perte-totale
+  - scripts.md
   - secrets.md
   - secrets.md#chiffrer-les-secrets
   - securite.md
@@ -74,6 +129,7 @@ links:
   - transfert.md
   - tutorial.md
   - tutoriel.md
+  - urgence.md
 
 # Sections named in words, which the reader searches for in the page.
 titles:

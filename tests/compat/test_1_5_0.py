@@ -47,7 +47,10 @@ def accepted_mask(checkout, *options):
 
 
 def restrict_without_the_primary(release, jobs):
-    """Freeze the primary, restrict an account after the failover, then let the node return."""
+    """Freeze the primary, restrict an account after the failover, then let the node return.
+
+    Return the failover as the release reports it.
+    """
     container = jobs.cluster.topology.container("pg1")
     subprocess.run(["docker", "pause", container], check=True)
     try:
@@ -55,10 +58,12 @@ def restrict_without_the_primary(release, jobs):
         jobs.wait_members()
         jobs.declare_roles(moved={"networks": [ELSEWHERE]})
         release.invoke("up")
+        status = json.loads(release.invoke("status", "--json", code=1))
     finally:
         subprocess.run(["docker", "unpause", container], check=True)
     jobs.absent = ()
     jobs.wait_members()
+    return status["last_failover"]
 
 
 @pytest.fixture(scope="module")
@@ -82,9 +87,8 @@ def before(old, new, reader):
     found.rows, found.moment = sql(home, READ), now(home)
     found.mask = accepted_mask(old, "--persons=personnes")
     found.dump = masked_dump(old, reader, found.mask, "avant")
-    restrict_without_the_primary(old, found.jobs)
+    found.failover = restrict_without_the_primary(old, found.jobs)
     found.groups = found.jobs.values(REFUSAL_GROUPS)
-    found.failover = found.jobs.status()["last_failover"]
     found.secrets = secrets(home)
     found.said = new.invoke("certs", "up")
     return found

@@ -64,10 +64,15 @@ def table(page: Path, heading: str) -> list[tuple[str, ...]]:
     return found[2:]
 
 
-def anchors(page: Path) -> set[str]:
-    """Return the anchors of a page's headings, as forges make them."""
+def anchors(page: Path) -> dict[str, str]:
+    """Return a page's headings by their anchors, as forges make them."""
     titles = re.findall(r"^#+ (.+)$", text(page), re.M)
-    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-"): title for title in titles}
+
+
+def linked_text(page: Path, anchor: str) -> str:
+    """Return the section that a link names, or the whole page without an anchor."""
+    return section(page, anchors(page)[anchor]) if anchor else text(page)
 
 
 def identifiers(words: str) -> Iterator[str]:
@@ -152,6 +157,30 @@ def test_pages_and_anchors_named_by_the_product_exist() -> None:
     assert ("docs/centres.md", "") in named
     for name, anchor in named:
         assert anchor in {"", *anchors(ROOT / name)}, name
+
+
+def links_of_variables() -> Iterator[tuple[str, str, set[str]]]:
+    """Yield each link of .env.example's comments, with the variables that its comment concerns.
+
+    These are the variables set below the comment, and those that it names.
+    """
+    for block in re.findall(r"(?:^#.*\n)+(?:^\w+=.*\n)+", text(ROOT / ".env.example"), re.M):
+        variables = {*re.findall(r"\w+", block)} & {*defaults()}
+        for name, anchor in PRINTED_LINK.findall(block):
+            yield name, anchor, variables
+
+
+def test_links_of_env_example_lead_to_their_variable() -> None:
+    """When a subject moves to another page, the link to the former one still resolves."""
+    links = list(links_of_variables())
+    astray = [
+        (name, anchor, variables)
+        for name, anchor, variables in links
+        if not variables & {*re.findall(r"\w+", linked_text(ROOT / name, anchor))}
+    ]
+
+    assert links
+    assert astray == []
 
 
 def test_packages_are_listed_in_import_order() -> None:

@@ -19,8 +19,13 @@ PACKAGE = Path(__file__).resolve().parents[1]
 INSTALLED = (PACKAGE / "_project").is_dir()
 # The project's own files (config/, docker/, scripts/...) are here; they are never written.
 ROOT = PACKAGE / "_project" if INSTALLED else PACKAGE.parent
+# The unit tests set this, so that they never use the checkout, which holds the operator's files.
+SITE_VARIABLE = "CITADELLE_TEST_SITE"
 # Reports, bundles and caches are written here; all the homes of one checkout share it.
-SITE = Path(os.environ.get(HOME_VARIABLE) or ".").resolve() if INSTALLED else ROOT
+if INSTALLED:
+    SITE = Path(os.environ.get(HOME_VARIABLE) or ".").resolve()
+else:
+    SITE = Path(os.environ.get(SITE_VARIABLE) or ROOT)
 # This is set when the home's cluster was created for the tests, which may then break it.
 DISPOSABLE_VARIABLE = "CITADELLE_DISPOSABLE"
 # This labels every engine object with its creator. CI (`.ci/run`) finds its own objects by it.

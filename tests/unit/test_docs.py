@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from citadelle.audit import deviations
 from citadelle.audit.controls import CONTROLS, known_limits
 from citadelle.audit.inspection import privileges
 from citadelle.base.workspace import ROOT
@@ -146,7 +147,8 @@ def test_pages_and_anchors_named_by_the_product_exist() -> None:
     """Alerts, messages and comments send operators to them."""
     folders = [ROOT / name for name in ("citadelle", "config", "docker", "scripts")]
     files = [path for folder in folders for path in folder.rglob("*") if path.is_file()]
-    sources = [path for path in files if "__pycache__" not in path.parts]
+    own = [path for path in files if path != ROOT / deviations.FILE]  # that one is the operator's
+    sources = [path for path in own if "__pycache__" not in path.parts]
     sources += [ROOT / ".env.example", ROOT / "machines.example.yml"]
     named = {
         link

@@ -28,7 +28,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import console, plain
-from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, PACKAGE, ROOT, Home
+from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, PACKAGE, SITE, Home
 from citadelle.base.workspace import home as current_home
 from citadelle.deploy import containers, images
 from citadelle.lab import sandbox
@@ -198,7 +198,7 @@ class Verification:
         if not problem:
             shutil.rmtree(logs, ignore_errors=True)
         elif logs.is_dir():
-            problem += f" ; voir {logs.relative_to(ROOT)}"
+            problem += f" ; voir {logs.relative_to(SITE)}"
         result = Result(str(run), time.monotonic() - start, problem=problem)
         if run.stage in WITHOUT_TESTS:
             return result
@@ -336,7 +336,7 @@ def _report(stages: list[Result], failures: Failures) -> None:
     console.print(grid)
     _write(stages, failures)
     total = duration(sum(s.seconds for s in stages))
-    console.print(f"Durée : {total}. Rapport : {(REPORTS / 'verify.html').relative_to(ROOT)}")
+    console.print(f"Durée : {total}. Rapport : {(REPORTS / 'verify.html').relative_to(SITE)}")
     for name, text in failures:
         said = [line for line in text.splitlines() if line.startswith("E ")] or text.splitlines()
         console.print(f"[red]✘[/] {plain(name)}", soft_wrap=True)

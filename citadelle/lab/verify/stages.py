@@ -9,6 +9,7 @@ import tomllib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from citadelle.audit import deviations
 from citadelle.base import files
 from citadelle.base.workspace import ROOT
 
@@ -41,6 +42,7 @@ NESTED = {"airgap": (*HARMLESS, "chaos"), "engine": ("etcd", "patroni", "haproxy
 PAGES = {
     "docs/compatibilite.md": ("clients",),
     "docs/connexion.md": ("clients",),
+    "docs/machines.md": ("airgap",),
     "docs/pooler.md": ("pgbouncer",),
     "docs/tutoriel.md": ("lifecycle",),
     "docs/urgence.md": ("chaos",),
@@ -51,7 +53,7 @@ PAGES = {
     "docs/exemples/sans-citadelle.sh": ("backup",),
 }
 # pytest loads these for every stage.
-COMMON = ("tests/__init__.py", "tests/conftest.py", "tests/stage_plugin.py")
+COMMON = ("tests/__init__.py", "tests/conftest.py", "tests/empty_site.py", "tests/stage_plugin.py")
 
 
 class Sources:
@@ -62,6 +64,7 @@ class Sources:
         wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]
         paths = {root / name for name in wheel["force-include"]}
         paths |= {path for name in wheel["only-include"] for path in (root / name).rglob("*")}
+        paths.discard(root / deviations.FILE)  # it is the operator's
         self.root = root
         self.digests = {
             path.relative_to(root).as_posix(): f"{files.mode(path)} {files.digest(path, 'sha256')}"

@@ -54,7 +54,7 @@ def sources(monkeypatch, tree):
 @pytest.fixture
 def reports(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, sources) -> Path:
     """Redirect the reports to a temporary directory."""
-    monkeypatch.setattr(runner, "ROOT", tmp_path)
+    monkeypatch.setattr(runner, "SITE", tmp_path)
     monkeypatch.setattr(runner, "REPORTS", tmp_path / "reports")
     monkeypatch.setattr(runner, "PACKAGE", tmp_path)
     monkeypatch.setattr(runner, "current_home", lambda: Home(tmp_path))

@@ -141,7 +141,6 @@ def applied(site, name, value):
         site.home.env_file.write_text(before)
 
 
-@pytest.mark.variant
 def test_larger_pool_serves_the_waiting_clients(site):
     """The new size includes the connections that the pool leaves to the session entries."""
     settings = site.cluster.settings
@@ -160,7 +159,6 @@ def test_larger_pool_serves_the_waiting_clients(site):
         assert advised(site, doctor._pools) == []
 
 
-@pytest.mark.variant
 def test_advised_number_of_connections_serves_the_session_clients(site):
     number = pools.session_capacity(site.cluster.topology).ceiling
     with clients(site, "pooled_session", number):

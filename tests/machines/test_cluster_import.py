@@ -11,8 +11,7 @@ from tests.current._former import DATABASE, PASSWORD, PORT, running
 from tests.machines._cluster import ensure_primary, invoke
 from tests.operator import change_env
 
-# This is a variant of tests/current, on several machines.
-pytestmark = [pytest.mark.slow, pytest.mark.variant]
+pytestmark = pytest.mark.slow
 
 
 def test_import_continues_after_a_switchover_to_another_machine(cluster: Cluster) -> None:

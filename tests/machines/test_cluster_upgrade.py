@@ -18,8 +18,7 @@ from tests.current.test_upgrade import AS_BEFORE
 from tests.machines._cluster import BACK_SECONDS, ensure_primary, problems
 from tests.machines._laboratory import Laboratory
 
-# This is a variant of tests/current, on several machines.
-pytestmark = [pytest.mark.slow, pytest.mark.variant]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from tests.operator import change_env
 from tests.resilience import _pgdg
 from tests.resilience._clients import command, served_during
 
-pytestmark = [pytest.mark.disruptive, pytest.mark.slow, pytest.mark.variant]
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 SECONDS = image_build.BUILD_SECONDS + 900
 

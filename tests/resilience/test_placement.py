@@ -40,7 +40,6 @@ def test_wrong_place_is_left_and_the_right_one_kept(arena: Cluster, member: str)
 
 
 @pytest.mark.slow
-@pytest.mark.variant
 def test_switchover_moves_the_etcd_leader_off_the_new_primary_rack(arena: Cluster) -> None:
     readiness.wait_settled(arena)
     primary = Patroni(arena).leader()

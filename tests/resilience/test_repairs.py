@@ -168,7 +168,6 @@ def test_missing_wal_without_the_repository(scene):
     assert "replica has been created using basebackup" in scene.log(scene.standby, since)
 
 
-@pytest.mark.variant
 def test_wal_that_the_lost_primary_never_archived(scene):
     """The new primary archives it, and is promoted without waiting for a frozen repository."""
     known = cluster_checks.archive_gaps(scene.cluster)

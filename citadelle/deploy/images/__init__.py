@@ -56,6 +56,8 @@ VERIFIED_FILE = SITE / ".citadelle-images.json"
 EXTENDED_LABEL = "extended"
 # The label that holds the dates of the package indexes from which an image was built.
 INDEXES_LABEL = "indexes"
+# The label that holds the PG_EXTENSIONS of PostgreSQL's image, whose tag only has their digest.
+EXTENSIONS_LABEL = "extensions"
 
 
 def needed(topology: Topology) -> list[str]:

@@ -25,6 +25,7 @@ from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Bind, Confined, Mount, Tmpfs, owned
 from citadelle.deploy import containers, images
 from citadelle.deploy.images import (
+    bundle_advice,
     debian,
     freshness,
     indexes,
@@ -72,7 +73,7 @@ def build(cluster: Cluster, steps: Steps, *more: str, anew: bool = False) -> Non
     earlier = engine.images.identifiers(f"{cluster.name}/pg").values() if timescaledb else ()
     adopted = _adopt(cluster, steps)
     if made := _to_build(topology, more, anew=anew):
-        _warn_other_source(cluster)
+        bundle_advice.require_mirror(cluster.settings, made)
         _make(cluster, steps, images.current_edition(), made, cache=not anew)
     if earlier:
         for kept in packages.keep_timescaledb(images.name(topology, "pg"), {*earlier}):
@@ -199,6 +200,7 @@ def _make(
             source = package_source.of(cluster, base)
         source = replace(source, built=_reusable(cluster.topology, edition, stages))
         labels = {**_labels(cluster), "base": debian.identity(base)}
+        extensions = {images.EXTENSIONS_LABEL: ",".join(cluster.settings.pg_extensions)}
         arguments = _arguments(cluster.topology, base, edition)
         seen: list[indexes.Index] = []
 
@@ -207,7 +209,8 @@ def _make(
                 _wheels(cluster.topology, base, source, _labels(cluster))
             elif stage in stages:
                 image = images.name(cluster.topology, stage, edition)
-                _build(stage, source, arguments, image, labels, cache=cache)
+                own = extensions if stage == "pg" and cluster.settings.pg_extensions else {}
+                _build(stage, source, arguments, image, labels | own, cache=cache)
                 seen.extend(_label_indexes(image) if stage in DATED else ())
             elif cache and stage not in source.built:
                 # Build this stage once into the cache, so the images that need it share its layers.
@@ -318,24 +321,6 @@ def _adopt(cluster: Cluster, steps: Steps) -> list[str]:
                 engine.images.derive(brought[stage], mine, {**_labels(cluster), "bundle": origin})
             adopted.append(stage)
     return adopted
-
-
-def _warn_other_source(cluster: Cluster) -> None:
-    """Warn if the bundle is left unused because of PG_PACKAGES: offline, the build will fail."""
-    names = images.verified_ids()
-    brought = [
-        source
-        for source in ("debian", "pgdg")
-        if images.editions(
-            names, images.bundle_name("pod", "", replace(cluster.settings, pg_packages=source))
-        )
-    ]
-    if brought and cluster.settings.pg_packages not in brought:
-        console.print(
-            "  [yellow]![/] Les images du bundle viennent d'une autre source de paquets. Pour les "
-            f"employer, écrivez PG_PACKAGES={brought[0]} dans .env, puis relancez.",
-            soft_wrap=True,
-        )
 
 
 def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:

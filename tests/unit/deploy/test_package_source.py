@@ -3,13 +3,11 @@
 import json
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
-from unittest.mock import Mock
 
 import pytest
 
 from citadelle.apply import version_check
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import images
@@ -49,20 +47,6 @@ def test_source_names_the_images_and_the_mirror_does_not_name_a_bundle():
 
     assert len({images.name(one, "pgbouncer") for one in found}) == len(sources)
     assert images.bundle_name("pgbouncer") == debian != pgdg == mirror
-
-
-@pytest.mark.parametrize(("source", "told"), [("debian", True), ("pgdg", False)])
-def test_bundle_of_another_source_is_told(monkeypatch, capsys, source, told):
-    """Otherwise the offline site would only learn that no mirror answers."""
-    name = images.bundle_name("pod", "20261230-0800", factory.topology(PG_PACKAGES="pgdg").settings)
-    monkeypatch.setattr(images, "verified_ids", lambda: {name: "sha256:0"})
-    monkeypatch.setattr(images, "known", lambda *_: set())
-    monkeypatch.setattr(image_build, "follow_edition", lambda _: None)
-    monkeypatch.setattr(image_build, "_make", Mock(side_effect=CitadelleError("aucun miroir")))
-    with pytest.raises(CitadelleError, match="aucun miroir"):
-        image_build.build(factory.cluster(PG_PACKAGES=source), Steps())
-
-    assert ("écrivez PG_PACKAGES=pgdg" in capsys.readouterr().out) is told
 
 
 @pytest.mark.parametrize(

@@ -22,6 +22,8 @@ variables:
   pgdg: "https://download.postgresql.org/pub/repos/yum"
   # Racine d'EPEL (Fedora).
   epel: "https://dl.fedoraproject.org/pub/epel"
+  # Racine des dépôts de Docker pour RHEL.
+  docker: "https://download.docker.com/linux/rhel"
   # Version de la distribution, par version majeure. Machines figées sur une version mineure :
   # donnez-la ici (9: "9.6").
   version: {8: "8", 9: "9", 10: "10"}
@@ -39,7 +41,8 @@ modules_desactives: [postgresql]
 # Clés de signature. « source » : adresse, ou fichier à côté de celui-ci. « empreintes » : seules
 # clés crues dans ce fichier ; les autres sont écartées. Comparez-les, avant un premier usage, avec
 # celles que publie chaque éditeur : rockylinux.org/resources/gpg-key-info, almalinux.org/security,
-# yum.postgresql.org (« keys »), epel : getfedora.org/security.
+# yum.postgresql.org (« keys »), epel : getfedora.org/security,
+# docs.docker.com/engine/install/rhel.
 cles:
   rocky-8:
     source: "{rocky}/RPM-GPG-KEY-rockyofficial"
@@ -79,6 +82,10 @@ cles:
   epel-10:
     source: "{epel}/RPM-GPG-KEY-EPEL-10"
     empreintes: [7D8D15CBFC4E62688591FB2633D98517E37ED158]
+  # Docker a une seule clé.
+  docker:
+    source: "{docker}/gpg"
+    empreintes: [060A61C51B558A7F742B77AAC52FEB6B621E9F35]
 
 # Un dépôt par nom :
 #   url            adresse du dossier qui contient repodata/
@@ -144,3 +151,8 @@ depots:
   epel:
     url: "{epel}/{epel_version}/Everything/{arch}/"
     cle: "epel-{el}"
+
+  # Docker Engine, son client et Compose, que la distribution n'a pas.
+  docker:
+    url: "{docker}/{el}/{arch}/stable/"
+    cle: docker

@@ -7,7 +7,27 @@
 #   el, arch    seulement pour ces versions, ces architectures (listes)
 #   facultatif  true : signalé, sans erreur, quand aucun dépôt ne l'a
 # Entre accolades : {pg} (17), {el}, {arch}.
+#
+# Citadelle n'emploie que les rôles « poste », « docker » ou « podman », et « systeme ». Ceux de
+# « postgresql » à « sauvegarde » installent les composants sans conteneurs (docs/bundle.md).
 roles:
+  poste:
+    # Le poste d'exploitation pilote Docker comme Podman par le client docker et par Compose.
+    # Les paquets de Docker sont facultatifs, pour qui les apporte autrement que par son dépôt.
+    - {paquet: docker-ce-cli, facultatif: true}
+    - {paquet: docker-compose-plugin, facultatif: true}
+    - openssh-clients
+    # Le Python de Citadelle ; celui d'EL 8 et 9 est trop ancien.
+    - {paquet: python3.12, el: [8, 9]}
+    - {paquet: python3, el: [10]}
+
+  docker:
+    # Un poste ou un serveur dont Docker est le moteur.
+    - {paquet: docker-ce, facultatif: true}
+    # Docker pose ses règles par iptables.
+    - {paquet: iptables, el: [8]}
+    - {paquet: iptables-nft, el: [9, 10]}
+
   postgresql:
     # Serveur (tire le client et les bibliothèques) et extensions livrées avec lui.
     - "postgresql{pg}-server"

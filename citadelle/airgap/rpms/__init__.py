@@ -131,7 +131,8 @@ def _repo_file(target: Target, depots: RepositorySet, found: Resolution, name: s
 # Dépôt hors ligne de Citadelle pour {target.name}, PostgreSQL {target.pg}.
 # Sur la machine sans réseau, depuis ce dossier, en root :
 #   sed "s|{_HERE}|$PWD|" {name} > /etc/yum.repos.d/citadelle.repo
-#   dnf --disablerepo='*' --enablerepo=citadelle install postgresql{target.pg}-server
+#   dnf --disablerepo='*' --enablerepo=citadelle install PAQUETS…
+# docs/airgap.md nomme ceux du poste d'exploitation et des serveurs.
 [citadelle]
 name=Citadelle {target.name}
 baseurl=file://{_HERE}

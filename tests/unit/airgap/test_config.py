@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ import yaml
 
 from citadelle.airgap.rpms import config
 from citadelle.airgap.rpms.config import ARCHITECTURES, RELEASES, RepositorySet, Target
+from citadelle.base.workspace import ROOT
 
 TARGETS = [Target(el, arch, "17") for el in RELEASES for arch in ARCHITECTURES]
 DISTRIBUTIONS = ("rocky", "alma")
@@ -32,7 +34,7 @@ def test_each_target_has_its_repositories(
 
     assert found == [
         *(f"{distribution}-{part}" for part in ("baseos", "appstream", "crb")),
-        *("pgdg", "pgdg-common", "pgdg-extras", "epel"),
+        *("pgdg", "pgdg-common", "pgdg-extras", "epel", "docker"),
     ]
 
 
@@ -77,11 +79,26 @@ def test_each_target_gets_each_role(target: Target) -> None:
 
 
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
-def test_only_diagnostics_are_optional(target: Target) -> None:
-    """A cluster cannot run if one of its components is missing."""
+def test_only_diagnostics_and_docker_are_optional(target: Target) -> None:
+    """A site's own list of repositories may lack Docker's, and must keep working."""
     found = config.load_packages(config.PACKAGES_FILE, target)
+    optional = [one.package for one in found if one.optional and one.role != "diagnostic"]
 
-    assert {one.role for one in found if one.optional} <= {"diagnostic"}
+    assert optional == ["docker-ce-cli", "docker-compose-plugin", "docker-ce"]
+
+
+@pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
+def test_guide_installs_only_listed_packages(target: Target) -> None:
+    """The offline repository holds nothing else, and the guide has no native PostgreSQL."""
+    guide = (ROOT / "docs" / "airgap.md").read_text(encoding="utf-8")
+    installed = {*" ".join(re.findall(r"^# dnf .* install (.+)$", guide, re.MULTILINE)).split()}
+    listed = {one.package for one in config.load_packages(config.PACKAGES_FILE, target)}
+    if target.el == "10":
+        listed.add("python3.12")  # its python3 provides that name
+
+    assert {"docker-ce-cli", "docker-compose-plugin"} <= installed
+    assert [name for name in installed if name.startswith("postgresql")] == []
+    assert installed - listed == ({"podman"} if target.el == "8" else set())
 
 
 @pytest.mark.parametrize(

@@ -90,16 +90,24 @@ def certs_renew(_c: Context) -> None:
     help={
         "to": "Dossier des unités ; /etc/systemd/system sinon.",
         "identity": "Clé privée du timer, quand les secrets sont chiffrés.",
+        "ssh-key": "Clé SSH du timer, sans phrase de passe, pour joindre les serveurs.",
     },
 )
-def certs_timer(_c: Context, to: str = "/etc/systemd/system", identity: str = "") -> None:
+def certs_timer(
+    _c: Context, to: str = "/etc/systemd/system", identity: str = "", ssh_key: str = ""
+) -> None:
     """Écrire le timer systemd qui lance « invoke certs.renew » chaque jour."""
     from citadelle.deploy import operator_files
 
     with handle_errors():
         cluster, key = current_cluster(), Path(identity).absolute() if identity else None
-        warn(filter(None, [operator_files.check_timer_identity(cluster.home, key)]))
-        service, timer = operator_files.write_renewal(cluster, Path(to), key)
+        login_key = Path(ssh_key).absolute() if ssh_key else None
+        warnings = [
+            operator_files.check_timer_identity(cluster.home, key),
+            operator_files.check_timer_ssh_key(cluster, login_key),
+        ]
+        warn(filter(None, dict.fromkeys(warnings)))
+        service, timer = operator_files.write_renewal(cluster, Path(to), key, login_key)
         console.print(
             f"Écrits : {service}, {timer}.\nPour l'activer : systemctl daemon-reload && "
             f"systemctl enable --now {timer.name}",

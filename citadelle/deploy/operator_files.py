@@ -6,6 +6,9 @@ import shlex
 import sys
 from pathlib import Path
 
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+
 from citadelle import pki
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
@@ -13,6 +16,8 @@ from citadelle.base.workspace import HOME_VARIABLE, ROOT, Home
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import identity, keyring
+
+_UNCHECKED = "{key} n'a pas pu être essayée d'ici : lancez le service une fois pour le faire."
 
 
 def write_pg_service(cluster: Cluster) -> Path:
@@ -34,12 +39,16 @@ def write_pg_service(cluster: Cluster) -> Path:
     return path
 
 
-def write_renewal(cluster: Cluster, folder: Path, key: Path | None = None) -> list[Path]:
+def write_renewal(
+    cluster: Cluster, folder: Path, key: Path | None = None, ssh_key: Path | None = None
+) -> list[Path]:
     """Write the systemd service and timer that renew certificates, and return their paths.
 
     ``key`` is the timer's own identity, which it needs if the secrets are encrypted.
+    ``ssh_key`` is the key with which it logs in to the servers.
     """
     values = {
+        "ssh_key": str(ssh_key or "").replace("%", "%%"),
         "identity": str(key or "").replace("%", "%%"),
         "cluster": cluster.name,
         # The owner of .env, not the caller: under sudo, root would run another account's files.
@@ -71,11 +80,8 @@ def check_timer_identity(home: Home, key: Path | None) -> str | None:
             )
         return None
     ring = keyring.require(home)
-    if not str(key).isprintable() or "\\" in str(key) or key.is_relative_to(home.path):
-        raise CitadelleError(
-            "--identity : donnez un chemin sans « \\ », hors du dossier du cluster, que git garde."
-        )
-    unchecked = f"{key} n'a pas pu être essayée d'ici : lancez le service une fois pour le faire."
+    _check_key_path("--identity", key, home)
+    unchecked = _UNCHECKED.format(key=key)
     try:
         key.stat()
         if key.suffix == ".cred":  # only systemd opens it
@@ -94,6 +100,38 @@ def check_timer_identity(home: Home, key: Path | None) -> str | None:
             "vous distingue (docs/secrets.md)."
         )
     return None
+
+
+def check_timer_ssh_key(cluster: Cluster, key: Path | None) -> str | None:
+    """Refuse an SSH key that the timer could not use; return a warning if it may lack one."""
+    if key is None:
+        if not any(machine.ssh for machine in cluster.topology.machines):
+            return None
+        return (
+            "Le timer n'a ni votre agent SSH ni votre phrase de passe : donnez-lui sa propre clé "
+            "par --ssh-key FICHIER (docs/machines.md#6-renouveler-les-certificats)."
+        )
+    _check_key_path("--ssh-key", key, cluster.home)
+    try:
+        key.stat()
+        if key.suffix == ".cred":  # only systemd opens it
+            return _UNCHECKED.format(key=key)
+        serialization.load_ssh_private_key(key.read_bytes(), password=None)
+    except PermissionError:
+        return _UNCHECKED.format(key=key)
+    except (TypeError, ValueError, UnsupportedAlgorithm):
+        raise CitadelleError(
+            f"--ssh-key : {key} n'est pas une clé privée d'OpenSSH sans phrase de passe. "
+            "Créez-en une par « ssh-keygen -t ed25519 -N '' -f FICHIER »."
+        ) from None
+    return None
+
+
+def _check_key_path(option: str, key: Path, home: Home) -> None:
+    if not str(key).isprintable() or "\\" in str(key) or key.is_relative_to(home.path):
+        raise CitadelleError(
+            f"{option} : donnez un chemin sans « \\ », hors du dossier du cluster, que git garde."
+        )
 
 
 def _quoted(text: str) -> str:

@@ -44,6 +44,8 @@ OPTIONS = (
     # The next command reuses the connection, so a hardware key is not touched each time.
     "ControlPersist=10m",
 )
+# The certificates' timer names its own key here, because it cannot type an operator's passphrase.
+KEY_VARIABLE = "CITADELLE_SSH_KEY"
 # A failure is cached for this long. Otherwise `status` would wait once per node of the machine.
 SILENT_SECONDS = 5
 # ssh exits with this code when the connection itself fails.
@@ -218,7 +220,10 @@ def _advice(machine: Machine, output: str) -> str:
 
 
 def _options() -> list[str]:
-    return [f"-o{option}" for option in OPTIONS]
+    options = [f"-o{option}" for option in OPTIONS]
+    if key := os.environ.get(KEY_VARIABLE):
+        options += ["-i", key]
+    return options
 
 
 def _client() -> str:

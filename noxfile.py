@@ -1,7 +1,7 @@
 """Sessions Nox de Citadelle : ce qui se vérifie sans Docker, chaque couche, puis l'ensemble.
 
 `nox` seul : lint, types, unit (sans Docker). `nox -s etcd patroni haproxy pgbouncer` : les couches
-du cluster en marche. `nox -s verify` : tout, sur le cluster en marche ou sur un cluster à part.
+du cluster en marche. `nox -s verify` : le cœur de tout, sur ce cluster ou sur un cluster à part.
 """
 
 from __future__ import annotations
@@ -184,7 +184,7 @@ def airgap_rpms(session: nox.Session) -> None:
 
 @nox.session(default=False, tags=["cluster"])
 def airgap(session: nox.Session) -> None:
-    """Sans Internet : du bundle à un cluster éprouvé, isolé ; « -- -m slow » : verify entier."""
+    """Sans Internet : du bundle à un cluster isolé ; « -- -m slow » : verify, trois serveurs."""
     _layer(session, "offline", "-m", "not slow", "--durations=12")
 
 

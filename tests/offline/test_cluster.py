@@ -9,14 +9,12 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.progress import wait_until
-from citadelle.base.workspace import DISPOSABLE_VARIABLE
 from citadelle.deploy.images import STAGES, VERIFIED_FILE
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET
 
-# The etcd layer shows that tests run here. These others have their own stages, so they are
-# variants.
-LAYERS = ("types", "unit", "patroni", "haproxy", "pgbouncer")
+# This allows for the README's verification on a slow machine.
+VERIFY_SECONDS = 5400
 # This script runs a statement as the application through the pooler, and prints the first row.
 SQL = """
 import sys
@@ -72,16 +70,35 @@ def test_image_is_the_cluster_s(machine: Machine, running: str, stage: str) -> N
     assert f"citadelle/{stage}" in images(machine, "--filter=label=fr.citadelle.cluster=citadelle")
 
 
-@pytest.mark.parametrize(
-    "layer", ["etcd", *(pytest.param(one, marks=pytest.mark.variant) for one in LAYERS)]
-)
-def test_nox_session_of_a_layer_passes(machine: Machine, running: str, layer: str) -> None:
-    nox = ("env", f"{DISPOSABLE_VARIABLE}=1", "./bootstrap", "nox")
-    done = machine.run(*nox, "-s", layer, cwd=TARGET)
+def test_nox_session_of_a_layer_passes(machine: Machine, running: str) -> None:
+    done = machine.run("./bootstrap", "nox", "-s", "etcd", cwd=TARGET)
     print(done.stdout[-3000:])
 
     assert done.returncode == 0, done.stdout
-    assert " passed" in done.stdout or layer == "types"
+    assert " passed" in done.stdout
+
+
+@pytest.mark.slow
+def test_second_command_of_the_readme_passes(machine: Machine, running: str) -> None:
+    """`verify` tests the running cluster, then starts one of its own from the bundle's images."""
+    done = machine.run("./bootstrap", "nox", "-s", "verify", cwd=TARGET, seconds=VERIFY_SECONDS)
+    print(done.stdout)
+
+    assert done.returncode == 0, done.stdout[-20000:]
+    assert "Image de base" not in done.stdout
+
+
+def test_other_extensions_are_refused_with_what_to_export(machine: Machine, running: str) -> None:
+    """No build is attempted, and the cluster stays as it is."""
+    before = machine.run("docker", "ps", "--quiet").stdout
+    machine.run("sed", "-i.avant", "s/^PG_EXTENSIONS=.*/PG_EXTENSIONS=cron/", f"{TARGET}/.env")
+    done = machine.run("./bootstrap", "invoke", "up", cwd=TARGET)
+    machine.run("mv", f"{TARGET}/.env.avant", f"{TARGET}/.env")
+
+    assert done.returncode == 2, done.stdout
+    assert "  PG_EXTENSIONS=cron\n" in done.stdout
+    assert "Image de base" not in done.stdout
+    assert machine.run("docker", "ps", "--quiet").stdout == before
 
 
 def test_tests_change_no_image(machine: Machine, running: str) -> None:

@@ -39,7 +39,10 @@ def install(roots: Mapping[Machine, Sudo], steps: Steps) -> None:
 
     with steps.step(f"Installation sur {', '.join(machine.name for machine in roots)}"):
         engine.each(roots, run)
-        for machine, left in plans([*roots]).items():
+        unfinished = plans([*roots])
+        # The operator now adds the account to the docker group, which only a new login sees.
+        engine.each(roots, tunnel.close)
+        for machine, left in unfinished.items():
             raise CitadelleError(f"{machine.name} : pas fini (« journalctl -b » là-bas).\n{left}")
 
 

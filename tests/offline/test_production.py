@@ -83,8 +83,15 @@ def start_mail_relay(workstation, authority):
     workstation.write(f"{TARGET}/autorite-de-la-maison.crt", authority.root.read_text())
     image = server.sh("docker image ls citadelle-airgap/tools --format={{.Repository}}:{{.Tag}}")
     options = ["--name=relais", "--network=host", "--user=0", "-v/srv/relais:/etc/citadelle/tls"]
-    program = ["python3", "-uc", ALERT_SERVERS_SCRIPT.read_text(), str(RELAY_ADDRESS), "465", "443"]
+    script = ALERT_SERVERS_SCRIPT.read_text()
+    program = ["/usr/bin/python3", "-uc", script, str(RELAY_ADDRESS), "465", "443"]
     server.sh(shlex.join(["docker", "run", "--detach", *options, image.strip(), *program]))
+
+    def missing():
+        listens = server.sh("ss --no-header --listening --tcp sport = 465")
+        return None if listens else server.sh("docker logs relais") or "pas encore"
+
+    wait_until(missing, "Relais de courriel", MAIL_SECONDS)
 
 
 def do_what_the_prose_asks(lab, workstation, line):

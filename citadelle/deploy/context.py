@@ -6,7 +6,7 @@ from collections.abc import Callable
 from ipaddress import IPv4Address
 
 from citadelle.base import workspace
-from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools, vip
+from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools, timeouts, vip
 from citadelle.model.network.flows import FLOWS, POOLED
 from citadelle.model.network.listeners import LISTENERS, Listener
 from citadelle.model.parsing import hba_lines
@@ -58,6 +58,8 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
         "direct": topology.direct_connections,
         "sessions": pools.session_capacity(topology),
         "direct_per_address": topology.direct_per_address,
+        "probes": timeouts.node_probes(topology.settings),
+        "probe_seconds": timeouts.NODE_PROBE_SECONDS,
         "mark": dns_names.MARK if dns_names.named_servers(topology, container) else None,
     }
     if container.role is not Role.TOOLS:
@@ -199,7 +201,7 @@ def _pgbouncer(topology: Topology, container: Container) -> dict[str, object]:
         "reset_query": pools.RESET_QUERY,
         "protocols": listeners.pooler_tls_protocols(topology.settings),
         "ciphers": listeners.TLS12_CIPHERS,
-        **_own_balancer(topology, container.node),
+        "balancers": _balancers(topology, container.node),
     }
 
 
@@ -212,28 +214,20 @@ def _import(topology: Topology, _container: Container) -> dict[str, object]:
 
 
 def _guard(topology: Topology, container: Container) -> dict[str, object]:
-    """Return the allowed clients, and the local HAProxy if the datacentre has exactly one."""
+    """Return the allowed clients, and the load balancers among which the filter chooses."""
     own = container.node
     return {
         "only_from": topology.only_from,
         "watchers": _scrapers(topology, own),
         "upstream": LOAD_BALANCERS,
         "nat": nat.rules(topology, own),
-        **_own_balancer(topology, own),
+        "balancers": _balancers(topology, own),
     }
 
 
-def _own_balancer(topology: Topology, own: str) -> dict[str, object]:
-    dc = topology.datacenter(own)
-    near = [node for node in topology.haproxy if topology.datacenter(node) == dc]
-    others = [topology.seen(n, "pool", own) for n in topology.haproxy if n not in near]
-    if len(near) != 1 or not others:
-        return {"own": None}
-    return {
-        "own": near[0],
-        "own_address": topology.seen(near[0], "pool", own),
-        "others": others,
-    }
+def _balancers(topology: Topology, pooler: str) -> dict[str, IPv4Address]:
+    """Return the address of each load balancer, in the order that a pooler prefers them."""
+    return {node: topology.seen(node, "pool", pooler) for node in topology.balancers_of(pooler)}
 
 
 def _nothing(_topology: Topology, _container: Container) -> dict[str, object]:

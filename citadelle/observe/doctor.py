@@ -450,6 +450,22 @@ def _tunnelled(facts: Facts) -> Iterator[Advice]:
         )
 
 
+def _single_entries(facts: Facts) -> Iterator[Advice]:
+    rows = facts["single_entries"]
+    if not rows:
+        return
+    places = " et ".join(f"{row['node']} (sur {row['server']})" for row in rows)
+    additions = " et ".join(f"{row['new']} à {row['other']}" for row in rows)
+    yield Advice(
+        Urgency.SOON,
+        f"Le centre préféré n'a qu'une entrée : {places}",
+        "Après la perte de ce serveur, les requêtes passent par un autre centre, s'il a une "
+        "entrée, et traversent alors deux fois le lien.",
+        f"dans machines.yml, donnez {additions} ; ouvrez les flux (« invoke flows ») ; lancez "
+        "« invoke certs up » ; puis donnez aux applications les adresses de « invoke db.show »",
+    )
+
+
 def _session_needs(facts: Facts) -> Iterator[Advice]:
     for row in facts["needs"]:
         yield Advice(
@@ -639,6 +655,7 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _session_shortage,
     _frequent_logins,
     _tunnelled,
+    _single_entries,
     _session_needs,
     _serializable,
     _tables,

@@ -234,6 +234,7 @@ def read(cluster: Cluster, primary: str) -> Facts:
     found["shortage"] = list(pooling.session_shortage(topology, found["pools"]))
     found["logins"] = list(pooling.frequent_logins(topology, found["pools"]))
     found["tunnelled"] = list(pooling.tunnelled(topology))
+    found["single_entries"] = list(pooling.single_entry_server(topology))
     found["needs"] = [row for row in pooling.session_needs(cluster) if row["base"] in s.databases]
     for row in found["libraries"]:
         found["lost"].append({"text": extensions.broken_message(s, row["base"], row["name"])})

@@ -115,3 +115,20 @@ def tunnelled(topology: Topology) -> Iterator[Row]:
     ]
     if machines:
         yield {"machines": machines, "port": topology.settings.pg_port}
+
+
+def single_entry_server(topology: Topology) -> Iterator[Row]:
+    """Yield a row if the loss of one server leaves the preferred site without an entry point."""
+    servers = {topology.machine(node).name for node in topology.pg if not topology.is_remote(node)}
+    for kind in ("haproxy", "pgbouncer"):
+        near = [node for node in topology.of(kind) if not topology.is_remote(node)]
+        holders = {topology.machine(node).name for node in near}
+        others = sorted(servers - holders)
+        if len(holders) == 1 and others:
+            number = max(int(node.removeprefix(kind)) for node in topology.of(kind)) + 1
+            yield {
+                "node": near[0],
+                "server": holders.pop(),
+                "other": others[0],
+                "new": f"{kind}{number}",
+            }

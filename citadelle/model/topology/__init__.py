@@ -374,6 +374,20 @@ class Topology:
         near = tuple(node for node in self.pg if self.datacenter(node) == self.datacenter(balancer))
         return near if near and self.settings.haproxy_ro_preference == "locale" else self.pg
 
+    def balancers_of(self, pooler: str) -> list[str]:
+        """Return the load balancers in the order that a pooler prefers them.
+
+        Its own machine's comes first, then those of its datacentre. The number decides between
+        equals, so that two poolers do not choose the same one.
+        """
+
+        def distance(balancer: str) -> tuple[bool, bool, bool]:
+            other_site = self.datacenter(balancer) != self.datacenter(pooler)
+            other_machine = self.machine(balancer) != self.machine(pooler)
+            return other_site, other_machine, balancer[-1] != pooler[-1]
+
+        return sorted(self.haproxy, key=distance)
+
     def sync_priority(self, node: str) -> int:
         """Return a PostgreSQL node's priority as a synchronous standby (0: never one).
 
@@ -414,6 +428,11 @@ class Topology:
     def endpoints(self) -> tuple[Endpoint, ...]:
         """Published services, the first node of each kind first."""
         return published_endpoints(self.settings, self.inventory)
+
+    def client_endpoints(self, service: str) -> list[Endpoint]:
+        """Return a service's endpoints in the order that clients try, the preferred site first."""
+        points = [point for point in self.endpoints if point.service == service]
+        return sorted(points, key=lambda point: self.is_remote(point.node))
 
     def endpoint(self, service: str, node: str) -> Endpoint:
         """Return one published service: ``rw``, ``ro``, ``admin`` or ``pooled``."""

@@ -80,25 +80,28 @@ def test_primary_reads_only_on_demand(word: str, times: int) -> None:
     assert len(re.findall(r"use_backend rw(?:_pool)? if { nbsrv\(ro\) eq 0 }", found)) == times
 
 
-@pytest.mark.parametrize(
-    ("pooler", "own", "other"),
-    [
-        ("pgbouncer1", "10.209.66.31", "10.209.66.32"),
-        ("pgbouncer2", "10.209.66.32", "10.209.66.31"),
-    ],
-)
-def test_pooler_is_led_to_its_own_load_balancer(pooler: str, own: str, other: str) -> None:
-    """It falls back to the other load balancer while a port of its own is down."""
-    found = text(f"{pooler}-net", "nftables.conf", factory.topology())
-
-    assert f"tcp dport @perdu dnat ip to {other}\n" in found
-    assert re.search(rf"ip daddr {other} tcp dport {{ \d+, \d+ }} dnat ip to {own}\n", found)
+def led_to(pooler, topology):
+    """Return the addresses to which a pooler's filter leads it, in order."""
+    (guard,) = (one for one in topology.containers if one.name == f"{pooler}-net")
+    found = render.files(topology, guard, "0123456789abcdef")["nftables.conf"]
+    return re.findall(r"tcp dport \{ \d+, \d+ \}.* dnat ip to (\S+)\n", found)
 
 
-@pytest.mark.parametrize("pooler", ["pgbouncer1", "pgbouncer2"])
-def test_pooler_without_a_preference_is_not_led(pooler: str) -> None:
-    """Both load balancers are in one datacentre, so neither is nearer."""
-    assert "dnat" not in text(f"{pooler}-net", "nftables.conf", factory.topology(**NEAR))
+@pytest.mark.parametrize("places", [{}, NEAR])
+def test_each_pooler_of_one_machine_prefers_another_load_balancer(places) -> None:
+    topology = factory.topology(**places)
+
+    assert led_to("pgbouncer1", topology) == ["10.209.66.31", "10.209.66.32"]
+    assert led_to("pgbouncer2", topology) == ["10.209.66.32", "10.209.66.31"]
+
+
+def test_pooler_prefers_its_machine_then_its_site() -> None:
+    """Their numbers do not decide."""
+    layout = SEVERAL.replace("etcd2: {}, ", "etcd2: {}, haproxy3: {}, pgbouncer4: {}, ")
+    topology = Topology(env_file.parse(factory.env()), inventory.parse(layout))
+
+    assert led_to("pgbouncer1", topology) == ["10.209.66.31", "198.18.0.12", "198.18.0.13"]
+    assert led_to("pgbouncer4", topology) == ["10.209.66.33", "198.18.0.11", "198.18.0.13"]
 
 
 def test_pod_s_shares_leave_room_at_the_rest_guard() -> None:

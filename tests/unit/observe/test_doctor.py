@@ -42,6 +42,7 @@ QUIET: Facts = {
     "needs": [],
     "serializable": [],
     "tunnelled": [],
+    "single_entries": [],
     "shortage": [],
     "unseen": [],
     "identifiers": [{"name": "app", "age": 150_000_000, "multixact_age": 5, "reachable": True}],

@@ -310,9 +310,10 @@ postgresql:
     # Coupe vite un lien mort : un réplica muet ne bloque pas les commits synchrones.
     wal_sender_timeout: 10s
     wal_receiver_timeout: 10s
+    # Un client muet est sondé, assez de fois pour survivre à une pause de SILENT_MACHINE_SECONDS.
     tcp_keepalives_idle: 5
     tcp_keepalives_interval: 2
-    tcp_keepalives_count: 3
+    tcp_keepalives_count: 5
 
     # Places que les applications ne prennent jamais : au superutilisateur, puis aux rôles internes et
     # à la supervision (pg_use_reserved_connections, config/postgresql/schema.sql.j2).

@@ -13,9 +13,11 @@ from psycopg.pq import ExecStatus
 from citadelle import pki
 from citadelle.base.progress import wait_until
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import timeouts
 from citadelle.model.topology import Endpoint
 
-# A new connection through two proxies takes milliseconds; during a failover, seconds.
+# A new connection through two proxies takes milliseconds; during a failover, seconds. A check
+# waits longer than an application, which would simply try again.
 CONNECT_SECONDS = 5
 # Read-only probes (`invoke status`) do not wait for a failover. libpq's minimum is 2 s.
 PROBE_SECONDS = 2
@@ -51,7 +53,7 @@ def parameters(cluster: Cluster, service: str) -> dict[str, Any]:
     s = cluster.settings
     pooled = service.startswith("pooled")
     endpoint = "pooled" if pooled else service
-    points = [e for e in cluster.topology.endpoints if e.service == endpoint]
+    points = cluster.topology.client_endpoints(endpoint)
     points = [e for e in points if cluster.topology.is_present(e.node)] or points
     return {
         "host": ",".join(e.host for e in points),
@@ -61,12 +63,18 @@ def parameters(cluster: Cluster, service: str) -> dict[str, Any]:
         "password": s.app_password.reveal(),
         "sslmode": "verify-full",
         "sslrootcert": str(pki.trust_file(cluster.home, "server")),
+        **timeouts.of_clients(s).libpq,
         "connect_timeout": CONNECT_SECONDS,
         "gssencmode": "disable",
         # Ignore the operator's personal settings in ~/.postgresql and PGOPTIONS.
         "sslcertmode": "disable",
         "options": "",
     }
+
+
+def application_parameters(cluster: Cluster, service: str) -> dict[str, Any]:
+    """Return the same with exactly an application's time-outs, for a load that measures them."""
+    return parameters(cluster, service) | timeouts.of_clients(cluster.settings).libpq
 
 
 def connection(cluster: Cluster, service: str) -> psycopg.Connection[Any]:

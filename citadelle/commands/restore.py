@@ -237,9 +237,11 @@ def _report_copy(cluster: Cluster, database: str, endpoint: dict[str, str]) -> N
     from psycopg.conninfo import make_conninfo
 
     from citadelle import pki
+    from citadelle.model.network import timeouts
 
     port, owner = endpoint["port"], cluster.settings.databases[database]
     ca = str(pki.clients_file(cluster.home))
+    limits = timeouts.of_clients(cluster.settings, bulk=True).libpq
     conninfo = make_conninfo(
         host="127.0.0.1",
         **endpoint,
@@ -247,6 +249,7 @@ def _report_copy(cluster: Cluster, database: str, endpoint: dict[str, str]) -> N
         user=owner,
         sslmode="verify-full",
         sslrootcert=ca,
+        **{name: str(value) for name, value in limits.items()},
     )
     _print(
         f"Copie sur 127.0.0.1:{port} ; mot de passe de {owner} : celui d'alors.\n"

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 from typing import Any
-from urllib.parse import quote
 
 from citadelle import pki
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.model.catalog import Profile
 from citadelle.model.cluster import Cluster
+from citadelle.model.network.connection_strings import Target, offered_entries
 from citadelle.model.parsing import quoting
 from citadelle.model.parsing.variables import READER_SUFFIX
 
@@ -25,14 +25,6 @@ SELECT jsonb_build_array(
       'expires', nullif(rolvaliduntil, 'infinity'))) FROM pg_roles));
 """
 ABSENT = dict.fromkeys(("size_bytes", "encoding", "locale", "connections"))
-# For each way to connect: its service, and the suffix of the database name in PgBouncer.
-WAYS = {
-    "session": ("pooled", "_session"),
-    "pooled": ("pooled", ""),
-    "pooled_ro": ("pooled", "_ro"),
-    "rw": ("rw", ""),
-    "ro": ("ro", ""),
-}
 
 
 def describe(cluster: Cluster) -> list[dict[str, Any]]:
@@ -65,21 +57,21 @@ def describe(cluster: Cluster) -> list[dict[str, Any]]:
     ]
 
 
+def target(cluster: Cluster, entry: str, name: str, role: str) -> Target:
+    """Return what a client needs to reach a database through an entry."""
+    return Target.of(cluster.topology, entry, name, role, str(pki.clients_file(cluster.home)))
+
+
 def addresses(cluster: Cluster, name: str, role: str) -> dict[str, dict[str, str]]:
-    """Return a database's URLs by endpoint: for libpq, for single-host parsers and for JDBC."""
-    topology, user, found = cluster.topology, quote(role, safe=""), {}
-    tls = f"sslmode=verify-full&sslrootcert={quote(str(pki.clients_file(cluster.home)))}"
-    for way, (service, suffix) in WAYS.items():
-        if service != "pooled" and cluster.settings.pooling == "strict":
-            continue
-        points = [point for point in topology.endpoints if point.service == service]
-        hosts = ",".join(f"{point.host}:{point.port}" for point in points)
-        first = f"{topology.vip or points[0].host}:{points[0].port}"
-        database = quoting.entry(name, suffix) if service == "pooled" else name
-        end = f"/{quote(database, safe='')}?{tls}"
-        found[way] = {
-            "url": f"postgresql://{user}@{hosts}{end}",
-            "one_host": f"postgresql://{user}@{first}{end}",
-            "jdbc": f"jdbc:postgresql://{hosts}{end}&user={user}",
+    """Return a database's URLs by entry. Scripts give ``url`` and ``one_host`` to any driver."""
+    found = {}
+    for entry in offered_entries(cluster.topology):
+        place = target(cluster, entry, name, role)
+        found[entry] = {
+            "url": place.url,
+            "one_host": place.one_host.url,
+            "jdbc": place.jdbc,
+            "libpq": place.libpq,
+            "libpq_one_host": place.one_host.libpq,
         }
     return found

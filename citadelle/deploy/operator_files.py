@@ -16,6 +16,7 @@ from citadelle.base.workspace import HOME_VARIABLE, ROOT, Home
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import identity, keyring
+from citadelle.model.network.connection_strings import ENTRIES, Target
 
 _UNCHECKED = "{key} n'a pas pu être essayée d'ici : lancez le service une fois pour le faire."
 
@@ -24,16 +25,13 @@ def write_pg_service(cluster: Cluster) -> Path:
     """Write libpq's service file, for ``psql service=citadelle``; it contains no password."""
     authority = pki.clients_file(cluster.home)
     path = cluster.home.pki / "server" / "pg_service.conf"
-    points = {
-        service: [point for point in cluster.topology.endpoints if point.service == service]
-        for service in ("rw", "ro", "pooled")
+    s = cluster.settings
+    targets = {
+        entry: Target.of(cluster.topology, entry, s.app_database, s.app_user, str(authority))
+        for entry in ENTRIES
     }
     text = render.template(
-        "clients/pg_service.conf.j2",
-        s=cluster.settings,
-        points=points,
-        ca=authority,
-        path=shlex.quote(str(path)),
+        "clients/pg_service.conf.j2", s=s, targets=targets, path=shlex.quote(str(path))
     )
     files.replace(path, text.encode(), 0o644)
     return path

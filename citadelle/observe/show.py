@@ -24,6 +24,7 @@ from citadelle.deploy import render
 from citadelle.deploy.containers import UNKNOWN
 from citadelle.deploy.images import freshness
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import timeouts
 from citadelle.model.parsing import quoting
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -83,13 +84,16 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
         if path in pooled
         else (topology.haproxy, ports[path])
     )
+    database = quoting.conninfo(pooled.get(path, database))
+    limits = timeouts.of_clients(s, bulk=True).libpq  # a script may hold a long COPY
+    options = " ".join(f"{name}={value}" for name, value in limits.items())
     return [
         f"--host={','.join(topology.present(hosts) or hosts)}",
         f"--port={port}",
         f"--username={user or owner}",
         # A bare name that contains "=" would be parsed as a connection string. Without a terminal,
         # psql would assume that its input is in the database's encoding.
-        f"--dbname=dbname={quoting.conninfo(pooled.get(path, database))} client_encoding=UTF8",
+        f"--dbname=dbname={database} client_encoding=UTF8 {options}",
     ]
 
 

@@ -12,15 +12,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.parse import quote
 
 import psycopg
 
 from citadelle.clients import connect
 from citadelle.clients.oneoff.confined import Bind
+from citadelle.databases import driver_examples
 from citadelle.model.cluster import Cluster
-from tests.clients import _readme
-from tests.clients._readme import Place
+from citadelle.model.network.connection_strings import Target
+from tests.clients._places import Place
 from tests.confined import Confined
 
 PROGRAMS = Path(__file__).with_name("drivers")
@@ -33,34 +33,40 @@ JARS = ":".join(
 
 @dataclass(frozen=True)
 class Driver:
-    """A driver, the marker of its example in docs/connexion.md, and its workload's command."""
+    """A driver, the form of the connection that it is given, and its workload's command."""
 
     name: str
-    text: str
+    form: str
     argv: tuple[str, ...]
+
+    def text(self, target: Target) -> str:
+        """Return the code that `db.show --driver` gives, or else a connection string."""
+        if self.form in ("django", "node-postgres"):
+            return driver_examples.example(self.form, target).text
+        return str(getattr(target, self.form))
 
 
 # psycopg runs in the tests' interpreter, so it needs no image and also works offline.
-PSYCOPG = Driver("psycopg", "postgresql://", (sys.executable, str(PROGRAMS / "with_psycopg.py")))
+PSYCOPG = Driver("psycopg", "libpq", (sys.executable, str(PROGRAMS / "with_psycopg.py")))
 PACKAGED = (
-    Driver("asyncpg", "postgresql://", ("python3", "with_asyncpg.py")),
-    Driver("pgx", "postgresql://", ("/drivers/pgx",)),
-    Driver("lib-pq", "postgresql://", ("/drivers/pq",)),
-    Driver("sqlalchemy", "postgresql+psycopg://", ("python3", "with_sqlalchemy.py")),
-    Driver("django", "python", ("python3", "with_django.py")),
-    Driver("jdbc", "jdbc:", ("java", "-cp", f"{JARS}:/drivers", "Jdbc")),
-    Driver("node-pg", "js", ("node", "node-pg.js")),
-    Driver("pdo", "pgsql:", ("php", "pdo.php")),
+    Driver("asyncpg", "url", ("python3", "with_asyncpg.py")),
+    Driver("pgx", "pgx", ("/drivers/pgx",)),
+    Driver("lib-pq", "url", ("/drivers/pq",)),
+    Driver("sqlalchemy", "sqlalchemy", ("python3", "with_sqlalchemy.py")),
+    Driver("django", "django", ("python3", "with_django.py")),
+    Driver("jdbc", "jdbc", ("java", "-cp", f"{JARS}:/drivers", "Jdbc")),
+    Driver("node-pg", "node-postgres", ("node", "node-pg.js")),
+    Driver("pdo", "pdo", ("php", "pdo.php")),
 )
 
 
 def work(cluster: Cluster, driver: Driver, place: Place, image: str) -> dict[str, str]:
     """Run a driver's workload at one endpoint, and return the result of each step."""
     ca = cluster.home.pki / "server" / "ca.crt"
-    inside = "/ca.crt" if image else quote(str(ca))  # psycopg's example is a URL
+    inside = "/ca.crt" if image else str(ca)
     with _schema(cluster, place) as schema:
         password = cluster.settings.app_password.reveal()
-        text = _readme.adapt(_readme.example(driver.text), cluster, place, inside)
+        text = driver.text(place.target(cluster, inside))
         orders = f"{password}\n{text}".encode()
         if image:
             with _readable_copy(ca) as copy:

@@ -1,6 +1,6 @@
 """Test that real drivers behave the same on plain PostgreSQL and on ports 5000 and 6432.
 
-Each connects with the documented example. Known differences are listed in differences.yml: a new
+Each connects as `db.show` says. Known differences are listed in differences.yml: a new
 difference fails the test, and so does one that has disappeared.
 """
 
@@ -15,7 +15,7 @@ import pytest
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
-from tests.clients import _differences, _readme
+from tests.clients import _differences, _places
 from tests.clients._drivers import PACKAGED, PROGRAMS, PSYCOPG, Driver, work
 from tests.clients._plain import Plain
 
@@ -40,8 +40,8 @@ pytestmark = [
 @pytest.fixture(scope="module")
 def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
     """A function that runs a driver's workload at all endpoints and caches the results."""
-    places = {name: _readme.entrance(cluster.topology, svc) for name, svc in ENTRANCES.items()}
-    places[PLAIN] = _readme.plain(plain)
+    places = {name: _places.entrance(cluster.topology, svc) for name, svc in ENTRANCES.items()}
+    places[PLAIN] = _places.plain(plain)
 
     @cache
     def of(driver: Driver) -> dict[str, dict[str, str]]:

@@ -14,7 +14,9 @@ from citadelle.model.cluster import Cluster
 pytestmark = pytest.mark.essential
 
 
-@pytest.mark.parametrize(("suffix", "replica"), [("", False), ("-lecture", True), ("-pool", False)])
+@pytest.mark.parametrize(
+    ("suffix", "replica"), [("", False), ("-direct", False), ("-lecture", True), ("-pool", False)]
+)
 def test_service_connects(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, suffix: str, *, replica: bool
 ) -> None:

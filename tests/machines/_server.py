@@ -150,6 +150,8 @@ class Server:
 
     def __post_init__(self) -> None:
         self.name, self.address = self.state.name, self.interface.ip
+        # The MAC address is fixed, because the other servers keep it in their ARP caches.
+        self.card = f"02:00:{self.address.packed.hex(':')}"
         self.engine = "podman" if self.without else "docker"
         self.wipe()
 
@@ -170,9 +172,7 @@ class Server:
     def power_on(self) -> None:
         """Start the server if it is off, without waiting for it to boot."""
         if self.launcher is None:
-            # The MAC address is fixed, because the other servers keep it in their ARP caches.
-            card = f"02:00:{self.address.packed.hex(':')}"
-            words = (self.system, self.state, self.name, self.interface, card, self.switch)
+            words = (self.system, self.state, self.name, self.interface, self.card, self.switch)
             argv = ["sh", "-c", LAUNCH, "sh", *map(str, (*words, *self._cgroups()))]
             self.launcher = held(["--mount", "--pid", "--net"], argv)
             POWERED[self.state] = self
@@ -189,6 +189,18 @@ class Server:
         self.run("reboot")
         wait_until(lambda: "s'arrête" if before.exists() else None, self.name, BOOT_SECONDS)
         self.boot()
+
+    def unplug(self) -> None:
+        """Drop all its packets at the switch; neither the server nor its peers are told."""
+        self._set_port("nomaster")
+
+    def plug(self) -> None:
+        """Undo `unplug`."""
+        self._set_port("master", "lan")
+
+    def _set_port(self, *words: str) -> None:
+        enter = ["nsenter", f"--target={self.switch}", "--net"]
+        subprocess.run([*enter, "ip", "link", "set", self.name, *words], check=True)
 
     def cut_power(self) -> None:
         """Remove the network link, so that no peer is notified, then kill every process."""

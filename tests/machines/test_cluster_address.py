@@ -11,6 +11,7 @@ import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -38,16 +39,10 @@ from tests.probes import audit
 ADDRESS = str(NETWORK[100])
 # The longest allowed gap between two writes, and the time after which a test gives up.
 GAP_SECONDS, LOST_SECONDS = 5.0, 60
-# These come from docs/adresse-unique.md. Without them, a client waits minutes for a dead machine.
-TIMEOUTS = {
-    "connect_timeout": 2,
-    "tcp_user_timeout": 1000,
-    "keepalives_idle": 1,
-    "keepalives_interval": 1,
-}
 
 
-def _set(cluster: Cluster, address: str) -> None:
+def set_address(cluster: Cluster, address: str) -> None:
+    """Write VIRTUAL_ADDRESS in .env."""
     change_env(cluster.home, VIRTUAL_ADDRESS=address and f"{address}/{NETWORK.prefixlen}")
 
 
@@ -68,32 +63,34 @@ def _wait_holder(lab: Laboratory, *wanted: str) -> None:
     wait_until(missing, f"Adresse sur {wanted}", LOST_SECONDS)
 
 
-def _move_address(lab: Laboratory, cluster: Cluster, machine: str) -> None:
+def move_address(lab: Laboratory, cluster: Cluster, machine: str) -> None:
     """Move the virtual address to a machine, as the manual describes."""
     topology = cluster.topology
-    (other,) = [node for node in topology.vip_nodes if topology.machine(node).name != machine]
-    keepalived = topology.container(vip.container(other))
-    engine.cli.docker("stop", keepalived)
+    others = [node for node in topology.vip_nodes if topology.machine(node).name != machine]
+    keepaliveds = [topology.container(vip.container(node)) for node in others]
+    for keepalived in keepaliveds:
+        engine.cli.docker("stop", keepalived)
     _wait_holder(lab, machine)
-    engine.cli.docker("start", keepalived)
-
-    def missing() -> str | None:
-        said = engine.logs(keepalived).rpartition("Starting Keepalived")[2]
-        return None if "BACKUP STATE" in said and "Stopped" not in said else "pas encore candidate"
-
-    wait_until(missing, keepalived, LOST_SECONDS)
+    for keepalived in keepaliveds:
+        engine.cli.docker("start", keepalived)
+        wait_until(partial(_not_a_candidate, keepalived), keepalived, LOST_SECONDS)
 
 
-def _client(cluster: Cluster, service: str, **more: int) -> psycopg.Connection[Any]:
+def _not_a_candidate(keepalived: str) -> str | None:
+    said = engine.logs(keepalived).rpartition("Starting Keepalived")[2]
+    return None if "BACKUP STATE" in said and "Stopped" not in said else "pas encore candidate"
+
+
+def _client(cluster: Cluster, service: str) -> psycopg.Connection[Any]:
     """Connect to the virtual address with verify-full."""
-    known = connect.parameters(cluster, service)
+    known = connect.application_parameters(cluster, service)
     place = {"host": ADDRESS, "port": known["port"].partition(",")[0]}
-    return psycopg.connect(**known | place | more, autocommit=True)
+    return psycopg.connect(**known | place, autocommit=True)
 
 
 def _longest_gap(cluster: Cluster, service: str, host: Server) -> float:
     """Keep writing while a machine loses power, and return the longest gap between writes."""
-    link = _client(cluster, service, **TIMEOUTS)
+    link = _client(cluster, service)
     link.execute(connect.WRITE)
     written = [time.monotonic()]
     with ThreadPoolExecutor(1) as pool:
@@ -101,7 +98,7 @@ def _longest_gap(cluster: Cluster, service: str, host: Server) -> float:
         while time.monotonic() < written[-1] + LOST_SECONDS:
             off = cut.done()
             try:
-                link = _client(cluster, service, **TIMEOUTS) if link.closed else link
+                link = _client(cluster, service) if link.closed else link
                 link.execute(connect.WRITE)
             except psycopg.Error:
                 link.close()
@@ -119,14 +116,14 @@ def _longest_gap(cluster: Cluster, service: str, host: Server) -> float:
 def before(cluster: Cluster) -> Iterator[dict[str, str]]:
     """The containers' start times. The teardown always removes the virtual address."""
     yield _started(cluster)
-    _set(cluster, "")
+    set_address(cluster, "")
     invoke(cluster, "certs", "up")
 
 
 @pytest.fixture(scope="module")
 def served(lab: Laboratory, cluster: Cluster, before: dict[str, str]) -> Cluster:
     """The running cluster, once it has the address."""
-    _set(cluster, ADDRESS)
+    set_address(cluster, ADDRESS)
     assert "haproxy2-vip" in invoke(cluster, "certs", "plan")
     open_firewalls(lab, cluster)
     invoke(cluster, "up")
@@ -144,7 +141,7 @@ def served(lab: Laboratory, cluster: Cluster, before: dict[str, str]) -> Cluster
 def test_unusable_address_is_refused_before_any_container_changes(
     cluster: Cluster, before: dict[str, str], address: str, cause: str
 ) -> None:
-    _set(cluster, address)
+    set_address(cluster, address)
 
     assert cause in " ".join(invoke(cluster, "certs", "up", code=2).split())
     assert _started(cluster) == before
@@ -192,7 +189,7 @@ def test_audit_is_clean_and_detects_an_added_nftables_rule(served: Cluster) -> N
 def test_address_leaves_a_machine_whose_proxy_is_frozen(
     lab: Laboratory, served: Cluster, frozen: str
 ) -> None:
-    _move_address(lab, served, "srv1")
+    move_address(lab, served, "srv1")
     engine.cli.docker("pause", served.topology.container(frozen))
     try:
         _wait_holder(lab, "srv3")
@@ -203,7 +200,7 @@ def test_address_leaves_a_machine_whose_proxy_is_frozen(
 
 def test_killed_keepalived_leaves_no_address(lab: Laboratory, served: Cluster) -> None:
     """Two machines would otherwise answer for the address."""
-    _move_address(lab, served, "srv1")
+    move_address(lab, served, "srv1")
     keepalived = served.topology.container("haproxy1-vip")
     engine.cli.docker("kill", keepalived)
     try:
@@ -222,7 +219,7 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
         "Un successeur",
         BACK_SECONDS,
     )
-    _move_address(lab, served, holder)
+    move_address(lab, served, holder)
     # Since haproxy1 was frozen, pgbouncer1 has connections through srv3 (docs/centres.md).
     reload.reconnect(served)
     host = lab.hosts[holder]
@@ -241,7 +238,7 @@ def test_power_cut(lab: Laboratory, served: Cluster, holder: str, service: str) 
 
 
 def test_leaves_a_drained_or_rebooted_machine(lab, served):
-    _move_address(lab, served, "srv3")
+    move_address(lab, served, "srv3")
     invoke(served, "machines.drain", "srv3", "--drain", "0")
     assert _holders(lab) == ["srv1"]
     invoke(served, "machines.resume")
@@ -255,7 +252,7 @@ def test_leaves_a_drained_or_rebooted_machine(lab, served):
 
 
 def test_turning_off_removes_the_address_and_its_rules(lab: Laboratory, served: Cluster) -> None:
-    _set(served, "")
+    set_address(served, "")
     invoke(served, "certs", "up")
     tables = ("--network=host", "--cap-add=NET_ADMIN", "--entrypoint=nft")
     image = containers.inspected(served)["etcd1-net"].image

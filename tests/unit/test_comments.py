@@ -22,7 +22,7 @@ GROUPS = {
 
 def is_comment(line: str) -> bool:
     """Tell whether a line is a comment other than a separator between sections."""
-    return line.lstrip().startswith(("#", ";;", "--")) and "---" not in line
+    return line.lstrip().startswith(("#", ";;", "--", "//")) and "---" not in line
 
 
 def is_setting(line: str) -> bool:

@@ -131,7 +131,7 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
 
     password, s = env.generate_secret(), cluster.settings
     accounts.set_password(cluster.topology, Patroni(cluster).require_leader(), role, password)
-    urls = {way: one["url"] for way, one in listing.addresses(cluster, name, role).items()}
+    urls = {way: one["libpq"] for way, one in listing.addresses(cluster, name, role).items()}
     lines = [
         f"Base : {name}, utilisateur : {role}",
         f"Mot de passe, montré cette seule fois : {password}",
@@ -148,4 +148,8 @@ def give_password(cluster: Cluster, name: str, role: str, suffix: str = "") -> N
         ]
     if s.pooling != "strict":
         lines += ["Sans PgBouncer :", urls["ro" if suffix else "rw"]]
+    lines += [
+        "Ces adresses sont celles de libpq. Pour JDBC, asyncpg, node-postgres, pgx ou un long "
+        "COPY, voyez « invoke db.show --help »."
+    ]
     console.print(plain("\n".join(lines)), soft_wrap=True, highlight=False)

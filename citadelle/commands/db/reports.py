@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Any
 
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity, size
 from citadelle.base.progress import Steps, console, plain, table
 from citadelle.base.workspace import SITE
 from citadelle.commands.shared import (
     JSON,
     available_cluster,
+    current_cluster,
     exit_with,
     handle_errors,
     warn,
@@ -26,8 +29,9 @@ TITLES = {
     "pooled_ro": "De même, sur les réplicas",
     "rw": "Sans PgBouncer",
     "ro": "De même, sur les réplicas",
+    "bulk": "Sans PgBouncer, pour pg_restore et les longs COPY",
 }
-FORMS = {"url": "libpq", "one_host": "un seul hôte", "jdbc": "JDBC"}
+FORMS = {"libpq": "libpq", "libpq_one_host": "un seul hôte", "jdbc": "JDBC"}
 
 
 @task(name="list", help=JSON)
@@ -58,19 +62,67 @@ def _size(one: dict[str, Any]) -> str:
     return "absente" if one["size_bytes"] is None else size(one["size_bytes"])
 
 
-@task(name="show", positional=["name"], help={"name": "La base.", **JSON})
-def db_show(_c: Context, name: str, json: bool = False) -> None:
-    """Montrer une base, ses comptes et ses adresses."""
+@task(
+    name="show",
+    positional=["name"],
+    help={
+        "name": "La base.",
+        **JSON,
+        "driver": "libpq, sqlalchemy, django, pdo, jdbc, asyncpg, node-postgres, pgx, ou url.",
+        "entry": "Avec --driver : session (défaut), pooled, pooled_ro, rw, ro, ou bulk (COPY).",
+        "one_host": "Avec --driver : l'adresse virtuelle, ou à défaut le premier hôte.",
+    },
+)
+def db_show(
+    _c: Context,
+    name: str,
+    json: bool = False,
+    driver: str = "",
+    entry: str = "",
+    one_host: bool = False,
+) -> None:
+    """Montrer une base, ses comptes et ses adresses, ou la connexion d'un pilote.
+
+    Exemple : invoke db.show app --driver jdbc
+    """
     from citadelle.databases import listing
     from citadelle.observe import show
 
     with handle_errors():
+        if driver:
+            _show_example(name, driver, entry or "session", one_host=one_host, json=json)
+            return
+        if entry or one_host:
+            raise CitadelleError(
+                "--entry et --one-host vont avec --driver : ajoutez --driver libpq."
+            )
         name = show.declared_database((cluster := available_cluster()).settings, name)
         one = next(one for one in listing.describe(cluster) if one["name"] == name)
         if json:
             write_json(one)
         else:
             console.print(plain("\n".join(_describe(one))), soft_wrap=True, emoji=False)
+
+
+def _show_example(name: str, driver: str, entry: str, *, one_host: bool, json: bool) -> None:
+    """Print a driver's connection, from the operator's files alone."""
+    from citadelle.databases import driver_examples, listing
+    from citadelle.model.network.connection_strings import ENTRIES, offered_entries
+    from citadelle.observe import show
+
+    driver = driver_examples.driver_named(driver)
+    cluster = current_cluster()
+    name = show.declared_database(cluster.settings, name)
+    offered = offered_entries(cluster.topology)
+    if entry not in offered:
+        cause = "POOLING=strict ferme cette entrée" if entry in ENTRIES else "entrée inconnue"
+        raise CitadelleError(f"--entry {entry} : {cause}. Choisissez {', '.join(offered)}.")
+    target = listing.target(cluster, entry, name, cluster.settings.databases[name])
+    example = driver_examples.example(driver, target.one_host if one_host else target)
+    if json:
+        write_json(vars(example))
+    else:
+        sys.stdout.write("\n".join(filter(None, (example.text, example.sysctl))))
 
 
 def _describe(one: dict[str, Any]) -> Iterator[str]:
@@ -86,6 +138,10 @@ def _describe(one: dict[str, Any]) -> Iterator[str]:
     for way, forms in one["addresses"].items():
         yield f"\n{TITLES[way].format(one['pool_mode'])}"
         yield from (f"  {title:<12} {forms[form]}" for form, title in FORMS.items())
+    yield (
+        "\nJDBC demande en plus un réglage de sa machine, et les pilotes qui ne sont pas bâtis sur "
+        "libpq ont leur propre forme : ajoutez --driver jdbc, asyncpg, node-postgres, pgx…"
+    )
 
 
 @task(name="rights")

@@ -17,7 +17,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import connect
 from citadelle.lab.load.ledger import Key
-from citadelle.lab.load.session import DEAD_PEER, Connection, TimeoutConnection
+from citadelle.lab.load.session import Connection, TimeoutConnection
 from citadelle.model.cluster import Cluster
 
 # How long the primary may take to come back after the fault that the run went through: a lease,
@@ -63,7 +63,7 @@ class LedgerTable:
 
     def __init__(self, cluster: Cluster) -> None:
         service = "pooled" if cluster.settings.pooling == "strict" else "rw"
-        self._parameters = connect.parameters(cluster, service) | DEAD_PEER
+        self._parameters = connect.parameters(cluster, service)
         self._connection: psycopg.Connection[Any] | None = None
 
     def prepare(self) -> None:

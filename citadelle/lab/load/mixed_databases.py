@@ -45,7 +45,7 @@ class Databases:
             cluster = cluster.with_settings(
                 app_database=database, app_user=database, app_password=self.passwords[database]
             )
-        return connect.parameters(cluster, service)
+        return connect.application_parameters(cluster, service)
 
 
 # A profile provides the databases of a load; the simple profile has none of its own.

@@ -84,7 +84,7 @@ def _refuse_closed(cluster: Cluster, plan: LoadPlan) -> None:
 
 
 def _connection_source(cluster: Cluster, load: Load) -> ConnectionSource:
-    parameters = connect.parameters(cluster, load.plan.service)
+    parameters = connect.application_parameters(cluster, load.plan.service)
     if not load.plan.kept:
         return PerRequest(parameters, load.expired)
     return Pooled(parameters, load.expired, load.plan, load.recorder.refused, load.pace.over)

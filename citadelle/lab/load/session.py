@@ -27,13 +27,6 @@ POOL_TIMEOUT_SECONDS = 30.0
 # psycopg_pool retries after 1, 2, 4, 8... s, and that backoff would be measured instead of the
 # cluster. So it gives up after RETRY_SECONDS, and waiting requests restart it after twice that.
 RETRY_SECONDS = 0.1
-# A dead peer is noticed as PgBouncer notices one (config/pgbouncer/pgbouncer.ini.j2).
-DEAD_PEER = {
-    "keepalives_idle": 5,
-    "keepalives_interval": 2,
-    "keepalives_count": 3,
-    "tcp_user_timeout": 10_000,
-}
 # The pool connects in this many threads, since a frozen host blocks each for seconds.
 CONNECTORS = 16
 NAME = "citadelle-stress"
@@ -92,7 +85,7 @@ class PerRequest:
 
     def __init__(self, parameters: dict[str, Any], expired: Expired, name: str = NAME) -> None:
         self._class = with_timeout(expired)
-        self._parameters = parameters | DEAD_PEER | {"application_name": name, "autocommit": True}
+        self._parameters = parameters | {"application_name": name, "autocommit": True}
 
     def borrow(self) -> AbstractContextManager[Connection]:
         """Open a connection that is closed at the end of the block."""
@@ -142,7 +135,7 @@ class Pooled:
         logging.getLogger("psycopg.pool").addHandler(self._log)
         self._pool = ConnectionPool(
             connection_class=with_timeout(expired),
-            kwargs=parameters | DEAD_PEER | {"application_name": NAME, "autocommit": True},
+            kwargs=parameters | {"application_name": NAME, "autocommit": True},
             min_size=plan.threads,
             max_size=plan.threads,
             max_lifetime=plan.lifetime_seconds,

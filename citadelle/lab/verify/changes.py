@@ -96,6 +96,7 @@ TABLE = {
         "applications:masked_copy"
     ),
     "citadelle/databases/sealed_writer.py": "backup:masking backup:preproduction",
+    "citadelle/databases/driver_examples.py": "clients machines",
     "citadelle/databases/imports.py": "current:import",
     "citadelle/databases/*": "databases",
     "citadelle/model/catalog*": "databases",
@@ -128,7 +129,7 @@ TABLE = {
     # Monitoring.
     "config/watch/*": "watch chaos:watch attacks:alerts",
     "docker/watch/*": "watch",
-    "config/clients/*": "watch clients",
+    "config/clients/*": "watch clients machines",
 }
 # By stage, the test modules to run; an empty set stands for the whole stage.
 Concerned = dict[str, set[str]]

@@ -1,4 +1,4 @@
-"""A GeoDjango project, with the settings that docs/connexion.md gives for 6432."""
+"""A GeoDjango project, with the settings that `db.show --driver django` gives for 6432."""
 
 import json
 import secrets

@@ -12,11 +12,12 @@ RUN apt-get update && apt-get install -y --no-install-recommends default-jdk-hea
       golang-go golang-github-jackc-pgx-v4-dev golang-github-lib-pq-dev \
       libhikaricp-java libpostgresql-jdbc-java \
  && rm -rf /var/lib/apt/lists/*
-COPY Jdbc.java pgx.go pq.go /src/
+COPY *.java *.go /src/
 RUN javac -Xlint:all,-path -Werror -cp /usr/share/java/postgresql.jar:/usr/share/java/HikariCP.jar \
-      -d /out /src/Jdbc.java \
+      -d /out /src/*.java \
  && export GO111MODULE=off GOPATH=/usr/share/gocode GOCACHE=/tmp/go CGO_ENABLED=0 \
- && go build -o /out/pgx /src/pgx.go && go build -o /out/pq /src/pq.go
+ && go build -o /out/pgx /src/pgx.go && go build -o /out/pq /src/pq.go \
+ && go build -o /out/statements /src/statements.go /src/dialer.go
 
 FROM base
 RUN apt-get update && apt-get install -y --no-install-recommends default-jre-headless \

@@ -5,7 +5,7 @@ const { Pool } = require("pg");
 const [schema] = process.argv.slice(2);
 const input = readFileSync(0, "utf8");
 process.env.APP_PASSWORD = input.slice(0, input.indexOf("\n"));
-// The README's own block, which defines connect(); options are node-postgres's.
+// The example of `db.show`, which defines connect(); options are node-postgres's.
 const connect = new Function("require", `${input.slice(input.indexOf("\n") + 1)}\nreturn connect;`)(require);
 
 async function session(work, options) {

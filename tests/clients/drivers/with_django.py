@@ -11,7 +11,7 @@ from work import PASSWORD, SCHEMA, TEXT, do
 
 os.environ["APP_PASSWORD"] = PASSWORD
 block: dict[str, Any] = {}
-exec(TEXT, block)  # noqa: S102  # the README's own settings
+exec(TEXT, block)  # noqa: S102  # the example of `db.show`
 settings.configure(DATABASES=block["DATABASES"])
 django.setup()
 

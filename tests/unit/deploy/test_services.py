@@ -16,6 +16,7 @@ def test_every_entrance_has_its_service(certified_cluster: Cluster) -> None:
 
     assert found.sections() == [
         "citadelle",
+        "citadelle-direct",
         "citadelle-lecture",
         "citadelle-session",
         "citadelle-pool",

@@ -12,6 +12,7 @@ MODULES = (
     "tests/databases/test_remedies.py",
     "tests/databases/test_remedies_sql.py",
     "tests/machines/test_cluster_pooled_path.py",
+    "tests/machines/test_cluster_clients.py",
 )
 CANNOT_BE_PLAYED = {
     "_imports": "The command only shows the error; its cure depends on the other server.",

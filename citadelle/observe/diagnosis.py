@@ -66,6 +66,10 @@ REMEDIES = (
     ("certificate|x509", "« invoke certs up »"),
     ("out of memory|allocate memory|shared memory", "donnez-lui de la mémoire (« invoke tune »)"),
     ("already in use", "libérez ce port, ou changez-le dans .env, puis « invoke up »"),
+    (
+        r"postgresql\.auto\.conf",
+        "ses données sont intactes ; corrigez ce fichier, il redémarre seul (docs/moniteur.md)",
+    ),
     ("configuration|parameter|parsing|config :", "corrigez .env, puis « invoke up »"),
 )
 # Only these errors of PostgreSQL and etcd say that the node's own files are damaged.
@@ -102,6 +106,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
     if why := nobody_promoted(topology, keys):
         yield why
     yield from quarantined(topology, keys)
+    yield from _unfit_standbys(topology, keys)
     for node in topology.pg:
         health = keys.json(f"health/{node}")
         if (why := health.get("stalled", "")) and not disks.is_data_full(keys, node):
@@ -128,6 +133,24 @@ def causes(topology: Topology, keys: Keys) -> Iterator[str]:
                 f"{node} a des pages abîmées (sommes de contrôle fausses : "
                 f"{health['checksum_failures']}) : vérifiez son disque, puis {first}"
                 f"« invoke node.rebuild {node} » (docs/reparation.md)"
+            )
+
+
+def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[str]:
+    """Yield why a standby is kept from being synchronous (docker/monitor/eligibility.py)."""
+    primary = keys.texts.get("leader")
+    verdict = keys.json(f"health/{primary}")
+    has_standby = keys.json("sync").get("sync_standby")
+    for node in topology.pg:
+        if why := verdict.get("excluded", {}).get(node):
+            yield (
+                f"{node} a cédé sa place de réplica synchrone : {printable(why)}. Il la reprendra "
+                "seul ; si cela dure, voyez son réseau et son disque (docs/centres.md)"
+            )
+        elif node in verdict.get("behind", ()) and topology.sync_priority(node) and not has_standby:
+            yield (
+                f"{node} rattrape son retard, et deviendra ensuite synchrone. D'ici là, les "
+                f"nouvelles écritures n'ont qu'une seule copie, sur {primary}"
             )
 
 

@@ -16,6 +16,8 @@ from monitor.health import Health
 from monitor.history import History
 from monitor.locks import Locks
 from monitor.node import Node
+from monitor.nosync import Nosync
+from monitor.padding import Padding
 from monitor.probe import Probe
 from monitor.promotions import Promotions
 from monitor.readers import Readers
@@ -55,6 +57,7 @@ def main() -> None:
     health = Health(Etcd(etcd).call, probe, readers, repair)
     archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
     promotions = Promotions(node.name, Etcd(etcd).call)
+    nosync, padding = Nosync(node.name), Padding(node)
     jobs = (
         probe.turn,
         readers.turn,
@@ -66,6 +69,8 @@ def main() -> None:
         lambda: archive.turn(health.keys),
         lambda: history.turn(health.keys),
         lambda: repair.turn(health.keys),
+        lambda: nosync.turn(health.keys),
+        lambda: padding.turn(health.keys),
         lambda: slots.turn(node),
     )
     for turn in jobs:

@@ -54,6 +54,7 @@ class Health:
             "replay_blocker": self.readers.blocker(),
             "repair": self.repair.doing,
             "repair_blocked": self.repair.blocked,
+            **self.readers.standbys.verdict,
         }
         self._key.keep(json.dumps(health))
         METRICS.with_suffix(".new").write_text(self._metrics(health))

@@ -138,6 +138,11 @@ class Node:
             return connection.getresponse().status
 
 
+def wake_patroni() -> None:
+    """Make Patroni run its HA loop now, as it does after any PATCH, even without a change."""
+    Node().ask("localhost", "/config", {"no_such_key": None}, "PATCH")
+
+
 def control_data() -> dict[str, str]:
     """Return what pg_controldata says; nothing when the file is absent or damaged."""
     argv = ["pg_controldata", str(PGDATA)]

@@ -17,7 +17,7 @@ import psycopg
 from failover.others import WAL_RECEIVED, touched_within
 from psycopg.rows import DictRow
 
-from monitor import standbys
+from monitor import eligibility, standbys
 from monitor.locks import Locks
 from monitor.node import NAME, PGDATA, Connection, Node
 
@@ -110,7 +110,7 @@ class Readers:
                 self._connection.close()
             self._connection, self._replay = None, {}
             return IDLE_SECONDS
-        return PERIOD_SECONDS if self._replay else standbys.PERIOD_SECONDS
+        return PERIOD_SECONDS if self._replay else eligibility.PERIOD_SECONDS
 
     def _check(self, connection: Connection) -> None:
         row = connection.execute(REPLAY).fetchone()

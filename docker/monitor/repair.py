@@ -61,6 +61,7 @@ class Repair:
             self._stuck_seconds, self.blocked = 0.0, ""
         if self._stuck_seconds >= FETCH_SECONDS and not self.doing:
             self.doing = "recherche du WAL manquant"
+            self.blocked = self.replica.refused_settings()
         # A failover candidate never reads the archive: its promotion would wait for the repository.
         if self.doing and self.name not in keys.sync_standbys:
             self.replica.fetch(timeline)

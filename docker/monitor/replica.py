@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import shutil
-import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
@@ -17,8 +16,9 @@ from backup.repository.timelines import Branch, forks, lsn
 from failover.others import touched_within
 from psycopg.rows import DictRow
 
-from monitor import repository
+from monitor import repository, settings
 from monitor.node import PGDATA, Node, control_data
+from monitor.nosync import RESIGNED
 from monitor.probe import Probe
 from monitor.readers import Readers
 
@@ -27,8 +27,6 @@ FETCH = Path("/run/patroni/fetch-wal")
 DELTA = Path("/run/patroni/delta")
 COPIES = Path("/run/patroni/copies")
 FETCH_FAILED, FAILED_SECONDS = Path("/run/patroni/fetch-wal-failed"), 60
-# Read by docker/overrides/promotion.py.
-NOSYNC = Path("/run/patroni/nosync")
 # Mounted when machines.yml gives the WAL a disk.
 WAL_DISK = Path("/var/lib/wal")
 # After this many copies, `delta-restore` waits before each new one.
@@ -152,7 +150,7 @@ class Replica:
 
     def resign(self) -> None:
         """Have the primary choose another synchronous standby, until this one is repaired."""
-        NOSYNC.touch()
+        RESIGNED.touch()
 
     def activity(self) -> tuple[set[str], set[int]]:
         """Return progress markers (a new one means progress) and the PIDs of long operations."""
@@ -179,7 +177,7 @@ class Replica:
     def repaired(self) -> None:
         """Clear the repair's marker files."""
         self._followed = time.monotonic()
-        for path in (FETCH, DELTA, COPIES, NOSYNC):
+        for path in (FETCH, DELTA, COPIES, RESIGNED):
             path.unlink(missing_ok=True)
 
     def copies_fail(self) -> bool:
@@ -201,12 +199,11 @@ class Replica:
             size = sum(path.stat().st_size for path in PGDATA.glob("base/[0-9]*/*"))
             if time.monotonic() < self._followed + size / COPY_BYTES_PER_SECOND:
                 return "il attend le dépôt des sauvegardes, qui ne répond pas"
-        # launch.py adds the parameters of patroni.yml; nothing of the data is read.
-        argv = ["postgres", "-C", "port", "-D", "/run/patroni"]
-        argv += ["--config-file=/etc/citadelle/postgresql.base.conf"]
-        if subprocess.run(argv, stdout=subprocess.DEVNULL, check=False).returncode:
-            return "PostgreSQL refuse ses réglages (PG_SETTINGS)"
-        return unique_data(control_data(), source)
+        return self.refused_settings() or unique_data(control_data(), source)
+
+    def refused_settings(self) -> str:
+        """Return which setting keeps PostgreSQL from starting, in French."""
+        return settings.refusal()
 
     def kill(self) -> None:
         """End PostgreSQL, frozen or not: Patroni starts it again."""

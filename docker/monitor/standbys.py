@@ -1,4 +1,4 @@
-"""Disconnect a synchronous standby that makes commits wait, so that Patroni picks another.
+"""Watch the standbys from the primary, and disconnect a synchronous one that makes commits wait.
 
 A short wal_sender_timeout would also end base backups, and every standby of a primary that was
 suspended. Nothing is acknowledged here: commits wait until Patroni has changed /sync in etcd.
@@ -7,52 +7,81 @@ suspended. Nothing is acknowledged here: commits wait until Patroni has changed 
 from __future__ import annotations
 
 import logging
+import sys
+import time
 from collections import Counter
+from ipaddress import IPv4Address
+from pathlib import Path
 
-from failover.keys import Keys
+from failover.keys import LEASE_SECONDS, Keys
+from psycopg.rows import DictRow
 
-from monitor.node import Connection, Node
+from monitor.eligibility import Eligibility, Roles, Standby
+from monitor.node import Connection, wake_patroni
 
-PERIOD_SECONDS = 0.5
 # Silence is counted in checks, so a freeze of the primary does not count against a standby.
 SILENT_CHECKS = 6
 # A standby only reconnects once it has replayed what it has. Without a substitute, one that has
 # more than this to replay is left to wal_sender_timeout.
 BACKLOG_BYTES = 64 * 2**20
+SOCKETS = Path("/proc/net/tcp")
 # This reads no catalog, on which a session may hold a lock.
-AWAITED = """
-SELECT pid, application_name, write_lsn, flush_lsn
+SENDERS = """
+SELECT pid, application_name AS name, client_addr, client_port, write_lsn,
+    (flush_lsn - '0/0')::bigint AS flushed,
+    (pg_current_wal_flush_lsn() - '0/0')::bigint AS position,
+    flush_lsn - replay_lsn AS backlog,
+    sync_state = 'sync' AND flush_lsn < pg_current_wal_flush_lsn()
+        AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep') AS awaited
 FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
-WHERE sync_state = 'sync' AND flush_lsn < pg_current_wal_flush_lsn()
-    AND (%s OR flush_lsn - replay_lsn < %s)
-    AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep')
+WHERE flush_lsn IS NOT NULL
+ORDER BY backend_start
 """
 
 
 class Standbys:
-    """The primary's view of the standbys that its commits wait for."""
+    """The primary's view of its standbys; `observe` and `check` run in different threads."""
 
     def __init__(self) -> None:
         self._checks = Counter[tuple[object, ...]]()
-        self._has_substitute = self._is_strict = False
+        self._is_strict = False
+        self._members: set[str] = set()
+        self._substitutes: set[str] = set()
+        self._roles, self._eligibility = Roles(), Eligibility()
+        self._verdict: dict[str, object] = {}
+        self._checked_at = 0.0
+
+    @property
+    def verdict(self) -> dict[str, object]:
+        """The standbys that are ``behind`` or ``excluded``; empty unless this is the primary."""
+        return self._verdict if time.monotonic() < self._checked_at + LEASE_SECONDS else {}
 
     def observe(self, keys: Keys) -> None:
-        """Note whether another replica could become synchronous; in strict mode, any can."""
-        self._is_strict = bool(keys.json("config").get("synchronous_mode_strict"))
-        self._has_substitute = any(
-            self._is_strict or row.get("tags", {}).get("sync_priority")
-            for name, row in keys.below("members/").items()
-            if name not in keys.sync_standbys and row.get("replication_state") == "streaming"
+        """Note the replicas that could become synchronous; in strict mode, any can."""
+        config, members = keys.json("config"), keys.below("members/")
+        self._is_strict = bool(config.get("synchronous_mode_strict"))
+        self._members = set(members)
+        ranked = {name for name, row in members.items() if row.get("tags", {}).get("sync_priority")}
+        self._substitutes = {
+            name
+            for name, row in members.items()
+            if row.get("replication_state") == "streaming" and (self._is_strict or name in ranked)
+        }
+        self._roles = Roles(
+            keys.sync_standbys,
+            set(filter(keys.priority, ranked)),
+            int(config.get("synchronous_node_count", 1)),
         )
-        # The other synchronous standbys keep a second copy.
-        self._has_substitute |= len(keys.sync_standbys) > 1
 
     def check(self, connection: Connection) -> None:
-        """Terminate the walsenders whose standby has acknowledged nothing for too long."""
-        if self._is_strict and not self._has_substitute:  # commits would wait anyway
-            return
-        rows = connection.execute(AWAITED, [self._has_substitute, BACKLOG_BYTES], prepare=True)
-        awaited = (tuple(row.values()) for row in rows)
+        """Judge each standby, and disconnect those that have acknowledged nothing for too long."""
+        rows = connection.execute(SENDERS, prepare=True).fetchall()
+        self._judge([row for row in rows if row["name"] in self._members])
+        awaited = (
+            (row["pid"], row["name"], row["write_lsn"], row["flushed"])
+            for row in rows
+            if row["awaited"] and self._gains_from_disconnecting(row)
+        )
         self._checks = Counter({sender: self._checks[sender] + 1 for sender in awaited})
         for (pid, name, *_), checks in self._checks.items():
             if checks == SILENT_CHECKS:
@@ -61,9 +90,38 @@ class Standbys:
             if checks >= SILENT_CHECKS:
                 ended = connection.execute("SELECT WHERE pg_terminate_backend(%s, 200)", [pid])
                 if ended.rowcount:
-                    _wake_patroni()
+                    wake_patroni()
+
+    def _gains_from_disconnecting(self, row: DictRow) -> bool:
+        """Tell whether commits would resume without this standby, at an acceptable price."""
+        # Any other synchronous standby keeps a second copy.
+        if {*self._substitutes, *self._roles.synchronous} - {row["name"]}:
+            return True
+        return not self._is_strict and (row["backlog"] or 0) < BACKLOG_BYTES
+
+    def _judge(self, rows: list[DictRow]) -> None:
+        if not self.verdict:  # the last check dates from an earlier term as the primary
+            self._eligibility = Eligibility()
+        eligibility, lossy = self._eligibility, _retransmitting(SOCKETS.read_text("ascii"))
+        already_excluded = set(eligibility.excluded)
+        standbys = {
+            row["name"]: Standby(row["flushed"], (row["client_addr"], row["client_port"]) in lossy)
+            for row in rows
+        }
+        eligibility.update(max((row["position"] for row in rows), default=0), standbys, self._roles)
+        excluded = {name: exclusion.reason for name, exclusion in eligibility.excluded.items()}
+        for name in excluded.keys() - already_excluded:
+            logging.warning("%s cède sa place de réplica synchrone : %s", name, excluded[name])
+        self._verdict = {"behind": sorted(eligibility.behind), "excluded": excluded}
+        self._checked_at = time.monotonic()
 
 
-def _wake_patroni() -> None:
-    """Make Patroni run its HA loop now, as it does after any PATCH, even without a change."""
-    Node().ask("localhost", "/config", {"no_such_key": None}, "PATCH")
+def _retransmitting(sockets: str) -> set[tuple[IPv4Address, int]]:
+    """Return the peers whose last packet has timed out, from the kernel's table of TCP sockets."""
+    found = set()
+    for line in sockets.splitlines()[1:]:
+        _, _, peer, _, _, _, timeouts, *_ = line.split()
+        if int(timeouts, 16):
+            address, port = (int(part, 16) for part in peer.split(":"))
+            found.add((IPv4Address(address.to_bytes(4, sys.byteorder)), port))
+    return found

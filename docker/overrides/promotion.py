@@ -15,7 +15,7 @@ from patroni.postgresql import Postgresql
 
 from overrides import override, require
 
-# Touched by docker/monitor/replica.py.
+# Touched by docker/monitor/nosync.py.
 NOSYNC = Path("/run/patroni/nosync")
 # Touched by `invoke machines.drain`: a remote standby may be synchronous, after any other.
 SYNC = Path("/run/patroni/sync")

@@ -26,7 +26,7 @@ class Stuck:
         self.activity, self.obstacle = lambda: ({"same"}, set()), lambda _: ""
         self.copies_fail = lambda: False
         self.refuses, self.broken, self.unreadable = lambda: False, lambda: True, lambda _: ""
-        self.resign = lambda: None
+        self.resign, self.refused_settings = lambda: None, lambda: ""
         self.kill = lambda: self.done.append("restart")
 
     def fetch(self, timeline):

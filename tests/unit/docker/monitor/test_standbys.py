@@ -1,6 +1,8 @@
 """Test when a primary disconnects a synchronous standby (docker/monitor/standbys.py)."""
 
 import json
+import socket
+from ipaddress import IPv4Address
 from unittest.mock import Mock
 
 import pytest
@@ -16,19 +18,19 @@ class Primary:
     def __init__(self, backlog=0):
         self.backlog, self.flushed, self.is_disconnected = backlog, 0, False
 
-    def execute(self, sql, values, **_):
-        if sql != standbys.AWAITED:
+    def execute(self, sql, *_, **__):
+        if sql != standbys.SENDERS:
             self.is_disconnected = True
             return Mock(rowcount=0)
-        has_substitute, most = values
-        row = {"pid": 7, "name": "pg2", "flush_lsn": self.flushed}
-        return [row] if has_substitute or self.backlog < most else []
+        row = {"pid": 7, "name": "pg2", "client_addr": None, "client_port": 0, "awaited": True}
+        row |= dict.fromkeys(("write_lsn", "flushed"), self.flushed)
+        return Mock(fetchall=lambda: [row | {"position": 1000, "backlog": self.backlog}])
 
 
-def watching(remote, *, strict=False):
+def watching(remote, *, strict=False, synchronous="pg2"):
     values = {
         "leader": "pg1",
-        "sync": json.dumps({"leader": "pg1", "sync_standby": "pg2"}),
+        "sync": json.dumps({"leader": "pg1", "sync_standby": synchronous}),
         "config": json.dumps({"synchronous_mode_strict": strict}),
         "members/pg2": json.dumps(STREAMS | {"tags": {"sync_priority": 2}}),
         "members/pg3": json.dumps(remote),
@@ -38,6 +40,7 @@ def watching(remote, *, strict=False):
     return found
 
 
+@pytest.mark.parametrize("synchronous", ["pg2", pytest.param(None, id="not yet in /sync")])
 @pytest.mark.parametrize(
     ("remote", "strict", "backlog", "is_disconnected"),
     [
@@ -48,8 +51,8 @@ def watching(remote, *, strict=False):
         pytest.param({}, True, 0, False, id="strict mode has no other replica"),
     ],
 )
-def test_silent_standby(remote, strict, backlog, is_disconnected):
-    watch, primary = watching(remote, strict=strict), Primary(backlog)
+def test_silent_standby(remote, strict, backlog, is_disconnected, synchronous):
+    watch, primary = watching(remote, strict=strict, synchronous=synchronous), Primary(backlog)
 
     for _ in range(standbys.SILENT_CHECKS):
         assert not primary.is_disconnected
@@ -66,3 +69,16 @@ def test_slow_standby_that_advances_is_kept():
         watch.check(primary)
 
     assert not primary.is_disconnected
+
+
+def test_peer_is_read_from_the_kernels_table():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        with socket.create_connection(("127.0.0.1", port)):
+            title, *lines = standbys.SOCKETS.read_text().splitlines()
+    [fields] = [line.split() for line in lines if line.split()[2].endswith(f":{port:04X}")]
+
+    assert standbys._retransmitting(f"{title}\n{' '.join(fields)}") == set()
+    fields[6] = "0000000A"
+    found = standbys._retransmitting(f"{title}\n{' '.join(fields)}")
+    assert found == {(IPv4Address("127.0.0.1"), port)}

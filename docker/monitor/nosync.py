@@ -1,0 +1,44 @@
+"""Set this node's `nosync` tag for as long as there is a reason for it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from failover.keys import Keys
+from failover.others import touched_within
+
+from monitor.node import wake_patroni
+
+PERIOD_SECONDS = 0.25
+# Read by docker/overrides/promotion.py.
+NOSYNC = Path("/run/patroni/nosync")
+# The repair keeps this file until the replica is sound again (replica.py).
+RESIGNED = Path("/run/patroni/resigned")
+# `invoke prove.wan` touches this file again and again, so that it expires if that command dies.
+TRIAL, TRIAL_SECONDS = Path("/run/patroni/remote-trial"), 30
+
+
+class Nosync:
+    """Follow the primary's verdict (eligibility.py), in a separate thread as Patroni may hang."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self._tagged: set[str] = set()
+
+    def turn(self, keys: Keys) -> float:
+        """Run one check; return the seconds until the next one."""
+        verdict = keys.json(f"health/{keys.primary}")
+        is_named = self.name in (*verdict.get("behind", ()), *verdict.get("excluded", ()))
+        wanted = is_named or RESIGNED.exists() or touched_within(TRIAL, TRIAL_SECONDS)
+        if wanted and not NOSYNC.exists():
+            NOSYNC.touch()
+            wake_patroni()
+        elif not wanted and NOSYNC.exists():
+            NOSYNC.unlink()
+            wake_patroni()
+        # The primary acts on a new tag at once, since commits may be waiting for that standby.
+        previous, members = self._tagged, keys.below("members/")
+        self._tagged = {name for name, row in members.items() if row.get("tags", {}).get("nosync")}
+        if keys.primary == self.name and self._tagged - previous:
+            wake_patroni()
+        return PERIOD_SECONDS

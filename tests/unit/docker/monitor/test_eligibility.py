@@ -1,0 +1,102 @@
+"""Test which standbys the primary keeps from being synchronous (docker/monitor/eligibility.py)."""
+
+import pytest
+from monitor import eligibility
+from monitor.eligibility import Eligibility, Roles, Standby
+
+
+class Primary:
+    """A primary that writes all the time, with pg2 as its synchronous standby."""
+
+    def __init__(self, candidates=("pg2", "pg3"), wanted=1):
+        self.judge, self.position = Eligibility(), 0
+        self.flushed = {"pg2": 0, "pg3": 0}
+        self.roles = Roles(["pg2"], candidates, wanted)
+
+    def run(self, seconds, stalled=(), lossy=(), absent=()):
+        """Return the standbys that are set aside after this time."""
+        for _ in range(round(seconds / eligibility.PERIOD_SECONDS)):
+            self.position += 1
+            self.flushed |= {name: self.position for name in self.flushed if name not in stalled}
+            present = self.flushed.keys() - absent
+            seen = {name: Standby(self.flushed[name], name in lossy) for name in present}
+            self.judge.update(self.position, seen, self.roles)
+        return set(self.judge.excluded)
+
+
+def test_lagging_standby_is_behind_until_it_is_level():
+    primary = Primary()
+    primary.run(2, stalled=["pg3"])
+    assert primary.judge.behind == {"pg3"}
+
+    primary.flushed["pg3"] = primary.position - 1
+    primary.run(0.5, stalled=["pg3"])
+    assert primary.judge.behind == {"pg3"}
+
+    primary.run(0.5)
+    assert primary.judge.behind == set()
+
+
+def test_standby_that_may_be_promoted_is_never_behind():
+    primary = Primary(candidates=["pg2"])
+
+    assert primary.run(60, stalled=["pg2"]) == set()
+    assert primary.judge.behind == set()
+
+
+def test_standby_that_keeps_stalling_stays_out():
+    primary = Primary()
+    assert primary.run(3.5, stalled=["pg2"]) == {"pg2"}
+    primary.roles = primary.roles._replace(synchronous=["pg3"], candidates=["pg3"])
+
+    for _ in range(20):
+        assert primary.run(8.5) == {"pg2"}
+        assert primary.run(3.5, stalled=["pg2"]) == {"pg2"}
+
+    assert primary.run(60, absent=["pg2"]) == {"pg2"}
+    assert primary.run(20) == set()
+
+
+def test_relapse_takes_longer_to_forgive():
+    primary = Primary()
+    primary.run(3.5, stalled=["pg2"])
+    primary.run(30)
+    primary.run(3.5, stalled=["pg2"])
+
+    assert primary.run(60) == {"pg2"}
+    assert primary.run(5) == set()
+
+
+def test_packet_loss_is_named():
+    primary = Primary()
+    for _ in range(eligibility.MOST_INCIDENTS):
+        assert primary.run(2) == set()
+        primary.run(0.5, lossy=["pg2"])
+
+    assert primary.judge.excluded["pg2"].reason == eligibility.LOSES_PACKETS
+
+
+def test_rare_incidents_are_tolerated():
+    primary = Primary()
+    for _ in range(20):
+        assert primary.run(2, stalled=["pg2"]) | primary.run(20) == set()
+
+
+@pytest.mark.parametrize(
+    ("primary", "trouble"),
+    [
+        pytest.param(Primary(), {"stalled": ["pg2", "pg3"]}, id="both are late"),
+        pytest.param(Primary(), {"stalled": ["pg2"], "absent": ["pg3"]}, id="substitute is down"),
+        pytest.param(Primary(wanted=2), {"stalled": ["pg2"]}, id="both must be synchronous"),
+    ],
+)
+def test_standby_keeps_its_place_without_a_sound_substitute(primary, trouble):
+    assert primary.run(10, **trouble) == set()
+
+
+@pytest.mark.parametrize("trouble", [{"absent": ["pg3"]}, {"stalled": ["pg3"]}])
+def test_standby_returns_when_its_substitute_fails(trouble):
+    primary = Primary()
+    primary.run(3.5, stalled=["pg2"])
+
+    assert primary.run(3, **trouble) == set()

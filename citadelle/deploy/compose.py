@@ -23,7 +23,7 @@ from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import containers, delivery, disk_checks, images, reloadable, render
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import dns_names, ldap_auth
+from citadelle.model.network import dns_names, ldap_auth, timeouts
 from citadelle.model.network.flows import external_servers, published
 from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, tuning
 from citadelle.model.topology import (
@@ -96,6 +96,7 @@ def file(
         reserved=possible_names,
         load_balancers=LOAD_BALANCERS,
         relay_names=ldap_auth.relay_names(topology.settings),
+        timeouts=timeouts,
         open_files=open_files.limits(topology),
         outside=partial(external_servers, topology),
         told={c.name: dns_names.environment(topology, c) for c in topology.containers},

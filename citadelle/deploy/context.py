@@ -59,6 +59,7 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
         "sessions": pools.session_capacity(topology),
         "direct_per_address": topology.direct_per_address,
         "probes": timeouts.node_probes(topology.settings),
+        "overload_seconds": timeouts.overload_seconds(topology.settings),
         "probe_seconds": timeouts.NODE_PROBE_SECONDS,
         "mark": dns_names.MARK if dns_names.named_servers(topology, container) else None,
     }

@@ -11,8 +11,8 @@ from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 
 SERVICES = ("rw", "ro", "pooled", "pooled_ro")
-# This is longer than any component waits for a TCP acknowledgement (tcp_retries2: 13 s).
-STOPPED_SECONDS = 20
+# This is longer than any component waits for a TCP acknowledgement (tcp_retries2: 25 s).
+STOPPED_SECONDS = 30
 # This exceeds the buffers between PostgreSQL and its client, so the server has to wait.
 BYTES = 150_000_000
 LONG = "COPY (SELECT repeat('x', 100000) FROM generate_series(1, 1500)) TO STDOUT"

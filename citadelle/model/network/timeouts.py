@@ -1,4 +1,4 @@
-"""Derive TCP's time-outs, for the clients and for the nodes, from SILENT_MACHINE_SECONDS.
+"""Derive the time-outs of clients and nodes from SILENT_MACHINE_SECONDS and SUCCESSION_SECONDS.
 
 A machine that loses its power resets no connection, so only these free its peers. They must also
 outlast a machine that is merely paused, by a snapshot or a live migration (tcp(7)).
@@ -34,6 +34,27 @@ def pause_seconds(settings: Settings) -> int:
 def node_probes(settings: Settings) -> int:
     """Return how many keepalive probes a node sends, so that a pause cannot cover them all."""
     return min(pause_seconds(settings) // NODE_PROBE_SECONDS + 1, MOST_PROBES)
+
+
+def node_retransmissions(settings: Settings) -> int:
+    """Return the lowest net.ipv4.tcp_retries2 whose last retransmission follows a pause."""
+    count = 1
+    while _retransmitted_after(count, EARLIEST_RETRANSMISSION_SECONDS) < pause_seconds(settings):
+        count += 1
+    return count
+
+
+def tracking_seconds(settings: Settings) -> int:
+    """Return for how long a pod's filter counts a silent connection that has unacknowledged data.
+
+    A live connection retransmits sooner than this, even at the end of a pause.
+    """
+    return pause_seconds(settings) + NODE_PROBE_SECONDS
+
+
+def overload_seconds(settings: Settings) -> int:
+    """Return for how long a node that may only be overloaded keeps its role and its sessions."""
+    return max(5 * settings.succession_seconds, settings.silent_machine_seconds, 10)
 
 
 @dataclass(frozen=True)
@@ -88,14 +109,11 @@ class ClientTimeouts:
 
 def of_clients(settings: Settings, *, bulk: bool = False) -> ClientTimeouts:
     """Return the shortest time-outs with which a client outlasts a pause of its server."""
-    pause = pause_seconds(settings)
     # What a client sends at the start of a pause only arrives with the next retransmission.
-    count = 1
-    while _retransmitted_after(count, EARLIEST_RETRANSMISSION_SECONDS) < pause:
-        count += 1
+    count = node_retransmissions(settings)
     sending = math.ceil(_retransmitted_after(count, LATEST_RETRANSMISSION_SECONDS))
     # A pause may start just before the first probe, and one more probe must follow its end.
-    waiting = CLIENT_IDLE_SECONDS + pause + 2
+    waiting = CLIENT_IDLE_SECONDS + pause_seconds(settings) + 2
     return ClientTimeouts(max(sending, waiting), bulk)
 
 

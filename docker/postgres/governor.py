@@ -3,8 +3,9 @@
 PostgreSQL limits each operation, but neither a session nor all sessions together. Without memory,
 the kernel kills one process and PostgreSQL restarts them all. Without space for WAL it stops, and
 without locks nobody can log in. While memory is short, a large session that asks for more gets
-PostgreSQL's "out of memory" error; if that is not enough, sessions are terminated. launch.py starts
-this program with PostgreSQL, and it exits when PostgreSQL does.
+PostgreSQL's "out of memory" error; if that is not enough, sessions are terminated. Before that, the
+large idle sessions of transaction pools are ended, since they hold nothing but caches. launch.py
+starts this program with PostgreSQL, and it exits when PostgreSQL does.
 
     governor.py POSTMASTER SUPERUSER PORT
 """
@@ -42,6 +43,9 @@ BYTES = {"B": 1, "kB": 2**10, "MB": 2**20, "GB": 2**30, "TB": 2**40}
 BARE = {"temp_buffers": 8192, "hash_mem_multiplier": 1}
 # A session below SMALL always gets memory. While total use is below CALM, no session is inspected.
 SMALL, CALM = 1 / 64, 1 / 4
+# Beyond this total use, large idle pooled sessions are recycled, at this interval at most.
+RECYCLE, RECYCLE_SECONDS = 0.4, 0.5
+RECYCLED_SIZE = 1 / 256
 # Two cores fill at most this much memory a second (measured: 0.35 GB/s for a sort). It sets the
 # polling interval.
 BYTES_PER_SECOND = 4e9
@@ -73,6 +77,19 @@ WHERE backend_type = 'client backend'
     AND (NOT pg_is_in_recovery() OR locks > current_setting('max_locks_per_transaction')::int)
 ORDER BY of_role DESC, locks DESC LIMIT 1 \\watch 0.5
 """
+# PgBouncer shows a certificate, and only in a transaction pool does the name of an application end
+# with an address but no port (docker/extension/settings.c). Such a session has no client while it
+# is idle. PgBouncer hands out the latest first, so one that has rested is not about to get one.
+IDLE_POOLED = """
+SELECT count(*) FILTER (WHERE pg_terminate_backend(pid)) FROM pg_stat_get_activity(NULL)
+WHERE pid = ANY ('{%s}') AND state = 'idle' AND state_change < clock_timestamp() - interval '1 s'
+    AND ssl_client_dn IS NOT NULL AND application_name ~ '(^| )- [0-9.]+$'
+"""
+# docker/extension/probe.c leaves the logins of this name out of the log.
+UNLOGGED = {
+    "PGAPPNAME": "citadelle-monitor",
+    "PGOPTIONS": "-c search_path=pg_catalog -c log_disconnections=off -c pgaudit.log=ddl,role",
+}
 
 
 class Memory:
@@ -102,6 +119,7 @@ class Session(NamedTuple):
     role: str
     held: int
     mapped: int
+    is_idle: bool = False
 
 
 def session(process: Path) -> Session | None:
@@ -117,7 +135,8 @@ def session(process: Path) -> Session | None:
     sizes = {name: int(kib) * 1024 for name, kib in re.findall(r"^(\w+):\s+(\d+) kB", status, re.M)}
     if not named or "RssAnon" not in sizes:
         return None
-    return Session(process, named[1] or "", sizes["RssAnon"], sizes["VmData"])
+    is_idle = title.rstrip("\0 ").endswith(") idle")
+    return Session(process, named[1] or "", sizes["RssAnon"], sizes["VmData"], is_idle)
 
 
 def greediest(sessions: Iterable[Session]) -> Session:
@@ -147,6 +166,8 @@ class Shares:
         self._short = True  # an earlier governor may have left the limits lowered
         self._ended: set[Path] = set()
         self._most = int(memory.limit * ONE)
+        # The large idle sessions at the last check, unless memory is plentiful.
+        self.recyclable: list[Session] = []
 
     def follow(self, settings: str) -> tuple[int, int]:
         """Take the settings as they are now; return the bounds of one process, soft and hard."""
@@ -159,12 +180,15 @@ class Shares:
     def look(self) -> float:
         """Limit or terminate sessions as needed; return the bytes still free to allocate."""
         limit, held = self._memory.limit, self._memory.held()
+        self.recyclable = []
         if held < limit * CALM and not self._short:
             return limit * PROMISED - held
         sessions = [one for process in Path("/proc").glob("[0-9]*") if (one := session(process))]
         large = [one for one in sessions if one.mapped > limit * SMALL]
         promised = held + sum(max(one.mapped - one.held, 0) for one in large)
         free = limit * PROMISED - promised
+        if promised > limit * RECYCLE:
+            self.recyclable = [o for o in sessions if o.is_idle and o.held > limit * RECYCLED_SIZE]
         # One that failed for want of memory is no longer large, and may grow again.
         self._bound(large if free < 0 else sessions, short=free < 0)
         held = self._memory.held()  # it may have changed a lot during the scan
@@ -226,15 +250,49 @@ def end(process: Path, what: str) -> None:
         time.sleep(0.01)
 
 
+def psql(user: str, port: str) -> list[str]:
+    """Return the command of a local psql that prints bare rows."""
+    argv = ["psql", "--host=/run/postgresql", f"--port={port}", f"--username={user}"]
+    argv += ["--dbname=postgres", "--no-psqlrc", "--quiet"]
+    return [*argv, "--tuples-only", "--no-align", "--field-separator= "]
+
+
+class Recycler:
+    """Ends idle pooled sessions, through a psql for which the governor never waits."""
+
+    def __init__(self, user: str, port: str) -> None:
+        self._command = psql(user, port)
+        self._running: subprocess.Popen[str] | None = None
+        self._due = 0.0
+
+    def recycle(self, sessions: list[Session]) -> None:
+        """End those of these sessions that rest in a transaction pool."""
+        if self._running:
+            if self._running.poll() is None:
+                return
+            if count := int(self._running.communicate()[0] or 0):
+                print(f"Sessions inactives du pooler recyclées, faute de mémoire : {count}.")
+                sys.stdout.flush()
+            self._running = None
+        if sessions and time.monotonic() > self._due:
+            self._due = time.monotonic() + RECYCLE_SECONDS
+            query = IDLE_POOLED % ",".join(one.process.name for one in sessions)
+            self._running = subprocess.Popen(
+                [*self._command, f"--command={query}"],
+                stdout=subprocess.PIPE,
+                stderr=subprocess.DEVNULL,
+                env=os.environ | UNLOGGED,
+                text=True,
+            )
+
+
 def watch_locks(user: str, port: str) -> subprocess.Popen[str]:
     """Start a psql that polls the locks and prints the session to terminate, if any."""
     # The sleep limits attempts to one a second, since a starting or stopping server logs each
     # refusal. stdbuf makes psql print each line at once. psql exits with the governor, because
     # `invoke audit` takes its connection as evidence that the governor runs.
     argv = ["setpriv", "--pdeathsig", "TERM", "sh", "-c", 'sleep 1; exec "$@"', "sh"]
-    argv += ["stdbuf", "--output=L", "psql", "--host=/run/postgresql", f"--port={port}"]
-    argv += [f"--username={user}", "--dbname=postgres", "--no-psqlrc", "--quiet"]
-    argv += ["--tuples-only", "--no-align", "--field-separator= "]
+    argv += ["stdbuf", "--output=L", *psql(user, port)]
     names = {"PGAPPNAME": "governor", "PGOPTIONS": "-c search_path=pg_catalog"}
     with tempfile.TemporaryFile() as script:
         script.write(LOCKS.encode())
@@ -252,12 +310,14 @@ def watch_locks(user: str, port: str) -> subprocess.Popen[str]:
 def main(postmaster: int, user: str, port: str) -> None:
     """Watch for as long as this PostgreSQL lives."""
     shares, watcher = Shares(Memory()), watch_locks(user, port)
+    recycler = Recycler(user, port)
     temporary = Path(f"/proc/{postmaster}/cwd/base/pgsql_tmp")
     while Path(f"/proc/{postmaster}").exists():
         with contextlib.suppress(OSError):  # it has ended, or its file is being delivered
             bounds = shares.follow(SETTINGS.read_text(encoding="utf-8", errors="replace"))
             resource.prlimit(postmaster, resource.RLIMIT_DATA, bounds)
         free = shares.look()
+        recycler.recycle(shares.recyclable)
         leave_room(temporary)
         seconds = min(POLL_SECONDS, max(free / BYTES_PER_SECOND, LEAST_SECONDS))
         if not select.select([watcher.stdout], [], [], seconds)[0]:

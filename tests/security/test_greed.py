@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import psycopg
 import pytest
@@ -20,6 +21,8 @@ OUT_OF_MEMORY = "53200"  # out_of_memory, of the process or of the locks' table
 ENDED = "57P01"  # admin_shutdown: the governor ended the session
 # Each session stays below the limit for one, but together they exceed the container's memory.
 SESSIONS = 8
+# One pooler has this many connections for the application, and more.
+POOLED_SESSIONS = 30
 GREED = {
     "tri": "SET work_mem = '8GB'; SELECT count(*) FROM (SELECT g, repeat('x', 300) || g AS t"
     " FROM generate_series(1, 20000000) g ORDER BY 2 OFFSET 1) s",
@@ -83,3 +86,42 @@ def test_governor_comes_back(copy: Cluster) -> None:
 
     assert before
     wait_until(missing, "Surveillant", BACK_SECONDS)
+
+
+def test_idle_caches_of_pooled_sessions_do_not_starve_later_queries(copy: Cluster) -> None:
+    """Each pooled session caches the description of 1,500 wide partitions, then rests."""
+    columns = ", ".join(f"c{number} text DEFAULT 'x'" for number in range(60))
+    with (
+        connect.connection(copy, "rw") as owner,
+        connect.connection(copy, "pooled_session") as kept,
+    ):
+        owner.execute(f"CREATE TABLE wide (id int, {columns}) PARTITION BY LIST (id)".encode())
+        try:
+            for n in range(1500):
+                owner.execute(
+                    f"CREATE TABLE wide_{n} PARTITION OF wide FOR VALUES IN ({n})".encode()
+                )
+            for session in (owner, kept):
+                session.execute("SELECT count(*) FROM wide")
+            with ExitStack() as stack:
+                # An open transaction keeps its connection, so that each client gets another.
+                clients = [
+                    stack.enter_context(connect.connection(copy, "pooled"))
+                    for _ in range(POOLED_SESSIONS)
+                ]
+                for client in clients:
+                    client.execute("BEGIN; SELECT 1")
+                for client in clients:
+                    client.execute("SELECT count(*) FROM wide; COMMIT")
+
+                later = "SELECT length(repeat('x', 300000000) || pg_sleep(1)::text)"
+                assert _state(copy, later) is None
+                for session in (*clients, owner, kept):
+                    session.execute("SELECT 1")
+            logs = (engine.logs(copy.topology.container(node), "10m") for node in PG)
+            assert any("inactives du pooler recyclées" in log for log in logs)
+        finally:
+            for n in range(0, 1500, 100):
+                names = ", ".join(f"wide_{one}" for one in range(n, n + 100))
+                owner.execute(f"DROP TABLE IF EXISTS {names}".encode())
+            owner.execute("DROP TABLE wide")

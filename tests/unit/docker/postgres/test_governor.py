@@ -35,7 +35,7 @@ def test_session_may_be_ended(tmp_path: Path, title: str, role: str) -> None:
     """Client backends may be ended, and so may the workers that run a client's functions."""
     folder = process(tmp_path, 71, title, 2, mapped=3)
 
-    assert governor.session(folder) == (folder, role, 2 * 2**20, 3 * 2**20)
+    assert governor.session(folder) == (folder, role, 2 * 2**20, 3 * 2**20, False)
 
 
 @pytest.mark.parametrize(

@@ -115,12 +115,18 @@ def without_stray_timelines(cluster: Cluster, found: dict[str, Position]) -> dic
     return {node: end for node, end in found.items() if end.timeline not in strays} or found
 
 
-def skip_timelines(cluster: Cluster, own: int = 0, margin: int = 0) -> None:
+def archived_timeline(cluster: Cluster) -> int:
+    """Return the highest timeline that the backup repository knows of; 0 if it does not answer."""
+    known = timelines.observe(cluster.topology)
+    return known.free - 1 if known else 0
+
+
+def skip_timelines(cluster: Cluster) -> None:
     """Record the timeline that the next promotion must exceed (docker/overrides/promotion.py)."""
-    keys, known = etcd.read_keys(cluster), timelines.observe(cluster.topology)
+    keys = etcd.read_keys(cluster)
     name = f"timelines/{keys.texts.get('initialize')}"
-    taken = max(own, int(keys.json(name).get("timeline", 0)), known.free - 1 if known else 0)
-    etcd.put_key(cluster, name, json.dumps({"timeline": taken + margin}))
+    taken = max(int(keys.json(name).get("timeline", 0)), archived_timeline(cluster))
+    etcd.put_key(cluster, name, json.dumps({"timeline": taken}))
 
 
 def most_advanced(topology: Topology, found: Mapping[str, Position]) -> str:

@@ -227,7 +227,8 @@ def _recreate_quorum(cluster: Cluster, takeover: Takeover, member: str) -> None:
         # Save this first: a failback that assumed the old quorum would destroy the new one.
         takeover.recreated = True
         takeover.save(cluster.home)
-        found = quorum.recreate(cluster, member)
+        taken = max(takeover.timeline, election.archived_timeline(cluster))
+        found = quorum.recreate(cluster, member, taken, UNSEEN_TIMELINES)
         if blockers := quorum.problems(found, member):
             raise CitadelleError("Quorum refait, mais : " + " ; ".join(blockers))
     takeover.recreated = True
@@ -248,8 +249,7 @@ def _start_survivors(cluster: Cluster, but: str) -> None:
 
 
 def _catch_up(cluster: Cluster, takeover: Takeover) -> None:
-    """Replay the archived WAL on the node, and reserve an unused timeline for it."""
-    election.skip_timelines(cluster, takeover.timeline, UNSEEN_TIMELINES)
+    """Replay the archived WAL on the node."""
     if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
         standby.final_position(cluster, takeover.node)
     elif not standby.replay_archive(cluster, takeover.node):

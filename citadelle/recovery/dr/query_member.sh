@@ -1,11 +1,12 @@
 # shellcheck shell=dash
-# The script reads the login (one JSON line), the range query (one JSON line), then etcd's
-# configuration. It prints one JSON line per response: anonymous request, login, members, users,
-# roles, keys. The token is passed in a file, never as an argument.
+# The script reads one JSON line each for the login, a key to write (or null) and the range query,
+# then etcd's configuration. It prints one JSON line per response: anonymous request, login,
+# members, users, roles, keys. The token is passed in a file, never as an argument.
 set -eu
 umask 077
 port=$1 left=$2
 IFS= read -r login; printf %s "$login" > /tmp/login
+IFS= read -r put
 IFS= read -r question; printf %s "$question" > /tmp/question
 cat > /tmp/etcd.yml
 : > /tmp/token
@@ -36,6 +37,7 @@ sed -n 's/.*"token":"\([^"]*\)".*/Authorization: \1/p' /tmp/answer > /tmp/token
 call /cluster/member/list '{}'
 call /auth/user/list '{}'
 call /auth/role/list '{}'
+if [ "$put" != null ]; then call /kv/put "$put" > /dev/null; fi
 call /kv/range @/tmp/question
 kill "$pid"
 wait "$pid" || true  # its status is the signal just sent

@@ -23,7 +23,7 @@ from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
 from citadelle.clients import engine
-from citadelle.clients.etcd import Etcd, EtcdError, prefix, range_of
+from citadelle.clients.etcd import Etcd, EtcdError, key_of, prefix, range_of
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
@@ -55,6 +55,9 @@ class MemberState:
     open_to_all: bool
     leader: str
     optime: int | None
+    # The name of the key that holds the highest timeline in use, and that timeline.
+    timeline_key: str = ""
+    timeline: int = 0
 
 
 def rehearse(cluster: Cluster, node: str) -> MemberState:
@@ -66,14 +69,26 @@ def rehearse(cluster: Cluster, node: str) -> MemberState:
     return _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=True))
 
 
-def recreate(cluster: Cluster, node: str) -> MemberState:
+def recreate(cluster: Cluster, node: str, taken: int, margin: int) -> MemberState:
     """Make the node the only member of its quorum, restart it, and return its state.
+
+    The next promotion will skip ``margin`` timelines beyond ``taken`` and those that etcd knows.
+    This is recorded while the member has no network, since a synchronous standby promotes itself
+    as soon as it finds a quorum.
 
     Raises:
         CitadelleError: if it does not come up, or no longer requires authentication.
     """
+    known = rehearse(cluster, node)
+    value = json.dumps({"timeline": max(taken, known.timeline) + margin})
+    put = key_of(prefix(cluster.topology) + known.timeline_key)
+    put["value"] = base64.b64encode(value.encode()).decode()
     engine.containers.stop(cluster.topology.container(node), grace=30)
-    found = _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=False))
+    found = _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=False, put=put))
+    if found.timeline < taken + margin:
+        raise CitadelleError(
+            f"{node} n'a pas inscrit la timeline de la promotion : relancez la même commande."
+        )
     engine.containers.start(cluster.topology.container(node))
     wait_until(
         lambda: None if is_sole_member(cluster, node) else "pas de leader, ou d'autres membres",
@@ -144,14 +159,16 @@ def configuration(cluster: Cluster, node: str, *, copy: bool) -> dict[str, Any]:
     return found
 
 
-def _force_new_cluster(cluster: Cluster, node: str, *, copy: bool) -> list[dict[str, Any]]:
+def _force_new_cluster(
+    cluster: Cluster, node: str, *, copy: bool, put: dict[str, object] | None = None
+) -> list[dict[str, Any]]:
     """Run SCRIPT on the member's data or on a copy, and return its responses in order."""
     s = cluster.settings
     name = cluster.topology.container(f"{node}-{'copie' if copy else 'reprise'}")
     engine.containers.remove(name)
     login = {"name": "root", "password": s.etcd_root_password.reveal()}
     query = range_of(prefix(cluster.topology))
-    parts = (login, query, configuration(cluster, node, copy=copy))
+    parts = (login, put, query, configuration(cluster, node, copy=copy))
     text = "\n".join(json.dumps(part) for part in parts)
     command = ("sh", "-c", SCRIPT, "sh", str(s.etcd_client_port), str(ONCE_SECONDS))
     member = _container(cluster, node, name, copy=copy)
@@ -188,6 +205,7 @@ def _parse_state(topology: Topology, answers: list[dict[str, Any]]) -> MemberSta
         ).decode()
         for row in keys.get("kvs", [])
     }
+    timeline_key = f"timelines/{values.get('initialize')}"
     return MemberState(
         members=tuple(sorted(member["name"] for member in members["members"])),
         users=frozenset(users.get("users", [])),
@@ -195,6 +213,8 @@ def _parse_state(topology: Topology, answers: list[dict[str, Any]]) -> MemberSta
         open_to_all="users" in anonymous,
         leader=values.get("leader", ""),
         optime=_optime(values.get("status", "")),
+        timeline_key=timeline_key,
+        timeline=int(json.loads(values.get(timeline_key, "{}")).get("timeline", 0)),
     )
 
 

@@ -320,6 +320,7 @@ def _changes_access(plan: Plan) -> bool:
 def _withdraw_access(cluster: Cluster, plan: Plan) -> None:
     """Before new access rules replace the former ones, restrict the absent nodes as well."""
     if (leader := plan.observed.health.leader) and _changes_access(plan):
+        withdrawn_access.remember_rules(cluster, {f for one in plan.actions for f in one.files})
         former = withdrawn_access.delivered_rules(cluster)
         withdrawn_access.refuse_on_absent(cluster, leader, former)
 
@@ -370,6 +371,8 @@ def apply_online(operation: OperationContext, *, certificates: bool = False) -> 
     dispatch.perform(
         operation, actions, partial(dispatch.deliver_files, operation, pause_container.image, only)
     )
+    if health.leader and not certificates:
+        withdrawn_access.refuse_remembered(cluster, health.leader)
     for note in absence.notes(cluster.topology):
         console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)
 

@@ -40,6 +40,10 @@ FROM pg_roles a WHERE NOT a.rolsuper AND a.rolname !~ '^pg_'
     OR EXISTS (SELECT FROM pg_database WHERE datdba = a.oid));
 """  # noqa: S608  # a constant
 GROUPS = f"SELECT rolname FROM pg_roles WHERE rolname ^@ '{REFUSED_GROUP}';"  # noqa: S608  # same
+REFUSED_BY_ALL = """
+SELECT coalesce(json_agg(rolname), '[]') FROM pg_roles
+WHERE ARRAY(SELECT roleid FROM pg_auth_members WHERE member = pg_roles.oid) @> ARRAY[{}]::oid[];
+"""
 CREATE = "SELECT 'CREATE ROLE {0} NOLOGIN' WHERE to_regrole('{0}') IS NULL \\gexec\n"
 NEXT_SEGMENT = "SELECT pg_logical_emit_message(false, 'citadelle', ''), pg_switch_wal();\n"
 SEGMENT_MB, MOST_SEGMENTS = 16, 16
@@ -127,15 +131,27 @@ def _refuse(topology: Topology, primary: str, nodes: list[str], accounts: list[s
     run_sql(topology, primary, sql)
 
 
-def remember_rules(cluster: Cluster) -> None:
-    """Save the rules that a start is about to replace, since it may end without a primary."""
-    if former := delivered_rules(cluster) | _remembered(cluster):
+def remember_rules(cluster: Cluster, changing: Collection[str] = ()) -> None:
+    """Save the rules that are about to be replaced, unless older ones are still saved.
+
+    A start may end without a primary, and a node may fail before it gets the new rules. The next
+    run could then no longer tell from the other nodes what was restricted. The rules are those of
+    the ``changing`` files, and of each kind of node of which one is absent.
+    """
+    remembered = _remembered(cluster)
+    kinds = {kind for kind in FILES if FILES[kind] in changing or _absent(cluster.topology, kind)}
+    if kinds := kinds - remembered.keys():
+        former = remembered | {kind: _delivered(cluster, kind) for kind in kinds}
         files.replace(cluster.home.former_rules, json.dumps(former).encode())
 
 
 def refuse_remembered(cluster: Cluster, primary: str) -> None:
     """Have the absent nodes refuse the accounts that are restricted since `remember_rules`."""
-    refuse_on_absent(cluster, primary, _remembered(cluster))
+    for kind, text in _remembered(cluster).items():
+        if nodes := _absent(cluster.topology, kind):
+            groups = ", ".join(f"to_regrole('{REFUSED_GROUP}{node}')" for node in nodes)
+            refused = run_sql(cluster.topology, primary, REFUSED_BY_ALL.format(groups))
+            refuse_on_absent(cluster, primary, {kind: text}, but=json.loads(refused))
     cluster.home.former_rules.unlink(missing_ok=True)
 
 

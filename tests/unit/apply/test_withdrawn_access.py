@@ -26,6 +26,8 @@ def primary(monkeypatch):
     def run_sql(_topology, _node, sql):
         if sql == withdrawn_access.ACCOUNTS:
             return json.dumps(server.accounts)
+        if "pg_auth_members" in sql:
+            return "[]"
         server.received += sql
         return ""
 
@@ -53,3 +55,17 @@ def test_restriction_outlives_a_start_that_found_no_primary(cluster, primary, mo
 
     assert GRANT in primary.received
     assert not cluster.home.former_rules.exists()
+
+
+def test_restriction_outlives_a_run_that_failed_on_a_node(
+    certified_cluster, cluster, primary, monkeypatch
+):
+    """No node was absent during the first run, and the others have had the new rules since."""
+    primary.accounts["marie"] = []
+    monkeypatch.setattr(withdrawn_access, "_delivered", Mock(side_effect=[EVERYWHERE, ""]))
+    withdrawn_access.remember_rules(certified_cluster, ["pg_hba.conf"])
+
+    withdrawn_access.remember_rules(cluster)
+    withdrawn_access.refuse_remembered(cluster, "pg1")
+
+    assert GRANT in primary.received

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from contextlib import ExitStack, closing
 
 from invoke.context import Context
 from invoke.exceptions import Exit
@@ -82,6 +83,8 @@ def chaos_run(  # the command's options
         "seed": "Graine du tirage, pour rejouer le même ordre ; au hasard sinon.",
         "fault": "Pannes à tirer, séparées par des virgules ; toutes celles sans humain sinon.",
         "yes": "Ne pas demander de confirmation.",
+        "latency": "Retard du lien entre les centres, dans chaque sens : 10ms.",
+        "rate": "Débit de ce lien : 100mbit.",
     },
 )
 def chaos_soak(
@@ -90,17 +93,23 @@ def chaos_soak(
     seed: int = IntOption(0),
     fault: str = "",
     yes: bool = False,
+    latency: str = "",
+    rate: str = "",
 ) -> None:
     """Tirer des pannes au hasard sous la charge mixte, une heure durant.
 
     Interrompt le service du cluster. Exemple : invoke chaos.soak --minutes 60 --seed 7
     """
     from citadelle.lab.faults import command, soak
+    from citadelle.lab.wan import link
 
     with handle_errors():
         if minutes < 1:
             raise CitadelleError("--minutes : au moins 1.")
         faults = command.select_faults(fault, everything=False) if fault else soak.UNAIDED
+        slow = link.parse(latency, rate=rate) if latency or rate else None
+        if slow and not (faults := tuple(one for one in faults if one.name not in soak.OWN_LINK)):
+            raise CitadelleError("Ces pannes posent leur propre lien : ôtez --latency et --rate.")
         cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
         databases = options.profile_databases("mixte", cluster, "chaos.soak --profile")
         if not yes:
@@ -109,8 +118,10 @@ def chaos_soak(
         seed = seed or 1 + secrets.randbelow(10**6)
         console.print(f"Pour rejouer ce tirage : --seed {seed}")
         drawn = soak.draw(faults, seed, 60 * minutes, repository=bool(cluster.topology.backup))
-        with cluster_lock("chaos.soak"):
+        with cluster_lock("chaos.soak"), ExitStack() as stack:
             require_unchanged(cluster)
+            if slow:
+                drawn = stack.enter_context(closing(soak.over_link(cluster, slow, drawn)))
             if not command.play(cluster, drawn, 1, None, databases, soak.Soak(cluster)):
                 raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
 

@@ -156,6 +156,7 @@ def audit(_c: Context) -> None:
         "jitter": "Ce que le retard varie.",
         "loss": "Part des paquets perdus, dans chaque sens.",
         "duration": "Secondes.",
+        "rate": "Débit de chaque nœud vers l'autre centre : 20mbit. Sans limite sinon.",
     },
 )
 def prove_wan(
@@ -164,6 +165,7 @@ def prove_wan(
     jitter: str = "20ms",
     loss: str = "2%",
     duration: float = FloatOption(600.0),
+    rate: str = "",
 ) -> None:
     """Montrer que les délais tiennent sur un lien lent.
 
@@ -174,7 +176,7 @@ def prove_wan(
     from citadelle.lab.wan import link, stability
 
     with handle_errors():
-        line = link.parse(latency, jitter, loss)
+        line = link.parse(latency, jitter, loss, rate)
         if duration <= 0:
             raise CitadelleError(f"--duration : {duration:g} doit être positif.")
         cluster = require_one_machine(current_cluster(), "le lien entre vos centres est le vrai.")

@@ -11,6 +11,7 @@ from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff import namespace
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
+from citadelle.model.network import timeouts
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
@@ -38,7 +39,7 @@ def unreachable_delay(s: Settings) -> float:
 
 def overload_delay(s: Settings) -> float:
     """Return the extra wait for a silent primary whose machine accepts connections."""
-    return max(5 * s.succession_seconds, s.silent_machine_seconds, 10) - SHORTEST_SILENCE_SECONDS
+    return timeouts.overload_seconds(s) - SHORTEST_SILENCE_SECONDS
 
 
 class FaultContext:
@@ -56,6 +57,7 @@ class FaultContext:
         self.wiped: set[str] = set()  # etcd members without data
         self.endings: list[Callable[[], None]] = []  # these end the fault's background work
         self.notes: list[str] = []  # French, for the report
+        self.missed: list[str] = []  # French: the targets that the fault checks itself, if missed
         # The announced window (seconds since 1970) in which acknowledged writes may be lost.
         self.foretold: tuple[float, float] | None = None
         self.mark: Callable[[str], None] = lambda _text: None  # on the loads' timelines
@@ -123,7 +125,8 @@ class Fault:
     expected write gap. With ``watched``, the probes must have reached the old primary during the
     fault; otherwise it is unknown whether it accepted writes. ``delay`` gives the seconds that the
     settings add to the failover, and so to the fault's duration and to its target. ``require``
-    raises CitadelleError if the fault cannot be played on this cluster.
+    raises CitadelleError if the fault cannot be played on this cluster. Without ``has_targets``,
+    what the fault adds to `FaultContext.missed` is only noted.
     """
 
     name: str
@@ -145,6 +148,7 @@ class Fault:
     watched: bool = False
     delay: Callable[[Settings], float] | None = None
     require: Callable[[FaultContext], None] | None = None
+    has_targets: bool = True
 
     def hold(self, topology: Topology) -> float:
         """Return how long the fault lasts on this cluster, in seconds."""
@@ -166,7 +170,8 @@ class Fault:
             found = replace(self, max_gap_seconds=target)
         if seconds is None or seconds >= self.hold(topology):
             return found
-        return replace(found, promotes=None, succeeded=None, min_gap_seconds=None, watched=False)
+        found = replace(found, promotes=None, succeeded=None, min_gap_seconds=None)
+        return replace(found, watched=False, has_targets=False)
 
     def _leased(self, topology: Topology) -> bool:
         """Return whether the failover waits for the lease, as it does without fast failover."""

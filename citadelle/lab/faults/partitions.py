@@ -21,6 +21,8 @@ CLEAR = namespace.drop_table(TABLE)
 CLASS = "c4a:1"
 # A link between continents.
 SLOW = Link(latency_ms=100, jitter_ms=20)
+# A TLS handshake has larger packets than this.
+LARGE_BYTES = 1000
 
 
 def isolation(topology: Topology) -> str:
@@ -52,6 +54,20 @@ def towards(topology: Topology, node: str) -> str:
     return namespace.table(TABLE, [], [f"ip daddr {namespace.addresses(topology, (node,))} drop"])
 
 
+def lossy(percent: int) -> str:
+    """Drop this share of the packets that a node receives, at random."""
+    return namespace.table(TABLE, [f"numgen random mod 100 < {percent} drop"], [])
+
+
+def without_large_packets(topology: Topology, nodes: Sequence[str]) -> str:
+    """Drop the large packets that come from other nodes, as a tunnel with a wrong MTU does.
+
+    They are dropped on arrival, since a sender's own filter would tell TCP that they never left.
+    """
+    others = namespace.addresses(topology, nodes)
+    return namespace.table(TABLE, [f"ip saddr {others} meta length > {LARGE_BYTES} drop"], [])
+
+
 def delayed(topology: Topology, source: str) -> str:
     """Mark the packets that come from a primary, for the delay line."""
     came = namespace.addresses(topology, (source,))
@@ -68,6 +84,14 @@ def apply(context: FaultContext, node: str, text: str) -> None:
     """Load a table into a node's namespace, in one transaction."""
     context.cut.add(node)
     _nft(context, node, CLEAR + text)
+
+
+def apply_briefly(context: FaultContext, node: str, text: str, seconds: float) -> None:
+    """Load a table for an exact time; one container does it, since each takes a while to start."""
+    context.cut.add(node)
+    script = f"nft --file - && sleep {seconds} && nft delete table {TABLE}"
+    container = namespace.owner(context.cluster.topology, node)
+    namespace.run(container, context.image, "sh", "-c", script, stdin=CLEAR + text)
 
 
 def slow(context: FaultContext, node: str, source: str) -> None:

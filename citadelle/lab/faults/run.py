@@ -151,8 +151,10 @@ def once(
                 wait_for_seconds(TAIL_SECONDS, "Suite de la charge")
         seen = outcome.probe_stats(judge, during)
     times = tools.times(struck)
+    fault = fault.held(hold, context.cluster.topology)
+    (incidents if fault.has_targets else context.notes).extend(context.missed)
     return Outcome(
-        fault=fault.held(hold, context.cluster.topology),
+        fault=fault,
         started=started,
         held_seconds=held,
         health_seconds=healthy,

@@ -9,7 +9,7 @@ import itertools
 import random
 import re
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
@@ -23,6 +23,7 @@ from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console
+from citadelle.base.signals import uninterrupted
 from citadelle.clients import connect, engine
 from citadelle.lab import restore_drill
 from citadelle.lab.faults import containers, drills
@@ -32,11 +33,15 @@ from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.run import wait_for_seconds
 from citadelle.lab.load.ledger_table import LedgerTable
+from citadelle.lab.wan import emulation
+from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 from citadelle.recovery.restore import target
 
 # Faults that need an operator are left out: planned changes, and the preferred site's loss.
 UNAIDED = tuple(fault for fault in FAULTS if fault not in (*planned.FAULTS, drills.SITE))
+# These faults bring their own slow link, so a soak over one leaves them out.
+OWN_LINK = ("reseau-lent", "lien-etroit")
 # After these faults, one replica has to be rebuilt.
 DAMAGING = ("replica-efface", "replica-abime")
 # These log lines show a rebuild: the monitor's decision, and the end of Patroni's copy.
@@ -68,9 +73,25 @@ def draw(
     both = map(overlap, first, shuffled([one for one in faults if one.name in SECOND_OF_PAIR]))
     for alone in shuffled(faults):
         for fault in (alone, *itertools.islice(both, 1)):
-            yield replace(fault, max_gap_seconds=None, max_pooled_errors=None)
+            yield replace(fault, max_gap_seconds=None, max_pooled_errors=None, has_targets=False)
             if time.monotonic() > end:
                 return
+
+
+def over_link(
+    cluster: Cluster, link: Link, faults: Iterable[Fault]
+) -> Generator[Fault, None, None]:
+    """Yield the faults while the link between the sites is slow, and restore it at the end."""
+    try:
+        for fault in faults:
+            # A node whose network was recreated has lost its share of the emulation.
+            state = emulation.observe(cluster)
+            if state.impairment is None or state.impairment.link != str(link) or state.problems():
+                console.print(emulation.slow(cluster, link).title(cluster.topology))
+            yield fault
+    finally:
+        with uninterrupted():
+            emulation.off(cluster)
 
 
 class Soak:

@@ -1,6 +1,7 @@
 """Check that the cluster stays stable over a slow link, under a light load.
 
-The run counts etcd elections and samples the leader, its timeline and the replication lag.
+The run counts etcd elections and samples the leader, its timeline and the replication lag. With
+REMOTE_REPLICATION=secours, the remote standby is synchronous during its second half.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, size
 from citadelle.base.progress import console
 from citadelle.base.signals import terminated_as_interrupted, uninterrupted
-from citadelle.clients import postgres
+from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import as_root
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.load.load import Load
@@ -34,6 +35,10 @@ from citadelle.model.cluster import Cluster
 PERIOD_SECONDS = 5.0
 # The load is light because the run tests the timeouts, not the throughput.
 THREADS, WRITES_PER_SECOND = 2, 20.0
+# While this file is recent, a standby does not become synchronous (docker/monitor/nosync.py).
+TRIAL = "/run/patroni/remote-trial"
+# The exchange of standbys takes up to this long, so a shorter run does not try it.
+EXCHANGE_SECONDS = 20.0
 # `replay_lag` is NULL once a standby has replayed everything and nothing new came (manual, 27.2.4).
 LAG = """
 SELECT application_name, pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn)::bigint,
@@ -49,6 +54,7 @@ class Sample:
     leader: str | None
     timeline: int | None
     lags: Mapping[str, tuple[int, float]]
+    synchronous: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -56,7 +62,8 @@ class StabilityResult:
     """The result of a run: the etcd elections, the samples and the result of the load.
 
     ``elections`` has the count seen by each etcd member, or None if it did not answer. ``line``
-    describes in French the nodes where the slow link was not working at the end.
+    describes in French the nodes where the slow link was not working at the end. ``remote_from`` is
+    the time from which a remote standby has to be synchronous, if it has to.
     """
 
     title: str
@@ -65,6 +72,7 @@ class StabilityResult:
     samples: tuple[Sample, ...]
     load: Result
     line: tuple[str, ...] = ()
+    remote_from: float | None = None
 
     def problems(self) -> list[str]:
         """Describe in French each sign of instability; the list is empty for a stable run."""
@@ -78,7 +86,16 @@ class StabilityResult:
             absent = len(self.samples) - len(self.lags(node))
             total = len(self.samples)
             found += [f"{node} ne répliquait pas à {absent} relevés sur {total}"] if absent else []
+        if self.remote_from is not None:
+            due = [sample for sample in self.samples if sample.at >= self.remote_from]
+            if missed := sum(sample not in self.remote_samples for sample in due):
+                found.append(f"aucun réplica distant synchrone à {missed} relevés sur {len(due)}")
         return [*found, *self.line, *self.load.problems()]
+
+    @property
+    def remote_samples(self) -> list[Sample]:
+        """The samples at which a remote standby was synchronous."""
+        return [one for one in self.samples if set(one.synchronous) & set(self.remotes)]
 
     @property
     def leaders(self) -> list[str]:
@@ -105,32 +122,48 @@ def run(cluster: Cluster, link: Link, seconds: float) -> StabilityResult:
         raise CitadelleError("Un lien est déjà ralenti ou coupé : « invoke wan --off » d'abord.")
     before = raft_terms(cluster)
     plan = LoadPlan(threads=THREADS, rate=WRITES_PER_SECOND, duration_seconds=seconds)
+    remotes = tuple(node for node in cluster.pg if cluster.topology.is_remote(node))
+    exchange_at = remote_from = None
+    substitutes = any(map(cluster.topology.sync_priority, remotes))
+    if cluster.settings.remote_replication == "synchrone" and substitutes:
+        remote_from = 0.0
+    elif substitutes and seconds > 2 * (EXCHANGE_SECONDS + PERIOD_SECONDS):
+        exchange_at, remote_from = seconds / 2, seconds / 2 + EXCHANGE_SECONDS
     with terminated_as_interrupted():
         try:
             impairment = emulation.slow(cluster, link)
             console.print(impairment.title(cluster.topology))
             with running(cluster, plan) as load:
-                samples = tuple(_sample(cluster, load))
+                samples = tuple(_sample(cluster, load, exchange_at))
             line = tuple(emulation.observe(cluster).problems())
         finally:
             with uninterrupted():
                 emulation.off(cluster)
+                if exchange_at:
+                    _on_near_nodes(cluster, "rm", "-f", TRIAL)
     after = raft_terms(cluster)
     changes = {node: difference(before[node], after[node]) for node in cluster.etcd}
-    remotes = tuple(node for node in cluster.pg if cluster.topology.is_remote(node))
-    return StabilityResult(
-        impairment.title(cluster.topology), remotes, changes, samples, load.result, line
-    )
+    title = impairment.title(cluster.topology)
+    return StabilityResult(title, remotes, changes, samples, load.result, line, remote_from)
 
 
-def _sample(cluster: Cluster, load: Load) -> Iterable[Sample]:
+def _on_near_nodes(cluster: Cluster, *argv: str) -> None:
+    for node in cluster.pg:
+        if not cluster.topology.is_remote(node):
+            engine.execute(cluster.topology.container(node), *argv)
+
+
+def _sample(cluster: Cluster, load: Load, exchange_at: float | None) -> Iterable[Sample]:
     patroni, start = Patroni(cluster), time.monotonic()
     while not load.wait(PERIOD_SECONDS):
         console.print(stress_report.progress_line(load.snapshot()))
-        leader = patroni.leader()
-        timeline = next((m.timeline for m in patroni.members() if m.name == leader), None)
+        if exchange_at and time.monotonic() - start >= exchange_at:
+            _on_near_nodes(cluster, "touch", TRIAL)
+        leader, members = patroni.leader(), patroni.members()
+        timeline = next((m.timeline for m in members if m.name == leader), None)
+        synchronous = tuple(m.name for m in members if m.role == "sync_standby")
         lags = parse_lags(postgres.run_sql(cluster.topology, leader, LAG)) if leader else {}
-        yield Sample(time.monotonic() - start, leader, timeline, lags)
+        yield Sample(time.monotonic() - start, leader, timeline, lags, synchronous)
 
 
 def parse_lags(rows: str) -> dict[str, tuple[int, float]]:
@@ -168,10 +201,13 @@ def show(found: StabilityResult) -> None:
     grid.add_row("timelines vues", ", ".join(map(str, found.timelines)))
     for node in found.remotes:
         grid.add_row(f"retard de {node}", _lag(found.lags(node)))
+    grid.add_row("réplica distant synchrone", f"{len(found.remote_samples)} relevés")
     verdict, load = found.load.verdict, found.load
     grid.add_row("écritures acquittées", f"{load.writes}, {verdict.lost} perdues")
     grid.add_row("erreurs", f"{load.error_count}")
     grid.add_row("p50, p99 (ms)", f"{load.p50_ms}, {load.p99_ms}")
+    if load.longest_gap_seconds is not None:
+        grid.add_row("plus longue coupure", f"{decimal(load.longest_gap_seconds)} s")
     console.print(grid)
     for problem in found.problems():
         console.print(f"[red]✘[/] {problem}")

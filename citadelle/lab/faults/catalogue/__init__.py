@@ -13,6 +13,7 @@ from citadelle.lab.faults.catalogue import (
     proxies,
     stalls,
     storage,
+    unsteady,
 )
 from citadelle.lab.faults.fault import Fault
 
@@ -27,6 +28,7 @@ FAULTS: tuple[Fault, ...] = (
     *stalls.FAULTS,
     *storage.REPLICA_FAULTS,
     *pressure.FAULTS,
+    *unsteady.FAULTS,
     *drills.FAULTS,
 )
 # The last one needs dedicated disks, so `--all` and the soak leave it out.

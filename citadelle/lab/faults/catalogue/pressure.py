@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import os
-import threading
-from collections.abc import Callable
 
-from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres
 from citadelle.clients.oneoff import confined
 from citadelle.clients.oneoff.confined import Confined
-from citadelle.lab.faults import processes
+from citadelle.lab.faults import background, processes
 from citadelle.lab.faults.fault import Fault, FaultContext
 
 HOLD_SECONDS = 45.0
@@ -44,33 +41,14 @@ def stop_busy_loops(context: FaultContext) -> None:
 
 def _stutter(context: FaultContext) -> None:
     container = context.container(context.primary)
-    _repeat(context, STOP_EVERY_SECONDS, lambda: processes.stop_briefly(container, STOP_SECONDS))
+    background.repeat(
+        context, STOP_EVERY_SECONDS, lambda: processes.stop_briefly(container, STOP_SECONDS)
+    )
 
 
 def _write(context: FaultContext) -> None:
     topology, node = context.cluster.topology, context.primary
-    _repeat(context, BULK_EVERY_SECONDS, lambda: postgres.run_sql(topology, node, BULK))
-
-
-def _repeat(context: FaultContext, seconds: float, action: Callable[[], object]) -> None:
-    """Repeat an action in the background until the fault is undone."""
-    over = threading.Event()
-
-    def work() -> None:
-        try:
-            while not over.wait(seconds):
-                action()
-        except CitadelleError as error:
-            context.notes.append(f"interrompu : {error}")
-
-    thread = threading.Thread(target=work, daemon=True)
-    thread.start()
-    context.endings += [over.set, thread.join]
-
-
-def _end(context: FaultContext) -> None:
-    for end in context.endings:
-        end()
+    background.repeat(context, BULK_EVERY_SECONDS, lambda: postgres.run_sql(topology, node, BULK))
 
 
 FAULTS = (
@@ -102,7 +80,7 @@ FAULTS = (
         title="Primaire figé une seconde et demie, toutes les dix secondes",
         what="Patroni et PostgreSQL du primaire figés puis réveillés, encore et encore.",
         inject=_stutter,
-        restore=_end,
+        restore=background.end,
         expectation="Pas de bascule : chaque silence est plus court que la patience du réplica.",
         hold_seconds=2.5 * STOP_EVERY_SECONDS,
         promotes=False,
@@ -113,7 +91,7 @@ FAULTS = (
         title="Écritures en masse et points de contrôle",
         what="Des centaines de Mio de WAL et un point de contrôle, toutes les cinq secondes.",
         inject=_write,
-        restore=_end,
+        restore=background.end,
         expectation="Pas de bascule : les commits attendent leur tour.",
         hold_seconds=HOLD_SECONDS,
         promotes=False,

@@ -31,6 +31,7 @@ SAMPLE = CALM.samples[0]
     ("changes", "problem"),
     [
         ({"elections": {"etcd1": 1}}, "etcd, vu de etcd1 : 1 élections"),
+        ({"remote_from": 7.0}, "aucun réplica distant synchrone à 1 relevés sur 1"),
         ({"elections": {"etcd1": None}}, "etcd : etcd1 muet"),
         ({"samples": (SAMPLE, dataclasses.replace(SAMPLE, leader="pg2"))}, "primaires : pg1, pg2"),
         ({"samples": (SAMPLE, dataclasses.replace(SAMPLE, leader=None))}, "aucun, pg1"),

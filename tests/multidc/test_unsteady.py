@@ -1,0 +1,106 @@
+"""Test that slow and intermittent faults cause no outage with REMOTE_REPLICATION=secours."""
+
+import pytest
+
+from citadelle.base.progress import Steps, wait_until
+from citadelle.clients import engine, postgres
+from citadelle.lab.faults import cleanup, containers, drills, run
+from citadelle.lab.faults.catalogue import unsteady
+from citadelle.lab.faults.fault import FaultContext
+from citadelle.lab.wan import emulation, stability
+from citadelle.lab.wan.link import Link
+from citadelle.machines.data_volumes import PGDATA
+from citadelle.observe import status
+from citadelle.recovery.dr import failback, promote
+from tests.multidc._sites import Sites, with_env
+
+pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def secours(arena):
+    with with_env(arena, REMOTE_REPLICATION="secours") as now:
+        yield now
+
+
+@pytest.fixture
+def cluster(secours):
+    run.await_health(run.instruments(secours), run.READY_SECONDS, "")
+    yield secours
+    emulation.off(secours)
+    cleanup.undo_all(secours)
+
+
+def wait_problem(cluster, text, seconds=60):
+    def missing():
+        problems = "; ".join(status.observe(cluster).problems())
+        return None if text in problems else problems or "sain"
+
+    wait_until(missing, text, seconds)
+
+
+@pytest.mark.parametrize("fault", unsteady.FAULTS, ids=lambda fault: fault.name)
+def test_fault_meets_its_targets(cluster, fault):
+    outcome = run.once(fault, FaultContext(cluster), run.instruments(cluster))
+    print(outcome.pooled.gap, outcome.pooled.errors, outcome.health_seconds, outcome.notes)
+
+    assert outcome.failures() == []
+    # Waiting for the remote standby to catch up would take 40 s.
+    assert outcome.pooled.gap < 15
+
+
+def test_single_copy_is_reported_until_the_remote_standby_is_level(cluster):
+    sites = Sites(cluster)
+    standby = sites.field.standby
+    emulation.slow(cluster, unsteady.NARROW)
+    postgres.run_sql(cluster.topology, sites.field.primary, unsteady.BULK)
+    sites.kill(standby)
+
+    wait_problem(cluster, "qu'une seule copie")
+    emulation.off(cluster)
+    sites.wait_synchronous(sites.remote)
+
+
+def test_segments_end_without_stopping_commits_on_a_narrow_link(cluster):
+    """The remote standby is synchronous for longer than archive_timeout."""
+    seconds = 2 * (cluster.settings.backup_archive_seconds + stability.EXCHANGE_SECONDS)
+    found = stability.run(cluster, Link(latency_ms=10, rate_bits=20e6), seconds)
+    stability.show(found)
+
+    assert found.problems() == []
+    assert found.remote_samples
+
+
+@pytest.mark.parametrize(
+    ("line", "name"), [("work_men = '8MB'", "work_men"), ("work_mem = 'beaucoup'", "work_mem")]
+)
+def test_wrong_setting_typed_on_a_replica_is_named(cluster, line, name):
+    node, file = Sites(cluster).remote, f"{PGDATA}/postgresql.auto.conf"
+    container = cluster.topology.container(node)
+    before = engine.execute(container, "cat", file)
+    engine.execute(container, "tee", "-a", file, stdin=f"{line}\n".encode())
+    try:
+        engine.containers.restart(container, grace=containers.STOP_SECONDS)
+        wait_problem(cluster, f"{file}, ligne {len(before.splitlines()) + 1} ({name})")
+        assert ".env" not in "; ".join(status.observe(cluster).problems())
+    finally:
+        engine.execute(container, "sed", "-i", "$d", file)
+
+    run.await_health(run.instruments(cluster), run.READY_SECONDS, "")
+
+
+def test_synchronous_remote_standby_keeps_the_margin_of_timelines(cluster):
+    sites = Sites(cluster)
+    primary = sites.field.primary
+    before = sites.members()[primary].timeline
+    sites.kill(sites.field.standby)
+    sites.wait_synchronous(sites.remote)
+    survivors = (name for name in drills.site(cluster.topology, remote=False))
+    containers.kill(
+        sites.field, *(n for n in survivors if containers.state(sites.field, n).running)
+    )
+    try:
+        promote.run(cluster, Steps(), sites.remote, lambda sentence: sentence)
+        assert sites.members()[sites.remote].timeline > before + promote.UNSEEN_TIMELINES
+    finally:
+        failback.run(cluster, Steps(), lambda sentence: sentence)

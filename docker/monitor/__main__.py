@@ -57,7 +57,8 @@ def main() -> None:
     health = Health(Etcd(etcd).call, probe, readers, repair)
     archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
     promotions = Promotions(node.name, Etcd(etcd).call)
-    nosync, padding = Nosync(node.name), Padding(node)
+    nosync = Nosync(node.name)
+    padding = Padding(node)
     jobs = (
         probe.turn,
         readers.turn,

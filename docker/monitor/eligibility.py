@@ -20,7 +20,8 @@ LATE_CHECKS, BEHIND_CHECKS, STALLED_CHECKS = 2, 3, 5
 # A synchronous standby is set aside after one stall, or after this many lesser incidents.
 MOST_INCIDENTS, INCIDENT_CHECKS = 3, round(30 / PERIOD_SECONDS)
 # It must then be well for this long, or for longer if it has only just got its place back.
-WELL_CHECKS, WELL_AGAIN_CHECKS = round(20 / PERIOD_SECONDS), round(65 / PERIOD_SECONDS)
+WELL_CHECKS = round(20 / PERIOD_SECONDS)
+WELL_AGAIN_CHECKS = round(65 / PERIOD_SECONDS)
 RELAPSE_CHECKS = round(300 / PERIOD_SECONDS)
 LOSES_PACKETS = "des paquets se perdent entre le primaire et lui"
 STALLS = "il a tardé à acquitter les commits"

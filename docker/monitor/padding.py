@@ -69,7 +69,8 @@ class Padding:
             self._fill(connection, state)
 
     def _fill(self, connection: Connection, state: DictRow) -> None:
-        began, segment = time.monotonic(), _segment(state)
+        began = time.monotonic()
+        segment = _segment(state)
         connection.execute("SET synchronous_commit = on")
         # The last step is left to the switch, so that no filling spills into the next segment.
         while state["position"] + 2 * STEP_BYTES < (segment + 1) * SEGMENT_BYTES:
@@ -77,7 +78,8 @@ class Padding:
             state = _state(connection)
         if _segment(state) == segment:
             connection.execute("SELECT pg_switch_wal()")
-        self._start, self._started_at = _state(connection), time.monotonic()
+        self._start = _state(connection)
+        self._started_at = time.monotonic()
         self._filling_seconds = max(self._started_at - began, self._filling_seconds / 2)
 
 

@@ -33,7 +33,8 @@ def refusal() -> str:
 
 def faulty_line(errors: str, text: str) -> str:
     """Return the line and the setting that the errors are about; a value may be a secret."""
-    numbers, names = LINE.findall(errors), [name.lower() for name in PARAMETER.findall(errors)]
+    numbers = LINE.findall(errors)
+    names = [name.lower() for name in PARAMETER.findall(errors)]
     found = ""
     for number, line in enumerate(text.split("\n"), 1):
         name = "".join(SETTING.findall(line)[:1])

@@ -47,7 +47,8 @@ class Standbys:
         self._is_strict = False
         self._members: set[str] = set()
         self._substitutes: set[str] = set()
-        self._roles, self._eligibility = Roles(), Eligibility()
+        self._roles = Roles()
+        self._eligibility = Eligibility()
         self._verdict: dict[str, object] = {}
         self._checked_at = 0.0
 
@@ -58,7 +59,8 @@ class Standbys:
 
     def observe(self, keys: Keys) -> None:
         """Note the replicas that could become synchronous; in strict mode, any can."""
-        config, members = keys.json("config"), keys.below("members/")
+        config = keys.json("config")
+        members = keys.below("members/")
         self._is_strict = bool(config.get("synchronous_mode_strict"))
         self._members = set(members)
         ranked = {name for name, row in members.items() if row.get("tags", {}).get("sync_priority")}

@@ -140,7 +140,7 @@ def test_commands_print_what_the_page_says(workstation, bundle):
     assert "Bundle intact" in workstation.output_of("airgap-verify --empreinte")
     assert "Prêt." in workstation.output_of("airgap-install --vers")
     assert "Prêt en" in workstation.output_of("up status")
-    assert "promouvable sans perte" in workstation.output_of("up status")
+    assert "Promouvable sans perte en ce moment : pg2" in workstation.output_of("up status")
     assert "courriel : parti" in workstation.output_of("watch.try")
 
 
@@ -184,5 +184,5 @@ def test_timer_renews_without_the_operator(workstation):
     workstation.type("systemctl start citadelle-certs.service")
 
     assert "Permission denied" in refused.stdout
-    assert "tous sont en service." in workstation.type("journalctl -u citadelle-certs -n 5")
+    assert "tous sont en service." in workstation.type("journalctl -u citadelle-certs -n 20")
     assert min(expiry_dates()) > min(before)

@@ -371,7 +371,7 @@ def apply_online(operation: OperationContext, *, certificates: bool = False) -> 
     dispatch.perform(
         operation, actions, partial(dispatch.deliver_files, operation, pause_container.image, only)
     )
-    if health.leader and not certificates:
+    if health.leader and plan.online and not certificates:
         withdrawn_access.refuse_remembered(cluster, health.leader)
     for note in absence.notes(cluster.topology):
         console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)

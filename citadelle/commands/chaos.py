@@ -108,8 +108,8 @@ def chaos_soak(
             raise CitadelleError("--minutes : au moins 1.")
         faults = command.select_faults(fault, everything=False) if fault else soak.UNAIDED
         slow = link.parse(latency, rate=rate) if latency or rate else None
-        if slow and not (faults := tuple(one for one in faults if one.name not in soak.OWN_LINK)):
-            raise CitadelleError("Ces pannes posent leur propre lien : ôtez --latency et --rate.")
+        if slow and not (faults := tuple(one for one in faults if one.name != soak.OWN_LINK)):
+            raise CitadelleError("Cette panne pose son propre retard : ôtez --latency et --rate.")
         cluster = require_one_machine(current_cluster(), FAULTS_ADVICE)
         databases = options.profile_databases("mixte", cluster, "chaos.soak --profile")
         if not yes:

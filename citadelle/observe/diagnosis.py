@@ -142,6 +142,8 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[str]:
     verdict = keys.json(f"health/{primary}")
     has_standby = keys.json("sync").get("sync_standby")
     for node in topology.pg:
+        if keys.json(f"members/{node}").get("replication_state") != "streaming":
+            continue
         if why := verdict.get("excluded", {}).get(node):
             yield (
                 f"{node} a cédé sa place de réplica synchrone : {printable(why)}. Il la reprendra "

@@ -40,6 +40,7 @@ class Roles(NamedTuple):
     synchronous: Collection[str] = ()
     candidates: Collection[str] = ()
     wanted: int = 1
+    is_strict: bool = False
 
 
 @dataclass
@@ -81,6 +82,9 @@ class Eligibility:
         troubled = {name for name, lag in lags.items() if lag >= LATE_CHECKS}
         troubled |= {name for name, standby in standbys.items() if standby.retransmits}
         usable = {name for name in roles.candidates if name in lags and name not in self.excluded}
+        # SYNCHRONOUS_STRICT and REMOTE_REPLICATION=synchrone prefer waiting to having fewer copies.
+        if (roles.is_strict or roles.wanted > 1) and len(usable - self.behind) < roles.wanted:
+            self.behind = set()
         # A trouble that the substitutes share comes from the load, or from the primary itself.
         to_blame = troubled if len(usable - troubled) >= roles.wanted else set()
         if sum(lags[name] < STALLED_CHECKS for name in usable) < roles.wanted:

@@ -44,7 +44,6 @@ class Standbys:
 
     def __init__(self) -> None:
         self._checks = Counter[tuple[object, ...]]()
-        self._is_strict = False
         self._members: set[str] = set()
         self._substitutes: set[str] = set()
         self._roles = Roles()
@@ -61,18 +60,19 @@ class Standbys:
         """Note the replicas that could become synchronous; in strict mode, any can."""
         config = keys.json("config")
         members = keys.below("members/")
-        self._is_strict = bool(config.get("synchronous_mode_strict"))
+        is_strict = bool(config.get("synchronous_mode_strict"))
         self._members = set(members)
         ranked = {name for name, row in members.items() if row.get("tags", {}).get("sync_priority")}
         self._substitutes = {
             name
             for name, row in members.items()
-            if row.get("replication_state") == "streaming" and (self._is_strict or name in ranked)
+            if row.get("replication_state") == "streaming" and (is_strict or name in ranked)
         }
         self._roles = Roles(
             keys.sync_standbys,
             set(filter(keys.priority, ranked)),
             int(config.get("synchronous_node_count", 1)),
+            is_strict,
         )
 
     def check(self, connection: Connection) -> None:
@@ -99,7 +99,7 @@ class Standbys:
         # Any other synchronous standby keeps a second copy.
         if {*self._substitutes, *self._roles.synchronous} - {row["name"]}:
             return True
-        return not self._is_strict and (row["backlog"] or 0) < BACKLOG_BYTES
+        return not self._roles.is_strict and (row["backlog"] or 0) < BACKLOG_BYTES
 
     def _judge(self, rows: list[DictRow]) -> None:
         if not self.verdict:  # the last check dates from an earlier term as the primary

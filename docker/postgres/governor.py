@@ -84,6 +84,8 @@ IDLE_POOLED = """
 SELECT count(*) FILTER (WHERE pg_terminate_backend(pid)) FROM pg_stat_get_activity(NULL)
 WHERE pid = ANY ('{%s}') AND state = 'idle' AND state_change < clock_timestamp() - interval '1 s'
     AND ssl_client_dn IS NOT NULL AND application_name ~ '(^| )- [0-9.]+$'
+    -- A longer name may have been cut just before its port.
+    AND octet_length(application_name) < 63
 """
 # docker/extension/probe.c leaves the logins of this name out of the log.
 UNLOGGED = {
@@ -317,7 +319,8 @@ def main(postmaster: int, user: str, port: str) -> None:
             bounds = shares.follow(SETTINGS.read_text(encoding="utf-8", errors="replace"))
             resource.prlimit(postmaster, resource.RLIMIT_DATA, bounds)
         free = shares.look()
-        recycler.recycle(shares.recyclable)
+        with contextlib.suppress(OSError):  # there may be no memory left for a psql
+            recycler.recycle(shares.recyclable)
         leave_room(temporary)
         seconds = min(POLL_SECONDS, max(free / BYTES_PER_SECOND, LEAST_SECONDS))
         if not select.select([watcher.stdout], [], [], seconds)[0]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Callable
 from io import StringIO
 
@@ -12,7 +13,7 @@ from failover.agent import POLL_SECONDS
 from failover.others import ANSWER_SECONDS
 
 from citadelle.base.workspace import ROOT
-from citadelle.deploy import render
+from citadelle.deploy import compose, render
 from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.catalogue.pressure import STOP_SECONDS
 from citadelle.model import env
@@ -23,7 +24,6 @@ from tests.laboratory import CONTAINERS
 from tests.unit.test_docs import table
 
 PAGE = ROOT / "docs" / "succession.md"
-COMPOSE = (ROOT / "docker" / "compose.yaml.j2").read_text(encoding="utf-8")
 
 
 def _cluster() -> Topology:
@@ -35,6 +35,7 @@ def _cluster() -> Topology:
 
 
 TOPOLOGY = _cluster()
+COMPOSE = compose.file(TOPOLOGY, defaultdict(str))
 
 
 def _file(role: Role, name: str) -> str:
@@ -59,7 +60,7 @@ SPELLED: dict[str, Callable[[str], str]] = {
     "PgBouncer": lambda name: _value(
         _file(Role.PGBOUNCER, "pgbouncer.ini"), rf"^{name} = ([\d.]+)$"
     ),
-    "noyau": lambda name: _value(COMPOSE, rf"net\.ipv4\.{name}: (\d+)"),
+    "noyau": lambda name: _value(COMPOSE, rf"net\.\w+\.{name}: (\d+)"),
 }
 TIMERS = [
     (

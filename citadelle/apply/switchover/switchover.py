@@ -219,7 +219,9 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     may_be_remote = cluster.settings.remote_replication == "secours"
     if may_be_remote and snapshot.returning_standby(cluster.topology, patroni.members()):
         with suppress(CitadelleError):  # a damaged node never becomes synchronous
-            await_preferred(cluster, leader, RETURN_SECONDS)
+            # A standby that was set aside must first be well for a while (docs/centres.md).
+            is_excluded = etcd.read_keys(cluster).json(f"health/{leader}").get("excluded")
+            await_preferred(cluster, leader, STANDBY_SECONDS if is_excluded else RETURN_SECONDS)
     seen, members, chosen = (_caught_up if end_readers else _poll_members)(cluster, leader, target)
     problems = cluster_problems(seen) + etcd.alarms(cluster)
     if chosen in cluster.pg and (

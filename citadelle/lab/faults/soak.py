@@ -40,8 +40,8 @@ from citadelle.recovery.restore import target
 
 # Faults that need an operator are left out: planned changes, and the preferred site's loss.
 UNAIDED = tuple(fault for fault in FAULTS if fault not in (*planned.FAULTS, drills.SITE))
-# These faults bring their own slow link, so a soak over one leaves them out.
-OWN_LINK = ("reseau-lent", "lien-etroit")
+# This fault brings its own delay, so a soak over a slow link leaves it out.
+OWN_LINK = "reseau-lent"
 # After these faults, one replica has to be rebuilt.
 DAMAGING = ("replica-efface", "replica-abime")
 # These log lines show a rebuild: the monitor's decision, and the end of Patroni's copy.

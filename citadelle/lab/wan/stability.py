@@ -39,6 +39,8 @@ THREADS, WRITES_PER_SECOND = 2, 20.0
 TRIAL = "/run/patroni/remote-trial"
 # The exchange of standbys takes up to this long, so a shorter run does not try it.
 EXCHANGE_SECONDS = 20.0
+# It waits until a remote standby lags by less than this.
+LEVEL_BYTES = 2**17
 # `replay_lag` is NULL once a standby has replayed everything and nothing new came (manual, 27.2.4).
 LAG = """
 SELECT application_name, pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn)::bigint,
@@ -55,6 +57,8 @@ class Sample:
     timeline: int | None
     lags: Mapping[str, tuple[int, float]]
     synchronous: tuple[str, ...] = ()
+    # Whether the standbys of the preferred site have been asked to give up their place.
+    is_exchanged: bool = False
 
 
 @dataclass(frozen=True)
@@ -143,6 +147,8 @@ def run(cluster: Cluster, link: Link, seconds: float) -> StabilityResult:
                     _on_near_nodes(cluster, "rm", "-f", TRIAL)
     after = raft_terms(cluster)
     changes = {node: difference(before[node], after[node]) for node in cluster.etcd}
+    if exchanged := next((sample for sample in samples if sample.is_exchanged), None):
+        remote_from = exchanged.at + EXCHANGE_SECONDS
     title = impairment.title(cluster.topology)
     return StabilityResult(title, remotes, changes, samples, load.result, line, remote_from)
 
@@ -155,15 +161,20 @@ def _on_near_nodes(cluster: Cluster, *argv: str) -> None:
 
 def _sample(cluster: Cluster, load: Load, exchange_at: float | None) -> Iterable[Sample]:
     patroni, start = Patroni(cluster), time.monotonic()
+    is_exchanged = False
     while not load.wait(PERIOD_SECONDS):
         console.print(stress_report.progress_line(load.snapshot()))
-        if exchange_at and time.monotonic() - start >= exchange_at:
-            _on_near_nodes(cluster, "touch", TRIAL)
         leader, members = patroni.leader(), patroni.members()
         timeline = next((m.timeline for m in members if m.name == leader), None)
         synchronous = tuple(m.name for m in members if m.role == "sync_standby")
         lags = parse_lags(postgres.run_sql(cluster.topology, leader, LAG)) if leader else {}
-        yield Sample(time.monotonic() - start, leader, timeline, lags, synchronous)
+        at = time.monotonic() - start
+        remote_lags = [lag for node, (lag, _) in lags.items() if cluster.topology.is_remote(node)]
+        if exchange_at and at >= exchange_at and any(lag < LEVEL_BYTES for lag in remote_lags):
+            is_exchanged = True
+        if is_exchanged:
+            _on_near_nodes(cluster, "touch", TRIAL)
+        yield Sample(at, leader, timeline, lags, synchronous, is_exchanged)
 
 
 def parse_lags(rows: str) -> dict[str, tuple[int, float]]:

@@ -18,10 +18,12 @@ from citadelle.lab.faults import background, containers, partitions, processes
 from citadelle.lab.faults.fault import FROZEN_GAP_SECONDS, REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.wan import cross_site, emulation
 from citadelle.lab.wan.link import Link
+from citadelle.model.settings import Settings
 from citadelle.observe import diagnosis
 
 NARROW = Link(rate_bits=20e6)
-# About 100 MB of WAL, which take 40 s to cross that link.
+# About 100 MB of WAL, which cross that link within this time.
+CATCH_UP_SECONDS = 55.0
 BULK = """
 CREATE TABLE IF NOT EXISTS public.citadelle_bulk (t text);
 INSERT INTO public.citadelle_bulk SELECT repeat(md5(n::text), 30) FROM generate_series(1, 100000) n;
@@ -38,11 +40,6 @@ IDLE_SESSIONS, OPENING_SECONDS = 20, 5.0
 ROUTED_SECONDS = 10.0
 
 
-def _require_two_sites(context: FaultContext) -> None:
-    if not any(map(context.cluster.topology.is_remote, context.cluster.topology.nodes)):
-        raise CitadelleError("Un seul centre dans machines.yml : cette panne demande un lien.")
-
-
 def _has_substitute(context: FaultContext) -> bool:
     topology = context.cluster.topology
     others = [node for node in topology.pg if node != context.primary]
@@ -52,15 +49,30 @@ def _has_substitute(context: FaultContext) -> bool:
 
 def _kill_standby_after_bulk(context: FaultContext) -> None:
     standby = context.standby
-    context.endings.append(lambda: _restore_link(context))
-    emulation.slow(context.cluster, NARROW)
+    if emulation.observe(context.cluster).impairment:
+        context.notes.append("le lien d'« invoke wan » est gardé")
+    else:
+        context.endings.append(lambda: _restore_link(context))
+        emulation.slow(context.cluster, NARROW)
     postgres.run_sql(context.cluster.topology, context.primary, BULK)
     containers.kill(context, *containers.pod(standby))
 
 
 def _restore_link(context: FaultContext) -> None:
-    containers.revive(context)
     emulation.off(context.cluster)
+
+
+def _end_then_revive(context: FaultContext) -> None:
+    try:
+        background.end(context)
+    finally:
+        containers.revive(context)
+
+
+def _catch_up_delay(s: Settings) -> float:
+    """Return the extra wait in the modes that prefer it to having fewer copies."""
+    waits = s.synchronous_strict == "oui" or s.remote_replication == "synchrone"
+    return CATCH_UP_SECONDS if waits else 0
 
 
 def _stall_standby(context: FaultContext) -> None:
@@ -165,14 +177,14 @@ FAULTS = (
         title="Réplica synchrone tué pendant que le réplica distant est en retard",
         what="Lien à 20 Mbit/s entre les centres ; 100 Mo sont chargés juste avant la panne.",
         inject=_kill_standby_after_bulk,
-        restore=background.end,
+        restore=_end_then_revive,
+        delay=_catch_up_delay,
         expectation="Pas de bascule : les commits n'attendent pas que le réplica distant rattrape.",
         hold_seconds=75.0,
         deadline_seconds=REBUILD_SECONDS,
         max_gap_seconds=FROZEN_GAP_SECONDS,
         promotes=False,
         succeeded=False,
-        require=_require_two_sites,
     ),
     Fault(
         name="replica-saccade",
@@ -216,6 +228,5 @@ FAULTS = (
         hold_seconds=45.0,
         promotes=False,
         succeeded=False,
-        require=_require_two_sites,
     ),
 )

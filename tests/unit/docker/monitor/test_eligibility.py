@@ -44,6 +44,15 @@ def test_standby_that_may_be_promoted_is_never_behind():
     assert primary.judge.behind == set()
 
 
+@pytest.mark.parametrize("mode", [{"wanted": 2}, {"is_strict": True, "candidates": ["pg3"]}])
+def test_lagging_standby_is_awaited_where_copies_matter_more(mode):
+    primary = Primary()
+    primary.roles = primary.roles._replace(**mode)
+    primary.run(10, stalled=["pg3"])
+
+    assert primary.judge.behind == set()
+
+
 def test_standby_that_keeps_stalling_stays_out():
     primary = Primary()
     assert primary.run(3.5, stalled=["pg2"]) == {"pg2"}

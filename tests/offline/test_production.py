@@ -184,5 +184,7 @@ def test_timer_renews_without_the_operator(workstation):
     workstation.type("systemctl start citadelle-certs.service")
 
     assert "Permission denied" in refused.stdout
-    assert "tous sont en service." in workstation.type("journalctl -u citadelle-certs -n 20")
+    # The first run, during the installation, issued no certificate.
+    journal = workstation.type("journalctl -u citadelle-certs")
+    assert "certificats émis ; tous sont en service." in journal
     assert min(expiry_dates()) > min(before)

@@ -139,7 +139,7 @@ RUN groupadd -g ${UID_HAPROXY} haproxy \
 COPY log/capture /usr/local/bin/
 # A gateway starts as root, without the capability to write in another account's folder.
 RUN install -d -m 0775 -o haproxy -g root /var/spool/citadelle
-ENTRYPOINT ["/usr/local/bin/capture", "--buffered", "/usr/sbin/haproxy", "-W", "-db", "-f", "/etc/citadelle/haproxy.cfg"]
+ENTRYPOINT ["/usr/local/bin/capture", "/usr/sbin/haproxy", "-W", "-db", "-f", "/etc/citadelle/haproxy.cfg"]
 
 # trixie's PgBouncer 1.24: a client whose COPY fails keeps its connection to PostgreSQL until it leaves.
 FROM forky AS pgbouncer

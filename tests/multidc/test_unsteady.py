@@ -61,7 +61,7 @@ def test_single_copy_is_reported_until_the_remote_standby_is_level(cluster):
     sites.wait_synchronous(sites.remote)
 
 
-def test_segments_end_without_stopping_commits_on_a_narrow_link(cluster):
+def test_remote_standby_stays_synchronous_on_a_narrow_link(cluster):
     """The remote standby is synchronous for longer than archive_timeout."""
     seconds = 2 * (cluster.settings.backup_archive_seconds + stability.EXCHANGE_SECONDS)
     found = stability.run(cluster, Link(latency_ms=10, rate_bits=20e6), seconds)

@@ -135,11 +135,12 @@ FROM base AS haproxy
 ARG UID_HAPROXY
 RUN groupadd -g ${UID_HAPROXY} haproxy \
  && useradd -r -u ${UID_HAPROXY} -g haproxy -d /var/lib/citadelle haproxy \
- && apt-get update && apt-get install -y haproxy socat curl && rm -rf /var/lib/apt/lists/*
+ && apt-get update && apt-get install -y haproxy socat curl tini && rm -rf /var/lib/apt/lists/*
 COPY log/capture /usr/local/bin/
 # A gateway starts as root, without the capability to write in another account's folder.
 RUN install -d -m 0775 -o haproxy -g root /var/spool/citadelle
-ENTRYPOINT ["/usr/local/bin/capture", "/usr/sbin/haproxy", "-W", "-db", "-f", "/etc/citadelle/haproxy.cfg"]
+# tini adopts the process that copies the log, for which HAProxy's master would wait before it exits.
+ENTRYPOINT ["/usr/bin/tini", "--", "/usr/local/bin/capture", "--buffered", "/usr/sbin/haproxy", "-W", "-db", "-f", "/etc/citadelle/haproxy.cfg"]
 
 # trixie's PgBouncer 1.24: a client whose COPY fails keeps its connection to PostgreSQL until it leaves.
 FROM forky AS pgbouncer

@@ -102,7 +102,7 @@ def crash_haproxy(container: str, user: str) -> None:
 
 
 def reload_haproxy(container: str) -> None:
-    """Have HAProxy's master read its files again and replace its worker."""
+    """Have HAProxy's master, through its init, read its files again and replace its worker."""
     engine.execute(container, "sh", "-c", "kill -USR2 1")
 
 

@@ -30,6 +30,11 @@ def processes(container: Containers, name: str) -> tuple[dict[str, str], ...]:
     text = container(name).check_output(STATUSES)
     found = [_fields(part) for part in ("\n" + text).split("\nName:")[1:]]
     (main,) = [fields for fields in found if fields["Pid"] == "1"]
+    if main["Name"] == "tini":
+        # HAProxy's master is followed by its worker, and Perl copies their log.
+        (master,) = [f for f in found if (f["PPid"], f["Name"]) == ("1", "haproxy")]
+        copier = [f for f in found if (f["PPid"], f["Name"]) == ("1", "perl")]
+        return (main, *copier, master, *(f for f in found if f["PPid"] == master["Pid"]))
     # The name is compared too, because a health check's orphans become children of process 1.
     return (main, *(f for f in found if (f["PPid"], f["Name"]) == ("1", main["Name"])))
 

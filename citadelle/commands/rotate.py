@@ -41,7 +41,7 @@ if TYPE_CHECKING:
         **YES,
     },
 )
-def rotate(  # noqa: C901  # one branch for each option
+def rotate(
     _c: Context,
     authority: list[str],
     passwords: bool = False,

@@ -38,6 +38,7 @@ from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.deploy.images import freshness
 from citadelle.machines import dns, pooled_path, preflight
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import joined
 from citadelle.model.validation import catalog_rules
 from citadelle.observe import absence, operations, routes, status
 from citadelle.observe.operations import dr_state
@@ -195,13 +196,13 @@ def run(
     for action in plan.actions:
         dispatch.act(operation, [action])
     machine = operation.cluster.topology.machine(plan.observed.health.drained[0]).name
+
+    def problems() -> str | None:
+        seen = status.health(operation.cluster)
+        return joined(maintenance_plan.problems_elsewhere(seen, machine)) or None
+
     wait_until(
-        lambda: (
-            "; ".join(
-                maintenance_plan.problems_elsewhere(status.health(operation.cluster), machine)
-            )
-            or None
-        ),
+        problems,
         f"Cluster sain sans {machine}",
         HEALTH_SECONDS,
         f"{plan.observed.health.maintenance}.",

@@ -14,6 +14,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import joined
 from citadelle.observe import node_progress, probe, routes, status, translate
 
 # These timeouts are sized for a machine with two slow cores.
@@ -128,7 +129,7 @@ def wait_healthy(
     """Wait until the cluster's status reports no obstacle; ``but`` need not run."""
 
     def missing() -> str | None:
-        return "; ".join(status.health(cluster).obstacles(but)) or None
+        return joined(status.health(cluster).obstacles(but)) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
     # No progress marks here: a caller that starts a clone follows it with `wait_replicas`.

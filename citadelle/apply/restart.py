@@ -8,6 +8,7 @@ from citadelle.apply import bootstrap, readiness
 from citadelle.base.progress import wait_progressing
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import joined
 from citadelle.model.topology.inventory import TITLES, kind_of
 from citadelle.observe import absence, operations, status
 from citadelle.observe.snapshot import Status
@@ -52,7 +53,7 @@ def run(cluster: Cluster, node: str, before: Status) -> None:
 
     def missing() -> str | None:
         found = status.health(cluster).obstacles(without=failing)
-        return "; ".join(one for one in found if one not in known) or None
+        return joined(one for one in found if one not in known) or None
 
     advice = "Voir « invoke status » et « invoke logs »."
     wait_progressing(missing, set, f"{node} en service", readiness.HEALTH_SECONDS, advice)

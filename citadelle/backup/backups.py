@@ -23,6 +23,7 @@ from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.backup_keys import FIRST
 from citadelle.model.parsing.schedule import BACKUP_TYPES
+from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
@@ -138,14 +139,15 @@ def stray_timeline_warnings(
                 )
 
 
-def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator[str]:
-    """Yield, in French, the nodes on which a backup has read a damaged page."""
+def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator[Problem]:
+    """Yield the nodes on which a backup has read a damaged page."""
     for node, file in repository.damaged_nodes.items() if repository else ():
         if node in topology.pg:
-            yield (
+            text = (
                 f"{node} a des pages abîmées (lues par une sauvegarde, dans {printable(file)}) : "
                 f"vérifiez son disque, puis « invoke node.rebuild {node} » (docs/reparation.md)"
             )
+            yield Problem(ProblemKind.DAMAGED, text, node)
 
 
 def damage_warnings(repository: Repository) -> Iterator[str]:

@@ -72,7 +72,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
             backups.take(cluster, BACKUP_TYPES[kind], report, attach=True)
         found = repository.read(pgbackrest.state(cluster.topology))
         flawed = backups.damage_warnings(found) if found.backups[-1].error else ()
-        _exit_on_problems([*backups.damaged_nodes(cluster.topology, found), *flawed])
+        _exit_on_problems([*map(str, backups.damaged_nodes(cluster.topology, found)), *flawed])
 
 
 @task(name="list", help=JSON)
@@ -242,7 +242,8 @@ def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str
     from citadelle.backup import backups, dump_archives
 
     topology = cluster.topology
-    problems = [*backups.warnings(topology, found), *backups.damaged_nodes(topology, found)]
+    problems = [*backups.warnings(topology, found)]
+    problems += map(str, backups.damaged_nodes(topology, found))
     problems += dump_archives.warnings(found)
     if found:
         warn(

@@ -190,13 +190,15 @@ def doctor(_c: Context, json: bool = False, report: str | None = None) -> None:
         seen = status.observe(cluster)
         seen = replace(seen, operations=status.operations_in_progress(cluster, seen))
         if not seen.leader:
-            why = seen.causes or [*seen.problems(), "« invoke up » relance ce qui est arrêté."]
-            why = [*why, *seen.full_disks, *(operation.message for operation in seen.operations)]
+            why = [problem.text for problem in seen.causes or seen.problems()]
+            if not seen.causes:
+                why.append("« invoke up » relance ce qui est arrêté.")
+            why += [*seen.full_disks, *(operation.message for operation in seen.operations)]
             raise CitadelleError("\n  ".join(["Pas de primaire à examiner :", *why]))
         try:
             found = doctor_.advise(seen, doctor_facts.read(cluster, seen.leader))
         except CitadelleError as error:
-            raise CitadelleError("\n".join([*seen.causes, str(error)])) from None
+            raise CitadelleError("\n".join(map(str, [*seen.causes, error]))) from None
         unkept = images.export_warnings(cluster) if cluster.topology.backup else ()
         found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept]
         overlaps = subnet.warnings(cluster, seen.silent)

@@ -108,4 +108,4 @@ def failover(
             raise CitadelleError(f"Attendu « {found.sentence} » : rien n'a été changé.")
         with cluster_lock("failover"):
             failover_.run(cluster, found, Steps(), archive=not without_archive)
-        warn(diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster)))
+        warn(map(str, diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))))

@@ -8,6 +8,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Machine
 
@@ -123,14 +124,15 @@ def failed_to_start(topology: Topology, found: Found) -> list[str]:
     return [name for name in _down(topology, found) if found[name].error]
 
 
-def without_disk(found: Found) -> list[str]:
-    """Return a French message for each node that could not start because a disk is missing."""
-    errors = {name: one.error for name, one in found.items() if "-" not in name}
-    return [
-        f"{node} ne démarre pas : {disk} ; montez son disque, puis « invoke start »"
-        for node, error in errors.items()
-        if (disk := engine.unmounted(error)) and not found[node].running
-    ]
+def without_disk(found: Found) -> list[Problem]:
+    """Return a problem for each node that could not start because a disk is missing."""
+    problems = []
+    for name, container in found.items():
+        is_node = "-" not in name
+        if is_node and not container.running and (disk := engine.unmounted(container.error)):
+            text = f"{name} ne démarre pas : {disk} ; montez son disque, puis « invoke start »"
+            problems.append(Problem(ProblemKind.MISSING_DISK, text, name))
+    return problems
 
 
 def stopped(topology: Topology, found: Found) -> list[str]:

@@ -21,6 +21,7 @@ from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, Keys, Member
 from citadelle.databases import access
 from citadelle.databases.dump.loader import LOADER
+from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology import Topology
 from citadelle.observe import disks
 
@@ -101,42 +102,47 @@ FROM pg_roles WHERE rolcanlogin AND rolvaliduntil < now() + interval '14 days'
 UNREADABLE = f"find -L {PGDATA} -ignore_readdir_race ! -readable -prune -printf '%s %P\\n'"
 
 
-def causes(topology: Topology, keys: Keys) -> Iterator[str]:
+def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
     """Yield the problems recorded in etcd that need an operator."""
     if why := nobody_promoted(topology, keys):
-        yield why
+        yield Problem(ProblemKind.NO_PRIMARY, why)
     yield from quarantined(topology, keys)
     yield from _unfit_standbys(topology, keys)
     for node in topology.pg:
         health = keys.json(f"health/{node}")
         if (why := health.get("stalled", "")) and not disks.is_data_full(keys, node):
-            yield f"{node} est bloqué, {why} : voyez sa machine, puis « invoke restart {node} »"
+            text = f"{node} est bloqué, {why} : voyez sa machine, puis « invoke restart {node} »"
+            yield Problem(ProblemKind.STALLED, text, node)
         if (why := health.get("locked", "")) and keys.texts.get("leader") == node:
-            yield (
+            text = (
                 f"{node} : les nouvelles connexions attendent un verrou, {why}. Attendez sa fin, "
                 "ou terminez ce processus (docs/reparation.md)"
             )
+            yield Problem(ProblemKind.STALLED, text, node)
         if why := health.get("refused", ""):
-            yield (
+            text = (
                 f"{node} n'ouvre plus de session ({why}) : il se répare seul ; sinon « invoke "
                 f"node.rebuild {node} »"
             )
+            yield Problem(ProblemKind.DAMAGED, text, node)
         if why := health.get("repair_blocked", ""):
             # The monitor copies the node itself once it has evidence against the data.
-            yield (
+            text = (
                 f"{node} ne se répare pas seul : {why}. La cause levée, il reprend "
                 "(docs/reparation.md)"
             )
+            yield Problem(ProblemKind.DAMAGED, text, node)
         if keys.damaged(node):
             first = "« invoke switchover » et " if keys.texts.get("leader") == node else ""
-            yield (
+            text = (
                 f"{node} a des pages abîmées (sommes de contrôle fausses : "
                 f"{health['checksum_failures']}) : vérifiez son disque, puis {first}"
                 f"« invoke node.rebuild {node} » (docs/reparation.md)"
             )
+            yield Problem(ProblemKind.DAMAGED, text, node)
 
 
-def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[str]:
+def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
     """Yield why a standby is kept from being synchronous (docker/monitor/eligibility.py)."""
     primary = keys.texts.get("leader")
     verdict = keys.json(f"health/{primary}")
@@ -145,15 +151,17 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[str]:
         if keys.json(f"members/{node}").get("replication_state") != "streaming":
             continue
         if why := verdict.get("excluded", {}).get(node):
-            yield (
+            text = (
                 f"{node} a cédé sa place de réplica synchrone : {printable(why)}. Il la reprendra "
                 "seul ; si cela dure, voyez son réseau et son disque (docs/centres.md)"
             )
+            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
         elif node in verdict.get("behind", ()) and topology.sync_priority(node) and not has_standby:
-            yield (
+            text = (
                 f"{node} rattrape son retard, et deviendra ensuite synchrone. D'ici là, les "
                 f"nouvelles écritures n'ont qu'une seule copie, sur {primary}"
             )
+            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
 
 
 def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
@@ -217,23 +225,25 @@ def lost_site_advice(topology: Topology, name: str, leader: str | None, *, quoru
     )
 
 
-def quarantined(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield a message for each node in quarantine that is present."""
+def quarantined(topology: Topology, keys: Keys) -> Iterator[Problem]:
+    """Yield a problem for each node in quarantine that is present."""
     for node in topology.pg:
         reason = keys.texts.get(QUARANTINE + node)
         if reason is None or not topology.is_present(node):
             continue
         if reason.startswith((RESTORING, RESTORED)):
-            yield (
+            text = (
                 f"{node} a manqué une restauration, et reste arrêté : une fois celle-ci finie, "
                 "« invoke up » met ses données de côté et le recopie"
             )
+            yield Problem(ProblemKind.QUARANTINE, text, node)
         else:
-            yield (
+            text = (
                 f"{node} est en quarantaine depuis « invoke failover » : il peut avoir des "
                 f"écritures que le primaire n'a pas (docs/reparation.md). « invoke node.rebuild "
                 f"{node} » les efface et le remet en service"
             )
+            yield Problem(ProblemKind.QUARANTINE, text, node)
 
 
 def nobody_promoted(topology: Topology, keys: Keys) -> str:
@@ -309,7 +319,7 @@ def remedy_for(error: str, node: str, *, has_data: bool, container: str = "") ->
 
 def startup_failures(
     topology: Topology, states: Mapping[str, str], inspected: Mapping[str, engine.Container]
-) -> Iterator[str]:
+) -> Iterator[Problem]:
     """Yield, for each container that fails by itself, its error and the remedy."""
     for container in topology.containers:
         name, node = container.name, container.node
@@ -317,19 +327,22 @@ def startup_failures(
             continue
         state = inspected[name]
         if state.oom_killed and not state.running:
-            yield f"{name} a été tué faute de mémoire : « invoke tune », puis « invoke up »"
+            text = f"{name} a été tué faute de mémoire : « invoke tune », puis « invoke up »"
+            yield Problem(ProblemKind.STARTUP_FAILURE, text, name)
         # This leaves out containers that were stopped, killed or paused.
         elif state.status in ("running", "restarting") or state.exit_code in (1, 2):
             since = state.started.isoformat() if state.status == "exited" else RECENT_LOG
             if error := _logged_error(topology, name, since):
                 has_data, full = name in (*topology.pg, *topology.etcd), topology.container(name)
                 advice = remedy_for(error, node, has_data=has_data, container=str(full))
-                yield f"{name} ne démarre pas ({error}) : {advice}"
+                text = f"{name} ne démarre pas ({error}) : {advice}"
+                yield Problem(ProblemKind.STARTUP_FAILURE, text, name)
             elif state.status == "restarting":
-                yield (
+                text = (
                     f"{name} s'arrête dès son démarrage (code {state.exit_code}) : "
                     f"« invoke logs --node {name} »"
                 )
+                yield Problem(ProblemKind.STARTUP_FAILURE, text, name)
 
 
 def _logged_error(topology: Topology, name: str, since: str) -> str:
@@ -350,14 +363,16 @@ def _primary_rows(topology: Topology, leader: str, sql: str) -> list[Any]:
 
 def blocking_transactions(
     topology: Topology, leader: str, starting: Sequence[str]
-) -> Iterator[str]:
-    """Yield, in French, the transactions that these replicas wait for."""
+) -> Iterator[Problem]:
+    """Yield the transactions that these replicas wait for."""
+    subject = starting[0] if len(starting) == 1 else ""
     for pid, _, database, role, seconds in _primary_rows(topology, leader, OVERFLOWED)[:MAX_SHOWN]:
-        yield printable(
+        text = printable(
             f"{', '.join(starting)} attend, pour s'ouvrir, la fin d'une transaction de plus de 64 "
             f"savepoints sur {leader} : base {database}, rôle {role}, depuis {duration(seconds)}, "
             f"pid {pid}. Attendez-la, ou terminez-la (« invoke top »)"
         )
+        yield Problem(ProblemKind.NOT_REPLICATING, text, subject)
 
 
 def accounts(
@@ -391,16 +406,19 @@ def _expiry_warnings(topology: Topology, rows: Sequence[tuple[str, float | str]]
     return found
 
 
-def unreadable_files(topology: Topology, leader: str) -> list[str]:
-    """Return, in French, the unreadable files that would fail a copy or a backup of the primary."""
-    with suppress(CitadelleError):
-        script = f"timeout {QUERY_SECONDS / 2} {UNREADABLE} | head -n {MAX_SHOWN}"
-        output = engine.execute(
-            topology.container(leader), "sh", "-c", script, seconds=QUERY_SECONDS
-        )
-        return [
+def unreadable_files(topology: Topology, leader: str) -> list[Problem]:
+    """Return the unreadable files that would fail a copy or a backup of the primary."""
+    script = f"timeout {QUERY_SECONDS / 2} {UNREADABLE} | head -n {MAX_SHOWN}"
+    container = topology.container(leader)
+    try:
+        output = engine.execute(container, "sh", "-c", script, seconds=QUERY_SECONDS)
+    except CitadelleError:  # a primary that does not answer is reported elsewhere
+        return []
+    problems = []
+    for line in output.splitlines():
+        text = (
             f"{leader} ne peut pas lire {printable(line.partition(' ')[2])}, dans ses données : ni "
             "sauvegarde, ni copie, ni pg_rewind. Sortez-en ce fichier, ou corrigez ses droits"
-            for line in output.splitlines()
-        ]
-    return []
+        )
+        problems.append(Problem(ProblemKind.DAMAGED, text, leader))
+    return problems

@@ -16,6 +16,7 @@ from citadelle.clients.patroni import Member
 from citadelle.databases import access
 from citadelle.deploy import containers
 from citadelle.model.drift import Drift, Effect
+from citadelle.model.problem import Problem, ProblemKind, joined
 from citadelle.model.topology import Topology
 from citadelle.model.validation import inventory_rules
 from citadelle.observe import absence, diagnosis, drift, translate
@@ -24,9 +25,6 @@ from citadelle.observe.operations.maintenance_state import Maintenance
 from citadelle.observe.probe import Trouble
 
 SERVICES = ("rw", "ro", "pooled", "admin", "watch")
-# Adding a replica solves this problem, so some operations tolerate it.
-NO_STANDBY = "pas de réplica synchrone"
-CLOSED = "son port est fermé"
 
 
 @dataclass(frozen=True)
@@ -44,8 +42,8 @@ class Status:
     paused: bool = False
     # The containers that the engine failed to restart.
     unstarted: list[str] = field(default_factory=list)
-    # The running poolers that accept no application, each with the reason.
-    refusals: dict[str, str] = field(default_factory=dict)
+    # The running poolers that accept no application.
+    refusals: list[Problem] = field(default_factory=list)
     # Why the poolers refuse APP_USER, if the cause is that application's own.
     application_trouble: Trouble | None = None
     # The declared databases that refuse logins or writes; None if the primary did not say.
@@ -78,7 +76,7 @@ class Status:
     # Warnings on unfinished or overdue work, such as a restore drill, an upgrade or a CA rotation.
     unfinished: list[str] = field(default_factory=list)
     # The problems that need an operator, each with its command; then the damaged nodes.
-    causes: list[str] = field(default_factory=list)
+    causes: list[Problem] = field(default_factory=list)
     damaged: list[str] = field(default_factory=list)
     # The machines that hold the virtual address.
     vip_holders: list[str] = field(default_factory=list)
@@ -122,7 +120,7 @@ class Status:
     @property
     def closed(self) -> list[str]:
         """The running poolers that do not listen on their published port."""
-        return [pooler for pooler, reason in self.refusals.items() if reason.startswith(CLOSED)]
+        return [one.subject for one in self.refusals if one.kind is ProblemKind.POOLER_CLOSED]
 
     def lag_seconds(self, member: Member) -> float | None:
         """Return a member's replication lag in seconds, or None if it is unknown."""
@@ -149,36 +147,44 @@ class Status:
             and self.containers[self.topology.services(container.node)[0]] != "absent"
         ]
 
-    def problems(self, but: Collection[str] = ()) -> list[str]:
-        """Return, in French, the faults of the cluster itself.
+    def problems(self, but: Collection[str] = ()) -> list[Problem]:
+        """Return the faults of the cluster itself.
 
         ``but`` lists the containers that need not run.
         """
-        found = [*self.causes, *containers.without_disk(self.inspected)]
-        found += [f"{reason} (état inconnu)" for reason in self.silent.values()]
-        found += [
-            f"{container} : {translate.state(word)}"
-            for container, word in self.containers.items()
-            if word not in ("healthy", containers.UNKNOWN) and container not in but
-        ]
-        found += [f"{pooler} : {reason}" for pooler, reason in self.refusals.items()]
-        found += dict.fromkeys(m.problem for m in self.etcd if not m.healthy)
-        found += [f"{m.name} n'a pas de voix (learner)" for m in self.etcd if m.learner]
-        if sum(m.leader for m in self.etcd) != 1:
-            found.append("etcd n'a pas un leader et un seul")
-        return found + replication_problems(self.topology, self.members, self.paused)
+        problems = [*self.causes, *containers.without_disk(self.inspected)]
+        for machine, reason in self.silent.items():
+            text = f"{reason} (état inconnu)"
+            problems.append(Problem(ProblemKind.SILENT_MACHINE, text, machine=machine))
+        for container, state in self.containers.items():
+            if state not in ("healthy", containers.UNKNOWN) and container not in but:
+                text = f"{container} : {translate.state(state)}"
+                problems.append(Problem(ProblemKind.CONTAINER_DOWN, text, container))
+        problems += self.refusals
+        problems += _etcd_problems(self.etcd)
+        problems += replication_problems(self.topology, self.members, self.paused)
+        return problems
 
-    def obstacles(self, but: Collection[str] = (), without: Collection[str] = ()) -> list[str]:
+    def has(self, kind: ProblemKind) -> bool:
+        """Tell whether the cluster has a problem of this kind."""
+        return any(problem.kind is kind for problem in self.problems())
+
+    def obstacles(self, but: Collection[str] = (), without: Collection[str] = ()) -> list[Problem]:
         """Return the problems that block planned operations: all but those of the absent nodes.
 
         ``without`` lists other nodes or containers to disregard.
         """
-        ignored = {*self.topology.absence.names, *without}
-        starts = [name + end for name in ignored for end in (" ", "-")]
-        starts += self.topology.absence.silent.values()
-        if ignored.intersection(self.topology.pg):
-            starts.append(NO_STANDBY)
-        return [one for one in self.problems(but) if not one.startswith(tuple(starts))]
+        absent = self.topology.absence
+        ignored = {*absent.names, *without}
+
+        def is_expected(problem: Problem) -> bool:
+            if problem.kind is ProblemKind.SILENT_MACHINE:
+                return problem.machine in absent.silent
+            if problem.kind is ProblemKind.NO_STANDBY:
+                return not ignored.isdisjoint(self.topology.pg)
+            return problem.concerns(ignored)
+
+        return [problem for problem in self.problems(but) if not is_expected(problem)]
 
     def access_problems(self) -> list[str]:
         """Return, in French, what is closed to clients; the cluster itself may be well."""
@@ -204,18 +210,22 @@ class Status:
         """Return the problems to display, without the symptoms of a lost site or drained nodes."""
         lost = diagnosis.lost_sites(self.topology, self.containers)
         if lost and not self.leader:
-            return self.causes
-        nodes = (*self.drained, *(node for nodes in lost.values() for node in nodes))
-        shown = [one for one in self.problems() if one in self.causes or not one.startswith(nodes)]
+            return [cause.text for cause in self.causes]
+        explained = set(self.drained).union(*lost.values())
+        shown = [
+            problem.text
+            for problem in self.problems()
+            if problem in self.causes or not problem.concerns(explained)
+        ]
         return shown + self.access_problems()
 
-    def require(self, but: Collection[str] = (), *, complete: bool = True) -> Status:
-        """Return this status, or raise CitadelleError if it has a problem that is not in ``but``.
+    def require(self, but: Collection[ProblemKind] = (), *, complete: bool = True) -> Status:
+        """Return this status, or raise CitadelleError if it has a problem of a kind not in ``but``.
 
         If ``complete`` is false, the containers that this version adds to nodes may be absent.
         """
-        found = self.obstacles(() if complete else self.new_containers)
-        if problems := "; ".join(problem for problem in found if problem not in but):
+        obstacles = self.obstacles(() if complete else self.new_containers)
+        if problems := joined(problem for problem in obstacles if problem.kind not in but):
             raise CitadelleError(f"Cluster pas sain, rien de plus n'est touché : {problems}")
         return self
 
@@ -259,7 +269,7 @@ class Status:
             },
             "last_failover": self.last_failover,
             "backups": repository.as_json(self.saved),
-            "problems": [*self.problems(), *self.access_problems()],
+            "problems": [*map(str, self.problems()), *self.access_problems()],
             "warnings": self.warnings(),
             "pending_changes": bool(self.pending),
             "maintenance": self.maintenance
@@ -285,24 +295,49 @@ class Status:
         }
 
 
-def replication_problems(topology: Topology, members: list[Member], paused: bool) -> list[str]:
-    """Return the problems that Patroni's view of the cluster shows, in French."""
-    states = {m.name: m for m in members}
-    found = [f"{node} absent du cluster PostgreSQL" for node in topology.pg if node not in states]
+def _etcd_problems(members: list[EtcdMember]) -> list[Problem]:
+    problems = []
+    for member in members:
+        if member.healthy:
+            continue
+        if member.alarm:
+            problem = Problem(ProblemKind.ETCD_ALARM, member.problem)
+        else:
+            problem = Problem(ProblemKind.ETCD_MEMBER, member.problem, member.name)
+        if problem not in problems:  # every member reports the same alarm
+            problems.append(problem)
+    for member in members:
+        if member.learner:
+            text = f"{member.name} n'a pas de voix (learner)"
+            problems.append(Problem(ProblemKind.ETCD_MEMBER, text, member.name))
+    if sum(member.leader for member in members) != 1:
+        problems.append(Problem(ProblemKind.ETCD_LEADER, "etcd n'a pas un leader et un seul"))
+    return problems
+
+
+def replication_problems(topology: Topology, members: list[Member], paused: bool) -> list[Problem]:
+    """Return the problems that Patroni's view of the cluster shows."""
+    problems = []
+    names = {member.name for member in members}
+    for node in topology.pg:
+        if node not in names:
+            text = f"{node} absent du cluster PostgreSQL"
+            problems.append(Problem(ProblemKind.NOT_REPLICATING, text, node))
     if sum(m.role == "leader" and m.state == "running" for m in members) != 1:
-        found.append("pas de primaire en service")
-    found += [
-        f"{m.name} ne réplique pas ({translate.state(m.state)})"
-        for m in members
-        if m.role != "leader" and m.state != "streaming"
-    ]
+        problems.append(Problem(ProblemKind.NO_PRIMARY, "pas de primaire en service"))
+    for member in members:
+        if member.role != "leader" and member.state != "streaming":
+            text = f"{member.name} ne réplique pas ({translate.state(member.state)})"
+            problems.append(Problem(ProblemKind.NOT_REPLICATING, text, member.name))
     if paused:
-        found.append("Patroni est en pause, personne ne serait promu (« patronictl resume »)")
-    if not any(m.role == "sync_standby" for m in members):
-        found.append(NO_STANDBY)
+        text = "Patroni est en pause, personne ne serait promu (« patronictl resume »)"
+        problems.append(Problem(ProblemKind.PATRONI_PAUSED, text))
+    if not any(member.role == "sync_standby" for member in members):
+        problems.append(Problem(ProblemKind.NO_STANDBY, "pas de réplica synchrone"))
     elif returning := returning_standby(topology, members):
-        found.append(f"{returning} n'a pas encore repris sa place de réplica synchrone")
-    return found
+        text = f"{returning} n'a pas encore repris sa place de réplica synchrone"
+        problems.append(Problem(ProblemKind.UNFIT_STANDBY, text, returning))
+    return problems
 
 
 def returning_standby(topology: Topology, members: list[Member]) -> str:

@@ -21,9 +21,10 @@ from citadelle.deploy import containers, site_authorities
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import Problem, ProblemKind
 from citadelle.observe import diagnosis, disks, drift, operations, probe
 from citadelle.observe.operations import maintenance_state
-from citadelle.observe.snapshot import CLOSED, Status
+from citadelle.observe.snapshot import Status
 from citadelle.pki import ca_rotation
 from citadelle.pki.site import activation
 
@@ -50,11 +51,12 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
     voters, state = Etcd(cluster).members(), None
     with suppress(CitadelleError):  # etcd's problems are reported separately
         state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None
-    refusals = dict(
-        _refusals(cluster, [p for p in cluster.pgbouncer if states[p] == "healthy"], leader)
-    )
-    logins = {pooler for pooler, reason in refusals.items() if not reason.startswith(CLOSED)}
+    poolers = [pooler for pooler in cluster.pgbouncer if states[pooler] == "healthy"]
+    refusals = [*_refusals(cluster, poolers, leader)]
+    logins = [one for one in refusals if one.kind is ProblemKind.POOLER_REFUSES_LOGIN]
     trouble = probe.application_trouble(cluster, leader) if logins and leader else None
+    if trouble:  # the poolers are not at fault
+        refusals = [one for one in refusals if one not in logins]
     return Status(
         maintenance=state,
         topology=cluster.topology,
@@ -67,7 +69,7 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
         containers=states,
         paused=paused,
         unstarted=containers.failed_to_start(cluster.topology, found),
-        refusals={p: why for p, why in refusals.items() if not (trouble and p in logins)},
+        refusals=refusals,
         application_trouble=trouble,
         silent=silent,
         inspected=found,
@@ -104,10 +106,15 @@ def observe(
         causes = [*diagnosis.causes(cluster.topology, keys)]
     except CitadelleError as error:  # unreachable members are already reported
         blank = "authentication is not enabled" in str(error)
-        keys, causes = etcd.Keys(), [diagnosis.ETCD_LOST] if blank else []
+        keys = etcd.Keys()
+        causes = [Problem(ProblemKind.ETCD_LOST, diagnosis.ETCD_LOST)] if blank else []
     # A known cause, such as a locked catalog, is reported at once: the answer would wait for it.
     if refused is None and not causes:
         refused, expiring = diagnosis.accounts(cluster.topology, seen.leader, BUSY_PRIMARY_SECONDS)
+    if text := vip.problem(cluster.topology, holders):
+        address_problems = [Problem(ProblemKind.VIRTUAL_ADDRESS, text)]
+    else:
+        address_problems = []
     found = replace(
         seen,
         seconds=seconds.result(),
@@ -126,7 +133,7 @@ def observe(
             *(line for asked in files for line in asked.result()),
             *backups.damaged_nodes(cluster.topology, saved),
             *([] if any(member.alarm for member in seen.etcd) else causes),
-            *filter(None, [vip.problem(cluster.topology, holders)]),
+            *address_problems,
         ],
         vip_holders=holders,
         full_disks=[*disks.problems(cluster.topology, keys)],
@@ -163,29 +170,32 @@ def observe(
     return replace(found, closed_entries=probe.closed_entries(cluster, seen.leader, paused))
 
 
-def _failures(seen: Status) -> Iterator[str]:
+def _failures(seen: Status) -> Iterator[Problem]:
     """Yield the lost sites, the machines' faults, and why containers do not start."""
     quorum = any(member.healthy for member in seen.etcd)
     for name, nodes in diagnosis.lost_sites(seen.topology, seen.containers).items():
         if not (seen.leader and {*nodes} <= {*seen.drained}):
-            yield diagnosis.lost_site_advice(seen.topology, name, seen.leader, quorum=quorum)
+            advice = diagnosis.lost_site_advice(seen.topology, name, seen.leader, quorum=quorum)
+            yield Problem(ProblemKind.LOST_SITE, advice)
     if seen.topology.several and seen.problems():
         answering = [one for one in seen.topology.machines if one.name not in seen.silent]
         with suppress(CitadelleError):
             for machine, facts in engine.each(answering, survey.facts_of).items():
-                yield from (f"{machine.name} : {one}" for one in survey.network_problems(facts))
+                for fault in survey.network_problems(facts):
+                    text = f"{machine.name} : {fault}"
+                    yield Problem(ProblemKind.MACHINE_NETWORK, text, machine=machine.name)
     yield from diagnosis.startup_failures(seen.topology, seen.containers, seen.inspected)
 
 
-def _refusals(
-    cluster: Cluster, poolers: Iterable[str], leader: str | None
-) -> Iterator[tuple[str, str]]:
+def _refusals(cluster: Cluster, poolers: Iterable[str], leader: str | None) -> Iterator[Problem]:
     """Yield the poolers that accept no application, and why; logins need a primary to be tried."""
     for pooler in poolers:
         if not pgbouncer.listens(cluster.topology, pooler):
-            yield pooler, f"{CLOSED} (« invoke restart {pooler} »)"
+            text = f"{pooler} : son port est fermé (« invoke restart {pooler} »)"
+            yield Problem(ProblemKind.POOLER_CLOSED, text, pooler)
         elif leader and (reason := connect.pooler_refusal(cluster, pooler)):
-            yield pooler, f"l'application n'entre pas ({reason})"
+            text = f"{pooler} : l'application n'entre pas ({reason})"
+            yield Problem(ProblemKind.POOLER_REFUSES_LOGIN, text, pooler)
 
 
 def _cut_from_primary(runtime: drift.Runtime, leader: str) -> Iterator[str]:

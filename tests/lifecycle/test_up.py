@@ -27,6 +27,7 @@ from citadelle.lab.load.run import running
 from citadelle.machines import preflight
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import joined
 from citadelle.observe import status
 from tests.confined import labels
 from tests.objects import named
@@ -224,7 +225,7 @@ def test_pods_whose_network_restarted(cluster: Cluster) -> None:
     replica = next(node for node in cluster.pg if node != Patroni(cluster).leader())
     nodes = (replica, "etcd3", "pgbouncer2")
     engine.cli.docker("restart", *(cluster.topology.container(f"{node}-net") for node in nodes))
-    problems = status.health(cluster).problems()
+    problems = [problem.text for problem in status.health(cluster).problems()]
     up(cluster.home)
 
     for name in (*nodes, f"{replica}-gw", "pgbouncer2-metrics"):
@@ -253,7 +254,10 @@ def test_pooler_with_a_closed_port_is_named(cluster: Cluster) -> None:
         done = invoke(cluster.home, "restart", "pgbouncer1")
 
     assert closed.containers["pgbouncer1"] == "healthy"
-    assert closed.problems() == ["pgbouncer1 : son port est fermé (« invoke restart pgbouncer1 »)"]
+    assert (
+        joined(closed.problems())
+        == "pgbouncer1 : son port est fermé (« invoke restart pgbouncer1 »)"
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     assert status.observe(cluster).problems() == []
 

@@ -20,6 +20,7 @@ from citadelle.machines import prepare
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file
+from citadelle.model.problem import joined
 from citadelle.observe import status
 from citadelle.observe.operations.maintenance_state import nodes_of
 from tests import operator
@@ -80,7 +81,7 @@ def invoke(cluster: Cluster, *task: str, code: int = 0, stdin: str = "") -> str:
 
 def problems(cluster: Cluster) -> str | None:
     """Return what keeps the cluster from being healthy, if anything does."""
-    return "; ".join(status.observe(cluster).problems()) or None
+    return joined(status.observe(cluster).problems()) or None
 
 
 def ensure_primary(cluster: Cluster, name: str) -> None:

@@ -15,8 +15,8 @@ from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.lab.load import mixed_databases
 from citadelle.lab.report import chaos_report
 from citadelle.model.cluster import Cluster
-from citadelle.observe import alerts
-from citadelle.observe.snapshot import NO_STANDBY
+from citadelle.model.problem import ProblemKind
+from citadelle.observe import alerts, status
 from tests import operator
 from tests.busy._operations import operation
 from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke, problems
@@ -59,7 +59,11 @@ def test_drained_machine_stays_out(lab, cluster):
     lab.hosts["srv1"].reboot()
     lab.hosts["srv2"].sh(f"docker stop {cluster.name}-pg2-log")
     lab.hosts["srv3"].sh(f"docker stop {cluster.name}-pg3")
-    wait_until(lambda: None if NO_STANDBY in problems(cluster) else "pg3", "Départ", BACK_SECONDS)
+    wait_until(
+        lambda: None if status.health(cluster).has(ProblemKind.NO_STANDBY) else "pg3",
+        "Départ",
+        BACK_SECONDS,
+    )
     invoke(cluster, "up")
     assert synchronous(cluster) == ["pg3"]
     invoke(cluster, "machines.drain", "srv1")

@@ -10,6 +10,7 @@ from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.wan import emulation, stability
 from citadelle.lab.wan.link import Link
 from citadelle.machines.data_volumes import PGDATA
+from citadelle.model.problem import joined
 from citadelle.observe import status
 from citadelle.recovery.dr import failback, promote
 from tests.multidc._sites import Sites, with_env
@@ -33,7 +34,7 @@ def cluster(secours):
 
 def wait_problem(cluster, text, seconds=60):
     def missing():
-        problems = "; ".join(status.observe(cluster).problems())
+        problems = joined(status.observe(cluster).problems())
         return None if text in problems else problems or "sain"
 
     wait_until(missing, text, seconds)
@@ -82,7 +83,7 @@ def test_wrong_setting_typed_on_a_replica_is_named(cluster, line, name):
     try:
         engine.containers.restart(container, grace=containers.STOP_SECONDS)
         wait_problem(cluster, f"{file}, ligne {len(before.splitlines()) + 1} ({name})")
-        assert ".env" not in "; ".join(status.observe(cluster).problems())
+        assert ".env" not in joined(status.observe(cluster).problems())
     finally:
         engine.execute(container, "sed", "-i", "$d", file)
 

@@ -17,6 +17,7 @@ from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.deploy import compose, containers
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import joined
 from citadelle.model.topology import Topology
 from citadelle.observe import status
 from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PGBOUNCER
@@ -197,7 +198,7 @@ def members(arena: Cluster) -> list[Member]:
 
 def health(arena: Cluster) -> str | None:
     """Return what keeps the cluster from being healthy, if anything."""
-    return "; ".join(status.observe(arena).problems()) or None
+    return joined(status.observe(arena).problems()) or None
 
 
 def max_clients(arena: Cluster, pooler: str) -> str:

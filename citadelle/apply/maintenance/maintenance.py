@@ -27,12 +27,13 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.ssh import Sudo
 from citadelle.machines import survey
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import ProblemKind, joined
 from citadelle.model.topology import kept_logs
 from citadelle.model.topology.inventory import Machine
 from citadelle.observe import alerts, operations, probe, routes, status
 from citadelle.observe.operations import maintenance_state
 from citadelle.observe.operations.maintenance_state import Maintenance
-from citadelle.observe.snapshot import NO_STANDBY, Status
+from citadelle.observe.snapshot import Status
 
 ANSWER_SECONDS, POLL_SECONDS = 20, 2
 
@@ -195,10 +196,10 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
     actions = [*maintenance_plan.drain(seen, name)]
     state = state if seen.drained else None
     # Without a synchronous standby, the plan's first action makes one.
-    problems = [*seen.problems()] if not state else maintenance_plan.problems_elsewhere(seen, name)
-    if problems := [one for one in problems if one != NO_STANDBY]:
+    problems = maintenance_plan.problems_elsewhere(seen, name) if state else seen.problems()
+    if problems := [one for one in problems if one.kind is not ProblemKind.NO_STANDBY]:
         raise CitadelleError(
-            f"Cluster pas sain, rien n'est touché : {'; '.join(problems)} (« invoke status »)."
+            f"Cluster pas sain, rien n'est touché : {joined(problems)} (« invoke status »)."
         )
     if any(action.target in (*cluster.pg, *cluster.haproxy) for action in actions):
         routes.require_open(cluster.topology)
@@ -230,7 +231,8 @@ def drain(operation: OperationContext, state: Maintenance, hours: int) -> None:
 def _undrained(cluster: Cluster, name: str) -> str | None:
     seen = status.health(cluster)
     running = [f"{a.target} tourne" for a in maintenance_plan.drain(seen, name) if a.containers]
-    return "; ".join([*running, *maintenance_plan.problems_elsewhere(seen, name)]) or None
+    elsewhere = [problem.text for problem in maintenance_plan.problems_elsewhere(seen, name)]
+    return "; ".join([*running, *elsewhere]) or None
 
 
 def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:

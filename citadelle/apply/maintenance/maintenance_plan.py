@@ -8,10 +8,11 @@ from dataclasses import replace
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.rollout import EFFECTS, VIP_MOVES, WRITERS_CUT
 from citadelle.model.network import vip
+from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.inventory import kind_of
 from citadelle.observe.operations.maintenance_state import nodes_of
-from citadelle.observe.snapshot import NO_STANDBY, Status
+from citadelle.observe.snapshot import Status
 
 STOPPING = ("watch", "pg", "vip", "pgbouncer", "haproxy", "backup", "etcd")
 STARTING = ("etcd", "backup", "pg", "haproxy", "pgbouncer", "vip", "watch")
@@ -46,12 +47,18 @@ def refusals(topology: Topology, machine: str) -> Iterator[str]:
         yield "aucune autre machine ne peut porter l'adresse virtuelle"
 
 
-def problems_elsewhere(seen: Status, machine: str) -> list[str]:
+def problems_elsewhere(seen: Status, machine: str) -> list[Problem]:
     """Return the cluster's problems, except those caused by this machine's absence."""
     nodes = nodes_of(seen.topology, machine)
-    alone = [NO_STANDBY] if len({*seen.topology.pg} - {*nodes}) == 1 else []
-    found = seen.problems(kept_logs.not_created(seen.topology, seen.containers))
-    return [one for one in found if not one.startswith((f"{machine} :", *nodes, *alone))]
+    primary_is_alone = len({*seen.topology.pg} - {*nodes}) == 1
+
+    def is_expected(problem: Problem) -> bool:
+        if problem.kind is ProblemKind.NO_STANDBY:
+            return primary_is_alone
+        return problem.machine == machine or problem.concerns(nodes)
+
+    problems = seen.problems(kept_logs.not_created(seen.topology, seen.containers))
+    return [problem for problem in problems if not is_expected(problem)]
 
 
 def substitute_standbys(topology: Topology, machine: str) -> list[str]:
@@ -89,7 +96,7 @@ def repairs(seen: Status) -> Iterator[Action]:
     drained = seen.topology.machine(seen.drained[0])
     for machine in seen.topology.machines:
         yield from resume(seen, machine.name) if machine != drained else ()
-    if NO_STANDBY in seen.problems():
+    if seen.has(ProblemKind.NO_STANDBY):
         yield from (one for one in drain(seen, drained.name) if one.kind is Kind.SYNCHRONOUS)
 
 

@@ -19,11 +19,11 @@ from citadelle.clients import engine
 from citadelle.deploy import compose, containers
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
+from citadelle.model.problem import ProblemKind
 from citadelle.model.topology.inventory import KINDS, Node, kind_of
 from citadelle.model.topology.roles import Role
 from citadelle.observe import operations, status
 from citadelle.observe.operations import dr_state
-from citadelle.observe.snapshot import NO_STANDBY
 
 
 def joining_nodes(cluster: Cluster) -> tuple[str, ...]:
@@ -43,7 +43,7 @@ def joining_nodes(cluster: Cluster) -> tuple[str, ...]:
     if not new or new == nodes or beside:
         return ()
     # A machine that died may have taken the only synchronous replica with it.
-    cured = [NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
+    cured = [ProblemKind.NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
     try:
         seen = status.health(without(cluster, new)).require(cured, complete=False)
         if seen.leader in new:

@@ -14,6 +14,7 @@ from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.reloadable import Effect
 from citadelle.model.drift import Repair
+from citadelle.model.problem import Problem, ProblemKind, joined
 from citadelle.model.topology.roles import Container, Role
 
 # The variables of build/compose.env that may differ between nodes during a rolling change.
@@ -128,16 +129,15 @@ def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
     if new and health.leader:
         yield from (Action(Kind.ADD, node, "nouveau nœud") for node in new)
     elif problems := unhealthy(observed):
-        yield Action(Kind.START, CLUSTER, "; ".join(problems), "ce qui sert continue")
+        yield Action(Kind.START, CLUSTER, joined(problems), "ce qui sert continue")
 
 
-def unhealthy(observed: Observed) -> list[str]:
+def unhealthy(observed: Observed) -> list[Problem]:
     """Return the cluster's problems, except those that the plan's own actions will fix."""
     health = observed.health
     # A new password of the application is refused until PostgreSQL has it.
-    logins = [f"{p} : {why}" for p, why in health.refusals.items() if p not in health.closed]
-    cured = logins if observed.accounts else []
-    return [one for one in health.obstacles(health.new_containers) if one not in cured]
+    cured = [ProblemKind.POOLER_REFUSES_LOGIN] if observed.accounts else []
+    return [one for one in health.obstacles(health.new_containers) if one.kind not in cured]
 
 
 def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:

@@ -78,10 +78,10 @@ def problems(cluster: Cluster, *, reads: bool = True) -> list[str]:
     """Return what keeps the cluster from full health, including an endpoint that fails."""
     # Ask Patroni alone first: a full status runs commands in a recovering node, and slows it.
     if found := replication_problems(cluster.topology, *Patroni(cluster).view()):
-        return found
+        return [problem.text for problem in found]
     seen = status.observe(cluster)
     if found := seen.problems():
-        return found
+        return [problem.text for problem in found]
     if cluster.settings.succession_seconds and not seen.failover_candidates:
         return ["personne ne surveille encore le primaire"]
     try:

@@ -14,6 +14,7 @@ from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.workspace import Home
 from citadelle.deploy.delivery import Delivered
+from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology.inventory import kind_of
 from tests.unit import factory
 from tests.unit.apply._model import Model, wanted
@@ -160,7 +161,10 @@ def test_new_application_password_is_no_outage(certified_cluster):
     """Poolers refuse it until PostgreSQL has it, which must not block a rolling update."""
     goal = wanted(certified_cluster.home)
     seen = Model(goal).observe()
-    refusals = dict.fromkeys(goal.topology.pgbouncer, "l'application n'entre pas")
+    refusals = [
+        Problem(ProblemKind.POOLER_REFUSES_LOGIN, "refus", pooler)
+        for pooler in goal.topology.pgbouncer
+    ]
     old = {
         name: replace(one, image="citadelle/pod:ancien") for name, one in seen.containers.items()
     }

@@ -15,6 +15,7 @@ from citadelle.clients.etcd import Member as Etcd
 from citadelle.clients.patroni import Member
 from citadelle.databases.access import Refusal
 from citadelle.model.drift import Drift, Effect
+from citadelle.model.problem import Problem, ProblemKind, joined
 from citadelle.model.topology import Topology
 from citadelle.observe import show
 from citadelle.observe.snapshot import Status
@@ -143,7 +144,7 @@ def test_refused_connections_are_a_warning() -> None:
     found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, crowded=["haproxy1 a refusé"])
 
     assert "haproxy1 a refusé" in found.warnings()
-    assert not any("haproxy1" in problem for problem in found.problems())
+    assert "haproxy1" not in joined(found.problems())
 
 
 @pytest.mark.parametrize("day", [date(2026, 12, 1), None])
@@ -161,7 +162,7 @@ def test_etcd_member_without_a_vote_is_a_problem(*, learner: bool) -> None:
     etcd = [Etcd("etcd1", healthy=True, leader=True), Etcd("etcd2", True, False, learner=learner)]
     found = Status(TOPOLOGY, "ca.crt", [], etcd, HEALTH, seconds={}).problems()
 
-    assert ("etcd2 n'a pas de voix (learner)" in found) is learner
+    assert ("etcd2 n'a pas de voix (learner)" in joined(found)) is learner
 
 
 def test_states_are_told_in_french() -> None:
@@ -171,7 +172,7 @@ def test_states_are_told_in_french() -> None:
     found = Status(TOPOLOGY, "ca.crt", members, [], health)
 
     assert {"pg2 : malade", "haproxy1 : arrêté", "pg3 ne réplique pas (se copie)"} <= set(
-        found.problems()
+        map(str, found.problems())
     )
     assert first_member_json(found)["state"] == "creating replica"
 
@@ -181,16 +182,32 @@ def test_maintenance_is_a_problem(*, paused: bool) -> None:
     """A paused Patroni promotes no standby, and nothing else would show it."""
     found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, paused=paused).problems()
 
-    assert any("Patroni est en pause" in problem for problem in found) is paused
+    assert ("Patroni est en pause" in joined(found)) is paused
 
 
 @pytest.mark.parametrize("closed", [True, False])
 def test_pooler_that_takes_nobody_is_a_problem(*, closed: bool) -> None:
     """The container may be healthy while no client can connect."""
-    names = {"pgbouncer1": "son port est fermé"} if closed else {}
-    found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, refusals=names).problems()
+    refusals = [Problem(ProblemKind.POOLER_CLOSED, "fermé", "pgbouncer1")] if closed else []
+    found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, refusals=refusals)
 
-    assert any("pgbouncer1 : son port est fermé" in problem for problem in found) is closed
+    assert found.has(ProblemKind.POOLER_CLOSED) is closed
+    assert found.closed == (["pgbouncer1"] if closed else [])
+
+
+@pytest.mark.parametrize(
+    ("problem", "blocks"),
+    [
+        (Problem(ProblemKind.DAMAGED, "Des pages de pg2 sont abîmées", "pg2"), False),
+        (Problem(ProblemKind.STARTUP_FAILURE, "La passerelle s'arrête", "pg2-gw"), False),
+        (Problem(ProblemKind.DAMAGED, "pg2 a copié des pages abîmées de pg1", "pg1"), True),
+        (Problem(ProblemKind.NO_PRIMARY, "pg2 seul a toutes les écritures"), True),
+    ],
+)
+def test_wording_does_not_decide_what_blocks_an_operation(problem, blocks):
+    found = Status(TOPOLOGY, "ca.crt", [], [], HEALTH, causes=[problem])
+
+    assert (problem in found.obstacles(without=["pg2"])) is blocks
 
 
 @pytest.mark.parametrize(("chief", "expected"), [("etcd1", "etcd2"), ("etcd2", None)])

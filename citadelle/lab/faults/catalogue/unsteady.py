@@ -104,7 +104,7 @@ def _lose_packets(context: FaultContext) -> None:
     def judge() -> None:
         keys = etcd.read_keys(context.cluster)
         causes = [*diagnosis.causes(context.cluster.topology, keys)]
-        if not any(one.startswith(standby) and "paquets" in one for one in causes):
+        if not any(one.subject == standby and "paquets" in one.text for one in causes):
             context.missed.append(f"« invoke status » ne dit pas que {standby} perd des paquets")
         is_holder = [standby in names for names in holders]
         if all(is_holder) or any(is_holder[is_holder.index(False) :]):

@@ -45,6 +45,8 @@ Readers = Mapping[str, Callable[[Node], Any]]
 # Returns the value in a file of secret_settings.FOLDER, or raises ValueError with a French reason.
 ReadSecret = Callable[[str], str]
 
+# This is 8 KiB for each of the 500 databases that a cluster may have.
+LARGEST_BYTES = 4 * 2**20
 # This matches a search_path written as in postgresql.conf, which is invalid YAML: "$user", public
 PATH = re.compile(
     r"""(?m)^( *search_path: +)("[^"'\n]*" *,(?:"[^"'\n]*"|[^#"':}\r\n])*?)(?= +#| *\r?$)"""

@@ -23,7 +23,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import INSTALLED, ROOT, Home
 from citadelle.model.env import encrypted_values, keyring, migration, repository
 from citadelle.model.env.keyring import Form, Keyring
-from citadelle.model.parsing import passwords, spelling
+from citadelle.model.parsing import passwords, spelling, text_files
+from citadelle.model.parsing.network_variables import UrlError
 from citadelle.model.settings import FIELDS, KINDS, Settings
 from citadelle.model.settings.rules import RULES
 from citadelle.model.topology.credentials import CREDENTIALS, IRREPLACEABLE
@@ -35,10 +36,19 @@ SECRETS = tuple(name for name in FIELDS if KINDS[name] == "secret")
 # CLUSTER_NAME has no default, because `up` would then start a second, empty cluster.
 NO_DEFAULT = ("CLUSTER_NAME", *SECRETS)
 
+# With its comments and its encrypted secrets, the file takes about 30 KiB.
+LARGEST_BYTES = 256 * text_files.KIB
+# python-dotenv takes a time that is quadratic in the length of a run of blanks.
+MOST_BLANKS = 1000
+BLANKS = re.compile(r"[^\S\n]+")
+# Between double quotes, python-dotenv turns \r, \n, \t and the like into control characters.
+DOUBLE_QUOTED = re.compile(r'"((?:\\.|[^"\\])*)"', re.DOTALL)
+ESCAPED_SIGN = re.compile(r"""\\([\\'"])""")
+
 # Any other text before « = » may be a secret that wrapped onto its own line: it is never shown.
 NAME = re.compile(r"[\w-]+")
 START = re.compile(r"\A\s*(?:export\s+)?")
-SWALLOWED = re.compile(rf"\n\s*(export +)?({'|'.join(FIELDS)}) *=")
+SWALLOWED = re.compile(rf"\n[^\S\n]*(export +)?({'|'.join(FIELDS)}) *=")
 
 
 def load(env_file: Path) -> Settings:
@@ -203,11 +213,16 @@ def _open(env_file: Path) -> tuple[str, bool]:
             f"lancez « chmod 600 {shlex.quote(str(env_file))} »."
         )
     try:
-        return spelling.decoded(env_file.read_bytes())
+        content, guessed = spelling.decoded(text_files.read_bytes(env_file, LARGEST_BYTES))
     except OSError as error:
         raise CitadelleError(
             f"{env_file} illisible ({error.strerror}) : est-ce bien votre compte ?"
         ) from None
+    for blanks in BLANKS.finditer(content):
+        if len(blanks[0]) > MOST_BLANKS:
+            line = content.count("\n", 0, blanks.start()) + 1
+            _refuse([f"ligne {line} : plus de {MOST_BLANKS} espaces de suite : ôtez-les"])
+    return content, guessed
 
 
 def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> Settings:
@@ -224,6 +239,8 @@ def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> 
             continue
         try:
             parsed[variable.name] = variable.metadata["parse"](values[name])
+        except UrlError as problem:
+            problems.append(f"{name} : {problem}{_other_parts(name)}{_where([name], lines)}")
         except ValueError as problem:
             problems.append(f"{name} : {problem}{_where([name], lines)}")
     _refuse(problems)
@@ -233,9 +250,19 @@ def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> 
     return settings
 
 
+def _other_parts(address: str) -> str:
+    """Name the variables that take the rest of a URL, given that of its server."""
+    prefix = address.removesuffix("_ADDRESS")
+    parts = {"PORT": "son port", "PATH": "le chemin", "BUCKET": "le bucket"}
+    return "".join(
+        f", {part} dans {prefix}_{end}"
+        for end, part in parts.items()
+        if f"{prefix}_{end}" in FIELDS
+    )
+
+
 def _refuse(problems: Collection[str]) -> None:
-    if problems:
-        raise CitadelleError("\n".join(f".env : {problem}" for problem in problems))
+    text_files.refuse([f".env : {problem}" for problem in problems])
 
 
 def _where(names: Collection[str], lines: Mapping[str, int]) -> str:
@@ -244,8 +271,9 @@ def _where(names: Collection[str], lines: Mapping[str, int]) -> str:
 
 
 def _unknown(values: Mapping[str, str], lines: Mapping[str, int]) -> Iterator[str]:
-    for name in sorted(set(values) - set(FIELDS)):
-        close = difflib.get_close_matches(name.upper(), FIELDS, n=1)
+    for rank, name in enumerate(sorted(set(values) - set(FIELDS))):
+        candidates = FIELDS if rank < text_files.SHOWN_PROBLEMS else ()
+        close = difflib.get_close_matches(name.upper(), candidates, n=1)
         hint = f" (voulez-vous dire {close[0]} ?)" if close else ""
         yield f"clé inconnue {name}{hint}{_where([name], lines)}"
 
@@ -281,7 +309,20 @@ def parse_lines(text: str, *, guessed: bool = False) -> Lines:
 
 def _bindings(text: str) -> Iterator[tuple[str, Binding]]:
     for binding in parse_stream(io.StringIO(text)):
-        yield (binding.key or "").strip(spelling.INVISIBLE), binding
+        name = (binding.key or "").strip(spelling.INVISIBLE)
+        if name in FIELDS and FIELDS[name].metadata["verbatim"]:
+            yield name, _with_backslashes(binding)
+        else:
+            yield name, binding
+
+
+def _with_backslashes(binding: Binding) -> Binding:
+    """Keep the backslash of a value such as a Windows account, unless it escapes a sign."""
+    typed = binding.original.string.partition("=")[2].lstrip()
+    quoted = DOUBLE_QUOTED.match(typed)
+    if quoted and binding.value:
+        return binding._replace(value=ESCAPED_SIGN.sub(r"\1", quoted[1]))
+    return binding
 
 
 def _expected(raw: str) -> str:

@@ -12,6 +12,7 @@ from pathlib import Path
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import PGDG_KEYS, ROOT, Home
+from citadelle.model.catalog import catalog_file
 
 # Besides the keys, operators share the record of what was last applied and of the operations under
 # way. compose.yaml is left out: it has digests of files that may hold a short external password.
@@ -44,6 +45,8 @@ LINK_MODE = "120000"
 PRIVATE = "# Les secrets sont en clair : git ne doit pas les garder.\n/.env*\n/build/\n/dist/\n"
 ATTRIBUTES = "# Citadelle compare ces fichiers octet par octet, fins de ligne comprises.\n* -text\n"
 CONFLICT = re.compile(rb"^(?:<{7}|>{7})(?: |\r?$)", re.MULTILINE)
+# No shared file may be larger than databases.yml.
+SEARCHED_BYTES = catalog_file.LARGEST_BYTES
 
 
 def share(home: Home) -> None:
@@ -146,8 +149,9 @@ def refuse_conflicts(home: Home) -> None:
         *sorted(home.secret_settings.glob("*")),
     )
     for path in paths:
-        with suppress(OSError):  # whoever needs the file reports it
-            if CONFLICT.search(content := path.read_bytes()):
+        # Whoever needs the file reports that it is unreadable or too large.
+        with suppress(OSError), path.open("rb") as file:
+            if CONFLICT.search(content := file.read(SEARCHED_BYTES)):
                 refuse_conflict(os.path.relpath(path, home.path), content)
 
 

@@ -6,7 +6,8 @@ import re
 from ipaddress import AddressValueError, IPv4Address, IPv4Interface, IPv4Network
 from typing import Any
 
-from citadelle.model.parsing.variables import Secret, kind, listed
+from citadelle.model.parsing.mailboxes import parse as parse_mailboxes
+from citadelle.model.parsing.variables import Secret, kind, listed, shown
 
 # RFC 1123, 2.1: labels of at most 63 letters; the last one is never a number alone, so that an
 # address written wrong does not pass for a name.
@@ -15,9 +16,13 @@ HOST_NAME = re.compile(rf"({LABEL}\.)*(?!\d+\Z){LABEL}")
 HOST_NAME_LENGTH = 253
 # resolv.conf(5) accepts no more name servers than this.
 RESOLVERS = 3
-# This omits the rare forms of RFC 5321, 4.1.2: quoted strings and address literals.
-MAILBOX = re.compile(r"[A-Za-z0-9._%+-]+@[A-Za-z0-9.-]+")
-URL_PATH = re.compile(r"/([A-Za-z0-9._~!$&*+,;=@/?-]|%[0-9A-Fa-f]{2})*")
+# These are the characters of a path and a query (RFC 3986, 3.3 and 3.4), and the brackets that Go's
+# net/url also sends unchanged.
+URL_PATH = re.compile(r"/([A-Za-z0-9._~!$&'()*+,;=:@/?\[\]-]|%[0-9A-Fa-f]{2})*")
+
+
+class UrlError(ValueError):
+    """A server was given with a scheme, a port or a path, which have their own variables."""
 
 
 def names() -> Any:  # noqa: ANN401  # a dataclass field
@@ -27,7 +32,7 @@ def names() -> Any:  # noqa: ANN401  # a dataclass field
         items = listed(value)
         for item in items:
             if not is_address(item) and not is_host_name(item):
-                raise ValueError(f"« {item} » n'est ni un nom DNS ni une adresse IPv4")
+                raise ValueError(f"{shown(item)} n'est ni un nom DNS ni une adresse IPv4")
         return items
 
     return kind("names", parse)
@@ -51,9 +56,10 @@ def host_name(*, optional: bool = False) -> Any:  # noqa: ANN401  # a dataclass 
     """Return a field for one DNS name."""
 
     def parse(value: str) -> str:
-        if not is_host_name(value) and not (optional and not value):
-            raise ValueError(f"« {value} » n'est pas un nom DNS")
-        return value
+        name = value.removesuffix(".")
+        if not is_host_name(name) and not (optional and not value):
+            raise ValueError(f"{shown(value)} n'est pas un nom DNS")
+        return name
 
     return kind("host", parse)
 
@@ -66,9 +72,12 @@ def server() -> Any:  # noqa: ANN401  # a dataclass field
 def name_or_address(value: str) -> str:
     """Return an IPv4 address, or a DNS name in its usual form; ValueError for anything else."""
     name = value.lower().removesuffix(".")
-    if not is_address(value) and not is_host_name(name):
-        raise ValueError(f"« {value} » n'est ni un nom DNS ni une adresse IPv4")
-    return name
+    if is_address(value) or is_host_name(name):
+        return name
+    problem = f"{shown(value)} n'est ni un nom DNS ni une adresse IPv4"
+    if re.search("[/?]", value) or value.count(":") == 1:
+        raise UrlError(f"{problem} : écrivez le serveur seul")
+    raise ValueError(problem)
 
 
 def is_loopback(server: str) -> bool:
@@ -103,16 +112,8 @@ def address(*, optional: bool = False) -> Any:  # noqa: ANN401  # a dataclass fi
 
 
 def mailboxes() -> Any:  # noqa: ANN401  # a dataclass field
-    """Return a field for comma-separated email addresses, possibly none."""
-
-    def parse(value: str) -> tuple[str, ...]:
-        items = listed(value)
-        for item in items:
-            if not MAILBOX.fullmatch(item):
-                raise ValueError(f"« {item} » n'est pas une adresse de courriel")
-        return items
-
-    return kind("mailboxes", parse)
+    """Return a field for a list of email addresses, possibly none; display names are dropped."""
+    return kind("mailboxes", parse_mailboxes)
 
 
 def url_path() -> Any:  # noqa: ANN401  # a dataclass field
@@ -120,7 +121,10 @@ def url_path() -> Any:  # noqa: ANN401  # a dataclass field
 
     def parse(value: str) -> Secret:
         if not URL_PATH.fullmatch(value):
-            raise ValueError("refusé : un chemin commence par « / », sans espace")
+            raise ValueError(
+                "refusé : un chemin commence par « / », sans « https:// » ni serveur ; une espace, "
+                "un accent, « # » ou « % » s'y écrit en %XX"
+            )
         return Secret(value)
 
     return kind("path", parse)

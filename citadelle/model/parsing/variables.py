@@ -155,6 +155,13 @@ def listed(value: str) -> tuple[str, ...]:
     return tuple(item.strip() for item in re.split("[,;]", value) if item.strip())
 
 
+def shown(value: str) -> str:
+    """Quote a refused value for a message, unless it may be a URL with a token or a password."""
+    if re.search("[/?]", value) or (":" in value and "@" in value):
+        return "cette valeur"
+    return f"« {value} »"
+
+
 def cluster() -> Any:  # noqa: ANN401  # a dataclass field
     """Return a field for the cluster's name, which prefixes every engine object."""
 
@@ -320,7 +327,7 @@ def ports(place: str) -> Any:  # noqa: ANN401  # a dataclass field
 
 def _bounded(value: str, low: int, high: int) -> int:
     if not re.fullmatch(r"\d{1,9}", value) or not low <= int(value) <= high:
-        raise ValueError(f"« {value} » n'est pas un nombre entre {low} et {high}")
+        raise ValueError(f"{shown(value)} n'est pas un nombre entre {low} et {high}")
     return int(value)
 
 

@@ -214,7 +214,7 @@ class Settings:
         first = Database(self.app_database, self.app_user, audited=self.audited)
         return self.declared.merged_over((first, *(Database(n, n) for n in self.extra_databases)))
 
-    @property
+    @cached_property
     def databases(self) -> dict[str, str]:
         """The owner role of each application database, by database name."""
         return {one.name: one.owner for one in self.catalog.databases}

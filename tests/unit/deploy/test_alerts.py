@@ -71,3 +71,65 @@ def test_path_of_the_webhook_is_hidden() -> None:
 def test_half_an_address_is_refused(missing: str) -> None:
     """No alert would be sent, and nobody would notice."""
     assert f"_ADDRESS est défini, {missing} est vide" in refusal(**RECEIVERS | {missing: ""})
+
+
+@pytest.mark.parametrize(
+    ("typed", "addresses"),
+    [
+        ("a@b.fr.", "a@b.fr"),
+        ("Astreinte <a@b.fr>; jean.d'arc@b.fr", "a@b.fr jean.d'arc@b.fr"),
+        ("jean.d\u2019arc@B.FR", "jean.d'arc@b.fr"),
+        ('"Dupont, Hélène" <h@b.fr>, <c@b.fr>.', "h@b.fr c@b.fr"),
+        ("a@b.fr (nuit, week-end); mailto:c@b.fr;", "a@b.fr c@b.fr"),
+        ("a@b.fr c@b.fr\nd@b.fr, a@b.fr", "a@b.fr c@b.fr d@b.fr"),
+        ("'a@b.fr' <a@b.fr>; 'c@b.fr'", "a@b.fr c@b.fr"),
+        ("r&d+dba@localhost", "r&d+dba@localhost"),
+    ],
+)
+def test_recipients_become_bare_addresses(typed: str, addresses: str) -> None:
+    settings = factory.topology(**RECEIVERS | {"ALERT_MAIL_TO": typed}).settings
+
+    assert settings.alert_mail_to == tuple(addresses.split())
+
+
+@pytest.mark.parametrize(
+    ("typed", "words"),
+    [
+        ("astreinte, a@b.fr", "« astreinte » n'est pas une adresse"),
+        ("a@b.fr Astreinte <c@b.fr>", "séparez les adresses"),
+        ("A <a@b.fr> C <c@b.fr>", "n'est pas une adresse"),
+        ("Astreinte <a@b.fr", "n'est pas une adresse"),
+        ("hélène@b.fr", "sans accent"),
+        ("{{a}}@b.fr", "n'est pas une adresse"),
+    ],
+)
+def test_no_recipient_is_dropped_silently(typed: str, words: str) -> None:
+    assert words in refusal(**RECEIVERS | {"ALERT_MAIL_TO": typed})
+
+
+@pytest.mark.parametrize("path", ["/bot123:AbC/send?chat=1", "/v1/a:b@c/(d)'e'?f[0]=%2F"])
+def test_path_of_the_webhook_is_kept_as_typed(path: str) -> None:
+    topology = factory.topology(**RECEIVERS | {"ALERT_WEBHOOK_PATH": path})
+
+    assert topology.settings.alert_webhook_path.reveal() == path
+
+
+@pytest.mark.parametrize(
+    "url", ["https://chat.example/hooks/JETON", "chat.example?t=JETON", "dba:JETON@chat.example"]
+)
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("ALERT_WEBHOOK_ADDRESS", "ALERT_WEBHOOK_NAME", "ALERT_WEBHOOK_PORT"),
+        *("ALERT_WEBHOOK_PATH", "ALERT_MAIL_TO", "LDAP_ADDRESS", "IMPORT_ADDRESS"),
+    ],
+)
+def test_refusal_of_a_url_hides_its_token(name: str, url: str) -> None:
+    assert "JETON" not in refusal(**RECEIVERS | {name: url})
+
+
+@pytest.mark.parametrize("url", ["https://chat.example/hooks/a", "chat.example:8443"])
+def test_refusal_of_a_url_names_the_variables_of_its_parts(url: str) -> None:
+    said = refusal(**RECEIVERS | {"ALERT_WEBHOOK_ADDRESS": url})
+
+    assert "son port dans ALERT_WEBHOOK_PORT, le chemin dans ALERT_WEBHOOK_PATH" in said

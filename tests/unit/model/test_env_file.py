@@ -90,3 +90,34 @@ def test_file_that_is_not_text(tmp_path: Path) -> None:
     path.chmod(0o600)
     with pytest.raises(CitadelleError, match="UTF-8"):
         env_file.load(path)
+
+
+@pytest.mark.parametrize("name", ["ALERT_MAIL_USER", "LDAP_BIND_DN", "ALERT_MAIL_PASSWORD"])
+@pytest.mark.parametrize("quote", ["", "'", '"'])
+@pytest.mark.parametrize("value", [r"CHU\relais", r"CHU\nagios\test\admin\backup\ftp\vm"])
+def test_backslash_of_a_windows_account_is_kept(name: str, quote: str, value: str) -> None:
+    found = env_file.parse_lines(f"{name}={quote}{value}{quote}  # le relais\n")
+
+    assert found.values == {name: value}
+
+
+def test_doubled_backslash_between_quotes_is_one() -> None:
+    found = env_file.parse_lines(r'ALERT_MAIL_USER="CHU\\relais"')
+
+    assert found.values == {"ALERT_MAIL_USER": r"CHU\relais"}
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("#" * env_file.LARGEST_BYTES, "dépasse 256 Kio"),
+        ("A=a" + " " * 1001 + "b", r"ligne \d+ : plus de 1000 espaces"),
+        ("mot\n" * 80, "… et 30 de plus"),
+    ],
+    ids=["size", "blanks", "problems"],
+)
+def test_file_beyond_a_limit_is_refused(path: Path, text: str, said: str) -> None:
+    path.write_text(path.read_text() + text)
+
+    with pytest.raises(CitadelleError, match=said):
+        env_file.load(path)

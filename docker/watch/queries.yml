@@ -45,3 +45,22 @@ citadelle_session_need:
     - application: {usage: LABEL, description: Its application_name}
     - kind: {usage: LABEL, description: Kind of session state}
     - events: {usage: GAUGE, description: Times that transaction pooling refused or dropped it}
+# The imports of `invoke db.import`, on the primary. A worker that fails is restarted every five
+# seconds, so a scrape may see it alive; the count of errors then tells. That count alone shows a
+# table whose first copy fails.
+citadelle_import:
+  query: |
+    SELECT count(*) FILTER (WHERE NOT EXISTS (
+        SELECT FROM pg_catalog.pg_stat_subscription AS w
+        JOIN pg_catalog.pg_stat_activity AS a ON a.pid = w.pid
+        WHERE w.subid = s.oid AND w.worker_type = 'apply' AND w.received_lsn IS NOT NULL
+          AND (w.last_msg_receipt_time > now() - interval '2 min'
+            OR a.wait_event = 'LogicalSyncStateChange'))) AS stalled,
+      coalesce(sum(e.apply_error_count + e.sync_error_count), 0)::float8 AS errors
+    FROM pg_catalog.pg_subscription AS s
+    LEFT JOIN pg_catalog.pg_stat_subscription_stats AS e ON e.subid = s.oid
+    WHERE s.subname = 'citadelle_import'
+    HAVING NOT pg_catalog.pg_is_in_recovery()
+  metrics:
+    - stalled: {usage: GAUGE, description: Imports that receive nothing from their source server}
+    - errors: {usage: GAUGE, description: Errors of the imports in progress}

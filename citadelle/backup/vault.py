@@ -11,7 +11,8 @@ import hashlib
 import io
 import json
 import tarfile
-from collections.abc import Mapping
+import unicodedata
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import date
@@ -35,6 +36,7 @@ SHORTEST = 16
 LARGEST_BYTES = 64 * 1024 * 1024
 # This member holds the data keys, as an age identity file. It is never written to the home.
 DATA_KEYS = "trousseau.cle"
+BOM = "\ufeff"
 
 
 def contents(home: Home) -> dict[str, Path]:
@@ -76,6 +78,7 @@ def export(home: Home, passphrase: str, target: Path) -> list[str]:
     Raises:
         CitadelleError: for a short passphrase, or when there is nothing to keep.
     """
+    passphrase = _as_typed(passphrase)
     if len(passphrase) < SHORTEST:
         raise CitadelleError(f"Phrase de passe trop courte : {SHORTEST} caractères au moins.")
     if not home.env_file.is_file() or not home.pki.is_dir():
@@ -86,7 +89,7 @@ def export(home: Home, passphrase: str, target: Path) -> list[str]:
         encryption.read_trusted(home, ring)  # a damaged secret must not replace a good vault
         members[DATA_KEYS] = ring.identity_file()
     files.replace(target, pyrage.passphrase.encrypt(_archive(members), passphrase), 0o600)
-    if _decrypt(target, passphrase) != members:
+    if _decrypt(target, [passphrase]) != members:
         raise CitadelleError(f"{target} ne rend pas ce qu'on y a mis : disque défaillant ?")
     _remember(home, kept)
     return list(kept)
@@ -101,7 +104,7 @@ def restore(home: Home, passphrase: str, source: Path) -> list[str]:
         CitadelleError: before writing anything, if the passphrase is wrong or an existing file has
             different contents.
     """
-    kept = _decrypt(source, passphrase)
+    kept = _decrypt(source, _spellings(passphrase))
     there = {name: path.read_bytes() for name, path in contents(home).items()}
     if DATA_KEYS not in kept and keyring.is_expected(home):
         raise CitadelleError(
@@ -184,17 +187,38 @@ def _archive(kept: Mapping[str, bytes]) -> bytes:
     return buffer.getvalue()
 
 
-def _decrypt(source: Path, passphrase: str) -> dict[str, bytes]:
+def _as_typed(passphrase: str) -> str:
+    """Return a passphrase as a keyboard gives it: composed accents, and nothing around it."""
+    return unicodedata.normalize("NFC", passphrase.removeprefix(BOM).strip())
+
+
+def _spellings(passphrase: str) -> list[str]:
+    """Return the passphrases to try, the likeliest first.
+
+    Earlier releases took a file's first line as it was: with the carriage return and the byte order
+    mark of Windows, the space that its `echo` leaves, or decomposed accents.
+    """
+    typed = _as_typed(passphrase)
+    found = [typed, passphrase, f"{passphrase}\r", f"{typed} \r"]
+    found += [f"{BOM}{passphrase}\r", f"{BOM}{passphrase}", unicodedata.normalize("NFD", typed)]
+    return list(dict.fromkeys(found))
+
+
+def _opened(source: Path, passphrases: Iterable[str]) -> bytes:
+    content = source.read_bytes()
+    for passphrase in passphrases:
+        with suppress(pyrage.DecryptError):
+            return bytes(pyrage.passphrase.decrypt(content, passphrase))
+    raise CitadelleError(
+        f"{source} ne s'ouvre pas : phrase de passe fausse, ou fichier abîmé. Rien n'a été écrit."
+    )
+
+
+def _decrypt(source: Path, passphrases: Iterable[str]) -> dict[str, bytes]:
     """Return the files of a vault by name. Raise CitadelleError if it is not a valid vault."""
     if source.stat().st_size > LARGEST_BYTES:
         raise CitadelleError(f"{source} est trop grand pour un coffre.")
-    try:
-        text = pyrage.passphrase.decrypt(source.read_bytes(), passphrase)
-    except pyrage.DecryptError:
-        raise CitadelleError(
-            f"{source} ne s'ouvre pas : phrase de passe fausse, ou fichier abîmé. Rien n'a été "
-            "écrit."
-        ) from None
+    text = _opened(source, passphrases)
     try:
         with tarfile.open(fileobj=io.BytesIO(text)) as archive:
             found = {entry.name: archive.extractfile(entry) for entry in archive}

@@ -303,9 +303,18 @@ def settle_records(cluster: Cluster) -> None:
 def ask_secret(question: str) -> str:
     """Ask for a secret without echo; without a terminal, read it from standard input."""
     with _waiting_for_operator():
-        if sys.stdin.isatty():
-            return getpass.getpass(question)
-        return sys.stdin.readline().rstrip("\n")
+        try:
+            line = getpass.getpass(question) if sys.stdin.isatty() else sys.stdin.readline()
+            # Depending on the locale, bytes that are not UTF-8 are an error or become surrogates.
+            is_text = b"\0" not in line.encode()
+        except UnicodeError:
+            is_text = False
+    if not is_text:
+        raise CitadelleError(
+            "Le secret reçu n'est pas en UTF-8 : tapez-le, ou réenregistrez son fichier en UTF-8."
+        )
+    # A file from Windows may begin with a byte order mark, and ends its lines with CRLF.
+    return line.removeprefix("\ufeff").rstrip("\r\n")
 
 
 def exit_with(code: int) -> None:

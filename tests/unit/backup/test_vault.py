@@ -9,6 +9,7 @@ import shutil
 import stat
 import subprocess
 import tarfile
+import unicodedata
 from pathlib import Path
 
 import pyrage
@@ -24,12 +25,12 @@ PHRASE = "quatre mots pris au hasard"
 @pytest.fixture
 def fake_encryption(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replace the passphrase encryption, which deliberately takes a second."""
-    monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, phrase: phrase.encode() + data)
+    monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, key: f"{key}.".encode() + data)
 
     def decrypt(data: bytes, phrase: str) -> bytes:
-        if not data.startswith(phrase.encode()):
+        if not data.startswith(f"{phrase}.".encode()):
             raise pyrage.DecryptError
-        return data.removeprefix(phrase.encode())
+        return data.removeprefix(f"{phrase}.".encode())
 
     monkeypatch.setattr(pyrage.passphrase, "decrypt", decrypt)
 
@@ -139,7 +140,7 @@ class TestRefused:
         with tarfile.open(fileobj=buffer, mode="w") as archive:
             archive.addfile(tarfile.TarInfo(name))
         source = tmp_path / "coffre.age"
-        source.write_bytes(PHRASE.encode() + buffer.getvalue())
+        source.write_bytes(f"{PHRASE}.".encode() + buffer.getvalue())
 
         with pytest.raises(CitadelleError, match="n'est pas un coffre"):
             vault.restore(Home(tmp_path / "là"), PHRASE, source)
@@ -148,7 +149,7 @@ class TestRefused:
     def test_file_that_is_not_an_archive(self, tmp_path: Path) -> None:
         """The file decrypts, but is not a vault."""
         source = tmp_path / "coffre.age"
-        source.write_bytes(PHRASE.encode() + b"une lettre")
+        source.write_bytes(f"{PHRASE}.".encode() + b"une lettre")
 
         with pytest.raises(CitadelleError, match="n'est pas un coffre"):
             vault.restore(Home(tmp_path / "là"), PHRASE, source)
@@ -171,3 +172,29 @@ def test_interrupted_import_goes_on(home: Home) -> None:
     home.env_file.unlink()
 
     assert vault.restore(home, PHRASE, source) == [".env"]
+
+
+TYPED = "un été à Créteil, en quatre mots"
+FROM_FILES = [
+    *(f"{TYPED}\r", f"{TYPED} \r", f"\ufeff{TYPED}", f"\ufeff{TYPED}\r"),
+    unicodedata.normalize("NFD", TYPED),
+]
+
+
+@pytest.mark.usefixtures("fake_encryption")
+@pytest.mark.parametrize("read", FROM_FILES)
+def test_new_vault_has_the_passphrase_as_it_is_typed(home: Home, read: str) -> None:
+    """`age --decrypt` tries no other spelling."""
+    vault.export(home, read, target := home.path.with_name("coffre.age"))
+
+    assert pyrage.passphrase.decrypt(target.read_bytes(), TYPED)
+
+
+@pytest.mark.usefixtures("fake_encryption")
+@pytest.mark.parametrize("read", FROM_FILES)
+def test_typed_passphrase_opens_the_vault_of_an_earlier_release(home: Home, read: str) -> None:
+    target = exported_vault(home)
+    archive = pyrage.passphrase.decrypt(target.read_bytes(), PHRASE)
+    target.write_bytes(pyrage.passphrase.encrypt(archive, read))
+
+    assert ".env" in vault.restore(Home(home.path.with_name("ailleurs")), TYPED, target)

@@ -19,7 +19,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Tmpfs, Volume, labels, owned
-from citadelle.deploy import disk_checks, reloadable, render
+from citadelle.deploy import disk_checks, reloadable, render, site_authorities
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import private_files
 from citadelle.model.network import ldap_auth
@@ -107,7 +107,7 @@ def ldap_files(cluster: Cluster) -> dict[str, bytes]:
 def _external_ca(home: Home, variable: str, path: str) -> bytes:
     """Read the CA certificate of external servers, a file that the operator supplies."""
     try:
-        return (home.path / path).read_bytes()
+        return site_authorities.read(home.path / path)
     except OSError as error:
         reason = f"illisible ({error.strerror})"
         raise CitadelleError(f".env : {variable} = {path} : {reason}.") from None

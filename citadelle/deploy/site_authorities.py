@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import ldap_auth
+from citadelle.model.parsing import spelling, text_files
 
 Value = TypeVar("Value", bound=x509.ExtensionType)
 # Each variable has the path at which its file is delivered, and the variables that name its server.
@@ -27,6 +31,42 @@ STRICT = (
     "Python la refuse (RFC 5280), et aucun journal ne partirait. Réémettez-la, avec la même clé et "
     "le même sujet, par « openssl req -x509 -addext keyUsage=critical,keyCertSign,cRLSign … »"
 )
+# Debian's bundle of every public authority takes less than a quarter of this.
+LARGEST_BYTES = text_files.MIB
+CERTIFICATE = re.compile(r"BEGIN (?:X509 )?CERTIFICATE-+([^-]*)-+END ")
+# Go's encoding/pem finds a block only if its two marks are alone on their lines, and OpenSSL may
+# stop at a blank line.
+WELL_FORMED = re.compile(
+    rb"^-----BEGIN CERTIFICATE-----\r?\n(?:[A-Za-z0-9+/=]{1,76}\r?\n)+"
+    rb"-----END CERTIFICATE-----\r?$",
+    re.MULTILINE,
+)
+# An editor or a mail client adds these: blanks, the mark of a quotation, invisible characters.
+PADDING = re.compile(rf"[\s>{spelling.INVISIBLE}]")
+LINE_LENGTH = 64
+
+
+def read(path: Path) -> bytes:
+    """Return a CA file as it is delivered; raise OSError, or CitadelleError if it is too large."""
+    return normalised(text_files.read_bytes(path, LARGEST_BYTES))
+
+
+def normalised(content: bytes) -> bytes:
+    """Return a file's certificates alone, as RFC 7468 writes them.
+
+    A file that every component reads whole is unchanged, so that it is not delivered again.
+    """
+    bodies = CERTIFICATE.findall(spelling.plain(spelling.decoded(content)[0]))
+    is_readable = len(WELL_FORMED.findall(content)) == len(bodies)
+    if not bodies or (is_readable and b"PRIVATE KEY" not in content):
+        return content
+    lines = []
+    for body in bodies:
+        text = PADDING.sub("", body)
+        lines.append("-----BEGIN CERTIFICATE-----")
+        lines += [text[start : start + LINE_LENGTH] for start in range(0, len(text), LINE_LENGTH)]
+        lines.append("-----END CERTIFICATE-----")
+    return ("\n".join(lines) + "\n").encode()
 
 
 def problems(cluster: Cluster) -> dict[str, str]:
@@ -36,8 +76,13 @@ def problems(cluster: Cluster) -> dict[str, str]:
         name = getattr(cluster.settings, variable.lower())
         servers = [str(one) for key in addresses if (one := getattr(cluster.settings, key))]
         path = cluster.home.path / name
-        # delivery.py reports a file that cannot be read.
-        if servers and path.is_file() and (why := refusal(variable, path.read_bytes(), servers)):
+        if not servers or not path.is_file():
+            continue  # delivery.py reports a file that cannot be read
+        try:
+            why = refusal(variable, read(path), servers)
+        except CitadelleError as error:
+            why = str(error).removesuffix(".")
+        if why:
             found[variable] = f".env : {variable} = {name} : {why}."
     return found
 

@@ -2,11 +2,15 @@
 
 import ssl
 import subprocess
+import textwrap
 from contextlib import suppress
 
 import pytest
 
+from citadelle.base.workspace import Home
 from citadelle.deploy import site_authorities
+from citadelle.lab.wire import receivers
+from tests.unit import factory
 
 SERVER = "syslog.example"
 NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
@@ -68,3 +72,47 @@ def test_file_in_der_gets_the_command_that_converts_it(tmp_path):
     content = (tmp_path / "ca.crt").read_bytes()
 
     assert "-inform DER" in site_authorities.refusal("LDAP_CA", content, [SERVER])
+
+
+SAVED = {
+    "byte order mark": lambda text: text.encode("utf-8-sig"),
+    "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "carriage returns": lambda text: text.replace("\n", "\r").encode(),
+    "indented": lambda text: textwrap.indent(text, "\xa0 ").encode("cp1252"),
+    "quoted in a mail": lambda text: textwrap.indent(text, "> ").encode(),
+    "blank lines": lambda text: text.replace("\n", "\n\n").encode(),
+    "one line": lambda text: text.replace("\n", " ").encode(),
+    "no line between": lambda text: text.replace("-\n-", "--").encode(),
+    "second mark": lambda text: text.replace("-\n-", "-\n\ufeff-").encode(),
+    "old label": lambda text: text.replace(" CERT", " X509 CERT").encode(),
+}
+
+
+@pytest.fixture
+def two_authorities(tmp_path):
+    for name in ("a", "b"):
+        openssl_request(tmp_path, name)
+    return (tmp_path / "a.crt").read_text() + (tmp_path / "b.crt").read_text()
+
+
+@pytest.mark.parametrize("save", SAVED)
+def test_file_is_delivered_as_openssl_wrote_it(tmp_path, two_authorities, save):
+    """Go's encoding/pem finds a block only if its marks are alone on their lines."""
+    (tmp_path / "ca.crt").write_bytes(SAVED[save](two_authorities))
+    variables = receivers.alert_variables("192.0.2.25") | {"ALERT_CA": "ca.crt"}
+
+    assert site_authorities.read(tmp_path / "ca.crt") == two_authorities.encode()
+    assert not site_authorities.problems(factory.cluster(Home(tmp_path), **variables))
+
+
+def test_private_key_is_not_delivered(tmp_path, two_authorities):
+    content = (tmp_path / "a.key").read_text() + two_authorities
+
+    assert site_authorities.normalised(content.encode()) == two_authorities.encode()
+
+
+def test_readable_file_is_not_changed(two_authorities):
+    """Another content would restart the components of a cluster that already has this file."""
+    content = f"subject=CN=a\n{two_authorities}".replace("\n", "\r\n").encode()
+
+    assert site_authorities.normalised(content) == content

@@ -36,6 +36,7 @@ from citadelle.model.env import env_file, keyring
 from citadelle.model.parsing import backup_keys
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS, MAJOR
+from citadelle.model.validation import doubts
 from citadelle.observe.operations import upgrade_state
 from citadelle.pki.site import folder
 
@@ -159,7 +160,7 @@ def record(cluster: Cluster, only: str = "") -> None:
     if problem := conflict(cluster, before):
         raise CitadelleError(problem)
     if before and not only:
-        refuse_unlimited(cluster, before)
+        refuse_doubtful(cluster, before)
     environment, version = compose.wanted(cluster), release.current().version
     if only and before:
         now, environment = {**before.inputs, only: now[only]}, dict(before.environment)
@@ -207,12 +208,16 @@ def _record(
     files.replace(cluster.home.applied_version, version.encode())
 
 
-def refuse_unlimited(cluster: Cluster, known: Record | None = None) -> None:
-    """Raise CitadelleError for a role's empty limit, unless the cluster has that role already.
+def refuse_doubtful(cluster: Cluster, known: Record | None = None) -> None:
+    """Raise CitadelleError for a doubtful value, unless the cluster runs with it already.
 
-    Earlier releases read it as no limit. If the cluster is stopped, `record` checks it later.
+    Earlier releases accepted these, and read a role's empty limit as no limit. If the cluster is
+    stopped, `record` checks them later.
     """
-    if not (found := [*cluster.settings.declared.unlimited()]):
+    found = [*cluster.settings.declared.unlimited()]
+    addresses = [*doubts.of_addresses(cluster.settings)]
+    names = [*doubts.of_names(cluster.settings)]
+    if not (found or addresses or names):
         return
     if known is None and cluster.home.applied.is_file() and owned(cluster, "volume"):
         with suppress(CitadelleError):
@@ -225,6 +230,10 @@ def refuse_unlimited(cluster: Cluster, known: Record | None = None) -> None:
         for role, why in found
         if before.get(f"rôle {role.name}") != catalog_inputs.role_digest(role)
     ]
+    new += [why for name, why in names if name not in before]
+    for name, address, why in addresses:
+        if address.lower() not in before.get(name, "").lower():
+            new.append(why)
     if new:
         raise CitadelleError("\n".join(new))
 

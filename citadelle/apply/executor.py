@@ -86,7 +86,7 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
                 cluster.topology, f"{scope.node} ne redémarre pas : « invoke status »"
             )
     plan = _plan(cluster, scope)
-    applied.refuse_unlimited(cluster, plan.observed.record)
+    applied.refuse_doubtful(cluster, plan.observed.record)
     if _in_maintenance(cluster, plan):
         return replace(plan, actions=[*maintenance_plan.repairs(plan.observed.health)])
     return _checked(cluster, plan, scope, strays=strays)

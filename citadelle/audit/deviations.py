@@ -5,29 +5,22 @@ A deviation that no longer covers a failure is reported too, so that the file st
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
-from typing import Any
 
-import yaml
+from yaml import MappingNode, Node, ScalarNode
 
 from citadelle.audit.limits import LIMITS, KnownLimit
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import SITE
+from citadelle.model.parsing import spelling, text_files, timestamps, yaml_files
+from citadelle.model.parsing.yaml_files import scalar_of
 
 FILE = Path("config/audit/ecarts.yml")
-# These are the required keys of an entry, with the type that YAML gives each.
-KEYS = {
-    "controle": str,
-    "justification": str,
-    "relu_par": str,
-    "le": date,
-    "revoir_avant": date,
-}
-OPTIONAL = {"selon_la_machine": bool, "sur_une_machine": bool}
+LARGEST_BYTES = 256 * text_files.KIB
+REQUIRED = ("controle", "justification", "relu_par", "le", "revoir_avant")
 # Releases up to 1.3.0 shipped the known limits in that file, with this reviewer and these dates.
 # A site that edited or copied the file still has those entries, which nobody there accepted.
 SHIPPED_REVIEWER = "responsable du projet"
@@ -99,48 +92,66 @@ def load(file: Path) -> dict[str, Deviation]:
     Raises:
         CitadelleError: with every problem of the file, one line each.
     """
+    reader = _Reader(file.name)
     try:
-        entries = yaml.safe_load(file.read_text(encoding="utf-8")) or []
-    except (OSError, ValueError, yaml.YAMLError) as error:  # ValueError: a bad date or encoding
-        raise CitadelleError(f"{file.name} illisible : {error}") from None
-    if not isinstance(entries, list):
-        raise CitadelleError(f"{file.name} : attendu une liste d'écarts")
-    problems = [problem for entry in entries for problem in _problems(entry)]
-    count = Counter(str(e.get("controle")) for e in entries if isinstance(e, Mapping))
-    problems += [f"{name} : écart écrit {n} fois" for name, n in count.items() if n > 1]
-    if problems:
-        raise CitadelleError("\n".join(f"{file.name} : {problem}" for problem in problems))
-    return {entry["controle"]: _deviation(entry) for entry in entries}
+        root = reader.root(yaml_files.read_text(file, LARGEST_BYTES))
+    except OSError as error:
+        raise CitadelleError(f"{file} illisible ({error.strerror}).") from None
+    found: dict[str, Deviation] = {}
+    for entry in yaml_files.items(root) if root else ():
+        if deviation := reader.deviation(entry):
+            if deviation.identifier in found:
+                text = f"{deviation.identifier} : écart écrit 2 fois, gardez-en un"
+                reader.report(yaml_files.line(entry), text)
+            found[deviation.identifier] = deviation
+    reader.raise_problems()
+    return found
 
 
-def _problems(entry: object) -> Iterator[str]:
-    if not isinstance(entry, Mapping):
-        yield f"« {entry} » n'est pas un écart"
-        return
-    name = entry.get("controle", "?")
-    for key in set(entry) - {*KEYS, *OPTIONAL}:
-        yield f"{name} : clé inconnue « {key} »"
-    for key, kind in KEYS.items():
-        if key not in entry:
-            yield f"{name} : « {key} » manque"
-        # The type must be exact: a datetime is also a date, but cannot be compared with one.
-        elif type(entry[key]) is not kind or not str(entry[key]).strip():
-            yield f"{name} : « {key} » illisible"
-    for key, kind in OPTIONAL.items():
-        if not isinstance(entry.get(key, False), kind):
-            yield f"{name} : « {key} » vaut true ou false"
+class _Reader(yaml_files.Reader):
+    """A parser of ``ecarts.yml``."""
+
+    def deviation(self, entry: Node) -> Deviation | None:
+        """Parse one entry; None if it has a problem."""
+        line, earlier_problems = yaml_files.line(entry), len(self.problems)
+        if not isinstance(entry, MappingNode):
+            self.report(line, "ce n'est pas un écart : attendu « - controle: … », puis ses clés")
+            return None
+        found = self.fields(
+            entry,
+            {
+                "controle": scalar_of(lambda name: spelling.plain(name).upper()),
+                "justification": _sentence,
+                "relu_par": _sentence,
+                "le": scalar_of(timestamps.parse_day),
+                "revoir_avant": scalar_of(timestamps.parse_day),
+                "selon_la_machine": scalar_of(spelling.parse_yes),
+                "sur_une_machine": scalar_of(spelling.parse_yes),
+            },
+        )
+        if len(self.problems) > earlier_problems:
+            return None
+        if missing := [key for key in REQUIRED if not found.get(key)]:
+            for key in missing:
+                self.report(line, f"{found.get('controle', 'écart')} : « {key} » manque")
+            return None
+        return Deviation(
+            found["controle"],
+            found["justification"],
+            found["relu_par"],
+            found["le"],
+            found["revoir_avant"],
+            found.get("selon_la_machine", False),
+            found.get("sur_une_machine", False),
+        )
 
 
-def _deviation(entry: Mapping[str, Any]) -> Deviation:
-    return Deviation(
-        entry["controle"],
-        entry["justification"].strip(),
-        entry["relu_par"],
-        entry["le"],
-        entry["revoir_avant"],
-        entry.get("selon_la_machine", False),
-        entry.get("sur_une_machine", False),
-    )
+def _sentence(node: Node) -> str:
+    """Return a text with the quotation marks that it may begin and end with."""
+    if not isinstance(node, ScalarNode):
+        reason = "un texte attendu : mettez-le tout entier entre guillemets"
+        raise yaml_files.InvalidError(yaml_files.line(node), reason)
+    return str(node.value).strip()
 
 
 def stale(

@@ -282,5 +282,5 @@ def render(_c: Context, node: str = "", file: str = "") -> None:
 
     with handle_errors():
         cluster = current_cluster()
-        applied.refuse_unlimited(cluster)
+        applied.refuse_doubtful(cluster)
         sys.stdout.write(show.rendered(cluster, node, file))

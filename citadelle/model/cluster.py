@@ -6,11 +6,11 @@ import dataclasses
 from dataclasses import dataclass
 from functools import partial
 
-from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.catalog import catalog_file
 from citadelle.model.env import env_file, keyring, private_files, repository
+from citadelle.model.parsing import text_files
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import Inventory
@@ -20,8 +20,7 @@ from citadelle.model.validation import catalog_rules, inventory_rules
 def validated_topology(settings: Settings, inventory: Inventory) -> Topology:
     """Build and validate the topology; raise CitadelleError with one contradiction per line."""
     topology = Topology(settings, inventory)
-    if problems := [*inventory_rules.errors(topology), *catalog_rules.errors(topology)]:
-        raise CitadelleError("\n".join(problems))
+    text_files.refuse([*inventory_rules.errors(topology), *catalog_rules.errors(topology)])
     return topology
 
 

@@ -7,24 +7,23 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import yaml
 from yaml import MappingNode, Node, ScalarNode
 
-from citadelle.base import yaml_text
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.masking import expressions
 from citadelle.databases.masking.rules import STYLES, UNDECIDED, WITH_DOMAIN, WORDS, Action, Rule
 from citadelle.databases.masking.tables import Name, shown
-from citadelle.model.parsing import spelling
+from citadelle.model.parsing import spelling, text_files, yaml_files
 
+# This is enough for 300,000 columns.
+LARGEST_BYTES = 16 * text_files.MIB
 EXPECTED = (
     ", ".join(one for one in Action if one not in (Action.SQL, Action.SUBSTITUTE, Action.TODO))
     + ' ou {sql: "expression"}'
 )
 INTENDED = ("intended", "voulu")
-BOOLEANS = {"true": True, "yes": True, "oui": True, "false": False, "no": False, "non": False}
 # A French keyboard or a word processor puts no-break spaces around a key and its colon.
-KEY = re.compile(r"^\s*[\w.]+\s*:\s", re.MULTILINE)
+KEY = re.compile(r"^[^\S\n]*[\w.]+[^\S\n]*:\s", re.MULTILINE)
 PART = r'"(?:[^"]|"")+"|[^."]+'
 TABLE_NAME = re.compile(rf"(?:({PART})\.)?({PART})")
 # This is a comment, so that release 1.4.0 still reads the file.
@@ -64,30 +63,24 @@ class Mask:
         return found[1].strip() if found else ""
 
 
-class _InvalidError(Exception):
+class _InvalidError(yaml_files.InvalidError):
     def __init__(self, node: Node, reason: str) -> None:
-        super().__init__(f"ligne {node.start_mark.line + 1} : {reason}.")
+        super().__init__(yaml_files.line(node), reason)
 
 
 def load(path: Path) -> Mask:
     """Read a mask file, or raise CitadelleError."""
-    return parse(path, spelling.decoded(path.read_bytes())[0])
+    return parse(path, yaml_files.read_text(path, LARGEST_BYTES, keep_spaces=True))
 
 
 def parse(path: Path, text: str) -> Mask:
     """Return the mask that a text describes; raise CitadelleError with the faulty line."""
     text = KEY.sub(lambda found: spelling.SPACES.sub(" ", found[0]), text)
-    if problem := yaml_text.problem(text):
-        raise CitadelleError(f"{path}, ligne {problem[0]} : {problem[1]}.")
     try:
-        top = yaml.compose(text, yaml_text.LOADER)
+        top = yaml_files.compose(text)
         return Mask(path, text, _entries(top) if top else {})
-    except yaml.YAMLError:
-        raise CitadelleError(
-            f"{path} : YAML illisible (second &modèle de ce nom, ou « --- »)."
-        ) from None
-    except _InvalidError as error:
-        raise CitadelleError(f"{path}, {error}") from None
+    except yaml_files.InvalidError as error:
+        raise CitadelleError(f"{path}, {error}.") from None
 
 
 def _entries(top: Node) -> dict[Name, Entry]:
@@ -162,9 +155,10 @@ def _expression(node: Node) -> str:
 
 
 def _boolean(node: Node) -> bool:
-    if not isinstance(node, ScalarNode) or _word(node) not in BOOLEANS:
-        raise _InvalidError(node, "attendu intended: true, ou intended: false")
-    return BOOLEANS[_word(node)]
+    try:
+        return yaml_files.scalar(spelling.parse_yes, node)
+    except yaml_files.InvalidError:
+        raise _InvalidError(node, "attendu intended: true, ou intended: false") from None
 
 
 def _word(node: ScalarNode) -> str:

@@ -174,6 +174,8 @@ class Catalog:
     roles: tuple[Role, ...] = ()
     # These are the age or SSH public keys to which archives are encrypted.
     archive_recipients: tuple[str, ...] = ()
+    # These names look like several run together; each comes with its kind and its line.
+    joined: tuple[tuple[str, str, int], ...] = field(default=(), compare=False, repr=False)
 
     def merged_over(self, implied: tuple[Database, ...]) -> Catalog:
         """Merge the catalog over the databases of ``.env``, and add the roles that it implies."""
@@ -183,21 +185,50 @@ class Catalog:
             audited = (*under.audited, *one.audited)
             known[one.name] = replace(one, owner=one.owner or under.owner, audited=audited)
         roles = {role.name: role for role in self.roles}
+        implied_profiles: dict[str, dict[str, Profile]] = {}
         for one in known.values():
             readers = ((slot.role, Profile.READ) for slot in one.slots)
             for name, profile in ((one.owner, Profile.OWNER), *readers):
-                role = roles.get(name, Role(name, line=one.line))
-                given = dict(role.databases)
+                role = roles.setdefault(name, Role(name, line=one.line))
+                if name not in implied_profiles:
+                    implied_profiles[name] = dict(role.databases)
+                given = implied_profiles[name]
                 given[one.name] = _highest(profile, given.get(one.name, profile))
-                roles[name] = replace(role, databases=tuple(given.items()))
+        for name, given in implied_profiles.items():
+            roles[name] = replace(roles[name], databases=tuple(given.items()))
         for role in self.roles:
             for name in role.groups:
                 roles.setdefault(name, Role(name, group=True, line=role.line))
         return replace(self, databases=tuple(known.values()), roles=tuple(roles.values()))
 
+    @cached_property
+    def databases_by_name(self) -> dict[str, Database]:
+        """Each database under its name."""
+        return {one.name: one for one in self.databases}
+
+    @cached_property
+    def roles_by_name(self) -> dict[str, Role]:
+        """Each role under its name."""
+        return {one.name: one for one in self.roles}
+
+    @cached_property
+    def owners(self) -> frozenset[str]:
+        """The roles that own a database."""
+        return frozenset(one.owner for one in self.databases)
+
+    @cached_property
+    def roles_with_owner_profile(self) -> frozenset[str]:
+        """The roles that own a database, or are given that profile on one."""
+        return frozenset(r.name for r in self.roles if Profile.OWNER in dict(r.databases).values())
+
+    @cached_property
+    def slot_readers(self) -> frozenset[str]:
+        """The roles that read a logical slot."""
+        return frozenset(slot.role for slot in self.slots)
+
     def database(self, name: str) -> Database:
         """Return the database with this name, or raise KeyError."""
-        return {one.name: one for one in self.databases}[name]
+        return self.databases_by_name[name]
 
     @property
     def secrets(self) -> list[SecretSetting]:
@@ -219,7 +250,7 @@ class Catalog:
         """The rule of each database that declares archives."""
         return {one.name: one.archives for one in self.databases if one.archives is not None}
 
-    @property
+    @cached_property
     def foreign(self) -> dict[int, tuple[str, int]]:
         """The address and port of each foreign server, by its port at the relay."""
         return {s.relay_port: (s.address, s.port) for one in self.databases for s in one.servers}
@@ -230,11 +261,12 @@ class Catalog:
 
     def groups_of(self, role: Role) -> list[Role]:
         """Return the groups that a role belongs to, directly or indirectly."""
-        found = [*role.groups]
-        known = {one.name: one for one in self.roles} if found else {}
+        found, seen = [*role.groups], {*role.groups}
         for name in found:
-            found += [group for group in known[name].groups if group not in found]
-        return [known[name] for name in found]
+            further = [group for group in self.roles_by_name[name].groups if group not in seen]
+            found += further
+            seen.update(further)
+        return [self.roles_by_name[name] for name in found]
 
     def profiles(self, role: Role) -> dict[str, Profile]:
         """Return a role's highest profile in each database, counting those of its groups."""
@@ -297,10 +329,10 @@ class Catalog:
         A declared role keeps its name, even if it is that of one of these two.
         """
         own = () if role.group else (role.name,)
-        if all(one.owner != role.name for one in self.databases):
+        if role.name not in self.owners:
             return own
         extra = (suffixed(role.name, end) for end in (SECOND_SUFFIX, READER_SUFFIX))
-        return (*own, *(name for name in extra if all(one.name != name for one in self.roles)))
+        return (*own, *(name for name in extra if name not in self.roles_by_name))
 
     def accesses(self, *, ldap: bool = False) -> list[Access]:
         """Return who may connect to each database, in order, by SCRAM or else by LDAP."""

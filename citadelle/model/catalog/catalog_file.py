@@ -1,26 +1,20 @@
-"""Read and validate ``databases.yml``; each error names its line.
-
-Values are read from the untyped YAML nodes, since a database may be named ``no`` or ``2024``.
-"""
+"""Read and validate ``databases.yml``; each error names its line."""
 
 from __future__ import annotations
 
-import difflib
 import re
 import unicodedata
-from collections.abc import Callable, Collection, Iterator, Mapping
-from datetime import date
+from collections.abc import Callable, Iterator
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-import yaml
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
-from citadelle.base import yaml_text
 from citadelle.base.errors import CitadelleError
 from citadelle.model.catalog import (
+    FILE,
     READ_ONLY,
     SESSION_STATES,
     Archives,
@@ -33,23 +27,39 @@ from citadelle.model.catalog import (
     Server,
     Slot,
     is_on,
-    refusal,
     secret_settings,
 )
 from citadelle.model.catalog.secret_settings import SecretSetting
-from citadelle.model.parsing import locales, pg_settings, public_keys, quoting, spelling, variables
+from citadelle.model.parsing import (
+    locales,
+    pg_settings,
+    public_keys,
+    quoting,
+    spelling,
+    text_files,
+    timestamps,
+    variables,
+    yaml_files,
+)
 from citadelle.model.parsing.network_variables import is_loopback, name_or_address
+from citadelle.model.parsing.yaml_files import (
+    InvalidError,
+    is_empty,
+    line,
+    list_of,
+    pairs,
+    scalar,
+    scalar_of,
+)
 
-Value = TypeVar("Value")
-Readers = Mapping[str, Callable[[Node], Any]]
 # Returns the value in a file of secret_settings.FOLDER, or raises ValueError with a French reason.
 ReadSecret = Callable[[str], str]
 
 # This is 8 KiB for each of the 500 databases that a cluster may have.
-LARGEST_BYTES = 4 * 2**20
+LARGEST_BYTES = 4 * text_files.MIB
 # This matches a search_path written as in postgresql.conf, which is invalid YAML: "$user", public
 PATH = re.compile(
-    r"""(?m)^( *search_path: +)("[^"'\n]*" *,(?:"[^"'\n]*"|[^#"':}\r\n])*?)(?= +#| *\r?$)"""
+    r"""(?m)^( *search_path: +)("[^"'\n]*" *,(?:"[^"'\n]*"|[^#"':}\r\n])*?)(?<! )(?= +#| *\r?$)"""
 )
 # These are the server encodings (PostgreSQL manual, 23.3.1) that ICU supports, plus SQL_ASCII.
 ENCODINGS = (
@@ -86,7 +96,7 @@ def load(file: Path, read_secret: ReadSecret = str) -> Catalog:
 def text(file: Path) -> str:
     """Return the file's text, whatever its encoding; an absent file gives an empty text."""
     try:
-        return spelling.SPACES.sub(" ", spelling.decoded(file.read_bytes())[0])
+        return yaml_files.read_text(file, LARGEST_BYTES)
     except FileNotFoundError:
         return ""
     except OSError as error:
@@ -95,29 +105,20 @@ def text(file: Path) -> str:
 
 def tree(content: str) -> Node | None:
     """Return the root YAML node; raise CitadelleError for invalid YAML."""
-    if problem := yaml_text.problem(content := PATH.sub(r"\1'\2'", content)):
-        raise CitadelleError(refusal(*problem))
-    try:
-        return yaml.compose(content, yaml_text.LOADER)
-    except yaml.MarkedYAMLError as error:
-        line = error.problem_mark.line + 1 if error.problem_mark else 1
-        raise CitadelleError(
-            refusal(line, "YAML illisible (second &modèle de ce nom, ou « --- »)")
-        ) from None
+    return yaml_files.Reader(FILE).root(PATH.sub(r"\1'\2'", content))
 
 
 def parse(content: str, read_secret: ReadSecret = str) -> Catalog:
     """Return what a text declares; raise CitadelleError as :func:`load` does."""
     reader, top = _Reader(read_secret), tree(content)
-    readers: Readers = {
-        "databases": partial(reader.each, reader.database),
-        "roles": partial(reader.each, reader.role),
+    readers: yaml_files.Readers = {
+        "databases": reader.databases,
+        "roles": reader.roles,
         "archive_recipients": _recipients,
     }
-    found = Catalog(**reader.fields(top, readers)) if top else Catalog()
-    if reader.problems:
-        raise CitadelleError("\n".join(reader.problems))
-    return found
+    sections = reader.fields(top, readers) if top else {}
+    reader.raise_problems()
+    return Catalog(**sections, joined=tuple(reader.joined))
 
 
 def name(value: str) -> str:
@@ -171,10 +172,6 @@ def _access(value: str) -> str:
     raise ValueError(f"accès « {value} » refusé ({Profile.WRITE}, {Profile.READ} ou {CLOSED})")
 
 
-def _yes(value: str) -> bool:
-    return spelling.parse_choice(value, ("oui", "non")) == "oui"
-
-
 def _number(least: int, most: int, value: str) -> int:
     digits = value.replace(" ", "")
     if not (digits.isascii() and digits.isdecimal() and least <= int(digits) <= most):
@@ -197,12 +194,7 @@ def _address(value: str) -> str:
 
 
 def _day(value: str) -> str:
-    try:
-        parts = re.split(r"[-/.]", value)
-        year, month, day = parts if len(parts[0]) == len("2027") else reversed(parts)
-        return date.fromisoformat(f"{year}-{month:0>2}-{day:0>2}").isoformat()
-    except ValueError:
-        raise ValueError(f"« {value} » n'est pas une date (2027-06-30 ou 30/06/2027)") from None
+    return timestamps.parse_day(value).isoformat()
 
 
 def _table(value: str) -> str:
@@ -242,110 +234,60 @@ def _libc(encoding: str, value: str) -> str:
     raise ValueError(f"« {value} » : en {encoding}, la libc a {known} ; sinon « locale » (ICU)")
 
 
-def _line(node: Node) -> int:
-    return int(node.start_mark.line) + 1
+def _joined_names(kind: str, node: Node) -> Iterator[tuple[str, str, int]]:
+    """Yield the names that YAML made of several words or lines, for want of a colon or a comma."""
+    for part in node.value if isinstance(node, SequenceNode) else [node]:
+        if not isinstance(part, ScalarNode) or part.style:
+            continue
+        is_one_item = part is not node and part.start_mark.line == part.end_mark.line
+        words = variables.listed(part.value) if part is node else [part.value]
+        for word in words:
+            if len(word.split()) > 1 and not is_one_item and spelling.unquoted(word) == word:
+                yield kind, unicodedata.normalize("NFC", word.removeprefix("+")), line(part)
 
 
-def _empty(node: Node) -> bool:
-    return isinstance(node, ScalarNode) and node.tag.endswith(":null")
+class _Reader(yaml_files.Reader):
+    """A parser of ``databases.yml``."""
 
-
-class _InvalidValueError(Exception):
-    """An invalid value; the message includes its line."""
-
-
-def _scalar(parse_: Callable[[str], Value], node: Node) -> Value:
-    if not isinstance(node, ScalarNode):
-        raise _InvalidValueError(refusal(_line(node), "une seule valeur attendue"))
-    try:
-        return parse_(spelling.unquoted(node.value))
-    except ValueError as problem:
-        raise _InvalidValueError(refusal(_line(node), str(problem))) from None
-
-
-def _one(parse_: Callable[[str], Value]) -> Callable[[Node], Value]:
-    return partial(_scalar, parse_)
-
-
-def _items(node: Node) -> list[Node]:
-    """Return the items of a YAML list or of a comma-separated string."""
-    if isinstance(node, SequenceNode):
-        return [*node.value]
-    if isinstance(node, MappingNode):
-        return [node]
-    words = () if _empty(node) else variables.listed(node.value)
-    return [ScalarNode("", word, node.start_mark) for word in words]
-
-
-def _list(parse_: Callable[[str], Value]) -> Callable[[Node], tuple[Value, ...]]:
-    return lambda node: tuple(dict.fromkeys(_scalar(parse_, item) for item in _items(node)))
-
-
-def _pairs(node: Node) -> Iterator[tuple[Node, Node]]:
-    """Yield the key and value nodes of a mapping; in a list, a name may have no value."""
-    for item in _items(node):
-        if isinstance(item, MappingNode):
-            own = [pair for pair in item.value if not pair[0].tag.endswith(":merge")]
-            names = [key.value for key, _ in own]
-            for _, merged in (pair for pair in item.value if pair not in own):  # <<: *model
-                yield from (pair for pair in _pairs(merged) if pair[0].value not in names)
-            yield from own
-        else:
-            yield item, ScalarNode(":null", "", item.start_mark)
-
-
-class _Reader:
-    """A parser of the file's nodes, which collects every problem."""
+    credentials_advice = "« invoke db.password » donne le sien"
 
     def __init__(self, read_secret: ReadSecret) -> None:
+        super().__init__(FILE)
         self.read_secret = read_secret
-        self.problems: list[str] = []
+        self.joined: list[tuple[str, str, int]] = []
 
-    def each(self, read: Callable[[Node, Node], Value], node: Node) -> tuple[Value, ...]:
-        """Call ``read`` on each key and value, and return the results; errors are collected."""
-        found, seen = [], set()
-        for key, value in _pairs(node):
-            try:
-                if (written := _scalar(str, key).removeprefix("+")) in seen:
-                    self.problems.append(refusal(_line(key), f"{written} est défini deux fois"))
-                seen.add(written)
-                found.append(read(key, value))
-            except _InvalidValueError as problem:
-                self.problems.append(str(problem))
-        return tuple(found)
+    def databases(self, node: Node) -> tuple[Database, ...]:
+        """Parse the section of the databases."""
+        self.joined += _joined_names("base", node)
+        return self.each(self.database, node)
 
-    def fields(self, node: Node, readers: Readers) -> dict[str, Any]:
-        """Return the values of a mapping's known keys; a key without a value is absent."""
-        spelt: dict[str, str] = {}
-
-        def read(key: Node, value: Node) -> tuple[str, Any] | None:
-            word = _scalar(partial(_known_key, readers), key)
-            if spelt.setdefault(word, key.value) != key.value:
-                raise _InvalidValueError(refusal(_line(key), f"{word} est défini deux fois"))
-            return None if _empty(value) else (word, readers[word](value))
-
-        return dict(filter(None, self.each(read, node)))
+    def roles(self, node: Node) -> tuple[Role, ...]:
+        """Parse the section of the roles."""
+        self.joined += _joined_names("rôle", node)
+        return self.each(self.role, node)
 
     def database(self, key: Node, node: Node) -> Database:
         """Parse one database."""
         found = self.fields(
             node,
             {
-                "owner": _one(_role_name),
-                "encoding": _one(_encoding),
-                "locale": _one(_locale),
+                "owner": scalar_of(_role_name),
+                "encoding": scalar_of(_encoding),
+                "locale": scalar_of(_locale),
                 **dict.fromkeys(LIBC, lambda value: value),
                 "extensions": partial(self.each, _extension),
                 "settings": self._settings,
-                "pool_mode": _one(
+                "pool_mode": scalar_of(
                     lambda word: spelling.parse_choice(word, ("transaction", "session"))
                 ),
-                "pool_size": _one(partial(_number, 1, 1000)),
-                "session_state": _one(lambda word: spelling.parse_choice(word, SESSION_STATES)),
-                "access": _one(_access),
-                "connection_limit": _one(partial(_number, 0, 5000)),
-                "reuse_sessions": _one(_yes),
-                **dict.fromkeys(AUDITED, _list(_table)),
+                "pool_size": scalar_of(partial(_number, 1, 1000)),
+                "session_state": scalar_of(
+                    lambda word: spelling.parse_choice(word, SESSION_STATES)
+                ),
+                "access": scalar_of(_access),
+                "connection_limit": scalar_of(partial(_number, 0, 5000)),
+                "reuse_sessions": scalar_of(spelling.parse_yes),
+                **dict.fromkeys(AUDITED, list_of(_table)),
                 "slots": partial(self.each, self._slot),
                 "servers": partial(self.each, self._server),
                 "archives": self._archives,
@@ -358,50 +300,54 @@ class _Reader:
             settings = dict(found.get("settings", ()))
             if not is_on(settings.setdefault(READ_ONLY, "on")):
                 text = f"« access: {access} » contredit le réglage {READ_ONLY} : ôtez l'un des deux"
-                raise _InvalidValueError(refusal(_line(key), text))
+                raise InvalidError(line(key), text)
             found["settings"] = (*settings.items(),)
         libc = partial(_libc, found.get("encoding", "UTF8"))
-        found |= {word: _scalar(libc, found[word]) for word in LIBC if word in found}
+        found |= {word: scalar(libc, found[word]) for word in LIBC if word in found}
         audited = tuple(
             (t, rights) for word, rights in AUDITED.items() for t in found.pop(word, ())
         )
-        return Database(_scalar(name, key), **found, audited=audited, line=_line(key))
+        return Database(scalar(name, key), **found, audited=audited, line=line(key))
 
     def role(self, key: Node, node: Node) -> Role:
         """Parse one role."""
         found = self.fields(
             node,
             {
-                "group": _one(_yes),
+                "group": scalar_of(spelling.parse_yes),
                 "databases": partial(
                     self.each,
-                    lambda base, profile: (_scalar(name, base), _scalar(_profile, profile)),
+                    lambda base, profile: (scalar(name, base), scalar(_profile, profile)),
                 ),
-                "groups": _list(_role_name),
-                "networks": _list(_network),
-                "connection_limit": _one(partial(_number, 0, 5000)),
-                "expires": _one(_day),
-                "list_databases": _one(_yes),
-                "login": _one(_yes),
-                "ldap": _one(_yes),
-                "dba": _one(_yes),
+                "groups": list_of(_role_name),
+                "networks": list_of(_network),
+                "connection_limit": scalar_of(partial(_number, 0, 5000)),
+                "expires": scalar_of(_day),
+                "list_databases": scalar_of(spelling.parse_yes),
+                "login": scalar_of(spelling.parse_yes),
+                "ldap": scalar_of(spelling.parse_yes),
+                "dba": scalar_of(spelling.parse_yes),
                 "settings": self._settings,
             },
         )
-        found.setdefault("group", _scalar(str, key).startswith("+"))
+        found.setdefault("group", scalar(str, key).startswith("+"))
         limits = ["networks", "expires", "connection_limit"]
         limits += [] if found.get("networks") else ["groups"]  # groups may carry network limits
-        named = ((_normalised_key(str(word.value)), _line(word)) for word, _ in _pairs(node))
+        named = (
+            (yaml_files.normalised_key(str(word.value)), line(word)) for word, _ in pairs(node)
+        )
         blank = tuple(one for one in named if one[0] in limits and found.get(one[0], ()) == ())
-        return Role(_scalar(_role_name, key), **found, blank=blank, line=_line(key))
+        return Role(scalar(_role_name, key), **found, blank=blank, line=line(key))
 
     def _settings(self, node: Node) -> Pairs:
         def read(key: Node, value: Node) -> tuple[str, str]:
             if isinstance(value, MappingNode):
-                found = self.fields(value, {secret_settings.KEY: _one(self._secret)})
-                return _scalar(partial(_custom_setting, bool(found)), key), found.popitem()[1]
+                found = self.fields(value, {secret_settings.KEY: scalar_of(self._secret)})
+                return scalar(partial(_custom_setting, bool(found)), key), found.popitem()[1]
             items = value.value if isinstance(value, SequenceNode) else [value]
-            return _scalar(_setting, key), ", ".join(_scalar(str, item) for item in items)
+            setting = scalar(_setting, key)
+            parse_value = partial(pg_settings.readable_value, setting)
+            return setting, ", ".join(scalar(parse_value, item) for item in items)
 
         return self.each(read, node)
 
@@ -413,28 +359,32 @@ class _Reader:
 
     def _archives(self, node: Node) -> Archives | None:
         readers = {
-            "monthly": _one(partial(_number, 0, 1200)),
-            "yearly": _one(partial(_number, 0, 100)),
+            "monthly": scalar_of(partial(_number, 0, 1200)),
+            "yearly": scalar_of(partial(_number, 0, 100)),
         }
         found = self.fields(node, readers) if isinstance(node, MappingNode) else None
         # A number left blank beside another would mean 0, which deletes archives.
-        if found is None or (found and any(_empty(value) for _, value in _pairs(node))):
+        if found is None or (found and any(is_empty(value) for _, value in pairs(node))):
             text = "archives : attendu des nombres, comme {monthly: 12, yearly: 10}"
-            raise _InvalidValueError(refusal(_line(node), text))
+            raise InvalidError(line(node), text)
         return Archives(**found) if found else None
 
     def _slot(self, key: Node, node: Node) -> Slot:
-        readers = {"role": _one(_role_name), "plugin": _one(_word), "all_tables": _one(_yes)}
+        readers = {
+            "role": scalar_of(_role_name),
+            "plugin": scalar_of(_word),
+            "all_tables": scalar_of(spelling.parse_yes),
+        }
         found = _require_key("role", key, self.fields(node, readers))
-        return Slot(_scalar(_slot_name, key), **found, line=_line(key))
+        return Slot(scalar(_slot_name, key), **found, line=line(key))
 
     def _server(self, key: Node, node: Node) -> Server:
-        port = _one(partial(_number, 1, 65535))
-        readers = {"database": _one(name), "address": _one(_address), "port": port}
+        port = scalar_of(partial(_number, 1, 65535))
+        readers = {"database": scalar_of(name), "address": scalar_of(_address), "port": port}
         found = _require_key(
             "address", key, _require_key("database", key, self.fields(node, readers))
         )
-        return Server(_scalar(name, key), **found, line=_line(key))
+        return Server(scalar(name, key), **found, line=line(key))
 
 
 def _recipients(node: Node) -> tuple[str, ...]:
@@ -450,33 +400,17 @@ def _recipients(node: Node) -> tuple[str, ...]:
         return found[0]
 
     items = node.value if isinstance(node, SequenceNode) else [node]
-    return tuple(dict.fromkeys(_scalar(key, item) for item in items))
+    return tuple(dict.fromkeys(scalar(key, item) for item in items))
 
 
 def _extension(key: Node, schema: Node) -> Extension:
-    where = "" if _empty(schema) else _scalar(name, schema)
+    where = "" if is_empty(schema) else scalar(name, schema)
     if spelling.SYNONYMS.get(where.lower(), where.lower()) in ("oui", "non"):
-        raise _InvalidValueError(
-            refusal(_line(key), f"{key.value} : son nom seul, ou suivi d'un schéma")
-        )
-    return Extension(_scalar(_word, key).lower().replace("pgvector", "vector"), where, _line(key))
+        raise InvalidError(line(key), f"{key.value} : son nom seul, ou suivi d'un schéma")
+    return Extension(scalar(_word, key).lower().replace("pgvector", "vector"), where, line(key))
 
 
 def _require_key(word: str, key: Node, found: dict[str, Any]) -> dict[str, Any]:
     if word not in found:
-        raise _InvalidValueError(refusal(_line(key), f"{key.value} : « {word} » manque"))
+        raise InvalidError(line(key), f"{key.value} : « {word} » manque")
     return found
-
-
-def _normalised_key(key: str) -> str:
-    return spelling.folded(key).replace("-", "_").replace(" ", "_")
-
-
-def _known_key(known: Collection[str], written: str) -> str:
-    if (word := _normalised_key(written)) in known:
-        return word
-    if re.search("pass|secret", word):
-        raise ValueError("aucun secret dans ce fichier : « invoke db.password » donne le sien")
-    close = difflib.get_close_matches(word, known, n=1)
-    hint = f"voulez-vous dire {close[0]} ?" if close else f"connues : {', '.join(known)}"
-    raise ValueError(f"clé inconnue {written} ({hint})")

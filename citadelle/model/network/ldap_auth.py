@@ -112,8 +112,7 @@ def _balanced(text: str) -> bool:
 
 def _role(s: Settings, role: Role) -> Iterator[str]:
     ldap, dba = s.catalog.is_ldap(role), s.catalog.is_dba(role)
-    readers = (slot.role for slot in s.catalog.slots)
-    if (ldap or dba) and role.name in (*s.databases.values(), *readers):
+    if (ldap or dba) and (role.name in s.catalog.owners or role.name in s.catalog.slot_readers):
         yield "ldap et dba sont pour des personnes, pas pour le rôle d'une base ou d'un slot"
     if role.ldap and not s.ldap_address:
         yield "ldap demande LDAP_ADDRESS, dans .env"

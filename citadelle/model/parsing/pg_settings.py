@@ -110,6 +110,7 @@ TEXT = re.compile(
 )
 NUMBER = r"-?[0-9]+(?:\.[0-9]+)?"
 QUANTITY = re.compile(r"(-?(?:[0-9]{1,3}(?:\s[0-9]{3})+|[0-9]+)(?:[.,][0-9]+)?)\s*([a-zµ]*)")
+POSTGRESQL_QUANTITY = re.compile(rf"{NUMBER} *(B|kB|MB|GB|TB|us|ms|s|min|h|d)?")
 # "1,000" may mean one or one thousand, and PostgreSQL would silently round it.
 AMBIGUOUS = re.compile(r"[1-9][0-9]{0,2},[0-9]{3}")
 BYTES = {"B": 1, "kB": 2**10, "MB": 2**20, "GB": 2**30, "TB": 2**40}
@@ -186,6 +187,16 @@ def parse_pairs(text: str) -> Iterator[tuple[str, str]]:
         if CONTROL.search(value):
             raise ValueError(f"« {name} » : ni saut de ligne ni caractère de contrôle")
         yield name, value if TEXT.fullmatch(name) else _canonical(name, value.strip())
+
+
+def readable_value(name: str, value: str) -> str:
+    """Translate the value of a database's or a role's setting as in PG_SETTINGS.
+
+    One that PostgreSQL already reads stays as typed, since the catalog keeps that very text.
+    """
+    if TEXT.fullmatch(name) or name == "search_path" or POSTGRESQL_QUANTITY.fullmatch(value):
+        return value
+    return _canonical(name, value)
 
 
 def _canonical(name: str, value: str) -> str:

@@ -69,6 +69,11 @@ def parse_choice(value: str, choices: Collection[str]) -> str:
     raise ValueError(f"« {value} » refusé (choix : {', '.join(choices)})")
 
 
+def parse_yes(value: str) -> bool:
+    """Tell whether a word means yes or no; else raise ValueError, in French."""
+    return parse_choice(value, ("oui", "non")) == "oui"
+
+
 def locale(value: str) -> str:
     """Return ``C``, ``C.UTF-8`` or a language tag in its usual case (RFC 5646, 2.1.1): fr-FR."""
     found = LOCALE.fullmatch(value.lower())

@@ -5,21 +5,24 @@
 
 from __future__ import annotations
 
-import difflib
 import re
-from collections.abc import Iterator, Mapping
+import sys
+import unicodedata
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
-from typing import Any
 
 import yaml
 
-from citadelle.base import yaml_text
 from citadelle.base.errors import CitadelleError
-from citadelle.model.parsing import spelling
+from citadelle.model.parsing import spelling, text_files, variables, yaml_files
 from citadelle.model.parsing.network_variables import is_address, is_host_name
 
+Values = Mapping[str, yaml.Node]
+
 FILE = "machines.yml"
+LARGEST_BYTES = 256 * text_files.KIB
 # The kinds of nodes, in the order in which a cluster starts.
 KINDS = ("etcd", "pg", "haproxy", "pgbouncer", "backup", "watch")
 TITLES = {"etcd": "etcd", "pg": "PostgreSQL", "haproxy": "HAProxy", "pgbouncer": "PgBouncer"}
@@ -34,7 +37,9 @@ DISKS: dict[str, dict[str, tuple[str, ...]]] = {
     "backup": {"repository": ("archive", "backup", "drill")},
 }
 # This matches an ssh(1) destination; one that began with a dash would be read as an option.
-DESTINATION = re.compile(r"[\w@.:/\[\]][\w@.:/\[\]-]*")
+DESTINATION = re.compile(r"[\w@.:/\[\]][\w@.:/%\[\]-]*")
+# known_hosts puts the host between brackets, and a directory's account may have an @ of its own.
+WITH_PORT = re.compile(r"(?:(?:ssh://)?(?P<account>[^:/]+)@)?\[?(?P<host>[\w.-]+)\]?:(?P<port>\d+)")
 
 
 def kind_of(node: str) -> str:
@@ -103,170 +108,211 @@ class Inventory:
         return next(machine for machine in self.machines if machine.name == name)
 
 
-class _Mapping(dict[str, Any]):
-    """A YAML mapping that remembers the line of each key."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.lines: dict[str, int] = {}
-
-
-class _Loader(yaml.SafeLoader):
-    """A YAML loader that refuses duplicate keys."""
-
-    def mapping(self, node: yaml.MappingNode) -> _Mapping:
-        """Build a mapping with string keys, and record their lines."""
-        found = _Mapping()
-        for key, value in node.value:
-            name, line = str(key.value), key.start_mark.line + 1
-            if name in found:
-                raise CitadelleError(refusal(line, f"{name} est défini deux fois"))
-            found[name], found.lines[name] = self.construct_object(value, deep=True), line
-        return found
-
-
-_Loader.add_constructor("tag:yaml.org,2002:map", _Loader.mapping)
-
-
 def load(file: Path) -> Inventory:
     """Read and check ``machines.yml``; CitadelleError with every problem found, one line each."""
     try:
-        return parse(spelling.SPACES.sub(" ", spelling.decoded(file.read_bytes())[0]))
+        return parse(yaml_files.read_text(file, LARGEST_BYTES))
     except FileNotFoundError:
         raise CitadelleError(f"{FILE} absent : lancez « invoke env » pour le créer.") from None
     except OSError as error:
-        raise CitadelleError(f"{file} illisible ({error}).") from None
+        raise CitadelleError(f"{file} illisible ({error.strerror}).") from None
 
 
 def parse(text: str) -> Inventory:
     """Return what a text describes; raise CitadelleError as :func:`load` does."""
-    if problem := yaml_text.problem(text):
-        raise CitadelleError(refusal(*problem))
-    try:
-        found = yaml.load(text, _Loader)  # noqa: S506  # a SafeLoader
-    except yaml.YAMLError as error:
-        mark = getattr(error, "problem_mark", None)
-        reason = str(error).partition("\n")[0]
-        line = mark.line + 1 if mark else 1
-        raise CitadelleError(refusal(line, f"YAML illisible ({reason})")) from None
-    reader = _Reader()
-    inventory = reader.inventory(found)
-    if reader.problems:
-        raise CitadelleError("\n".join(reader.problems))
+    reader = _Reader(FILE)
+    inventory = reader.inventory(reader.root(text))
+    reader.raise_problems()
     return inventory
 
 
-class _Reader:
-    """A parser of the loaded YAML, which collects every problem."""
+class _Reader(yaml_files.Reader):
+    """A parser of ``machines.yml``."""
 
-    def __init__(self) -> None:
-        self.problems: list[str] = []
-
-    def inventory(self, found: object) -> Inventory:
+    def inventory(self, root: yaml.Node | None) -> Inventory:
         """Parse the whole document."""
-        top = self._mapping(found, 1, "le fichier", ("datacenters", "machines"))
-        sites = top.get("datacenters")
-        if not isinstance(sites, list) or not sites or not all(map(_is_name, sites)):
-            self._report(top.lines.get("datacenters", 1), "datacenters : attendu, [dc1, remote]")
-            sites = []
+        top = self._mapping(root, 1, "le fichier", ("datacenters", "machines"))
+        sites_line = yaml_files.line(top["datacenters"]) if "datacenters" in top else 1
+        sites = self._datacenters(top.get("datacenters"), sites_line)
         machines: list[Machine] = []
         nodes: list[Node] = []
-        rows = self._mapping(top.get("machines"), top.lines.get("machines", 1), "machines")
-        for name, row in rows.items():
-            line = rows.lines[name]
+        for name, line, row in self._entries(top.get("machines"), 1, "machines"):
             keys = ("ssh", "address", "datacenter", "rack", "engine", "nodes")
             values = self._mapping(row, line, name, keys)
             machines.append(self._machine(name, line, values))
-            nodes += self._nodes(machines[-1], values, tuple(map(str, sites)))
+            nodes += self._nodes(machines[-1], values, sites)
         self._check_unique(nodes)
         nodes.sort(key=lambda node: (KINDS.index(node.kind), node.name))
-        line = top.lines.get("datacenters", 1)
-        return Inventory(tuple(map(str, sites)), tuple(machines), tuple(nodes), line)
+        return Inventory(sites, tuple(machines), tuple(nodes), sites_line)
 
-    def _machine(self, name: str, line: int, values: _Mapping) -> Machine:
-        ssh, address = str(values.get("ssh") or ""), str(values.get("address") or "")
-        if not _is_name(name):
-            self._report(line, f"« {name} » n'est pas un nom de machine (lettres, chiffres, « - »)")
-        if ssh and not DESTINATION.fullmatch(ssh):
-            self._report(values.lines["ssh"], f"ssh : « {ssh} » n'est pas une destination de ssh")
-        if address and not is_address(address):
-            self._report(values.lines["address"], f"address : « {address} » n'est pas une IPv4")
-        engine = str(values.get("engine") or "").strip().lower()
-        if engine not in ("", "docker", "podman"):
-            self._report(values.lines["engine"], f"engine : « {engine} » n'est ni docker ni podman")
-        return Machine(name, ssh, address, line, engine)
+    def _datacenters(self, node: yaml.Node | None, line: int) -> tuple[str, ...]:
+        """Return the datacentres, or none if one is refused, so that no node is blamed for it."""
+        items = yaml_files.items(node) if node else []
+        if not items or any(map(yaml_files.is_empty, items)):
+            self.report(line, "datacenters : attendu, [dc1, remote]")
+        sites = tuple(self._value(item, _datacenter) for item in items)
+        return sites if all(sites) else ()
 
-    def _nodes(self, machine: Machine, own: _Mapping, sites: tuple[str, ...]) -> Iterator[Node]:
-        if own.get("nodes") == {}:
+    def _machine(self, name: str, line: int, values: Values) -> Machine:
+        if not is_host_name(name):
+            self.report(line, f"« {name} » n'est pas un nom de machine : {_name_rule(name)}")
+        # « ssh: false » is a way to say that there is none.
+        given = {key: node for key, node in values.items() if not _is_false(node)}
+        ssh = self._value(given.get("ssh"), _destination)
+        address = self._value(given.get("address"), _address)
+        return Machine(name, ssh, address, line, self._value(given.get("engine"), _engine))
+
+    def _nodes(self, machine: Machine, own: Values, sites: tuple[str, ...]) -> Iterator[Node]:
+        rows = own.get("nodes")
+        if isinstance(rows, yaml.CollectionNode) and not rows.value:
             return  # a spare machine
-        line = own.lines.get("nodes", machine.line)
-        rows = self._mapping(own.get("nodes"), line, f"nœuds de {machine.name}")
-        for name, row in rows.items():
-            line = rows.lines[name]
+        own_site, own_rack = self._value(own.get("datacenter")), self._rack(own)
+        for name, line, row in self._entries(rows, machine.line, f"nœuds de {machine.name}"):
             if not NODE.fullmatch(name):
-                self._report(line, f"« {name} » : attendu {_kinds()}, et 1 à 9")
+                self.report(line, f"« {name} » : attendu {_kinds()}, et 1 à 9")
                 continue
-            extra = ["priority"] if kind_of(name) == "pg" else []
-            extra += ["disks"] if kind_of(name) in DISKS else []
-            values = self._mapping(
-                _Mapping() if row is None else row, line, name, ("datacenter", "rack", *extra)
-            )
-            site = str(values.get("datacenter") or own.get("datacenter") or "")
+            keys = ["datacenter", "rack"]
+            keys += ["priority"] if kind_of(name) == "pg" else []
+            keys += ["disks"] if kind_of(name) in DISKS else []
+            values = {} if yaml_files.is_empty(row) else self._mapping(row, line, name, keys)
+            site = self._value(values.get("datacenter")) or own_site
             if sites and site not in sites:
-                known = ", ".join(sites)
-                self._report(line, f"{name} : datacenter « {site} » inconnu (connus : {known})")
-            rack = str(values.get("rack") or own.get("rack") or machine.name)
-            priority = self._priority(name, line, values) if "priority" in extra else 0
-            disks = tuple(self._disks(name, values)) if "disks" in {*extra} & {*values} else ()
+                known = ", ".join(sites[: len(NUMBERS)])
+                self.report(line, f"{name} : datacenter « {site} » inconnu (connus : {known})")
+            rack = self._rack(values) or own_rack or machine.name
+            priority = self._priority(name, line, values) if "priority" in keys else 0
+            disks = tuple(self._disks(name, values["disks"])) if "disks" in values else ()
             yield Node(name, line, machine.name, site, rack, priority, disks)
 
-    def _disks(self, name: str, values: _Mapping) -> Iterator[tuple[str, str]]:
+    def _rack(self, values: Values) -> str:
+        """Return a rack as text. It is only compared with others, so it may be a list."""
+        node = values.get("rack")
+        if isinstance(node, yaml.CollectionNode) and node.value:
+            return " ".join(yaml.serialize(node).split())
+        return self._value(node)
+
+    def _disks(self, name: str, node: yaml.Node) -> Iterator[tuple[str, str]]:
         keys = tuple(DISKS[kind_of(name)])
-        rows = self._mapping(values["disks"], values.lines["disks"], f"disks de {name}", keys)
+        rows = self._mapping(node, yaml_files.line(node), f"disks de {name}", keys)
         for key in (key for key in keys if key in rows):
-            path = PurePosixPath(text := str(rows[key]))
+            text = str(rows[key].value) if isinstance(rows[key], yaml.ScalarNode) else ""
+            path = PurePosixPath(spelling.unquoted(text))
             if path.root == "/" and path.name and ".." not in path.parts and text.isprintable():
                 yield key, str(path)
             else:
                 wanted = "attendu, le point de montage d'un disque, comme /srv/disque1"
-                self._report(rows.lines[key], f"{name}, {key} : {wanted}")
+                self.report(yaml_files.line(rows[key]), f"{name}, {key} : {wanted}")
 
-    def _priority(self, name: str, line: int, values: _Mapping) -> int:
-        found = values.get("priority")
-        if isinstance(found, int) and 0 <= found <= MAX_PRIORITY:
-            return int(found)
-        self._report(line, f"{name} : priority attendue, de 0 (jamais promu) à {MAX_PRIORITY}")
+    def _priority(self, name: str, line: int, values: Values) -> int:
+        node = values.get("priority")
+        found = _whole_number(node) if isinstance(node, yaml.ScalarNode) else None
+        if found is not None and 0 <= found <= MAX_PRIORITY:
+            return found
+        self.report(line, f"{name} : priority attendue, de 0 (jamais promu) à {MAX_PRIORITY}")
         return 0
 
     def _check_unique(self, nodes: list[Node]) -> None:
         seen: dict[str, Node] = {}
         for node in nodes:
             if first := seen.get(node.name):
-                self._report(node.line, f"{node.name} est déjà sur {first.machine}")
+                self.report(node.line, f"{node.name} est déjà sur {first.machine}")
             seen[node.name] = node
 
+    def _value(self, node: yaml.Node | None, parse_text: Callable[[str], str] = str) -> str:
+        """Return a value as text; it is empty if it is absent or refused."""
+        if node is None or yaml_files.is_empty(node):
+            return ""
+        try:
+            return yaml_files.scalar(lambda text: parse_text(spelling.plain(text)), node)
+        except yaml_files.InvalidError as error:
+            self.report(error.line, error.reason)
+            return ""
+
     def _mapping(
-        self, found: object, line: int, what: str, known: tuple[str, ...] = ()
-    ) -> _Mapping:
-        """Check that a value is a mapping of known keys; a non-mapping gives an empty one."""
-        if not isinstance(found, _Mapping) or not (found or known):
-            self._report(line, f"{what} : des lignes « nom: … » attendues")
-            return _Mapping()
-        for name in found if known else ():
-            if name not in known:
-                close = difflib.get_close_matches(name, known, n=1)
-                hint = (
-                    f"voulez-vous dire {close[0]} ?" if close else f"connues : {', '.join(known)}"
-                )
-                self._report(found.lines[name], f"clé inconnue {name} ({hint})")
-        return found
+        self, node: yaml.Node | None, line: int, what: str, known: Collection[str]
+    ) -> Values:
+        """Return the values of a mapping of known keys; anything else gives an empty one."""
+        if isinstance(node, yaml.MappingNode):
+            return self.keys(node, known)
+        self.report(line, f"{what} : des lignes « nom: … » attendues")
+        return {}
 
-    def _report(self, line: int, text: str) -> None:
-        self.problems.append(refusal(line, text))
+    def _entries(
+        self, node: yaml.Node | None, line: int, what: str
+    ) -> tuple[tuple[str, int, yaml.Node], ...]:
+        """Return the name, the line and the value of each entry; there must be at least one."""
+
+        def read(key: yaml.Node, value: yaml.Node) -> tuple[str, int, yaml.Node]:
+            return yaml_files.scalar(spelling.plain, key), yaml_files.line(key), value
+
+        if isinstance(node, yaml.CollectionNode) and any(yaml_files.pairs(node)):
+            return self.each(read, node)
+        where = yaml_files.line(node) if node else line
+        self.report(where, f"{what} : des lignes « nom: … » attendues")
+        return ()
 
 
-def _is_name(found: object) -> bool:
-    return isinstance(found, str) and is_host_name(found)
+def _is_false(node: yaml.Node) -> bool:
+    return node.tag.endswith(":bool") and str(node.value).lower() in ("false", "no", "off")
+
+
+def _name_rule(name: str) -> str:
+    """Say what a name may hold, and suggest the nearest one."""
+    unaccented = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode()
+    nearest = re.sub("[^A-Za-z0-9]+", "-", unaccented).strip("-")
+    if nearest.isdecimal():
+        return "des chiffres seuls ne font pas un nom, ajoutez une lettre"
+    example = f" ; écrivez {nearest}" if is_host_name(nearest) else ""
+    return f"lettres sans accent, chiffres et « - », 63 au plus{example}"
+
+
+def _datacenter(name: str) -> str:
+    if not is_host_name(name):
+        raise ValueError(f"datacenters : « {name} » refusé : {_name_rule(name)}")
+    return name
+
+
+def _destination(text: str) -> str:
+    """Return a destination that ssh(1) understands: it reads a port only in a URI."""
+    if text and not DESTINATION.fullmatch(text):
+        raise ValueError(
+            f"ssh : {variables.shown(text)} n'est pas une destination de ssh : attendu "
+            "compte@serveur ou compte@serveur:port ; les options vont dans ~/.ssh/config"
+        )
+    found = WITH_PORT.fullmatch(text)
+    if found is None:
+        return text
+    try:
+        port = variables.parse_quantity(found["port"], 1, 65535, variables.COUNT)
+    except ValueError as problem:
+        raise ValueError(f"ssh : le port {problem}") from None
+    account = f"{found['account'].replace('@', '%40')}@" if found["account"] else ""
+    return f"ssh://{account}{found['host']}:{port}"
+
+
+def _address(text: str) -> str:
+    if text and not is_address(text):
+        raise ValueError(
+            f"address : « {text} » n'est pas une IPv4 (sans masque, port ni zéro en tête)"
+        )
+    return text
+
+
+def _engine(text: str) -> str:
+    if text.lower() not in ("", "docker", "podman"):
+        raise ValueError(f"engine : « {text} » n'est ni docker ni podman")
+    return text.lower()
+
+
+def _whole_number(node: yaml.ScalarNode) -> int | None:
+    """Read a decimal number, or else what YAML takes for one, such as ``0x10`` or ``no``."""
+    with suppress(ValueError):
+        typed = spelling.unquoted(node.value)
+        return variables.parse_quantity(typed, 0, sys.maxsize, variables.COUNT)
+    if node.tag.endswith((":int", ":bool")):
+        with suppress(ValueError, LookupError):
+            return int(yaml.constructor.SafeConstructor().construct_object(node))
+    return None
 
 
 def fill_example(example: str, changes: Mapping[str, object]) -> str:

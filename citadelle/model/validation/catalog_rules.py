@@ -8,7 +8,7 @@ from citadelle.model.catalog import GROUP_PROFILES, Database, Profile, Role, is_
 from citadelle.model.network import ldap_auth
 from citadelle.model.parsing import quoting
 from citadelle.model.parsing.variables import WORKLOAD_DATABASES
-from citadelle.model.settings import KINDS, Settings, tuning
+from citadelle.model.settings import KINDS, Settings
 from citadelle.model.topology import PG_RESERVED, Topology
 
 SYSTEM_DATABASES = ("postgres", "template0", "template1", "pgbouncer")
@@ -22,20 +22,30 @@ DIRECT = 20
 # The largest number of databases that is supported (docs/bases.md). It is no error here, since a
 # cluster that already has more must go on: only the creation of another one is refused.
 MAX_DATABASES = 500
+# The time to check a chain of groups grows with the square of its length.
+GROUP_DEPTH = 40
 
 
 def errors(topology: Topology) -> Iterator[str]:
     """Yield every error, with its line in ``databases.yml`` where it has one."""
     s = topology.settings
-    shown: dict[str, str] = {}
-    for database in s.catalog.databases:
-        for problem in (*_name_clashes(database, shown), *_database(s, database)):
-            yield refusal(database.line, problem)
-        yield from (*_slots(s, database), *_extensions_and_servers(s, database))
     for role in s.catalog.roles:
-        yield from (
-            refusal(role.line, problem) for problem in (*_role(s, role), *_memberships(s, role))
-        )
+        if _is_nested_too_deep(s, role):
+            text = f"{role.name} : plus de {GROUP_DEPTH} niveaux de groupes imbriqués : ôtez-en"
+            yield refusal(role.line, text)
+            return
+    shown: dict[str, str] = {}
+    slot_names: set[str] = set()
+    accented = {base for r in s.catalog.roles if not r.name.isascii() for base, _ in r.databases}
+    for database in s.catalog.databases:
+        for problem in (*_name_clashes(database, shown), *_database(s, database, accented)):
+            yield refusal(database.line, problem)
+        yield from (*_slots(s, database, slot_names), *_extensions_and_servers(s, database))
+    yield from _second_cron(s)
+    reserved = {*SYSTEM_ROLES, *cluster_users(s)}
+    for role in s.catalog.roles:
+        for problem in (*_role(s, role, reserved), *_memberships(s, role)):
+            yield refusal(role.line, problem)
     yield from _derived_name_clashes(s)
     yield from ldap_auth.errors(s)
     yield from _connections(topology)
@@ -51,6 +61,16 @@ def too_many(s: Settings) -> Iterator[str]:
         )
 
 
+def _is_nested_too_deep(s: Settings, role: Role) -> bool:
+    level, seen = set(role.groups), set(role.groups)
+    for _ in range(GROUP_DEPTH):
+        level = {group for name in level for group in s.catalog.roles_by_name[name].groups} - seen
+        if not level:
+            return False
+        seen |= level
+    return True
+
+
 def _is_reserved(name: str) -> bool:
     return name.startswith("citadelle_") and name not in WORKLOAD_DATABASES
 
@@ -64,7 +84,8 @@ def _name_clashes(database: Database, shown: dict[str, str]) -> Iterator[str]:
             yield f"« {entry} » désigne déjà, chez PgBouncer, la base « {other} »"
 
 
-def _database(s: Settings, database: Database) -> Iterator[str]:
+def _database(s: Settings, database: Database, accented: set[str]) -> Iterator[str]:
+    """Check one database; ``accented`` names those that have a role with an accent."""
     if database.name == s.app_database and database.owner != s.app_user:
         yield f"« {database.name} » est à APP_USER, {s.app_user} (.env)"
     if database.encoding == "SQL_ASCII" and database.locale not in ("", "C"):
@@ -73,12 +94,17 @@ def _database(s: Settings, database: Database) -> Iterator[str]:
         yield f"C.UTF-8 ne va pas avec l'encodage {database.encoding} : « locale: C »"
     if database.locale and database.lc_collate:
         yield "« locale » (ICU) ou « lc_collate » (libc), pas les deux"
-    roles = (r.name for r in s.catalog.roles if database.name in dict(r.databases))
-    if database.encoding not in ("", "UTF8") and not "".join((database.name, *roles)).isascii():
+    has_accent = not database.name.isascii() or database.name in accented
+    if database.encoding not in ("", "UTF8") and has_accent:
         # All databases share these names, which have no encoding (PostgreSQL manual, 23.3.3).
         yield f"en {database.encoding}, ni la base ni ses rôles n'ont d'accent dans leur nom"
-    if (cron := s.catalog.having("pg_cron")) and database in cron[1:]:
-        yield f"pg_cron ne sert qu'une base du cluster, et « {cron[0].name} » l'a déjà"
+
+
+def _second_cron(s: Settings) -> Iterator[str]:
+    cron = s.catalog.having("pg_cron")
+    for database in cron[1:]:
+        text = f"pg_cron ne sert qu'une base du cluster, et « {cron[0].name} » l'a déjà"
+        yield refusal(database.line, text)
 
 
 def _extensions_and_servers(s: Settings, database: Database) -> Iterator[str]:
@@ -93,19 +119,20 @@ def _extensions_and_servers(s: Settings, database: Database) -> Iterator[str]:
             yield refusal(server.line, f"{server.name} : le relais ne le distingue pas d'un autre")
 
 
-def _slots(s: Settings, database: Database) -> Iterator[str]:
+def _slots(s: Settings, database: Database, taken: set[str]) -> Iterator[str]:
     for slot in database.slots:
-        if next(one for one in s.catalog.slots if one.name == slot.name) is not slot:
+        if slot.name in taken:
             yield refusal(slot.line, f"une autre base a déjà un slot {slot.name}")
-        if tuning.shared(s)["wal_level"] != "logical":
+        taken.add(slot.name)
+        if dict(s.pg_settings).get("wal_level", "logical") != "logical":
             yield refusal(slot.line, "un slot demande wal_level=logical : ôtez-le de PG_SETTINGS")
         if not is_on(dict(s.pg_settings).get("hot_standby_feedback", "on")):
             yield refusal(slot.line, "un slot demande hot_standby_feedback=on (PG_SETTINGS)")
-        if slot.role in s.databases.values():
+        if slot.role in s.catalog.owners:
             yield refusal(
                 slot.line, f"« {slot.role} » y perdrait PgBouncer : prenez un compte à part"
             )
-        if any(role.group for role in s.catalog.roles if role.name == slot.role):
+        if s.catalog.roles_by_name[slot.role].group:
             yield refusal(slot.line, f"« {slot.role} » est un groupe : nommez un compte")
 
 
@@ -126,9 +153,9 @@ def cluster_users(s: Settings) -> set[str]:
     return users - {s.app_user}
 
 
-def _role(s: Settings, role: Role) -> Iterator[str]:
+def _role(s: Settings, role: Role, reserved: set[str]) -> Iterator[str]:
     name = role.name
-    if role.line and (name in (*SYSTEM_ROLES, *cluster_users(s)) or _is_reserved(name)):
+    if role.line and (name in reserved or _is_reserved(name)):
         yield f"le rôle « {name} » est réservé à PostgreSQL ou au cluster : prenez un autre nom"
     elif name.startswith("pg_"):
         yield f"« {name} » : PostgreSQL garde les rôles en pg_ ; donnez plutôt un profil"
@@ -141,21 +168,28 @@ def _role(s: Settings, role: Role) -> Iterator[str]:
 
 
 def _memberships(s: Settings, role: Role) -> Iterator[str]:
-    name, known = role.name, {one.name: one for one in s.catalog.roles}
+    name, known = role.name, s.catalog.roles_by_name
     for database, _ in role.databases:
         if database not in s.databases:
             yield f"{name} : la base « {database} » n'est pas déclarée"
     for group in role.groups:
-        if all(one.name != group for one in s.declared.roles):
+        if group not in s.declared.roles_by_name:
             yield f"{name} : le groupe « {group} » n'est pas déclaré (« +{group}: »)"
         elif not known[group].group:
             yield f"{name} : « {group} » est un compte, pas un groupe (« +{group}: »)"
+    groups = {group.name for group in s.catalog.groups_of(role)}
+    if (groups | {name}) & s.catalog.roles_with_owner_profile:
+        yield from _profiles_below_ownership(s, role)
+    if name in groups:
+        yield f"« {name} » est son propre membre"
+
+
+def _profiles_below_ownership(s: Settings, role: Role) -> Iterator[str]:
+    """Refuse a lower profile on a database whose owner's privileges the role has anyway."""
     profiles = {b: p for b, p in s.catalog.profiles(role).items() if b in s.databases}
     owners = {s.databases[base] for base, profile in profiles.items() if profile is Profile.OWNER}
     for base in (b for b, p in profiles.items() if p != Profile.OWNER and s.databases[b] in owners):
-        yield f"{name} a déjà les droits de {s.databases[base]}, qui a aussi « {base} »"
-    if role in s.catalog.groups_of(role):
-        yield f"« {name} » est son propre membre"
+        yield f"{role.name} a déjà les droits de {s.databases[base]}, qui a aussi « {base} »"
 
 
 def _derived_name_clashes(s: Settings) -> Iterator[str]:
@@ -169,7 +203,8 @@ def _derived_name_clashes(s: Settings) -> Iterator[str]:
 
 def _connections(topology: Topology) -> Iterator[str]:
     s = topology.settings
-    promised = sum(one.pool_size or s.pool_floor for one in s.catalog.databases)
+    floor = s.pool_floor
+    promised = sum(one.pool_size or floor for one in s.catalog.databases)
     needed = len(topology.pgbouncer) * (promised + s.lookup_connections) + PG_RESERVED + DIRECT
     if promised > s.pgbouncer_pool_size and needed > s.pg_max_connections:
         yield refusal(

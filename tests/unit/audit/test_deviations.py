@@ -47,10 +47,10 @@ def test_entry_is_read(tmp_path: Path) -> None:
     ("entry", "problem"),
     [
         ({k: v for k, v in ENTRY.items() if k != "justification"}, "« justification » manque"),
-        (ENTRY | {"justification": " "}, "« justification » illisible"),
-        (ENTRY | {"revoir_avant": "bientôt"}, "« revoir_avant » illisible"),
-        (ENTRY | {"relu": "moi"}, "clé inconnue « relu »"),
-        (ENTRY | {"selon_la_machine": "oui"}, "true ou false"),
+        (ENTRY | {"justification": " "}, "« justification » manque"),
+        (ENTRY | {"revoir_avant": "bientôt"}, "ligne 5 : « bientôt » n'est pas une date"),
+        (ENTRY | {"relu": "moi"}, "clé inconnue relu "),
+        (ENTRY | {"selon_la_machine": "parfois"}, "choix : oui, non"),
         ("XX-01", "n'est pas un écart"),
     ],
 )
@@ -111,11 +111,39 @@ def test_entry_without_object_here_does_not_expire() -> None:
     assert len(list(deviations.stale(varying, {"XX-01": False}, late))) == 1
 
 
-@pytest.mark.parametrize("content", [b"- le: 2027-02-30", "- relu_par: é".encode("latin-1")])
-def test_bad_date_or_encoding_is_refused(tmp_path: Path, content: bytes) -> None:
-    file = _file(tmp_path)
-    file.write_bytes(content)
-    with pytest.raises(CitadelleError, match="illisible"):
+TYPED = """- contrôle: xx-01
+  justification: « Parce que », dit le « comité »
+  relu par: responsable
+  le: 1er novembre 2026
+  revoir_avant: 01/12/2026
+  sur_une_machine: non
+"""
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+def test_file_typed_in_french_on_windows_is_read(tmp_path: Path, encoding: str) -> None:
+    (file := _file(tmp_path)).write_bytes(TYPED.replace("\n", "\r\n").encode(encoding))
+    justification = "« Parce que », dit le « comité »"
+
+    assert deviations.load(file) == {
+        "XX-01": Deviation(**{**vars(ACCEPTED), "justification": justification})
+    }
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        (TYPED + TYPED.replace("- ", "  ", 1), "ligne 7 : contrôle est défini deux fois"),
+        (TYPED.replace("01/12/2026", "2027-02-30"), "ligne 5 : « 2027-02-30 » n'est pas une date"),
+        (TYPED.replace("01/12/2026", "01/12/26"), "n'est pas une date"),
+        (TYPED.replace(" novembre 2026", " novembre"), "n'est pas une date"),
+    ],
+    ids=["forgotten dash", "no such day", "short year", "no year"],
+)
+def test_mistake_is_refused_at_its_line(tmp_path: Path, text: str, problem: str) -> None:
+    (file := _file(tmp_path)).write_text(text, encoding="utf-8")
+
+    with pytest.raises(CitadelleError, match=problem):
         deviations.load(file)
 
 

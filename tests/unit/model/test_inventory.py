@@ -61,6 +61,15 @@ def test_nodes_are_in_their_own_order() -> None:
         ("192.0.2.2", "192.0.2.256", "ligne 5 : address : « 192.0.2.256 » n'est pas une IPv4"),
         ("admin@srv1", "-oProxyCommand=x", "ligne 3 : ssh : « -oProxyCommand=x » n'est pas une"),
         ("srv2:", "srv 2:", "ligne 4 : « srv 2 » n'est pas un nom de machine"),
+        ("[dc1,", "[Créteil,", "ligne 1 : datacenters : « Créteil » refusé : lettres sans accent"),
+        ("[dc1,", "[Salle Été,", "écrivez Salle-Ete"),
+        ("[dc1,", "[94,", "des chiffres seuls ne font pas un nom"),
+        ("[dc1,", "[~,", "ligne 1 : datacenters : attendu"),
+        ("admin@srv1", "admin@srv1 -p 2222", "attendu compte@serveur ou compte@serveur:port"),
+        ("admin@srv1", "'srv1:99999'", "ligne 3 : ssh : le port « 99999 » n'est pas un nombre"),
+        ("priority: 0", "priority: 1.5", "ligne 8 : pg2 : priority attendue"),
+        ("priority: 0", "priority: -1", "ligne 8 : pg2 : priority attendue"),
+        ("rack: a,", "rack: a, Rack: b,", "ligne 3 : rack est défini deux fois"),
         ("nodes:\n", "nodes: [\n", "YAML illisible"),
         ("remote]", "remote\0]", "ligne 1 : YAML illisible"),
         (TWO.partition("machines:")[2], " {}\n", "ligne 2 : machines : des lignes « nom: … »"),
@@ -92,3 +101,51 @@ def test_filled_example_keeps_its_comments() -> None:
         "      pg4: {rack: d}",
     ]
     assert len(new) == len(old)
+
+
+@pytest.mark.parametrize(
+    ("typed", "priority"),
+    [("050", 50), ("090", 90), ("'50'", 50), ("1 000", 1000), ("0x10", 16), ("no", 0)],
+)
+def test_priority_is_decimal(typed: str, priority: int) -> None:
+    found = inventory.parse(TWO.replace("priority: 9", f"priority: {typed}"))
+
+    assert found.node("pg1").priority == priority
+
+
+@pytest.mark.parametrize("rack", ["0", "010", "1.10", "2024-13-01", "12:30", "no", "[a, 1]"])
+def test_rack_is_the_text_that_was_typed(rack: str) -> None:
+    text = TWO.replace("rack: a", f"rack: {rack}").replace("srv2:", f"srv2:\n    rack: {rack}")
+
+    assert {node.rack for node in inventory.parse(text).nodes} == {rack}
+
+
+@pytest.mark.parametrize(
+    ("typed", "destination"),
+    [
+        ("admin@srv1:2222", "ssh://admin@srv1:2222"),
+        ("192.0.2.1:2222", "ssh://192.0.2.1:2222"),
+        ("'[srv1]:2222'", "ssh://srv1:2222"),
+        ("anne@chu.example@srv1:2222", "ssh://anne%40chu.example@srv1:2222"),
+        ("ssh://admin@srv1:2222", "ssh://admin@srv1:2222"),
+        ("ssh://srv1:2222", "ssh://srv1:2222"),
+        ("admin@2001:db8::1", "admin@2001:db8::1"),
+        ("false", ""),
+    ],
+)
+def test_port_of_ssh_goes_into_a_uri(typed: str, destination: str) -> None:
+    found = inventory.parse(TWO.replace("    address: 192", f"    ssh: {typed}\n    address: 192"))
+
+    assert found.machine("pg2").ssh == destination
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("[dc1, remote]", "dc1, remote"),
+        ("datacenter: remote", "Datacenter: « remote »"),
+        ("datacenter: remote", "<<: {datacenter: remote}"),
+    ],
+)
+def test_spellings_of_databases_yml_are_accepted(old: str, new: str) -> None:
+    assert inventory.parse(TWO.replace(old, new)) == inventory.parse(TWO)

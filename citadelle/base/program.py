@@ -24,7 +24,9 @@ def set_name(name: str, commands: Iterable[str]) -> None:
     if name != INVOKE:
         words = "|".join(map(re.escape, commands))
         pattern = rf"(?:\./bootstrap |(?<![\w./-])){INVOKE}(?=\s+(?:{words})(?![\w-]))"
-        _replacements.update({pattern: name, **_WITHOUT_CHECKOUT})
+        # French drops a vowel before « invoke », but not before the other name.
+        elision = rf"(?:(?<=\bd)|(?<=qu))'(?=« {re.escape(name)} )"
+        _replacements.update({pattern: name, elision: "e ", **_WITHOUT_CHECKOUT})
 
 
 def rewrite_commands(text: str) -> str:

@@ -31,8 +31,6 @@ PARSER_ERRORS = {
         "« {} » : pas de complétion pour ce shell (connus : {})"
     ),
 }
-# Invoke has no optional positional argument.
-OPTIONAL_ARGUMENTS = dict.fromkeys(("machines.resume", "machines.reboot"), "--machine")
 
 
 class ProjectLoader(FilesystemLoader):
@@ -89,11 +87,11 @@ class InvokeProgram(Program):
         words = self.core.unparsed
         for index, (task, word) in enumerate(pairwise(words), 1):
             if (
-                task in OPTIONAL_ARGUMENTS
+                task in usage.OPTIONAL_ARGUMENTS
                 and not word.startswith("-")
                 and word not in self._known_words()
             ):
-                words[index] = f"{OPTIONAL_ARGUMENTS[task]}={word}"
+                words[index] = f"{usage.OPTIONAL_ARGUMENTS[task]}={word}"
         with self._translate_errors():
             super().parse_tasks()
 

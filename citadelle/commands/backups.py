@@ -52,7 +52,7 @@ GOES_ON = "elle continue sur le dépôt, et la même commande s'y rattache"
 @task(
     name="take",
     default=True,
-    help={"kind": f"{', '.join(BACKUP_TYPES)} : ce qui a changé depuis la dernière, par défaut."},
+    help={"kind": f"Au choix : {', '.join(BACKUP_TYPES)} ; incrémentale sinon."},
 )
 def backup(_c: Context, kind: str = "incrémentale") -> None:
     """Sauvegarder maintenant, depuis un réplica.

@@ -39,7 +39,7 @@ RESTARTS = "Chaque nœud qui redémarre coupera ses sessions, sauf celles du mod
 DRAIN_HELP = {"drain": "Secondes laissées aux clients pour quitter un PgBouncer."}
 WAIT_HELP = {
     "wait": f"Secondes d'attente des transactions longues, avant de renoncer ({WAIT_SECONDS}).",
-    "terminate_after": "Arrêter celles qui durent encore après tant de secondes d'attente.",
+    "terminate_after": "Arrêter les transactions longues après tant de secondes d'attente.",
 }
 
 

@@ -92,7 +92,12 @@ def sh(_c: Context, node: str) -> None:
         _enter(cluster.topology.container(node), "bash")
 
 
-@task(help={"check": "Dire seulement ce qui est présent ou manque.", "dry_run": "Ne rien faire."})
+@task(
+    help={
+        "check": "Dire seulement ce qui est présent ou manque.",
+        "dry_run": "Dire ce qui serait installé, sans rien changer.",
+    }
+)
 def tools(c: Context, check: bool = False, dry_run: bool = False) -> None:
     """Installer les outils de diagnostic hors conteneurs."""
     option = "--check" if check else "--dry-run" if dry_run else ""

@@ -69,7 +69,8 @@ def upgrade(
 ) -> None:
     """Changer de version majeure de PostgreSQL ; les sessions directes sont coupées.
 
-    Exemples : invoke upgrade --to 18 --rehearse, puis invoke upgrade --to 18
+    Exemples : invoke upgrade --to 18 --rehearse
+    invoke upgrade --to 18
     """
     from citadelle.apply import bootstrap
     from citadelle.observe import operations

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Mapping
 
 from invoke.collection import Collection
-from invoke.parser.context import ParserContext
+from invoke.parser.argument import Argument
+from invoke.parser.context import ParserContext, flag_key, to_flag
 from rich.markup import escape
 from rich.padding import Padding
 from rich.table import Table
@@ -34,6 +36,10 @@ OPTIONS = {
     "--version": "La version.",
     "--print-completion-script SHELL": "La complétion pour bash, zsh ou fish.",
 }
+# Invoke has no optional positional argument.
+OPTIONAL_ARGUMENTS = dict.fromkeys(("machines.resume", "machines.reboot"), "--machine")
+# In a docstring, an example follows « Exemple : » or begins a line, and runs to the next one.
+EXAMPLE_START = re.compile(r"\s+(?=Exemples? :)|(?:\n|(?<=Exemple :) |(?<=Exemples :) )(?=invoke )")
 
 
 def by_topic(tasks: Collection) -> dict[str, list[str]]:
@@ -71,12 +77,18 @@ def print_commands(tasks: Collection, group: str = "") -> None:
 
 def print_command(binary: str, tasks: Collection, name: str, context: ParserContext) -> None:
     """Print what one command does, and its options."""
-    needed = [str(one.name).upper() for one in context.positional_args]
-    options = {_french(flags): text or "" for flags, text in context.help_tuples()}
-    _line(["Usage :", binary, name, *needed, "[OPTIONS]" if options else ""])
+    arguments = sorted(context.flags.values(), key=flag_key)
+    options = {_flags(argument): argument.help or "" for argument in arguments}
+    # Invoke calls a repeatable option positional too, but takes it only after its flag.
+    words = [str(one.name).upper() for one in context.positional_args if one.kind is not list]
+    if name in OPTIONAL_ARGUMENTS:
+        words.append(f"[{OPTIONAL_ARGUMENTS[name].removeprefix('--').upper()}]")
+    if options:
+        words.append("[OPTIONS]")
+    console.print(escape(" ".join(["Usage :", binary, name, *words])))
     for paragraph in _text(tasks, name).split("\n\n"):
         console.print()
-        _line(paragraph.splitlines())
+        _print_paragraph(paragraph)
     _section("Options", options)
 
 
@@ -84,12 +96,24 @@ def _text(tasks: Collection, name: str) -> str:
     return inspect.getdoc(tasks[name]) or ""
 
 
-def _line(words: Iterable[str]) -> None:
-    console.print(escape(" ".join(filter(None, words))))
+def _print_paragraph(paragraph: str) -> None:
+    """Reflow the sentences, but give each example a whole line, so that it can be copied."""
+    for part in filter(None, EXAMPLE_START.split(paragraph)):
+        text = escape(" ".join(part.split()))
+        if part.startswith("invoke "):
+            console.print(f"  {text}", soft_wrap=True)
+        else:
+            console.print(text)
 
 
-def _french(flags: str) -> str:
-    return flags.replace("STRING", "VALEUR").replace("INT", "NOMBRE")
+def _flags(argument: Argument) -> str:
+    """Return an option's flags, the short one first, with the kind of value that they take."""
+    # Invoke may choose the dash of a name as its short flag, which gives a bare « -- ».
+    flags = sorted((to_flag(name) for name in argument.names if name != "-"), key=len)
+    if not argument.takes_value:
+        return ", ".join(flags)
+    value = "NOMBRE" if isinstance(argument.default, int | float) else "VALEUR"
+    return ", ".join(flags) + f"={value}"
 
 
 def _section(title: str, rows: Mapping[str, str], width: int = 0) -> None:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     positional=["name"],
     help={
         "name": "Son nom, par exemple vector.",
-        "base": "La base ; sans elle, ce qu'il y a.",
+        "base": "La base ; sans elle, la commande liste les extensions disponibles.",
         "schema": "Son schéma ; sinon public.",
         "update": "La porter à la version de l'image ; sans --base, dans toutes les bases.",
     },

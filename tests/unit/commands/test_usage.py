@@ -68,6 +68,40 @@ def test_help_of_a_task(citadelle, name):
 
 
 @pytest.mark.parametrize(
+    ("name", "line"),
+    [
+        ("restore", '  citadelle restore --aside --to "2026-12-17 10:41"'),
+        ("upgrade", "  citadelle upgrade --to 18 --rehearse"),
+        ("roll", "  citadelle roll --node pgbouncer1"),
+        (
+            "db.dump",
+            '  citadelle db.dump dpi --at "hier 18 h" --recipient recette.pub'
+            " --mask dpi.masque.yml",
+        ),
+        ("rotate", "Usage : citadelle rotate [OPTIONS]"),
+        ("machines.reboot", "Usage : citadelle machines.reboot [MACHINE] [OPTIONS]"),
+        ("db.clone", "Usage : citadelle db.clone SOURCE NAME [OPTIONS]"),
+    ],
+)
+def test_examples_and_usage_are_whole_lines(citadelle, name, line):
+    assert line in citadelle(name, "--help")[1].splitlines()
+
+
+@pytest.mark.parametrize(
+    ("name", "flags"),
+    [
+        ("restore", "-i, --timeline=NOMBRE"),
+        ("stress", "-d, --duration=NOMBRE"),
+        ("psql", "-c, --command=VALEUR"),
+        ("db.add", "--pool-size=VALEUR"),
+        ("up", "-y, --yes"),
+    ],
+)
+def test_option_shows_whether_it_takes_a_value(citadelle, name, flags):
+    assert f"\n  {flags}  " in citadelle(name, "--help")[1]
+
+
+@pytest.mark.parametrize(
     ("typed", "meant"),
     [("cert", "certs"), ("roll --pendng", "--pending"), ("--verison", "--version")],
 )
@@ -87,6 +121,10 @@ def test_nearest_spelling_is_suggested(citadelle, typed, meant):
             "« citadelle up », puis citadelle db.add",
         ),
         ("base « invoke » ou « invoke upper »", "base « invoke » ou « invoke upper »"),
+        (
+            "ce qu'« invoke up » lit d'« invoke up »",
+            "ce que « citadelle up » lit de « citadelle up »",
+        ),
         ("/srv/invoke up", "/srv/invoke up"),
     ],
 )

@@ -73,8 +73,11 @@ def compose(text: str) -> Node | None:
     except yaml.MarkedYAMLError as error:
         number = error.problem_mark.line + 1 if error.problem_mark else 1
         reason = next(french for words, french in REASONS.items() if words in str(error))
-        if "\t" in "".join(text.splitlines()[number - 1 : number]):
+        faulty = "".join(text.splitlines()[number - 1 : number])
+        if "\t" in faulty:
             reason = "tabulation : mettez des espaces"
+        elif faulty.startswith("```"):
+            reason = "ôtez les lignes « ``` », copiées avec l'exemple"
         raise InvalidError(number, f"YAML illisible ({reason})") from None
     return None if root is None or is_empty(root) else root
 

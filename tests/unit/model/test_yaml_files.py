@@ -28,10 +28,11 @@ MERGES = "databases:\n  a0: &a0 {owner: x}\n" + "".join(LEVELS)
         ("[" * 10**5, "ligne 1 : plus de 40 niveaux"),
         ("a:\n---\nb:\n", "ligne 2 : .*second document"),
         ("a: &x 1\nb: &x 2\n", "ligne 2 : .*second &modèle"),
+        ("```yaml\na:\n```\n", "ligne 1 : .*ôtez les lignes « ``` »"),
         ("a:\n\tb: 1\n", "ligne 2 : .*tabulation"),
         ("a:\nb: \x1a\n", r"ligne 2 : .*caractère de contrôle U\+001A"),
     ],
-    ids=["merges", "long", "cycle", "nesting", "documents", "anchors", "tab", "control"],
+    ids=["merges", "long", "cycle", "nesting", "documents", "anchors", "fence", "tab", "control"],
 )
 def test_every_file_refuses_the_same_yaml(tmp_path, reader, text, reason):
     """Exponential merges, cycles and deep nesting are refused before they are expanded."""

@@ -113,7 +113,8 @@ class _Reader(yaml_files.Reader):
 
     def deviation(self, entry: Node) -> Deviation | None:
         """Parse one entry; None if it has a problem."""
-        line, earlier_problems = yaml_files.line(entry), len(self.problems)
+        line = yaml_files.line(entry)
+        earlier_problems = len(self.problems)
         if not isinstance(entry, MappingNode):
             self.report(line, "ce n'est pas un écart : attendu « - controle: … », puis ses clés")
             return None

@@ -14,8 +14,18 @@ NEAR = {"aujourd'hui": 0, "ce matin": 0, "cet apres-midi": 0, "ce soir": 0}
 NEAR |= {"hier": 1, "avant-hier": 2}
 WEEKDAYS = ("lundi", "mardi", "mercredi", "jeudi", "vendredi", "samedi", "dimanche")
 MONTHS = (
-    *("janvier", "fevrier", "mars", "avril", "mai", "juin"),
-    *("juillet", "aout", "septembre", "octobre", "novembre", "decembre"),
+    "janvier",
+    "fevrier",
+    "mars",
+    "avril",
+    "mai",
+    "juin",
+    "juillet",
+    "aout",
+    "septembre",
+    "octobre",
+    "novembre",
+    "decembre",
 )
 # These patterns match folded text, which has no capitals and no accents.
 YEAR_FIRST = r"\d{4}[-/.]\d{1,2}[-/.]\d{1,2}"

@@ -166,7 +166,8 @@ class _Reader(yaml_files.Reader):
         rows = own.get("nodes")
         if isinstance(rows, yaml.CollectionNode) and not rows.value:
             return  # a spare machine
-        own_site, own_rack = self._value(own.get("datacenter")), self._rack(own)
+        own_site = self._value(own.get("datacenter"))
+        own_rack = self._rack(own)
         for name, line, row in self._entries(rows, machine.line, f"nœuds de {machine.name}"):
             if not NODE.fullmatch(name):
                 self.report(line, f"« {name} » : attendu {_kinds()}, et 1 à 9")

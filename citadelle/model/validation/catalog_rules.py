@@ -62,7 +62,8 @@ def too_many(s: Settings) -> Iterator[str]:
 
 
 def _is_nested_too_deep(s: Settings, role: Role) -> bool:
-    level, seen = set(role.groups), set(role.groups)
+    level = set(role.groups)
+    seen = set(level)
     for _ in range(GROUP_DEPTH):
         level = {group for name in level for group in s.catalog.roles_by_name[name].groups} - seen
         if not level:

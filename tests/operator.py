@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import tempfile
 from contextlib import contextmanager
 
 from citadelle.base.workspace import HOME_VARIABLE, ROOT, Home
@@ -75,12 +76,16 @@ class Started:
 
 
 @contextmanager
-def started(home, *task):
+def started(home, *task, stdin=""):
     """Start one Invoke task; it is killed if it outlives the block."""
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     variables = environment(home, PYTHONUNBUFFERED="1")
-    with subprocess.Popen(argv(*task), cwd=ROOT, env=variables, text=True, **pipes) as process:
-        try:
-            yield Started(process)
-        finally:
-            process.kill()
+    with tempfile.TemporaryFile("w+") as answers:
+        answers.write(stdin)
+        answers.seek(0)
+        pipes["stdin"] = answers
+        with subprocess.Popen(argv(*task), cwd=ROOT, env=variables, text=True, **pipes) as process:
+            try:
+                yield Started(process)
+            finally:
+                process.kill()

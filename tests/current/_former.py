@@ -57,10 +57,15 @@ class Former:
             return str(error)
         return None
 
-    def prepare(self) -> None:
-        """Prepare the server for an import, with the script that docs/migration.md names."""
-        self.sql((ROOT / "docs/exemples/ancien_serveur.sql").read_text(encoding="utf-8"))
+    def prepare(self, database: str = DATABASE) -> None:
+        """Prepare a database for an import, with the script that docs/migration.md names."""
+        self.sql((ROOT / "docs/exemples/ancien_serveur.sql").read_text(encoding="utf-8"), database)
         self.sql(f"ALTER ROLE citadelle PASSWORD '{PASSWORD}';")
+
+    def clean_up(self, database: str) -> None:
+        """Undo `prepare`, with the script that docs/migration.md names."""
+        script = ROOT / "docs/exemples/ancien_serveur_nettoyage.sql"
+        self.sql(script.read_text(encoding="utf-8"), database)
 
     def schema(self) -> str:
         """Return the SQL of the database's objects, without psql's meta-commands."""

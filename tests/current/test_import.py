@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
+from pathlib import Path
 from subprocess import CompletedProcess
 
 import pytest
@@ -11,10 +13,12 @@ from citadelle.base.progress import wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
+from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from tests.current import _former
 from tests.current._former import DATABASE, PASSWORD, PORT, SECRET, Former
-from tests.operator import change_env, invoke
+from tests.databases._site import Site
+from tests.operator import change_env, invoke, started
 from tests.probes.network import reached
 
 OBJECTS = """
@@ -23,7 +27,7 @@ INSERT INTO patients (nom) SELECT 'Durand ' || n FROM generate_series(1, 100000)
 CREATE TABLE passages (jour date, lit int) PARTITION BY RANGE (jour);
 CREATE TABLE passages_2026 PARTITION OF passages FOR VALUES FROM ('2026-01-01') TO ('2027-01-01');
 INSERT INTO passages SELECT '2026-02-01', n FROM generate_series(1, 100) AS n;
-CREATE TABLE "Lits Vides" (lit int, vu json);
+CREATE TABLE "Lits Vides" (lit int, vu jsonb);
 INSERT INTO "Lits Vides" VALUES (1, '{}'), (1, '{}');
 CREATE SEQUENCE dossier START 7000;
 SELECT nextval('dossier'), nextval('dossier');
@@ -31,6 +35,33 @@ CREATE SEQUENCE neuve;
 ALTER SEQUENCE neuve RESTART WITH 500;
 """
 SUCCESSION_SECONDS = 60
+# This allows two rounds of the least frequent scrape.
+SCRAPE_SECONDS = 130
+# Each application has a role and a database of the same name.
+APPLICATIONS = [f"service{number}" for number in range(10)]
+PLACES = 3
+APPLICATION_PASSWORD = "mot-de-passe-de-l-application"
+APPLICATION = """
+CREATE ROLE {name} LOGIN PASSWORD '{password}';
+CREATE DATABASE {name} OWNER {name} TEMPLATE template0 ENCODING UTF8;
+\\connect {name}
+CREATE EXTENSION pg_trgm;
+SET ROLE {name};
+CREATE TABLE dossiers (id serial PRIMARY KEY, nom text, vu json);
+CREATE INDEX ON dossiers USING gin (nom gin_trgm_ops);
+INSERT INTO dossiers (nom) SELECT '{name} ' || n FROM generate_series(1, 100) AS n;
+CREATE TABLE journal AS SELECT generate_series(1, 10) AS n;
+GRANT SELECT ON dossiers TO lecteurs;
+"""
+LAST_WRITES = "INSERT INTO dossiers (nom) VALUES ('dernier'); DELETE FROM journal WHERE n = 1;"
+CONTENTS = """
+SELECT (SELECT count(*) || ' ' || sum(hashtext(id || nom)::bigint) FROM public.dossiers),
+  (SELECT sum(n) FROM public.journal), (SELECT last_value FROM public.dossiers_id_seq),
+  has_table_privilege('lecteurs', 'public.dossiers', 'SELECT'),
+  (SELECT relreplident FROM pg_class WHERE oid = 'public.journal'::regclass),
+  (SELECT count(*) FROM pg_extension WHERE extname = 'pg_trgm');
+"""
+SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE slot_name ~ '^citadelle_';"
 ROWS = """
 SELECT (SELECT count(*) || ' ' || sum(hashtext(id || nom)::bigint) FROM public.patients),
   (SELECT count(*) || ' ' || sum(lit) FROM public.passages),
@@ -54,6 +85,20 @@ def former(arena: Cluster) -> Iterator[Former]:
     with connect.connection(arena, "rw") as connection:
         connection.execute('DROP TABLE IF EXISTS patients, passages, "Lits Vides"')
         connection.execute("DROP SEQUENCE IF EXISTS dossier, neuve")
+
+
+@pytest.fixture
+def site(arena: Cluster, former: Former) -> Iterator[Site]:
+    """Yield the cluster while the source has ten more databases, and drop those that came."""
+    former.sql("CREATE ROLE lecteurs;")
+    for name in APPLICATIONS:
+        former.sql(APPLICATION.format(name=name, password=APPLICATION_PASSWORD))
+    found = Site(arena.home)
+    yield found
+    following = "SELECT datname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid;"
+    for name in found.sql(following).split():
+        found.task("db.import", name, "--abandon", "--yes")
+    found.clear()
 
 
 def _set_import_address(cluster: Cluster, address: str) -> None:
@@ -90,6 +135,50 @@ def test_way_leads_to_that_server_only(arena: Cluster, former: Former) -> None:
 
     assert reached(arena.topology, "pg1", places) == {(way, PORT)}
     assert reached(arena.topology, "haproxy1", places) == set()
+
+
+def test_ten_databases_come_as_the_manual_says(site: Site, former: Former, tmp_path: Path) -> None:
+    """The fourth waits for its turn, and the first goes back. No earlier test may `prepare`."""
+    dump = tmp_path / "serveur.sql"
+    dump.write_bytes(former.dump("pg_dumpall", "--schema-only", f"--exclude-database={DATABASE}"))
+    site.task("db.load", str(dump), "--check")
+    site.task("db.load", str(dump))
+    for name in APPLICATIONS:
+        former.prepare(name)
+
+    def begin(name: str) -> None:
+        assert "suit désormais" in site.task("db.import", name, stdin=f"{PASSWORD}\n")
+
+    def cut_over(name: str) -> None:
+        former.sql(f"{LAST_WRITES} ALTER ROLE {name} NOLOGIN;", name)
+        assert "est ici" in site.task("db.import", name, "--finish")
+        former.clean_up(name)
+        assert site.sql(CONTENTS, name) == former.sql(CONTENTS, name)
+        assert site.sql(CONTENTS, name).endswith("|54|101|t|d|1")
+
+    for name in APPLICATIONS[:PLACES]:
+        begin(name)
+    first, fourth = APPLICATIONS[0], APPLICATIONS[PLACES]
+    with started(site.home, "db.import", fourth, stdin=f"{PASSWORD}\n") as waiting:
+        waiting.until("attend son tour")
+        assert former.sql(SLOTS) == str(PLACES)
+        cut_over(first)
+        assert waiting.end() == 0
+    for name in APPLICATIONS[1 : PLACES + 1]:
+        cut_over(name)
+    for name in APPLICATIONS[PLACES + 1 :]:
+        begin(name)
+        cut_over(name)
+
+    assert former.sql(f"{SLOTS} SELECT to_regrole('citadelle');") == "0"
+    site.passwords[first] = APPLICATION_PASSWORD
+    assert site.run(first, first, "INSERT INTO dossiers DEFAULT VALUES RETURNING id") == [(102,)]
+
+    back = tmp_path / "retour.sql"
+    site.task("db.dump", first, "--create", "--to", str(back))
+    former.sql(f"ALTER DATABASE {first} RENAME TO {first}_avant;")
+    former.sql(back.read_text(encoding="utf-8").replace("SET transaction_timeout = 0;\n", ""))
+    assert former.sql(CONTENTS, first) == site.sql(CONTENTS, first)
 
 
 def test_what_would_be_lost_is_refused(arena: Cluster, former: Former) -> None:
@@ -151,7 +240,18 @@ def test_what_stops_is_told(arena: Cluster, former: Former) -> None:
 
     assert stopped.returncode == 2, stopped.stdout
     assert "missing replicated column" in stopped.stderr
+    assert "la colonne ne (date) manque ici" in stopped.stderr
     assert "ne suit plus le serveur" in invoke(arena.home, "doctor").stdout
+    status = invoke(arena.home, "status", "--json")
+    assert status.returncode == 1
+    assert "ne suit plus l'ancien serveur" in " ".join(json.loads(status.stdout)["problems"])
+    prometheus = Prometheus(arena)
+
+    def unmeasured() -> str | None:
+        both = "citadelle_import_stalled == 1 and citadelle_import_errors > 0"
+        return None if prometheus.query(both) else "pas encore"
+
+    wait_until(unmeasured, "Les mesures de l'alerte ImportBloque", SCRAPE_SECONDS)
     assert _import(arena, "--abandon").returncode == 0
     assert former.sql("SELECT count(*) FROM pg_replication_slots;") == "0"
     again = _import(arena, "--source", DATABASE)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+import time
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.tasks import task
 
-from citadelle.base.errors import CitadelleError
+from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.shared import (
     YES,
@@ -21,7 +22,12 @@ from citadelle.commands.shared import (
 )
 
 if TYPE_CHECKING:
-    pass
+    from citadelle.databases.imports import Import
+
+# An import that waits for its turn looks for a free place at this interval.
+TURN_POLL_SECONDS = 3
+# It goes on waiting if the cluster has no primary for this long.
+RESTART_SECONDS = 120
 
 
 @task(
@@ -62,7 +68,7 @@ def db_slot(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
     name="import",
     positional=["name"],
     help={
-        "name": "La base, ici : « invoke db.add » la crée.",
+        "name": "La base, ici : « invoke db.load » y a chargé son schéma.",
         "source": "Son nom là-bas, s'il est autre.",
         "finish": "L'application est arrêtée : prendre ses dernières écritures, et finir.",
         "abandon": "Ne plus suivre l'autre serveur ; ce qui est copié reste.",
@@ -81,7 +87,6 @@ def db_import(
 
     Elle est copiée, puis suit chaque écriture. docs/migration.md dit comment la préparer.
     """
-    from citadelle.clients.patroni import Patroni
     from citadelle.databases import comparison, imports
 
     with (
@@ -89,21 +94,22 @@ def db_import(
         ExitStack() as lock,
     ):
         lock.enter_context(cluster_lock("db.import", name))
-        cluster = available_cluster()
-        if name not in cluster.settings.databases:
-            known = ", ".join(cluster.settings.databases)
-            raise CitadelleError(f"Pas une base : {name} (connues : {known}).")
-        found = imports.Import(cluster, Patroni(cluster).require_leader(), name)
-        if not found.known():
+        found = _import_of(name)
+        resumed = found.known()
+        if not resumed:
             if abandon or finish:
                 raise CitadelleError(f"« {name} » ne suit aucun autre serveur.")
-            if not cluster.settings.import_address:
+            if not found.cluster.settings.import_address:
                 raise CitadelleError(
                     "Aucun chemin vers l'autre serveur : IMPORT_ADDRESS dans .env, puis "
                     "« invoke up »."
                 )
             password = ask_secret(f"Mot de passe de « {imports.ACCOUNT} », là-bas : ")
-            found.begin(source or name, password, warn)
+            if _has_place(found):
+                found.begin(source or name, password, warn)
+            else:
+                lock.close()
+                found = _begin_in_turn(found, source or name, password)
         if abandon:
             confirm_on_terminal(f"« {name} » ne pourra plus rattraper l'autre serveur.", yes=yes)
             found.leave()
@@ -115,6 +121,8 @@ def db_import(
         with steps.step(f"Copie de « {name} »") as report:
             found.follow(report)
         if not finish:
+            if resumed:
+                warn(found.current_obstacles())
             console.print(plain(comparison.verdict(found.differences())), soft_wrap=True)
             console.print(
                 "Chaque écriture suit désormais. Le moment venu : arrêtez l'application, puis "
@@ -126,7 +134,60 @@ def db_import(
             cluster_lock("db.import", name),
             steps.step("Dernières écritures et séquences") as report,
         ):
-            found = imports.Import(cluster, Patroni(cluster).require_leader(), name)
-            differences = found.finish(report)
+            differences = _import_of(name).finish(report)
         console.print(plain(comparison.verdict(differences)), soft_wrap=True)
         console.print(f"« {name} » est ici : son application peut y écrire.")
+
+
+def _import_of(name: str) -> Import:
+    """Return the import of a declared database, on the current primary."""
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases.imports import Import
+
+    cluster = available_cluster()
+    if name not in cluster.settings.databases:
+        known = ", ".join(cluster.settings.databases)
+        raise CitadelleError(f"Pas une base : {name} (connues : {known}).")
+    return Import(cluster, Patroni(cluster).require_leader(), name)
+
+
+def _has_place(found: Import) -> bool:
+    from citadelle.databases.imports import workers
+
+    return not workers.places(found.cluster.topology, found.leader).full
+
+
+def _begin_in_turn(found: Import, source: str, password: str) -> Import:
+    """Begin an import once a place is free; until then, it holds no lock and no WAL."""
+    from citadelle.databases.imports import workers
+
+    name = found.database
+    found.check(source, password)
+    others = ", ".join(workers.places(found.cluster.topology, found.leader).taken_by)
+    warn(
+        [
+            f"« {name} » attend son tour, car ces bases occupent les processus de réplication : "
+            f"{others}. Finissez l'une d'elles (--finish), ou ajoutez des processus "
+            "(docs/migration.md#migrer-plus-de-trois-bases)."
+        ]
+    )
+    answered = time.monotonic()
+    while True:
+        time.sleep(TURN_POLL_SECONDS)
+        try:
+            full = not _has_place(_import_of(name))
+        except CitadelleError:
+            # `up` may be restarting the nodes, precisely to add workers.
+            if time.monotonic() > answered + RESTART_SECONDS:
+                raise
+            continue
+        answered = time.monotonic()
+        if full:
+            continue
+        with suppress(BusyError), cluster_lock("db.import", name):
+            found = _import_of(name)
+            if found.known():
+                return found
+            if _has_place(found):
+                found.begin(source, password, warn)
+                return found

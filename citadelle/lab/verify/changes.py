@@ -97,7 +97,7 @@ TABLE = {
     ),
     "citadelle/databases/sealed_writer.py": "backup:masking backup:preproduction",
     "citadelle/databases/driver_examples.py": "clients machines",
-    "citadelle/databases/imports.py": "current:import",
+    "citadelle/databases/imports/*": "current:import databases:import_obstacles",
     "citadelle/databases/*": "databases",
     "citadelle/model/catalog*": "databases",
     "citadelle/recovery/upgrade/*": "current:upgrade",

@@ -47,6 +47,7 @@ PAGES = {
     "docs/tutoriel.md": ("lifecycle",),
     "docs/urgence.md": ("chaos",),
     "docs/exemples/ancien_serveur.sql": ("current", "databases", "life", "machines"),
+    "docs/exemples/ancien_serveur_nettoyage.sql": ("current", "databases", "life", "machines"),
     "docs/exemples/application.py": ("e2e",),
     "docs/exemples/databases.yml": ("applications",),
     "docs/exemples/reprise.py": ("clients",),

@@ -1,13 +1,20 @@
-"""Test that the answers of an import's source server are treated as data, and never run."""
+"""Test what an import does without a server: its inputs, its names, and its wait for a place."""
 
 from __future__ import annotations
 
 import re
+from contextlib import nullcontext
+from unittest.mock import Mock
 
 import pytest
+import yaml
+from invoke.context import Context
 
-from citadelle.base.errors import CitadelleError
-from citadelle.databases.imports import Import
+from citadelle.base.errors import BusyError, CitadelleError
+from citadelle.base.workspace import ROOT
+from citadelle.commands.db import replication
+from citadelle.databases import imports
+from citadelle.databases.imports import Import, State, workers
 from tests.unit import factory
 
 
@@ -28,3 +35,51 @@ def test_any_database_has_a_slot_of_its_own() -> None:
     assert slots[0] == "citadelle_dossiers"
     assert len({*slots}) == len(names)
     assert all(re.fullmatch("[a-z0-9_]{1,63}", slot) for slot in slots)
+
+
+def test_copy_that_hears_nothing_is_not_awaited_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PostgreSQL counts no error when a worker cannot connect."""
+    monkeypatch.setattr(imports, "SILENT_SECONDS", -1)
+    monkeypatch.setattr(Import, "_here", lambda *_: "")
+    monkeypatch.setattr(Import, "_there", Mock(side_effect=CitadelleError("injoignable")))
+    monkeypatch.setattr(Import, "_state", lambda _: State(2, 1, 0, receives=False))
+    monkeypatch.setattr(Import, "_last_error", lambda _: "could not connect")
+
+    with pytest.raises(CitadelleError, match="ne reçoit plus rien : could not connect"):
+        Import(factory.cluster(), "pg1", "app").follow(print)
+
+
+def test_alert_and_status_have_the_same_condition() -> None:
+    queries = yaml.safe_load((ROOT / "docker/watch/queries.yml").read_bytes())
+
+    assert " ".join(workers.RECEIVES.split()) in " ".join(
+        queries["citadelle_import"]["query"].split()
+    )
+
+
+def test_import_begins_only_when_its_turn_comes(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The wait outlasts a restart, a busy lock, and a place that another import takes first."""
+    full = workers.Places(3, ["a", "b", "c"])
+    free = workers.Places(3, ["a", "b"])
+    restarting = CitadelleError("pas de primaire")
+    places = Mock(side_effect=[full, full, full, restarting, free, free, full, free, free])
+    lock = Mock(
+        side_effect=[nullcontext(), BusyError("occupé", "up"), nullcontext(), nullcontext()]
+    )
+    found = Mock(Import, database="app", cluster=Mock(), leader="pg1")
+    found.known.return_value = False
+    found.differences.return_value = []
+    monkeypatch.setattr(workers, "places", places)
+    monkeypatch.setattr(replication, "cluster_lock", lock)
+    monkeypatch.setattr(replication, "_import_of", lambda _: found)
+    monkeypatch.setattr(replication, "ask_secret", lambda _: "secret")
+    monkeypatch.setattr(replication, "TURN_POLL_SECONDS", 0)
+
+    replication.db_import(Context(), "app")
+
+    assert places.call_count == 9
+    calls = [name for name, *_ in found.method_calls if name != "known"]
+    assert calls == ["check", "begin", "follow", "differences"]
+    assert "attend son tour" in capsys.readouterr().out

@@ -11,6 +11,7 @@ from typing import Any
 
 from citadelle.clients import pgbackrest, postgres
 from citadelle.databases import declared, drift, every_database, extensions, kept_databases, state
+from citadelle.databases.imports import workers
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.model.topology import Topology
@@ -226,6 +227,10 @@ def read(cluster: Cluster, primary: str) -> Facts:
     found["slots"] = [r for r in found["slots"] if r["status"] != "lost" or r["name"] not in own]
     for row in (*found["slots"], *found["feedback"]):
         row.update(node=row["name"] in cluster.pg, declared=row["name"] in own)
+    # The first copy of a table may fail while the apply worker is well.
+    stalled = workers.stalled(topology, primary)
+    for row in found["arrivals"]:
+        row["follows"] = row["follows"] and row["name"] not in stalled
     found["drift"] = [{"drift": one} for one in drift.read(topology, primary)]
     found["stopped"] = [{"text": text} for text in pgbackrest.stopped(topology, cluster.pg)]
     found["pools"] = list(pooling.pool_rows(cluster))

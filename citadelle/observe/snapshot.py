@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from datetime import date
@@ -10,6 +11,7 @@ from typing import Any
 from citadelle.backup import backups, repository
 from citadelle.base import release
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import printable
 from citadelle.clients.engine import Container
 from citadelle.clients.etcd import Member as EtcdMember
 from citadelle.clients.patroni import Member
@@ -48,6 +50,8 @@ class Status:
     application_trouble: Trouble | None = None
     # The declared databases that refuse logins or writes; None if the primary did not say.
     closed_databases: Mapping[str, access.Refusal] | None = field(default_factory=dict)
+    # The databases that no longer follow the server from which they are imported.
+    stalled_imports: list[str] = field(default_factory=list)
     # The endpoints by which a client does not get in, although the cluster has no other problem.
     closed_entries: list[str] = field(default_factory=list)
     # What was changed through the proxies' sockets and the poolers' consoles.
@@ -201,10 +205,20 @@ class Status:
         found += self.full_disks
         return found + ([f"{one} : {one.remedy}" for one in closing] or self.closed_entries)
 
+    def import_problems(self) -> list[str]:
+        """Return, in French, the stalled imports, which fill the disk of another server."""
+        return [
+            printable(
+                f"la base « {name} » ne suit plus l'ancien serveur, qui garde son WAL : "
+                f"« invoke db.import {shlex.quote(name)} » dit ce qui l'arrête"
+            )
+            for name in self.stalled_imports
+        ]
+
     @property
     def healthy(self) -> bool:
-        """Whether the cluster is well, and each declared database takes logins and writes."""
-        return not (self.problems() or self.access_problems())
+        """Whether the cluster is well, its databases take logins and writes, and imports follow."""
+        return not (self.problems() or self.access_problems() or self.stalled_imports)
 
     def summary(self) -> list[str]:
         """Return the problems to display, without the symptoms of a lost site or drained nodes."""
@@ -217,7 +231,7 @@ class Status:
             for problem in self.problems()
             if problem in self.causes or not problem.concerns(explained)
         ]
-        return shown + self.access_problems()
+        return shown + self.access_problems() + self.import_problems()
 
     def require(self, but: Collection[ProblemKind] = (), *, complete: bool = True) -> Status:
         """Return this status, or raise CitadelleError if it has a problem of a kind not in ``but``.
@@ -269,7 +283,11 @@ class Status:
             },
             "last_failover": self.last_failover,
             "backups": repository.as_json(self.saved),
-            "problems": [*map(str, self.problems()), *self.access_problems()],
+            "problems": [
+                *map(str, self.problems()),
+                *self.access_problems(),
+                *self.import_problems(),
+            ],
             "warnings": self.warnings(),
             "pending_changes": bool(self.pending),
             "maintenance": self.maintenance

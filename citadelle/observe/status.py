@@ -17,6 +17,7 @@ from citadelle.clients import connect, engine, etcd, pgbouncer, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
 from citadelle.clients.patroni import Patroni
+from citadelle.databases.imports import workers
 from citadelle.deploy import containers, site_authorities
 from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
@@ -29,7 +30,7 @@ from citadelle.pki import ca_rotation
 from citadelle.pki.site import activation
 
 # `observe` waits for this many readings at once.
-READERS = 6
+READERS = 7
 # The verdict on health depends on the primary's answer, so a busy one is asked again for this long.
 BUSY_PRIMARY_SECONDS = 30
 
@@ -98,6 +99,7 @@ def observe(
         files = [pool.submit(diagnosis.unreadable_files, cluster.topology, node) for node in nodes]
         other_disks = pool.submit(disks.measured_warnings, cluster, running)
         accounts = pool.submit(diagnosis.accounts, cluster.topology, seen.leader)
+        imports = pool.submit(_stalled_imports, cluster, seen.leader)
         crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
     saved, runtime, (refused, expiring) = kept.result(), changed.result(), accounts.result()
@@ -122,6 +124,7 @@ def observe(
         held=[*_paused_databases(runtime)],
         runtime_drift=runtime.drift,
         closed_databases=refused,
+        stalled_imports=imports.result(),
         expiry=pki.expiry(cluster),
         packages=packages.result()[0],
         testing=packages.result()[1],
@@ -168,6 +171,13 @@ def observe(
         return found
     paused = [pooler.name for pooler in runtime.poolers if pooler.paused]
     return replace(found, closed_entries=probe.closed_entries(cluster, seen.leader, paused))
+
+
+def _stalled_imports(cluster: Cluster, leader: str | None) -> list[str]:
+    try:
+        return workers.stalled(cluster.topology, leader) if leader else []
+    except CitadelleError:  # a primary that does not answer is reported separately
+        return []
 
 
 def _failures(seen: Status) -> Iterator[Problem]:

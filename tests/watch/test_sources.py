@@ -28,6 +28,8 @@ MEASURES = (
     'haproxy_process_idle_time_percent{job="haproxy"}',
     'haproxy_process_idle_time_percent{job="passerelle"}',
     "citadelle_database_lock_waits",
+    "citadelle_import_stalled",
+    "citadelle_import_errors",
     "pg_database_size_bytes",
     "pg_stat_database_xact_commit",
     'pg_replication_slots_pg_wal_lsn_diff{database=""}',

@@ -225,6 +225,7 @@ def test_misplaced_etcd_leader_is_told(chief: str, expected: str | None) -> None
     [
         ({"closed_databases": {"app": Refusal("app", "read_only")}}, "refuse les écritures"),
         ({"closed_databases": {"app": Refusal("app", "pooler_lookup")}}, "« invoke up » le répare"),
+        ({"stalled_imports": ["dpi 2"]}, "« invoke db.import 'dpi 2' »"),
         (
             {
                 "runtime_drift": [

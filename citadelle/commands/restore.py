@@ -191,10 +191,10 @@ def _declared(cluster: Cluster, base: str) -> str:
 def _restore_table(cluster: Cluster, request: Request, database: str, table: str) -> None:
     from citadelle.recovery.restore import side_copy
 
-    owner = cluster.settings.databases[database]
-    password = (
-        "" if owner == cluster.settings.app_user else ask_secret(f"Mot de passe de {owner} : ")
-    )
+    password = ""
+    if side_copy.needs_password(cluster, database):
+        warn(["Après « invoke up », cette commande ne demandera plus de mot de passe."])
+        password = ask_secret(f"Mot de passe de {cluster.settings.databases[database]} : ")
     side_copy.restore(cluster, request, Steps())
     side_copy.require_database(cluster, request, database)
     with Steps().step(f"{plain(table)} remise dans le cluster"):

@@ -18,7 +18,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import accounts, declared, state
 from citadelle.model.cluster import Cluster
-from citadelle.recovery.restore import one_database, side_copy
+from citadelle.recovery.restore import one_database, side_copy, table_role
 from citadelle.recovery.restore.copies import Request
 from citadelle.recovery.restore.one_database import Swap
 from tests.operator import invoke
@@ -38,6 +38,13 @@ CREATE INDEX par_code ON sites (valide(code));
 CREATE VIEW vue AS SELECT * FROM sites WHERE nb_collation = 0;
 CREATE MATERIALIZED VIEW "clôture" AS TABLE sites;
 INSERT INTO sites VALUES ('x1', 12.5, 0)"""
+# Its CHECK runs on each restored row, and fails unless the session has the owner's rights only.
+GUARDED_TABLE = f"""
+CREATE FUNCTION sans_pouvoir() RETURNS bool LANGUAGE sql AS $$
+  SELECT current_user = '{OWNER}' AND NOT pg_has_role(session_user, 'pg_read_all_data', 'MEMBER')
+    AND (SELECT usename = session_user FROM pg_stat_activity WHERE pid = pg_backend_pid()) $$;
+CREATE TABLE "séjours" (lit int CHECK (sans_pouvoir()));
+INSERT INTO "séjours" VALUES (42)"""  # noqa: S608  # a constant
 COUNT = "SELECT count(*) FROM patients"
 
 
@@ -128,15 +135,18 @@ def test_former_state_serves_again(dpi: Cluster) -> None:
 
 
 def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:
-    """The restore asks for the owner's password, and so does `psql`."""
-    run(dpi, 'CREATE TABLE "séjours" AS SELECT 42 AS lit')
+    """The restore needs no password, and the table's code finds no way to a superuser's rights."""
+    run(dpi, GUARDED_TABLE)
     moment = datetime.now(UTC).isoformat(" ")
     run(dpi, 'DROP TABLE "séjours"')
     options = ("--aside", "--base", BASE, "--table", "public.séjours", "--to", moment)
 
-    done = invoke(dpi.home, "restore", *options, stdin=f"{PASSWORD}\n")
+    done = invoke(dpi.home, "restore", *options)
 
     assert done.returncode == 0, done.stderr
+    run(dpi, "DROP FUNCTION sans_pouvoir CASCADE")  # the next tests copy this database
+    assert run(dpi, "SELECT tableowner FROM pg_tables WHERE tablename = 'séjours'") == [(OWNER,)]
+    assert superuser(dpi, f"SELECT to_regrole('{table_role.ROLE}');").strip() == ""
     asked = f'{PASSWORD}\nSELECT lit + 1 FROM "séjours";\n'
     assert " 43\n" in invoke(dpi.home, "psql", "--base", BASE, stdin=asked).stdout
 

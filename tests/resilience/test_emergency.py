@@ -98,6 +98,7 @@ def test_commands_for_a_full_disk_run(scene):
 
 def test_dropped_table_comes_back(scene):
     examples = {"patients": "kept", "2026-12-17 21:41:13": datetime.now(UTC).isoformat(" ")}
+    examples["dpi"] = scene.cluster.settings.app_database
     scene.write("DROP TABLE kept")
     try:
         trail, _, _ = follow(scene, "Des données ont été effacées", examples)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -13,13 +14,14 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, locks, postgres
 from citadelle.clients.oneoff.confined import labels, owned
+from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
 from citadelle.deploy import compose, images
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import conninfo, identifier
 from citadelle.model.topology.roles import COPY
 from citadelle.observe import show
-from citadelle.recovery.restore import copies, target
+from citadelle.recovery.restore import copies, table_role, target
 from citadelle.recovery.restore.copies import STATE_FOLDER, Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
 
@@ -156,10 +158,34 @@ def drop(cluster: Cluster) -> None:
     replace(copy_of(cluster), exported=True).remove()
 
 
+def needs_password(cluster: Cluster, database: str) -> bool:
+    """Tell whether `restore_table` needs the owner's password, as it did in release 1.5.0."""
+    if cluster.settings.databases[database] == cluster.settings.app_user:
+        return False
+    return not table_role.is_admitted(cluster.topology, Patroni(cluster).require_leader())
+
+
+@contextmanager
+def _owner_psql(cluster: Cluster, database: str, password: str) -> Iterator[tuple[list[str], str]]:
+    """Yield a psql command with the owner's rights, and the password that it reads first."""
+    s, topology = cluster.settings, cluster.topology
+    leader = Patroni(cluster).require_leader()
+    psql = [*postgres.WITH_PASSWORD, "psql", "--no-psqlrc", "--no-password", "--quiet"]
+    psql.append("--set=ON_ERROR_STOP=1")
+    if table_role.is_admitted(topology, leader):
+        with table_role.created(topology, leader, database, s.databases[database]) as temporary:
+            yield table_role.command(topology, leader, database, *psql), temporary
+        return
+    # A restore must not wait for the `up` that follows an upgrade, so the owner logs in instead.
+    # With an empty password, psql uses the toolbox's pgpass file.
+    psql += show.psql_arguments(topology, "pooled" if s.pooling == "strict" else "rw", database)
+    yield compose.tools_command(cluster, *psql, terminal=False), password
+
+
 def restore_table(cluster: Cluster, table: str, database: str = "", password: str = "") -> None:
     """Load a table from the copy into the cluster in one transaction, as the database's owner.
 
-    ``password`` is the owner's; APP_USER needs none.
+    ``password`` is the owner's, if `needs_password` asks for it.
 
     Raises:
         CitadelleError: with PostgreSQL's reason, such as an existing table; nothing is changed.
@@ -173,18 +199,16 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
     # Dump in UTF-8, like the table's name, except for SQL_ASCII, whose bytes must not change.
     raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
     dump += [] if raw else ["--encoding=UTF8"]
-    # With an empty password, psql uses the toolbox's pgpass file.
-    psql = [*postgres.WITH_PASSWORD, "psql", "--no-psqlrc", "--no-password", "--quiet"]
-    path = "pooled" if s.pooling == "strict" else "rw"
-    psql += ["--set=ON_ERROR_STOP=1", *show.psql_arguments(cluster.topology, path, database)]
-    into = compose.tools_command(cluster, *psql, terminal=False)
     out = engine.exec_command(
         copy_of(cluster).name, "sh", "-euc", IN_TRANSACTION, "sh", *dump, stdin=True
     )
     pipe = subprocess.PIPE
-    with subprocess.Popen(out, stdin=pipe, stdout=pipe, stderr=pipe) as source:
+    with (
+        _owner_psql(cluster, database, password) as (into, secret),
+        subprocess.Popen(out, stdin=pipe, stdout=pipe, stderr=pipe) as source,
+    ):
         if source.stdin:
-            source.stdin.write(f"{password}\n".encode())
+            source.stdin.write(f"{secret}\n".encode())
             source.stdin.close()
         taken = subprocess.run(into, stdin=source.stdout, capture_output=True, check=False)
         if source.stdout:

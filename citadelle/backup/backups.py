@@ -11,7 +11,7 @@ from itertools import pairwise
 
 from rich.table import Table
 
-from citadelle.backup.repository import Repository, format_time
+from citadelle.backup.repository import Clock, Repository, format_time
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import NODES
 from citadelle.base.numbers import count, duration, quantity
@@ -53,6 +53,8 @@ PUSH_ERROR, LOG_LINES = re.compile(r"P00 +ERROR: (.+)"), 2000
 # pgBackRest waits a few seconds for each replica that is not up yet.
 OPEN_SECONDS = 300
 REASON_WIDTH = 240
+# A workstation keeps its time less well than a server; the alert HorlogeFausse is stricter.
+SKEW_SECONDS = 60
 
 # A drill is overdue after a month, by which time operators have forgotten the procedure.
 DRILL_OVERDUE = timedelta(days=31)
@@ -61,21 +63,40 @@ DRILL_ADVICE = "« invoke drill.restore »"
 
 def summary(repository: Repository) -> str:
     """Return, in French, the age of the last backup and of the last archived WAL."""
-    now, last = datetime.now(UTC), repository.backups[-1]
-    age = duration((now - last.stop).total_seconds())
-    found = f"Dernière sauvegarde ({NAMES[last.kind]}) il y a {age}"
+    last = repository.backups[-1]
+    found = f"Dernière sauvegarde ({NAMES[last.kind]}) {_ago(last.stop, repository.primary_clock)}"
     if repository.archived:
-        found += (
-            f", dernier WAL archivé il y a {duration((now - repository.archived).total_seconds())}"
-        )
+        found += f", dernier WAL archivé {_ago(repository.archived, repository.clock)}"
     return f"{found}."
+
+
+def _ago(moment: datetime, clock: Clock) -> str:
+    seconds = (clock.now() - moment).total_seconds()
+    if seconds < -SKEW_SECONDS:
+        return f"à une date future, dans {_long_duration(-seconds)}"
+    return f"il y a {duration(max(seconds, 0))}"
+
+
+def _long_duration(seconds: float) -> str:
+    return quantity(round(seconds / DAY), "jour") if seconds >= 2 * DAY else duration(seconds)
+
+
+def clock_warnings(repository: Repository) -> Iterator[str]:
+    """Yield, in French, how far the repository's clock and the primary's are from ours."""
+    for clock in (repository.clock, repository.primary_clock):
+        if abs(clock.ahead) > SKEW_SECONDS:
+            verb = "avance" if clock.ahead > 0 else "retarde"
+            yield (
+                f"l'horloge de {clock.node} {verb} de {_long_duration(abs(clock.ahead))} sur celle "
+                "de ce poste : réparez NTP sur la machine qui se trompe (« chronyc tracking »)"
+            )
 
 
 def warnings(
     topology: Topology, repository: Repository | None, now: datetime | None = None
 ) -> Iterator[str]:
     """Yield, in French, what could not be restored today, and what to do."""
-    s, now = topology.settings, now or datetime.now(UTC)
+    s = topology.settings
     if not topology.backup:
         yield "aucun dépôt de sauvegardes (backup1, machines.yml) : un DELETE de trop est définitif"
         return
@@ -85,6 +106,7 @@ def warnings(
     if repository is None:
         yield f"{node} ne dit pas ce qu'il garde : « invoke logs --node {node} »"
         return
+    yield from clock_warnings(repository)
     if repository.failing and repository.failing > 2 * s.backup_archive_seconds:
         yield (
             f"le dépôt ne reçoit plus rien depuis {duration(repository.failing)} : ce qui s'écrit "
@@ -97,6 +119,7 @@ def warnings(
     yield from damage_warnings(repository)
     yield from gap_warnings(repository, s)
     yield from stray_timeline_warnings(repository, s, repository.backups[-1].start)
+    now = now or repository.primary_clock.now()
     age = (now - repository.backups[-1].stop).total_seconds()
     longest = 1 if any(one.day is None for one in s.backup_schedule) else 7
     if age > (longest + 1) * DAY:
@@ -160,6 +183,11 @@ def damage_warnings(repository: Repository) -> Iterator[str]:
         yield f"la dernière sauvegarde, {last.label}, a des pages abîmées{advice}"
     if wal := repository.damaged_wal:
         yield f"{quantity(len(wal), 'segment illisible')} dans les archives, à partir de {wal[0]}"
+    for name in repository.damaged_histories:
+        yield (
+            f"l'historique de timeline {name} est illisible dans les archives : voir "
+            "docs/depot.md, « Réparer le dépôt »"
+        )
     if repository.unexplained:
         yield f"pgbackrest verify trouve une erreur au dépôt, sans nommer de sauvegarde{advice}"
 

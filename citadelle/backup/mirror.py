@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -26,12 +25,16 @@ def warnings(topology: Topology, repository: Repository | None) -> Iterator[str]
             yield f"la dernière copie vers {name} a échoué ({copy['error']}) : {advice}"
         elif not copy["date"]:
             yield f"{name} n'a pas encore sa copie : {advice}"
-        elif (age := time.time() - copy["date"]) > OLD_SECONDS:
+        elif (age := _age(repository, copy)) > OLD_SECONDS:
             yield f"{name} a une copie d'il y a {duration(age)} : {advice}"
         if kind == "s3" and copy["date"]:
             yield from _unlocked(copy)
         yield from _differences(kind, copy)
     yield from repair_advice(topology, repository)
+
+
+def _age(repository: Repository, copy: dict[str, Any]) -> float:
+    return max(repository.clock.now().timestamp() - float(copy["date"]), 0)
 
 
 def repair_advice(topology: Topology, repository: Repository) -> Iterator[str]:
@@ -77,10 +80,12 @@ def _first(files: list[str]) -> str:
 
 def summary(topology: Topology, repository: Repository | None) -> Iterator[str]:
     """Yield, in French, the age of each copy, and its lock."""
-    for kind, copy in repository.copies.items() if repository else ():
+    if repository is None:
+        return
+    for kind, copy in repository.copies.items():
         if copy["date"] and kind in topology.settings.backup_copies:
             lock = f" ; verrou {copy['lock']} de {copy['days']:.0f} j" if copy["days"] else ""
-            yield f"Copie {kind.upper()} il y a {duration(time.time() - copy['date'])}{lock}."
+            yield f"Copie {kind.upper()} il y a {duration(_age(repository, copy))}{lock}."
             # Release 1.3.0 sends everything in one pass, and reports one date.
             if copy.get("complete", copy["date"]) < copy["date"] - OLD_SECONDS:
                 yield "Cette date est celle de son WAL : le reste de la copie est encore en cours."

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
+import time
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -14,12 +15,12 @@ from citadelle.model.parsing.backup_keys import FIRST
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
-# This returns the time of the primary's last archiving failure. Only the repository knows the last
-# success, because PostgreSQL counts dropped WAL as archived.
-FAILED = """
+# This returns the primary's time, then that of its last archiving failure. Only the repository
+# knows the last success, because PostgreSQL counts dropped WAL as archived.
+ARCHIVER = """
 SET statement_timeout = '2s';
-SELECT extract(epoch FROM last_failed_time) FROM pg_stat_archiver
-WHERE last_failed_time IS NOT NULL;
+SELECT concat_ws(' ', extract(epoch FROM clock_timestamp()), extract(epoch FROM last_failed_time))
+FROM pg_stat_archiver;
 """
 FIELDS = ("size", "stored", "first", "last", "error", "version", "damage", "abandoned", "stanza")
 
@@ -44,6 +45,8 @@ class Backup:
     # An abandoned backup is on a timeline outside the cluster's history.
     abandoned: bool = False
     stanza: str = FIRST
+    # The last backup of each period has the date of the last commit that a replay from it reaches.
+    reaches: datetime | None = None
 
 
 @dataclass(frozen=True)
@@ -52,6 +55,8 @@ class Span:
 
     start: datetime
     end: datetime
+    # Its last segment arrived then. During a bulk load, a commit between the two may be unknown.
+    arrived: datetime
 
 
 @dataclass(frozen=True)
@@ -64,6 +69,18 @@ class Drill:
     date: datetime
     problems: tuple[str, ...]
     seconds: float | None = None
+
+
+@dataclass(frozen=True)
+class Clock:
+    """A node's clock, which is at least this many seconds ahead of ours, or behind if negative."""
+
+    node: str = ""
+    ahead: float = 0
+
+    def now(self) -> datetime:
+        """Return the time that it shows."""
+        return datetime.now(UTC) + timedelta(seconds=self.ahead)
 
 
 @dataclass(frozen=True)
@@ -100,10 +117,16 @@ class Repository:
     # docker/backup/archives/collector.py reports the monthly and yearly archives.
     archives: tuple[dict[str, Any], ...] = ()
     missing_archives: tuple[dict[str, Any], ...] = ()
+    # These history files of timelines cannot be read.
+    damaged_histories: tuple[str, ...] = ()
+    # The primary's clock dates the backups and the commits, and the repository's all the rest.
+    clock: Clock = Clock()
+    primary_clock: Clock = Clock()
 
     def has_damaged_files(self) -> bool:
-        """Tell whether a backup or a WAL segment is known to be damaged."""
-        return bool(self.damaged_wal) or any(one.damage for one in self.backups)
+        """Tell whether a backup, a WAL segment or a history file is known to be damaged."""
+        damaged_backups = [one for one in self.backups if one.damage]
+        return bool(self.damaged_wal or self.damaged_histories or damaged_backups)
 
     @property
     def usable(self) -> list[Backup]:
@@ -113,20 +136,38 @@ class Repository:
     def spans(self) -> list[Span]:
         """Return the restorable periods, oldest first, merging those that overlap."""
         found: list[Span] = []
-        for backup in self.usable:
-            end = self._reaches(backup)
-            if found and backup.stop <= found[-1].end:
-                found[-1] = Span(found[-1].start, max(end, found[-1].end))
+        for span in sorted(map(self._span, self._chains()), key=lambda one: one.start):
+            if found and span.start <= found[-1].end:
+                last = found[-1]
+                found[-1] = Span(
+                    last.start, max(last.end, span.end), max(last.arrived, span.arrived)
+                )
             else:
-                found.append(Span(backup.stop, end))
+                found.append(span)
         return found
 
-    def _reaches(self, backup: Backup) -> datetime:
-        """Return how far WAL can be replayed on a backup: to the next gap, or to the end."""
-        for gap in self.gaps:
-            if gap["next"] > backup.last + 1:
-                return max(_moment(gap["since"]), backup.stop)
-        return max(self.archived or backup.stop, backup.stop)
+    def _chains(self) -> list[list[Backup]]:
+        """Group the usable backups that unbroken WAL joins, whatever their dates."""
+        chains: list[list[Backup]] = []
+        for backup in self.usable:
+            gap = self._gap_after(chains[-1][-1]) if chains else None
+            if chains and (gap is None or backup.last <= gap["last"]):
+                chains[-1].append(backup)
+            else:
+                chains.append([backup])
+        return chains
+
+    def _gap_after(self, backup: Backup) -> dict[str, float] | None:
+        """Return the gap at which a replay from a backup stops, if any."""
+        return next((gap for gap in self.gaps if gap["next"] > backup.last + 1), None)
+
+    def _span(self, chain: list[Backup]) -> Span:
+        start, last = min(backup.stop for backup in chain), chain[-1]
+        gap = self._gap_after(last)
+        arrived = _moment(gap["since"]) if gap else self.archived or last.stop
+        # Up to release 1.5.0, the repository reports no commit.
+        end = last.reaches or max(arrived, last.stop)
+        return Span(start, max(start, end), arrived)
 
 
 def _moment(seconds: float) -> datetime:
@@ -139,21 +180,40 @@ def observe(
     """Return the repository's state, or None if there is no repository or it does not answer."""
     if not topology.backup:
         return None
+    asked_at = time.time()
     try:
-        return read(pgbackrest.state(topology, seconds), last_archive_failure(topology, leader))
+        found = pgbackrest.state(topology, seconds)
     except CitadelleError:
         return None
+    # Up to release 1.5.0, the repository does not report its time.
+    clock = _clock(topology.backup[0], found.get("clock", asked_at), asked_at)
+    primary_clock, failed_at = _archiver(topology, leader)
+    if failed_at is not None:
+        failed_at += clock.ahead - primary_clock.ahead
+    return replace(read(found, failed_at, clock), primary_clock=primary_clock)
 
 
-def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
+def _clock(node: str, shown: float, asked_at: float) -> Clock:
+    """Return the clock that has just shown this time, which it read after ``asked_at``."""
+    answered_at = time.time()
+    if shown > answered_at:
+        return Clock(node, shown - answered_at)
+    return Clock(node, min(shown - asked_at, 0))
+
+
+def read(
+    found: dict[str, Any], failed_at: float | None = None, clock: Clock | None = None
+) -> Repository:
     """Parse the output of `keeper.py state`. ``failed_at`` is the last archiving failure."""
+    clock = clock or Clock()
     backups = tuple(
         Backup(
             row["label"],
             row["type"],
             _moment(row["start"]),
             _moment(row["stop"]),
-            *(row[name] for name in FIELDS),
+            **{name: row[name] for name in FIELDS},
+            reaches=_moment(row["reaches"]) if row.get("reaches") else None,
         )
         for row in (
             {"version": "", "damage": "", "abandoned": False, "stanza": FIRST} | one
@@ -162,7 +222,7 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
     )
     archived = _moment(found["archived"]) if found["archived"] else None
     silent = failed_at is not None and archived is not None and failed_at > archived.timestamp()
-    late = int((datetime.now(UTC) - archived).total_seconds()) if silent and archived else None
+    late = int((clock.now() - archived).total_seconds()) if silent and archived else None
     since = _moment(found["since"]) if found.get("since") else None
     last = found.get("drill")  # an earlier release reports neither field
     return Repository(
@@ -186,6 +246,8 @@ def read(found: dict[str, Any], failed_at: float | None = None) -> Repository:
         expired=tuple(found.get("expired", ())),
         archives=tuple(found.get("archives", ())),
         missing_archives=tuple(found.get("missing_archives", ())),
+        damaged_histories=tuple(found.get("damaged_histories", ())),
+        clock=clock,
     )
 
 
@@ -207,6 +269,7 @@ def as_json(repository: Repository | None) -> dict[str, Any] | None:
         "damaged": [
             *(one.label for one in repository.backups if one.damage),
             *repository.damaged_wal,
+            *repository.damaged_histories,
         ],
         "stray_timelines": [*repository.branches.strays] if repository.branches else [],
         "stanza": repository.stanza,
@@ -217,15 +280,16 @@ def as_json(repository: Repository | None) -> dict[str, Any] | None:
     }
 
 
-def last_archive_failure(topology: Topology, leader: str | None) -> float | None:
-    """Return when the primary last failed to archive; None if it never did, or does not answer."""
+def _archiver(topology: Topology, leader: str | None) -> tuple[Clock, float | None]:
+    """Return the primary's clock and when it last failed to archive, as far as it answers."""
     if leader is None:
-        return None
+        return Clock(), None
+    asked_at = time.time()
     try:
-        output = postgres.run_sql(topology, leader, FAILED, seconds=6).strip()
+        shown, *failures = postgres.run_sql(topology, leader, ARCHIVER, seconds=6).split()
     except CitadelleError:
-        return None
-    return float(output) if output else None
+        return Clock(), None
+    return _clock(leader, float(shown), asked_at), float(failures[0]) if failures else None
 
 
 def refuse_unreachable(repository: Repository, to: datetime, settings: Settings) -> None:

@@ -24,7 +24,7 @@ from zoneinfo import ZoneInfo
 
 from backup.archives import maker
 from backup.archives.sealed_dump import OPTIONS
-from backup.keeper import DRILL_RESULT, next_due
+from backup.keeper import DRILL_RESULT, due_since
 from backup.repository.contents import info, state
 from backup.repository.state_files import replace
 from backup.restore import amcheck, planner
@@ -81,7 +81,7 @@ def due(scheduled: str, now: datetime) -> bool:
     """Tell whether a scheduled time has passed since the last drill."""
     last = DRILL_RESULT if DRILL_RESULT.exists() else SINCE
     _, day, at = scheduled.split()
-    return next_due(day, at, datetime.fromtimestamp(last.stat().st_mtime, now.tzinfo)) <= now
+    return due_since(day, at, last.stat().st_mtime, now) is not None
 
 
 def drill(user: str) -> dict[str, object]:

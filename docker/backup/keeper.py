@@ -5,7 +5,8 @@
 
 It runs beside the repository, so no operator's machine has to be on. A backup is due when the last
 one of its kind is older than its last scheduled time, so a missed backup is caught up without any
-scheduler state. It needs only the standard library.
+scheduler state. Every date in that comparison is by this machine's clock. It needs only the
+standard library.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ from zoneinfo import ZoneInfo
 
 from backup import jobs
 from backup.archives import collector
-from backup.repository import integrity, retention, stanzas, take
-from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, state
+from backup.repository import clocks, integrity, retention, stanzas, take
+from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, created, state
 from backup.repository.state_files import open_untrusted, replace, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
@@ -58,16 +59,27 @@ def next_due(day: str, at: str, since: datetime) -> datetime:
     return due
 
 
+def due_since(day: str, at: str, last_run: float, now: datetime) -> datetime | None:
+    """Return since when a job is due, or None if it is not.
+
+    A run that is dated in the future says nothing, so the job runs again, which dates it anew.
+    """
+    if clocks.is_future(last_run, now.timestamp()):
+        return now
+    scheduled = next_due(day, at, datetime.fromtimestamp(last_run, now.tzinfo))
+    return scheduled if scheduled <= now else None
+
+
 def missed(
     known: dict[str, Any], schedule: list[str], now: datetime
 ) -> Iterator[tuple[str, datetime]]:
     """Yield each kind of backup that is late, and since when, the most complete first."""
     rows = known["backups"]
     for kind, as_good in SATISFIED_BY.items():
+        dates = [row["taken"] for row in rows if row["type"] in as_good]
+        taken = dates[-1] if dates else known["since"]
         for wanted, day, at in map(str.split, schedule):
-            taken = max((b["start"] for b in rows if b["type"] in as_good), default=known["since"])
-            since = datetime.fromtimestamp(taken, now.tzinfo)
-            if wanted == kind and (scheduled := next_due(day, at, since)) <= now:
+            if wanted == kind and (scheduled := due_since(day, at, taken, now)):
                 yield kind, scheduled
 
 
@@ -88,10 +100,11 @@ def due(known: dict[str, Any], schedule: list[str], now: datetime) -> str | None
         return "full"
     last = intact[-1]
     # What came after a gap can only be replayed from a backup of that time.
-    gap_since_last = any(
-        gap["next"] > last["first"] and gap["until"] > last["start"] for gap in known["gaps"]
-    )
-    return "incr" if gap_since_last or last["abandoned"] else None
+    gap_dates = [gap["until"] for gap in known["gaps"] if gap["next"] > last["first"]]
+    taken = last["taken"] if last["taken"] <= now.timestamp() else 0
+    gap_since_last = any(taken < date <= now.timestamp() for date in gap_dates)
+    # A PITR stops at the first commit dated after its target, so it cannot cross a step back.
+    return "incr" if gap_since_last or last["abandoned"] or last["set_back"] else None
 
 
 def measure(known: dict[str, Any], schedule: list[str], now: datetime, *, busy: bool) -> None:
@@ -123,7 +136,7 @@ def _count_damage(known: dict[str, Any]) -> int:
     """Count the damaged backups and segments, and the other signs of damage."""
     backups = known["backups"]
     damaged_backups = [backup for backup in backups if backup["damage"]]
-    count = len(damaged_backups) + len(known["damaged_wal"])
+    count = len(damaged_backups) + len(known["damaged_wal"]) + len(known["damaged_histories"])
     if backups and backups[-1]["error"]:  # the last backup has damaged pages
         count += 1
     if known["unexplained"]:  # the verification failed without naming a file
@@ -162,7 +175,9 @@ def retry_delay(failed: bool, before: int) -> int:
 
 def collect_drill_result() -> None:
     """Record the last drill's result, if it is valid and new."""
-    known = json.loads(DRILL.read_text())["date"] if DRILL.exists() else 0
+    known = stored(DRILL).get("date", 0)
+    if known > time.time():
+        known = 0
     try:
         with open(DRILL_RESULT, opener=open_untrusted) as file:
             result = json.loads(file.read(DRILL_RESULT_LENGTH))
@@ -232,12 +247,14 @@ def verification_due(known: dict[str, Any], scheduled: str, now: datetime) -> bo
     last = jobs.status(jobs.VERIFY)
     if not scheduled:
         return False
-    failed_recently = last.get("error") and last["at"] > now.timestamp() - CHECK_SECONDS
-    if failed_recently:
+    if last.get("error") and _is_recent(last["at"], now.timestamp()):
         return False
     _, day, at = scheduled.split()
-    since = datetime.fromtimestamp(known["verified"] or known["since"], now.tzinfo)
-    return next_due(day, at, since) <= now
+    return due_since(day, at, known["verified"] or known["since"], now) is not None
+
+
+def _is_recent(date: float, now: float) -> bool:
+    return abs(now - date) < CHECK_SECONDS
 
 
 def refresh_state(copies: list[str]) -> dict[str, Any] | None:
@@ -249,12 +266,15 @@ def refresh_state(copies: list[str]) -> dict[str, Any] | None:
     for folder in (BACKUPS.parent, BACKUPS):  # the exporter reads MEASURES
         folder.chmod(0o755)
     jobs.make_room()
-    if not MADE.exists():
+    if created() is None:
         replace(MADE, f"{time.time():.0f}")
     collect_drill_result()
-    if stored(CHECKED).get("date", 0) < time.time() - CHECK_SECONDS:
+    if not _is_recent(stored(CHECKED).get("date", 0), time.time()):
         integrity.check()
     known = state()
+    ages = retention.ages(known["backups"])
+    for backup in known["backups"]:
+        backup["age"] = ages[backup["label"]]
     retention.record_earlier_expiry(known)
     known["damaged_nodes"] = [node for node in take.hosts() if node in known["damaged_nodes"]]
     return known | {"copies": {kind: known["copies"][kind] for kind in copies}}
@@ -271,7 +291,7 @@ if __name__ == "__main__":
         try:
             if sys.argv[1] == "check":
                 integrity.check()
-            print(json.dumps(state() | troubles() | collector.report()))
+            print(json.dumps(state() | troubles() | collector.report() | {"clock": time.time()}))
         except OSError as error:  # an operator reads it
             sys.exit(str(error))
     elif sys.argv[1:2] == ["rebuilt"]:

@@ -1,4 +1,4 @@
-"""Damage a real repository between backups, expiries and copy passes, inside one container."""
+"""Damage a real repository and shift its clocks, between backups, expiries and copy passes."""
 
 import json
 import textwrap
@@ -7,23 +7,48 @@ from dataclasses import dataclass, field
 
 from citadelle.backup import repository
 from citadelle.backup.restore_source import REPOSITORY_PATH
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import wait_until
-from tests.backup._local_repository import HOME, LocalRepository
+from tests.backup._local_repository import HOME, PAUSE, PRIMARY, LocalRepository
 
 COPY, SNAPSHOT = f"{HOME}/copy", f"{HOME}/snapshot"
+HOUR, DAY = 3600, 86400
+# These files hold the seconds by which each clock is ahead.
+PRIMARY_CLOCK, REPOSITORY_CLOCK = "/tmp/primary-clock", "/tmp/repository-clock"
+# An archived file is dated by the repository's clock.
+PUSH = f"""
+unset LD_PRELOAD
+pgbackrest --config=/etc/citadelle/pgbackrest-main.conf --stanza=main "$@" || exit
+[ "$1" = archive-push ] || exit 0
+find {REPOSITORY_PATH}/archive -name "${{2##*/}}*" \\
+  -exec touch --date="$(cat {REPOSITORY_CLOCK}) seconds" {{}} +
+"""
 SET_UP = f"""
 mkdir -p {COPY}
 printf '[copie]\ntype = alias\nremote = {COPY}\n' > /etc/citadelle/rclone.conf
-echo repo1-retention-full=1 >> /etc/citadelle/pgbackrest.conf
+printf 'repo1-retention-full=1\n[main]\n' >> /etc/citadelle/pgbackrest.conf
 date +%s > {REPOSITORY_PATH}/backup/main/made
+echo +0 | tee {PRIMARY_CLOCK} > {REPOSITORY_CLOCK}
+echo "$1" > /tmp/pgbackrest.sh
 """
-IMPORTS = """
-import datetime, json, time
+RESTART = f"""
+pg_ctl stop -D {PRIMARY} > /dev/null
+[ "$1" = primary ] || touch {PRIMARY}/standby.signal
+LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketime.so.1) FAKETIME_TIMESTAMP_FILE={PRIMARY_CLOCK} \\
+  FAKETIME_NO_CACHE=1 DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1 \\
+  pg_ctl restart -D {PRIMARY} --log=/tmp/primary.log > /dev/null 2>&1
+[ "$1" = primary ] || pg_ctl promote -D {PRIMARY} > /dev/null
+"""
+IMPORTS = f"""
+import datetime, json, pathlib, time
 from backup import keeper
-from backup.copies import repair, stanza_passes, status, target
-from backup.repository import contents, integrity, relist, retention, take
-contents.COPIES = contents.Path("/tmp")
+from backup.copies import fetch, repair, stanza_passes, status, target
+from backup.repository import clocks, contents, copy_reports, integrity, relist, retention, take
+contents.COPIES = copy_reports.COPIES = pathlib.Path("/tmp")
 contents.IN_FLIGHT_SECONDS = 0
+true_time, ahead = time.time, float(pathlib.Path("{REPOSITORY_CLOCK}").read_text())
+time.time = lambda: true_time() + ahead
+now = datetime.datetime.fromtimestamp(time.time(), datetime.UTC)
 """
 COPY_PASS = """
 workers = status.Status(contents.COPIES / "sftp.json", ["wal", "backups"])
@@ -44,23 +69,62 @@ class History:
     # These instants were restorable at a copy pass, and the retention still covers them.
     promised: set[float] = field(default_factory=set)
     retained_since: float = 0
+    # The counted time is this far ahead, as if the machine had run for longer.
+    uptime: int = 0
 
     def start(self):
-        self.server.shell(SET_UP)
+        self.server.shell(SET_UP, PUSH)
+        self.server.shell(RESTART, "primary")
         self.server.primary().ask("CREATE TABLE public.steps (n int);")
         self.backup("full")
 
     def python(self, script):
-        return self.server.shell('/usr/bin/python3 -c "$1"', IMPORTS + textwrap.dedent(script))
+        counted = f"""
+            from types import SimpleNamespace
+            uptime = {self.uptime}
+            monotonic = lambda: time.monotonic() + uptime
+            clocks.time = SimpleNamespace(time=time.time, monotonic=monotonic)
+        """
+        text = IMPORTS + textwrap.dedent(counted) + textwrap.dedent(script)
+        return self.server.shell('/usr/bin/python3 -c "$1"', text)
+
+    def set_clocks(self, *, primary=None, repository=None):
+        """Put clocks these seconds ahead of the true time."""
+        for file, seconds in ((PRIMARY_CLOCK, primary), (REPOSITORY_CLOCK, repository)):
+            if seconds is not None:
+                self.server.shell('echo "$2" > "$1.new"; mv "$1.new" "$1"', file, f"{seconds:+}")
+
+    def run_for(self, hours):
+        """Let the keeper and the copy count this time, which leaves the dates as they are."""
+        self.python(f"""
+            backups = contents.state()["backups"]
+            copy = target.Target("sftp", target.own_folder(), "backups")
+            for _ in range({hours} + 1):
+                retention.ages(backups)
+                copy.purge_deleted(keep_days=1)
+                uptime += {HOUR}
+        """)
+        self.uptime += hours * HOUR
 
     def state(self):
         """Return the state that `backup.list` reads."""
         return json.loads(self.python("integrity.check(); print(json.dumps(contents.state()))"))
 
-    def due(self):
-        return self.python(
-            "print(keeper.due(contents.state(), [], datetime.datetime.now()))"
-        ).strip()
+    def due(self, *schedule):
+        return self.python(f"print(keeper.due(contents.state(), {schedule}, now))").strip()
+
+    def labels(self):
+        return [backup["label"] for backup in self.state()["backups"]]
+
+    def verify(self):
+        """Run a verification; return False if pgBackRest stops at a truncated segment."""
+        try:
+            self.python("integrity.verify(lambda **_: None)")
+        except CitadelleError as error:
+            if "est tronqué, et arrête pgBackRest" not in str(error):
+                raise
+            return False
+        return True
 
     def listed(self):
         spans = repository.read(self.state()).spans()
@@ -72,23 +136,43 @@ class History:
 
     def write(self):
         """Archive a segment in which an instant lies between two commits."""
+        self.commit()
+        self.wait_for_archiver()
+
+    def commit(self):
         ask = self.server.primary().ask
         ask(f"INSERT INTO public.steps VALUES ({len(self.instants)});")  # noqa: S608  # a number
         self.instants.append(time.time())
         ask("SELECT pg_current_xact_id();")
         ask("SELECT pg_switch_wal();")
+
+    def wait_for_archiver(self):
+        ask = self.server.primary().ask
         wait_until(lambda: None if ask(WAITING) == "0" else "en attente", "WAL", 60, poll=0.05)
 
+    def pause_archiver(self, *, paused):
+        self.server.shell(f"touch {PAUSE}" if paused else f"rm {PAUSE}")
+
+    def change_timeline(self):
+        self.server.shell(RESTART, "standby")
+        self.write()
+
+    def take(self, kind):
+        self.python(f"""
+            integrity.check()
+            take.attempt({kind!r}, [], lambda **_: None)
+            retention.ages(contents.state()["backups"])
+        """)
+
     def backup(self, kind):
-        kind = self.python(f"integrity.check(); print(take._kind({kind!r}))").strip()
-        self.server.pgbackrest(f"--type={kind} --no-expire-auto backup")
+        self.take(kind)
         time.sleep(1)  # the end of a backup is dated to the second
         self.write()
 
     def expire(self, since):
         self.retained_since = since = max(since, self.retained_since)
         self.python(
-            f"integrity.check(); retention.DAY_SECONDS = time.time() - {since}; retention.expire()"
+            f"integrity.check(); retention.DAY_SECONDS = true_time() - {since}; retention.expire()"
         )
         self.promised = {instant for instant in self.promised if instant >= since + 1}
 
@@ -99,6 +183,11 @@ class History:
     def repair(self):
         self.python("integrity.check(); repair.repair('sftp', None); relist.relist()")
 
+    def fetch(self):
+        """Lose the whole repository, and take its copy."""
+        self.server.shell(f"cd {REPOSITORY_PATH}; rm -r archive/* backup/*")
+        self.python("fetch.fetch('sftp', '', None); relist.relist()")
+
     def files(self, pattern, root=REPOSITORY_PATH):
         # ls fails when nothing matches, which is an ordinary result here.
         return self.server.shell(f"cd {root}; ls -d {pattern} 2> /dev/null || true").split()
@@ -108,6 +197,18 @@ class History:
 
     def delete(self, names):
         self.server.shell(f'cd {REPOSITORY_PATH}; rm -rf "$@"', *names)
+
+    def truncate(self, names, size):
+        """Cut files to a size that is given as to `truncate --size`, and keep their dates."""
+        script = f"""
+            cd {REPOSITORY_PATH}
+            for file; do
+              touch --reference="$file" /tmp/date
+              truncate --size={size} "$file"
+              touch --reference=/tmp/date "$file"
+            done
+        """
+        self.server.shell(script, *names)
 
     def take_snapshot(self):
         self.server.shell(f"tar -C {REPOSITORY_PATH} -Hposix --exclude=write.lock -cf {SNAPSHOT} .")

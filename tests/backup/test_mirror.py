@@ -112,7 +112,6 @@ def test_everything_burnt_and_the_repository_too(mirrored: Cluster, sftp_root: P
     copied(mirrored, "sftp")
     before = datetime.now(UTC)
     (folder,) = sftp_root.glob("2*[0-9]")
-    (expired := sftp_root / f"{folder.name}.supprimes" / "20200101-000000").mkdir(parents=True)
     shell(mirrored, f"rm -r {PLACE}/backup/main/2* {PLACE}/archive/main/*-*/*/; sleep 1")
     copied(mirrored, "sftp")
     assert [*folder.glob("backup/main/2*/backup.manifest")]
@@ -120,7 +119,6 @@ def test_everything_burnt_and_the_repository_too(mirrored: Cluster, sftp_root: P
     shell(mirrored, f'echo "$1" > {PLACE}/backup/main/retention.json', forged)
     copied(mirrored, "sftp")
     assert not [*folder.glob("backup/main/2*/backup.manifest")]
-    assert not expired.exists()
     burn(mirrored)
 
     with pytest.raises(CitadelleError, match="--at MOMENT"):

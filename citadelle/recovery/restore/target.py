@@ -94,7 +94,8 @@ def plan(
         raise CitadelleError(failure_message(found["refusal"], found.get("reached"), settings))
     for line in backups.locked_warnings(known):
         console.print(f"[yellow]⚠[/] {line}.")
-    if to and not any(span.start <= to <= span.end + SLACK for span in known.spans()):
+    bounds = [(span.start, max(span.end, span.arrived + SLACK)) for span in known.spans()]
+    if to and not any(start <= to <= end for start, end in bounds):
         repository.refuse_unreachable(known, to, settings)
     for reason in found["plan"]["skipped"]:
         console.print(f"[yellow]⚠[/] {plain(reason)} : une plus ancienne sert à sa place.")

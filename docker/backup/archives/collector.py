@@ -15,7 +15,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from configparser import ConfigParser
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, tzinfo
-from itertools import pairwise
 from typing import Any
 
 from backup.archives import ordering, storage, timetable
@@ -42,8 +41,6 @@ LATE_SECONDS = 2 * DAY_SECONDS
 LOST_SECONDS = 7 * DAY_SECONDS
 # Nothing expires this soon after a rule has changed, so that a typing error can be corrected.
 GRACE_SECONDS = 7 * DAY_SECONDS
-# Two backups this far apart may mean a wrong clock, so the earlier date counts.
-JUMP_SECONDS = 31 * DAY_SECONDS
 # WAL keeps this share of the disk, and at least this many bytes.
 WAL_SHARE, WAL_BYTES = 0.05, 2 * 2**30
 
@@ -180,10 +177,11 @@ class Pass:
         return backup + max(int(WAL_SHARE * (disk.used + disk.free)), WAL_BYTES)
 
     def _expire(self, archives: Sequence[Archive], rules: Mapping[str, Rule]) -> None:
-        """Delete what has expired, by this machine's clock and by that of the last backup too."""
-        stops = sorted(one["stop"] for one in self.backups)
-        jumps = (early for early, late in pairwise(stops) if late - early > JUMP_SECONDS)
-        now = min(self.now, max(stops, default=0), *jumps)
+        """Delete what has expired by this machine's clock, the primary's, and the counted time."""
+        last_backup = max((one["stop"] for one in self.backups), default=0)
+        # A backup from before a jump of the clocks still tells the true time.
+        counted = [one["stop"] + one["age"] for one in self.backups]
+        now = min(self.now, last_backup, *counted)
         settled = {name: r for name, r in rules.items() if now >= r.changed + GRACE_SECONDS}
         for one, month in _expiries(archives, settled):
             if month is not None and month <= timetable.month_of(now, self.zone):

@@ -30,10 +30,13 @@ def fetch(kind: str, name: str, at: float | None) -> None:
             rclone.run("copy", "--ignore-times", rclone.INFO_FILES, place, info)
         folders = file_list.folders(_fetched_stanzas(Path(info), at))
         for place in sources:
+            options = rclone.only_below([*folders, DUMPS])
             # The bucket shows its objects as they were then; on SFTP, later files are left out.
-            age = time.time() - at if at else 0
-            option = "--checksum" if kind == "s3" else f"--min-age={max(age - 1, 0):.0f}s"
-            rclone.download(place, REPOSITORY, option, *rclone.only_below([*folders, DUMPS]))
+            if kind == "s3":
+                options.append("--checksum")
+            elif at:
+                options.append(f"--min-age={max(time.time() - at - 1, 0):.0f}s")
+            rclone.download(place, REPOSITORY, *options)
         # The info files come last, so an interrupted download is not mistaken for a repository.
         rclone.run("copy", "--ignore-times", info, str(REPOSITORY))
 

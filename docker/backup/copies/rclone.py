@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import re
 import subprocess
 import sys
@@ -35,6 +36,14 @@ class File(NamedTuple):
 def stamp(moment: float) -> str:
     """Return a folder's name for a moment."""
     return f"{datetime.fromtimestamp(moment, UTC):%Y%m%d-%H%M%S}"
+
+
+def moment_of(name: str) -> float:
+    """Return the moment after which a folder is named; a name that is no date is never old."""
+    try:
+        return datetime.strptime(name, "%Y%m%d-%H%M%S").replace(tzinfo=UTC).timestamp()
+    except ValueError:
+        return math.inf
 
 
 def run(command: str, *arguments: str) -> str:

@@ -118,8 +118,11 @@ def _repair_info(copied: Mapping[str, bytes]) -> int:
         local = {
             one: (REPOSITORY / one).read_bytes() for one in pair if (REPOSITORY / one).is_file()
         }
-        left = [local[one] for one in pair if local.get(one)]
-        if not rules.is_sound_info(name, copied) or (left and copied[name] not in left):
+        if not rules.is_sound_info(name, copied):
+            continue
+        # An empty or truncated file begins as its copy does, and no other version has that salt.
+        others = [content for content in local.values() if not copied[name].startswith(content)]
+        if others and copied[name] not in local.values():
             continue
         for one in pair:
             if local.get(one) != copied[name]:
@@ -133,12 +136,14 @@ def _repair_info(copied: Mapping[str, bytes]) -> int:
 def wanted_files(local: Mapping[str, File], copied: Mapping[str, File]) -> set[str]:
     """Return the lost files of pgBackRest, and those that its checks have found damaged."""
     verified = stored(VERIFIED)
-    segments = set(verified.get("wal", ()))
-    labels = {*verified.get("backups", ()), *stored(CHECKED).get("backups", ())}
+    checked = stored(CHECKED)
+    segments = {*verified.get("wal", ()), *checked.get("wal", ())}
+    labels = {*verified.get("backups", ()), *checked.get("backups", ())}
     lost = rules.absent(local, copied).lost
     # pgBackRest refuses to read a segment that it has twice, with two checksums.
     present = {name.rpartition("-")[0] for name in local if SEGMENT.fullmatch(Path(name).name)}
     wanted = {name for name in lost if name.rpartition("-")[0] not in present}
+    wanted.update(name for name in checked.get("histories", ()) if name in copied)
     damaged_backups = defaultdict(list)
     for name in copied:
         backup = rules.BACKUP_FILE.fullmatch(name)

@@ -7,12 +7,14 @@ backup/STANZA/LABEL/FILE.
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from backup.repository import expiry, stanzas
 from backup.repository.contents import CHECKED, VERIFIED
 from backup.repository.state_files import stored
+from backup.repository.timelines import HISTORY
 from backup.repository.wal_index import SEGMENT
 
 # Every file that pgBackRest encrypts starts with these bytes, and is made of blocks of this size.
@@ -54,16 +56,22 @@ def is_sound_info(name: str, contents: Mapping[str, bytes]) -> bool:
 
 
 def verified(suspects: Mapping[str, float]) -> set[str]:
-    """Return the files that `pgbackrest verify` has found sound since the time given for each."""
+    """Return the files that a verification has found sound since the time given for each."""
     sound_stanzas = stored(VERIFIED).get("sound", {})
-    incomplete = stored(CHECKED).get("backups", {})
+    checked = stored(CHECKED)
+    incomplete = checked.get("backups", {})
     found = set()
     for name, since in suspects.items():
+        file = name.rpartition("/")[2]
         if backup := BACKUP_FILE.fullmatch(name):
             was_read = backup["label"] not in incomplete and not name.endswith(f"/{MANIFEST}.copy")
+        elif HISTORY.fullmatch(file):
+            # Up to release 1.5.0, no check read these files.
+            was_read = "histories" in checked and name not in checked["histories"]
         else:
-            was_read = bool(SEGMENT.fullmatch(name.rpartition("/")[2]))
-        if was_read and sound_stanzas.get(stanza_of(name), 0) > since:
+            was_read = bool(SEGMENT.fullmatch(file))
+        # A verification that is dated in the future may be older than the damage.
+        if was_read and since < sound_stanzas.get(stanza_of(name), 0) <= time.time():
             found.add(name)
     return found
 

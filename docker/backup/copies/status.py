@@ -59,7 +59,8 @@ class Status:
         suspects = {}
         for name in sorted(names)[:MOST_NAMES]:
             with contextlib.suppress(FileNotFoundError):  # it has expired meanwhile
-                unchanged = (stanzas.ROOT / name).stat().st_ctime < before.get(name, 0)
+                changed_at = (stanzas.ROOT / name).stat().st_ctime
+                unchanged = changed_at < before.get(name, 0) <= time.time()
                 suspects[name] = before[name] if unchanged else time.time()
         self.update(worker, suspects=suspects)
         return suspects

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from backup.copies import rclone
+from backup.repository import clocks, copy_reports
 from backup.repository.contents import MADE
 from backup.repository.retention import DAY_SECONDS
 
@@ -102,9 +103,13 @@ class Target:
                     rclone.run("purge", f"{self.folder}{INCOMING}/{name}")
 
     def purge_deleted(self, keep_days: int) -> None:
-        """Erase the files that left the copy more than ``keep_days`` ago."""
-        if self.kind == "sftp":
-            oldest_kept = rclone.stamp(time.time() - keep_days * DAY_SECONDS)
-            for name in rclone.dated_folders(self.folder + DELETED):
-                if name < oldest_kept:
-                    rclone.run("purge", f"{self.folder}{DELETED}/{name}")
+        """Erase the files that left the copy ``keep_days`` ago, by their date and by the count."""
+        if self.kind != "sftp":
+            return
+        names = rclone.dated_folders(self.folder + DELETED)
+        dates = {name: rclone.moment_of(name) for name in names}
+        ages = clocks.ages(copy_reports.COPIES / "deleted-ages.json", dates)
+        seconds = keep_days * DAY_SECONDS
+        for name, date in dates.items():
+            if date < time.time() - seconds and ages[name] >= seconds:
+                rclone.run("purge", f"{self.folder}{DELETED}/{name}")

@@ -11,15 +11,16 @@ import math
 import re
 import subprocess
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from backup.repository import expiry, lost_wal, stanzas, timelines, wal_index
+from backup.repository import commits, expiry, lost_wal, stanzas, timelines, wal_index
 from backup.repository.copy_reports import COPIES, copy_status, replayable_until
 from backup.repository.state_files import replace, stored
 from backup.repository.timelines import HISTORY, Branch, Timeline, Tree
-from backup.repository.wal_index import Range, number
+from backup.repository.wal_index import Range, arrived, number
 
 # State is kept with the backups, because a compromised PostgreSQL can write to the archive.
 BACKUPS = stanzas.backups(stanzas.FIRST)
@@ -36,8 +37,12 @@ IN_FLIGHT_SECONDS = 3
 HISTORY_BYTES = 2**20
 # This matches the reason in a history file when a PITR, and not a failover, began the timeline.
 RESTORED = re.compile(r"\t(?:before|after) (?:\d|LSN)")
-# History files are encrypted, so their parsed content is cached here by name and date.
+# History files are encrypted, so their parsed content is cached here by name, date and size.
 HISTORIES = BACKUPS / "timelines.json"
+# take.py gives each backup this annotation: when it started, by the repository's clock.
+TAKEN = "repository-time"
+# Two dates that should follow one another may be this far out of order without a wrong clock.
+DISORDER_SECONDS = 60
 # These offsets exceed any real segment count. WAL numbers repeat after a PITR, so later segments
 # are numbered from the next multiple of RETURN. VERSION does the same for a new major version,
 # which cannot replay earlier WAL.
@@ -45,7 +50,7 @@ RETURN, VERSION = 1 << 48, 1 << 64
 
 
 def info() -> dict[str, Any]:
-    """Return the backups of every stanza, oldest first, and the versions of PostgreSQL.
+    """Return the backups, in the order of stanzas and labels, and the versions of PostgreSQL.
 
     Each stanza numbers its versions from 1: ``stanzas`` gives what is added to its numbers to make
     one sequence. ``locked`` lists the stanzas that do not open, when there are several.
@@ -67,8 +72,6 @@ def info() -> dict[str, Any]:
             _append(found, name, own)
         elif len(names) > 1 and stanzas.has_wal(name):
             found["locked"].append(name)
-    # A label ends with its backup's date, after the label of the full backup that it depends on.
-    found["backup"].sort(key=lambda backup: backup["label"].rpartition("_")[2])
     return found
 
 
@@ -95,7 +98,7 @@ def trees(
     A backup is its version, last segment and date.
     """
     segments = wal_index.ranges({stanzas.archive(name): n for name, n in offsets.items()})
-    histories = _histories(offsets)
+    histories, _ = _histories(offsets)
     saved = list(backups)
     records = list(arrived(offsets, "*/*.leader"))
     versions = {*histories, *(one.version for one in segments), *(one[0] for one in saved)}
@@ -110,21 +113,24 @@ def trees(
     }
 
 
-def _histories(offsets: Mapping[str, int]) -> dict[int, dict[int, Timeline]]:
-    """Return the history files by version and timeline, and update their cache."""
+def _histories(offsets: Mapping[str, int]) -> tuple[dict[int, dict[int, Timeline]], list[Path]]:
+    """Return the history files by version and timeline, then the damaged ones; cache the others."""
     found: dict[int, dict[int, Timeline]] = {}
+    damaged = []
     cached = stored(HISTORIES)
     parsed = {}
     for version, path, at in arrived(offsets, "*/*.history"):
         if not HISTORY.fullmatch(path.name):
             continue
-        key = f"{path} {at}"
+        key = f"{path} {at} {_size(path)}"
         if key in cached:
             parsed[key] = cached[key]
         elif (text := history(path)) is not None:
             last_line = text.rstrip().rpartition("\n")[2]
             began_with_pitr = bool(RESTORED.search(last_line))
             parsed[key] = [list(timelines.forks(text).items()), began_with_pitr]
+        else:
+            damaged.append(path)
         ends, restored = parsed.get(key, ((), False))
         of_version = found.setdefault(version, {})
         timeline = int(path.stem, 16)
@@ -134,15 +140,28 @@ def _histories(offsets: Mapping[str, int]) -> dict[int, dict[int, Timeline]]:
     if parsed.keys() != cached.keys():
         with contextlib.suppress(OSError):  # a restore only reads the repository
             replace(HISTORIES, json.dumps(parsed))
-    return found
+    return found, damaged
+
+
+def _size(path: Path) -> int:
+    try:
+        return path.stat().st_size
+    except OSError:
+        return 0
+
+
+def damaged_histories(offsets: Mapping[str, int]) -> list[Path]:
+    """Return the history files that cannot be read. Each one counts as absent."""
+    return sorted(_histories(offsets)[1])
 
 
 class Followed(NamedTuple):
-    """The cluster's branches by version, their segments, and when it went back in time."""
+    """The cluster's branches by version, their segments, and the timelines begun by a PITR."""
 
     branches: dict[int, list[Branch]]
     segments: list[Range]
-    returned: list[float]
+    # Each of these is a version and a timeline.
+    returned: list[tuple[int, int]]
 
 
 def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
@@ -151,7 +170,7 @@ def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
     for version, tree in found.items():
         leader = leaders.get(version, 0)
         ours.branches[version] = branches = timelines.followed(tree, leader)
-        ours.returned.extend(timelines.restores(tree, leader).values())
+        ours.returned.extend((version, timeline) for timeline in timelines.restores(tree, leader))
         for segments in tree.segments:
             clipped = (branch.clip(segments) for branch in branches)
             parts = [part for part in clipped if part is not None]
@@ -160,42 +179,33 @@ def followed(found: Mapping[int, Tree], leaders: Mapping[int, int]) -> Followed:
     return ours
 
 
-def arrived(offsets: Mapping[str, int], pattern: str) -> Iterator[tuple[int, Path, float]]:
-    """Yield files of these stanzas' archives, each with its version and when it came.
-
-    pgBackRest may expire files meanwhile, and a compromised PostgreSQL may leave dangling links.
-    """
-    for name, offset in offsets.items():
-        for path in (archive := stanzas.archive(name)).glob(pattern):
-            version = wal_index.version(path.relative_to(archive).parts[0])
-            with contextlib.suppress(OSError):
-                yield wal_index.shifted(version, offset), path, path.stat().st_mtime
-
-
-def read_command(path: Path) -> list[str]:
-    """Return the command that prints a file of the repository, decrypted."""
-    inner = path.relative_to(stanzas.ROOT)
-    return [*stanzas.command(inner.parts[1]), "repo-get", str(inner)]
-
-
 def history(path: Path) -> str | None:
-    """Return a history file, or None if unreadable: a compromised PostgreSQL may have sent it."""
-    if not path.is_file() or path.stat().st_size > HISTORY_BYTES:
+    """Return a history file, or None if damaged: a compromised PostgreSQL may have sent it."""
+    # Even a file without content, which marks a number as taken, has a header once encrypted.
+    if not path.is_file() or not 0 < _size(path) <= HISTORY_BYTES:
         return None
     # A failure is not raised, because one bad file must not stop the backup scheduler.
-    said = subprocess.run(read_command(path), stdout=subprocess.PIPE, check=False)
-    return None if said.returncode else said.stdout.decode(errors="replace")
+    said = subprocess.run(stanzas.read_command(path), capture_output=True, check=False)
+    text = said.stdout.decode(errors="replace")
+    rows = [line for line in text.split("\n") if line]
+    if said.returncode or not all(map(timelines.FORK.match, rows)):
+        return None
+    return text
 
 
-def place(number: int, at: float, returned: list[float], version: int) -> int:
+def place(version: int, timeline: int, segment: int, returned: Sequence[tuple[int, int]]) -> int:
     """Return a segment's position in an order that spans PITRs and major versions."""
-    earlier_restores = [moment for moment in returned if moment <= at]
-    return number + RETURN * len(earlier_restores) + VERSION * version
+    earlier_restores = [began for began in returned if began <= (version, timeline)]
+    return segment + RETURN * len(earlier_restores) + VERSION * version
 
 
-def gaps(found: list[Range], returned: list[float]) -> Iterator[dict[str, Any]]:
+def _place_of(version: int, wal: str, returned: Sequence[tuple[int, int]]) -> int:
+    return place(version, int(wal[:8], 16), number(wal), returned)
+
+
+def gaps(found: list[Range], returned: Sequence[tuple[int, int]]) -> Iterator[dict[str, Any]]:
     """Yield the breaks that stop a replay: missing segments, or a change of major version."""
-    ordered = sorted((place(one.first, one.since, returned, one.version), one) for one in found)
+    ordered = sorted((place(one.version, one.timeline, one.first, returned), one) for one in found)
     # These are the position, the arrival time and the timeline of the furthest segment so far.
     reached, since, timeline = None, 0.0, 0
     for start, one in ordered:
@@ -225,10 +235,11 @@ def _breaks(ours: Followed, rows: list[dict[str, Any]], seen: list[Range]) -> li
     expected = []
     for row in usable:
         timeline, last = int(row["wal"][:8], 16), number(row["wal"])
-        expected.append(Range(row["database"], timeline, last, last, row["stop"], row["stop"]))
+        ended = row["taken"] + row["stop"] - row["start"]
+        expected.append(Range(row["database"], timeline, last, last, ended, ended))
     for one in seen:
         is_followed = any(branch.clip(one) for branch in ours.branches.get(one.version, ()))
-        if is_followed and place(one.last, one.until, ours.returned, one.version) > oldest:
+        if is_followed and place(one.version, one.timeline, one.last, ours.returned) > oldest:
             expected.append(one)
     segments = [*ours.segments, *lost_wal.markers(expected, ours.segments)]
     return [*gaps(segments, ours.returned), *_without_history(ours)]
@@ -243,7 +254,7 @@ def _without_history(ours: Followed) -> Iterator[dict[str, Any]]:
             earlier = [one for one in segments if one.timeline < branch.tip]
             if own and earlier and not branch.ends:
                 first = min(own)
-                start = place(first.first, first.since, ours.returned, version)
+                start = place(version, first.timeline, first.first, ours.returned)
                 yield {
                     "last": start - 1,
                     "next": start + 1,
@@ -294,9 +305,11 @@ def state(leader: int = 0) -> dict[str, Any]:
     for row in rows:
         end = int(row["wal"][:8], 16), timelines.lsn(row["lsn"])
         row["abandoned"] = not any(branch.holds(*end) for branch in branches[row["database"]])
+    rows = in_order(rows)
     verified = stored(VERIFIED)
+    checked = stored(CHECKED)
     damaged = _without_manifest(rows) | verified.get("backups", {})
-    damaged |= stored(CHECKED).get("backups", {})
+    damaged |= checked.get("backups", {})
     for row in rows:
         row["damage"] = _damage(row, damaged)
     seen = lost_wal.last_seen(offsets, found)
@@ -312,11 +325,15 @@ def state(leader: int = 0) -> dict[str, Any]:
         told = stored(COPIES / f"{kind}.json")
         copies[kind] = copy_status(told)
         copies[kind]["date"] = min(copies[kind]["date"], replayable_until(told, rows, holes))
-    unreadable = [found for name in verified.get("wal", ()) for found in arrived(offsets, name)]
+    damaged_names = sorted({*verified.get("wal", ()), *checked.get("wal", ())})
+    unreadable = [found for name in damaged_names for found in arrived(offsets, name)]
     for version, path, at in unreadable:
-        where = place(number(path.name), at, returned, version)
+        where = _place_of(version, path.name, returned)
         gap = {"last": where - 1, "next": where + 1, "since": _arrival_before(path), "until": at}
         holes.append(gap | {"segment": path.name[:24]})
+    holes.sort(key=lambda gap: gap["last"])
+    _add_reach(rows, holes, ours, commits.Search(offsets))
+    redate(rows)
     return {
         "backups": rows,
         # This is the major version of PostgreSQL that archives here now.
@@ -324,14 +341,15 @@ def state(leader: int = 0) -> dict[str, Any]:
         "database": current,
         "timelines": _described(forest.get(current, Tree({}, [])), leader),
         "damaged_nodes": stored(PAGES),
-        "gaps": sorted(holes, key=lambda gap: gap["last"]),
-        "archived": max((one.until for one in found), default=None),
+        "gaps": holes,
+        "archived": _archived(found),
         "lsn": (max(found).last + 1) * wal_index.SEGMENT_BYTES if found else None,
-        "since": float(MADE.read_text()) if MADE.exists() else None,
-        "drill": json.loads(DRILL.read_text()) if DRILL.exists() else None,
+        "since": created(),
+        "drill": stored(DRILL) or None,
         "verified": verified.get("date"),
         "unexplained": verified.get("unexplained", False),
         "damaged_wal": [path.name[:24] for _, path, _ in unreadable],
+        "damaged_histories": sorted({path.name for path in damaged_histories(offsets)}),
         "stanza": stanzas.current(),
         "stanzas": offsets,
         "locked": {name: _last_arrival(name) for name in known["locked"]},
@@ -339,6 +357,88 @@ def state(leader: int = 0) -> dict[str, Any]:
         "expired": stanzas.expired(),
         "copies": copies,
     }
+
+
+def created() -> float | None:
+    """Return when the repository was created; None if that is not recorded, or is unreadable."""
+    try:
+        return float(MADE.read_text())
+    except (FileNotFoundError, ValueError):
+        return None
+
+
+def in_order(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Sort the backups as the WAL does, which needs no clock. The abandoned ones stay in place."""
+
+    def end(row: dict[str, Any]) -> tuple[int, str, int]:
+        return row["database"], row["wal"][:8], timelines.lsn(row["lsn"])
+
+    on_branch = iter(sorted((row for row in rows if not row["abandoned"]), key=end))
+    return [row if row["abandoned"] else next(on_branch) for row in rows]
+
+
+def _add_reach(
+    rows: list[dict[str, Any]], holes: list[dict[str, Any]], ours: Followed, search: commits.Search
+) -> None:
+    """Give to the last usable backup before each gap the date of the last commit that it reaches.
+
+    ``set_back`` tells that this commit is dated before the backup: the primary's clock went back.
+    """
+    searched = set()
+    for row in reversed(rows):
+        ahead = (gap["last"] for gap in holes if gap["next"] > row["last"] + 1)
+        limit = max(next(ahead, math.inf), row["last"])
+        if row["damage"] or row["abandoned"] or limit in searched:
+            continue
+        searched.add(limit)
+        # After a PITR, the last commit of the branch that it left may still be the latest.
+        dates = {row["last"] // RETURN: row["stop"]}
+        for numbering, ranges in _replayed(ours, row, limit).items():
+            if commit := search.last(row["version"], row["database"], _newest_first(ranges)):
+                dates[numbering] = commit
+        row["reaches"] = max(dates.values())
+        row["set_back"] = row["reaches"] < row["stop"] - DISORDER_SECONDS
+    search.save()
+
+
+def _replayed(ours: Followed, row: dict[str, Any], limit: float) -> dict[int, list[Range]]:
+    """Return the segments after a backup and up to a position, grouped between the PITRs."""
+    found = defaultdict(list)
+    for one in ours.segments:
+        offset = place(one.version, one.timeline, 0, ours.returned)
+        first = max(one.first, row["last"] + 1 - offset)
+        last = int(min(one.last, limit - offset))
+        if one.version == row["database"] and first <= last:
+            found[offset // RETURN].append(one._replace(first=first, last=last))
+    return found
+
+
+def _newest_first(ranges: list[Range]) -> Iterator[str]:
+    for one in sorted(ranges, reverse=True):
+        for segment in range(one.last, one.first - 1, -1):
+            yield wal_index.name(one.timeline, segment)
+
+
+def redate(rows: list[dict[str, Any]]) -> None:
+    """Date by the repository's clock the backups that a late primary has dated too early.
+
+    A PITR would otherwise start from a backup that was taken after its target.
+    """
+    confirmed = 0.0
+    for row in rows:
+        lateness = row["taken"] - row["start"]
+        if abs(lateness) <= DISORDER_SECONDS:
+            confirmed = row["stop"]
+        elif lateness > 0 and row["stop"] < confirmed:
+            row["start"] += lateness
+            row["stop"] += lateness
+
+
+def _archived(segments: list[Range]) -> float | None:
+    """Return when WAL last arrived. A date in the future would hide that archiving has stopped."""
+    arrivals = [one.until for one in segments]
+    past = [date for date in arrivals if date <= time.time() + DISORDER_SECONDS]
+    return max(past or arrivals, default=None)
 
 
 def _last_arrival(name: str) -> float:
@@ -364,20 +464,27 @@ def _damage(row: dict[str, Any], damaged: dict[str, str]) -> str:
     return damaged.get(row["label"]) or next(inherited, "")
 
 
-def _row(backup: dict[str, Any], versions: dict[int, str], returned: list[float]) -> dict[str, Any]:
-    """Return the state's row for one backup."""
-    stop, wal = backup["timestamp"]["stop"], backup["archive"]
+def _row(
+    backup: dict[str, Any], versions: dict[int, str], returned: Sequence[tuple[int, int]]
+) -> dict[str, Any]:
+    """Return the state's row for one backup; ``start`` and ``stop`` are by the primary's clock."""
+    start, wal = backup["timestamp"]["start"], backup["archive"]
     database = backup["database"]["id"]
+    taken = backup.get("annotation", {}).get(TAKEN, "")
     return {
         "label": backup["label"],
         "stanza": backup["stanza"],
         "type": backup["type"],
-        "start": backup["timestamp"]["start"],
-        "stop": stop,
+        "start": start,
+        "stop": backup["timestamp"]["stop"],
+        # Up to release 1.5.0, the repository's own time was not recorded.
+        "taken": int(taken) if taken.isdecimal() else start,
+        "reaches": None,
+        "set_back": False,
         "size": backup["info"]["size"],
         "stored": backup["info"]["repository"]["delta"],
-        "first": place(number(wal["start"]), stop, returned, database),
-        "last": place(number(wal["stop"]), stop, returned, database),
+        "first": _place_of(database, wal["start"], returned),
+        "last": _place_of(database, wal["stop"], returned),
         "error": bool(backup["error"]),
         "version": versions[database],
         "database": database,

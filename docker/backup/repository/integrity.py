@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import subprocess
+import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
 from subprocess import PIPE, STDOUT
 from typing import Any
 
 from backup.archives import storage
-from backup.repository import stanzas
-from backup.repository.contents import CHECKED, VERIFIED, info, read_command
+from backup.repository import commits, stanzas, wal_index
+from backup.repository.contents import CHECKED, HISTORIES, VERIFIED, damaged_histories, info
 from backup.repository.processes import processes, transferred
 from backup.repository.state_files import replace, stored
 
 POLL_SECONDS = 2
+# An encrypted file is a header and at least one more block, each of this size.
+BLOCK_BYTES = 16
 # These parse the output of `pgbackrest verify`, which exits 0 whatever it finds.
 INVALID_BACKUP = re.compile(r"backup: (\S+), status: (?:invalid|manifest missing)")
 INVALID_WAL = re.compile(r"invalid \w+ '?(\d+-\d+/[0-9A-F]{16}/[0-9A-F]{24}-[\w.]+)")
@@ -46,7 +51,7 @@ def expected(manifest: Iterable[str]) -> Iterator[tuple[str, int]]:
 def missing(label: str) -> str | None:
     """Return, in French, the first file that a backup lacks; only its manifest is read."""
     folder = stanzas.backups(stanzas.of_backup(label)) / label
-    argv = read_command(folder / "backup.manifest")
+    argv = stanzas.read_command(folder / "backup.manifest")
     with subprocess.Popen(
         argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, errors="replace"
     ) as manifest:
@@ -62,11 +67,44 @@ def missing(label: str) -> str | None:
     return "backup.manifest manque, ou est illisible" if manifest.returncode else None
 
 
+def truncated_segments(offsets: Mapping[str, int]) -> list[Path]:
+    """Return the segments whose size is impossible, and the oldest ones if they are damaged.
+
+    `pgbackrest verify` stops at the oldest segment of a version if it cannot read its beginning.
+    """
+    found = set()
+    oldest: dict[Path, Path] = {}
+    for _, path, _ in wal_index.arrived(offsets, "*/*/*.zst"):
+        if not wal_index.SEGMENT.fullmatch(path.name):
+            continue
+        with contextlib.suppress(FileNotFoundError):  # it has expired meanwhile
+            size = path.stat().st_size
+            if size <= BLOCK_BYTES or size % BLOCK_BYTES:
+                found.add(path)
+            version = path.parents[1]
+            oldest[version] = min(path, oldest.get(version, path))
+    with tempfile.TemporaryDirectory() as scratch:
+        found.update(
+            one for one in oldest.values() if not commits.unpack(one, Path(scratch, "wal"))
+        )
+    return sorted(found)
+
+
 def check() -> None:
-    """Look for the files of every backup, and record what is missing."""
-    labels = [backup["label"] for backup in info()["backup"]]
-    found = {label: reason for label in labels if (reason := missing(label))}
-    replace(CHECKED, json.dumps({"date": time.time(), "backups": found}))
+    """Look for the files of every backup and for truncated WAL, and record what is wrong."""
+    known = info()
+    labels = [backup["label"] for backup in known["backup"]]
+    HISTORIES.unlink(missing_ok=True)  # a failing disk changes neither their date nor their size
+    segments = truncated_segments(known["stanzas"])
+    histories = damaged_histories(known["stanzas"])
+    record = {
+        "date": time.time(),
+        "backups": {label: reason for label in labels if (reason := missing(label))},
+        # A segment is named from its stanza's folder, as `pgbackrest verify` does.
+        "wal": [str(path.relative_to(path.parents[2])) for path in segments],
+        "histories": [str(path.relative_to(stanzas.ROOT)) for path in histories],
+    }
+    replace(CHECKED, json.dumps(record))
 
 
 def verify(tell: Callable[..., None], *, only_current: bool = False) -> None:
@@ -113,6 +151,11 @@ def _verify(name: str, tell: Callable[..., None]) -> dict[str, Any]:
             except subprocess.TimeoutExpired:
                 tell(phase="verify", done=min(transferred(work.pid), total), total=total)
     if work.returncode or not STATUS.search(output):
+        if truncated := stored(CHECKED).get("wal"):
+            raise OSError(
+                f"le segment {Path(truncated[0]).name[:24]} est tronqué, et arrête pgBackRest : "
+                "« invoke backup.fetch --repair », ou sans copie, retirez-le (docs/depot.md)"
+            )
         raise OSError(output)
     return findings(output)
 

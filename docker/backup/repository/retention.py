@@ -1,4 +1,7 @@
-"""Expire backups, even on a full disk, and never a sound one in favour of a damaged one."""
+"""Expire backups, even on a full disk, and never a sound one in favour of a damaged one.
+
+A backup is old only if both its date and the counted time say so (clocks.py).
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,11 @@ import contextlib
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Any
 
-from backup.repository import expiry, file_list, stanzas
+from backup.repository import clocks, expiry, file_list, stanzas
 from backup.repository.contents import state
 
 DAY_SECONDS = 86400
@@ -25,16 +28,39 @@ def sound(backup: dict[str, Any]) -> bool:
     return not (backup["damage"] or backup["error"] or backup["abandoned"])
 
 
-def _covers(backup: dict[str, Any], since: float) -> bool:
-    """Tell whether a restore to any moment from ``since`` on can do without earlier backups."""
-    return bool(backup["type"] == "full" and backup["stop"] < since and sound(backup))
+def ages(backups: Sequence[dict[str, Any]]) -> dict[str, float]:
+    """Return the counted age of each backup, by label. keeper.py keeps the count going."""
+    dates = {backup["label"]: backup["stop"] for backup in backups}
+    return clocks.ages(stanzas.backups(stanzas.FIRST) / "ages.json", dates)
 
 
-def expired(backups: Sequence[dict[str, Any]], since: float) -> int:
-    """Return how many of the oldest backups no restore to a moment from ``since`` on needs."""
+def _older_than_retention(backups: Sequence[dict[str, Any]]) -> set[str]:
+    """Return the labels of the backups that ended more than BACKUP_KEEP ago."""
+    settings = configparser.ConfigParser(interpolation=None)
+    settings.read(stanzas.CONFIGURATION)
+    seconds = settings.getint("global", "repo1-retention-full") * DAY_SECONDS
+    counted = ages(backups)
+    since = time.time() - seconds
+    dated_before = (backup["label"] for backup in backups if backup["stop"] < since)
+    return {label for label in dated_before if counted[label] >= seconds}
+
+
+def _covers(backups: Sequence[dict[str, Any]], old_labels: Collection[str]) -> bool:
+    """Tell whether the first of these backups makes all the earlier ones unnecessary."""
+    if not backups:
+        return False
+    first = backups[0]
+    # pgBackRest deletes by label. After a repair, a later backup may depend on an earlier full one.
+    labels = [backup["label"] for backup in backups if backup["stanza"] == first["stanza"]]
+    is_old_full = first["type"] == "full" and first["label"] in old_labels
+    return is_old_full and sound(first) and first["label"] == min(labels)
+
+
+def expired(backups: Sequence[dict[str, Any]], old_labels: Collection[str]) -> int:
+    """Return how many of the oldest backups no restore within the retention needs."""
     count = 0
     for index, backup in enumerate(backups):
-        if _covers(backup, since):
+        if backup["label"] in old_labels and _covers(backups[index:], old_labels):
             count = index
     return count
 
@@ -47,8 +73,9 @@ def full() -> bool:
 
 def expire() -> None:
     """Delete what is beyond BACKUP_KEEP; the caller holds the write lock."""
-    known, since = state(), _start_of_retention()
-    count = expired(known["backups"], since)
+    known = state()
+    old_labels = _older_than_retention(known["backups"])
+    count = expired(known["backups"], old_labels)
     old, kept = known["backups"][:count], known["backups"][count:]
     if full():
         _free_space(known["backups"], old)
@@ -57,7 +84,7 @@ def expire() -> None:
             _mark_expired(name)
     for name in stanzas.expired():
         _erase(name)
-    if not (kept and _covers(kept[0], since)):
+    if not _covers(kept, old_labels):
         return
     if full() and not old:  # the record would find no room, and nothing is deleted
         return
@@ -77,14 +104,8 @@ def record_earlier_expiry(known: dict[str, Any]) -> None:
     if full() or expiry.read().label:
         return
     backups = known["backups"]
-    if backups and _covers(backups[0], _start_of_retention()):
+    if _covers(backups, _older_than_retention(backups)):
         _record(known, backups)
-
-
-def _start_of_retention() -> float:
-    settings = configparser.ConfigParser(interpolation=None)
-    settings.read(stanzas.CONFIGURATION)
-    return time.time() - settings.getint("global", "repo1-retention-full") * DAY_SECONDS
 
 
 def _free_space(listed: Sequence[dict[str, Any]], old: Sequence[dict[str, Any]]) -> None:
@@ -134,7 +155,7 @@ def _unneeded(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> set[str]
     unneeded = {name for name in known["stanzas"] if name < first_needed}
     # Of a stanza that no key opens, only the arrival of its last segment is known, if it has one.
     for name, last_arrival in known["locked"].items():
-        if last_arrival and last_arrival < kept[0]["start"]:
+        if last_arrival and last_arrival < min(kept[0]["start"], kept[0]["taken"]):
             unneeded.add(name)
     unneeded.discard(known["stanza"])
     return unneeded

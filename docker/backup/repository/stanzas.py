@@ -94,6 +94,12 @@ def command(name: str) -> list[str]:
     return ["pgbackrest", *options]
 
 
+def read_command(path: Path) -> list[str]:
+    """Return the command that prints a file of the repository, decrypted."""
+    inner = path.relative_to(ROOT)
+    return [*command(inner.parts[1]), "repo-get", str(inner)]
+
+
 def command_with_nodes(name: str) -> list[str]:
     """Return the command line for work with the nodes, which only know `main` (see `link`)."""
     return ["pgbackrest", f"--config={configuration(name)}", f"--stanza={FIRST}"]

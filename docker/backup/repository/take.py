@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from backup.repository import integrity, retention, stanzas, wal_index
-from backup.repository.contents import PAGES, info, state
+from backup.repository import integrity, labels, retention, stanzas, wal_index
+from backup.repository.contents import PAGES, TAKEN, info, state
 from backup.repository.processes import copied, processes, transferred
 from backup.repository.state_files import replace, stored
 
@@ -30,6 +30,9 @@ STALLED_SECONDS = 120
 ACTIVITY_BYTES = 16 * 1024
 # pgBackRest's timeout for WAL is set very high, because `_supervise` detects a stalled wait.
 OPTIONS = ("--log-level-console=info", "--archive-timeout=86400", "--no-expire-auto")
+# A resumed backup keeps its label and rewrites its files. If it had only lost its manifest, the
+# off-site copies would mix the old files with the new.
+NO_RESUME = "--no-resume"
 STEP = re.compile(r" INFO: (.*)")
 SEGMENT = re.compile(r"[0-9A-F]{24}$")
 BAD_PAGE = re.compile(r"(?:checksums? found|misalignment) in file (\w+):\S*?/pgdata/([^\s:]+)")
@@ -71,7 +74,7 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
             retention.expire()
         integrity.check()
         try:
-            log = _attempt([f"--type={_kind(kind)}", *_annotation(), *options], tell)
+            log = attempt(kind, options, tell)
         except AttemptError as error:
             failure = error
             continue
@@ -128,25 +131,37 @@ def _kind(wanted: str) -> str:
     return "full" if full_backups[-1]["error"] else "diff"
 
 
-def _attempt(options: list[str], tell: Callable[..., None]) -> str:
-    """Run one supervised backup and return pgBackRest's log."""
+def _run(options: list[str], tell: Callable[..., None], label_shift: int) -> tuple[int, str]:
+    """Run one supervised backup; return pgBackRest's exit code and log."""
     argv = [
         *stanzas.command_with_nodes(stanzas.current()),
         *OPTIONS,
+        NO_RESUME,
         processes(),
+        f"--annotation={TAKEN}={int(time.time())}",
         *options,
         "backup",
     ]
-    with tempfile.NamedTemporaryFile() as output:
+    with tempfile.NamedTemporaryFile() as output, labels.shifted(label_shift) as environment:
         log = Path(output.name)
-        with subprocess.Popen(argv, stdout=output, stderr=output, process_group=0) as work:
+        with subprocess.Popen(
+            argv, stdout=output, stderr=output, env=environment, process_group=0
+        ) as work:
             try:
                 _supervise(work, log, tell)
             except BaseException:
                 os.killpg(work.pid, signal.SIGKILL)
                 raise
-        text = log.read_text(errors="replace")
-    if not work.returncode:
+        return work.returncode, log.read_text(errors="replace")
+
+
+def attempt(kind: str, source: list[str], tell: Callable[..., None]) -> str:
+    """Take a backup with these options of `sources`, and return pgBackRest's log."""
+    options = [f"--type={_kind(kind)}", *_annotation(), *source]
+    code, text = _run(options, tell, 0)
+    if label_shift := labels.shift(text):
+        code, text = _run(options, tell, label_shift)
+    if not code:
         return text
     denied = DENIED.search(text)
     if not denied:

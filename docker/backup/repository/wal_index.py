@@ -15,6 +15,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from backup.repository import stanzas
+
 SEGMENT_BYTES = 16 * 2**20
 # This matches a timeline and a segment number, but not an unfinished ".pgbackrest.tmp" file.
 SEGMENT = re.compile(r"[0-9A-F]{16}000000[0-9A-F]{2}-[^.]+(\.\w+)?")
@@ -57,6 +59,18 @@ def shifted(own_version: int, offset: int) -> int:
     return own_version + offset if own_version else 0
 
 
+def arrived(offsets: Mapping[str, int], pattern: str) -> Iterator[tuple[int, Path, float]]:
+    """Yield files of these stanzas' archives, each with its version and when it came.
+
+    pgBackRest may expire files meanwhile, and a compromised PostgreSQL may leave dangling links.
+    """
+    for stanza, offset in offsets.items():
+        for path in (archive := stanzas.archive(stanza)).glob(pattern):
+            own_version = version(path.relative_to(archive).parts[0])
+            with contextlib.suppress(OSError):
+                yield shifted(own_version, offset), path, path.stat().st_mtime
+
+
 def ranges(archives: Mapping[Path, int]) -> list[Range]:
     """Return the ranges of all the archives, each given with the offset of its version numbers.
 
@@ -87,7 +101,7 @@ def _ranges(archive: Path, earlier: list[Range]) -> list[Range]:
                 seen, rows = cached.get(folder.path, (None, []))
                 if seen != changed:
                     rows = [*_listed(Path(folder.path), version(parent.name), earlier)]
-                if changed < time.time() - SETTLED_SECONDS:
+                if abs(time.time() - changed) > SETTLED_SECONDS:
                     settled[folder.path] = [changed, rows]
                 found += map(Range._make, rows)
     if settled != cached:
@@ -121,7 +135,9 @@ def _listed(folder: Path, of_version: int, earlier: list[Range]) -> Iterator[Ran
     for timeline, first, last in _consecutive(sorted(files.keys() - known)):
         since = files[timeline, first].stat().st_mtime
         until = files[timeline, last].stat().st_mtime
-        yield Range(of_version, timeline, first, last, since, max(since, until))
+        if until < since <= time.time():  # segments are sent in parallel, or sent again
+            until = since
+        yield Range(of_version, timeline, first, last, since, until)
 
 
 def _consecutive(segments: list[tuple[int, int]]) -> Iterator[tuple[int, int, int]]:

@@ -7,23 +7,18 @@ With the option ``only``, which holds the arguments of `selection.narrow`, the p
 from __future__ import annotations
 
 import json
-import re
-import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from functools import partial
-from pathlib import Path
 from typing import Any
 
-from backup.repository import contents, integrity, stanzas, timelines, wal_index
+from backup.repository import commits, contents, integrity, stanzas, timelines, wal_index
 from backup.repository.timelines import Branch, Choice, Tree
 from backup.restore import selection
 from backup.restore.replay import RestoreError
 
-COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
 # The search for the last commit before a gap reads at most this many segments.
 SOUGHT_SEGMENTS = 64
 # A segment may arrive this long after the next one: the replay waits for it.
@@ -72,9 +67,13 @@ def plan(
     if not found:
         raise RestoreError(f"aucune sauvegarde ne mène à la timeline {branch.tip}")
     # The timelines of a stanza that does not open keep their numbers.
-    locked = contents.arrived(dict.fromkeys(known["locked"], 0), f"{found['version']}-*/*.history")
+    locked = wal_index.arrived(dict.fromkeys(known["locked"], 0), f"{found['version']}-*/*.history")
     taken = (int(path.stem, 16) for _, path, _ in locked if timelines.HISTORY.fullmatch(path.name))
-    return found | {"target": target, "free": max(choice.free, 1 + max(taken, default=0))}
+    found |= {"target": target, "free": max(choice.free, 1 + max(taken, default=0))}
+    if damaged := contents.damaged_histories(known["stanzas"]):
+        of_version = (p for p in damaged if p.parent.name.startswith(f"{found['version']}-"))
+        found["damaged"] = [f"{path.parents[1].name}/{path.name}" for path in of_version]
+    return found
 
 
 def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Choice:
@@ -142,9 +141,9 @@ def _plan_from(
     consistent = wal_index.number(backup["wal"])
     archived = ((one.last, one.timeline) for one in map(branch.clip, tree.segments) if one)
     last, timeline = max([(consistent, own), *archived])
-    restored = timelines.restores(tree, branch.tip).items()
+    restored = timelines.restores(tree, branch.tip)
     # After a PITR, a gap may lie in the abandoned WAL, so only the replay can tell if it matters.
-    if not any(branch.holds(began, 0) and at > backup["stop"] for began, at in restored):
+    if not any(branch.holds(began, 0) and began > own for began in restored):
         _refuse_gap(known, backup, branch, target)
     for name, until in known["locked"].items():
         if until > (known["archived"] or 0):
@@ -155,7 +154,7 @@ def _plan_from(
         end = wal_index.name(timeline, last)
         reason = f"aucun commit lisible ne suit ce moment, jusqu'au dernier segment ({end})"
         _refuse_past(known, backup, branch, last, target, reason)
-    folders = contents.arrived(known["stanzas"], f"{backup['version']}-*")
+    folders = wal_index.arrived(known["stanzas"], f"{backup['version']}-*")
     holders = (path.parent.name for version, path, _ in folders if version == backup["database"])
     return {
         "stanzas": [*dict.fromkeys((stanzas.of_backup(backup["label"]), *holders))],
@@ -177,7 +176,7 @@ def _refuse_gap(
     gap = next((g for g in ahead if g["last"] // contents.RETURN == epoch), None)
     if gap is None or int(gap["segment"][:8], 16) > branch.tip:
         return
-    if time.time() - gap["until"] < IN_FLIGHT_SECONDS:
+    if abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS:
         return
     reason = f"le segment de WAL {gap['segment']} manque au dépôt, ou est illisible"
     _refuse_past(known, backup, branch, gap["last"] % contents.RETURN, target, reason)
@@ -193,8 +192,8 @@ def _refuse_past(
 ) -> None:
     """Raise RestoreError when the target is past the last commit up to a segment."""
     segments = range(last, wal_index.number(backup["wal"]), -1)
-    commits = (_last_commit(known, backup, branch, one) for one in segments[:SOUGHT_SEGMENTS])
-    commit = next(filter(None, commits), 0)
+    dates = (_last_commit(known, backup, branch, one) for one in segments[:SOUGHT_SEGMENTS])
+    commit = next(filter(None, dates), 0)
     reached = max(commit, backup["stop"])
     # If the search stopped at its limit without finding a commit, only the replay can tell.
     conclusive = bool(commit) or len(segments) <= SOUGHT_SEGMENTS
@@ -207,19 +206,7 @@ def _last_commit(
 ) -> float | None:
     """Return when the last transaction of a segment was committed."""
     name = wal_index.name(branch.timeline_of(segment), segment)
-    found = contents.arrived(known["stanzas"], f"{backup['version']}-*/{name[:16]}/{name}-*.zst")
-    file = next((path for version, path, _ in found if version == backup["database"]), None)
-    if file is None:
-        return None
-    get = contents.read_command(file)
-    with tempfile.TemporaryDirectory() as scratch:
-        wal = str(Path(scratch, file.name[:24]))
-        packed = subprocess.run(get, capture_output=True, check=False).stdout
-        subprocess.run(["zstd", "-dqo", wal], input=packed, capture_output=True, check=False)
-        dump = [f"/usr/lib/postgresql/{backup['version']}/bin/pg_waldump", "-rTransaction", wal]
-        output = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
-    commits = COMMIT.findall(output.decode(errors="replace"))
-    return datetime.fromisoformat(f"{commits[-1]}Z").timestamp() if commits else None
+    return commits.last_in(known["stanzas"], backup["version"], backup["database"], name)
 
 
 def main(options: dict[str, Any]) -> None:

@@ -44,7 +44,11 @@ def _stanzas(folder: Path) -> list[str]:
 def get(folder: Path, name: str, place: Path) -> int:
     """Get a file from the first stanza that has it; it is only absent if they all say so."""
     worst = ABSENT
-    for stanza in _stanzas(folder):
+    plan = json.loads((folder / PLAN).read_bytes())
+    for stanza in stanzas.of_plan(plan):
+        # PostgreSQL does without a history file, unless it has to enter that timeline.
+        if f"{stanza}/{name}" in plan.get("damaged", ()):
+            continue
         command = stanzas.restore_access(stanza)[0]
         argv = [*command, f"--pg1-path={Path.cwd()}", "archive-get", name, str(place)]
         code = subprocess.run(argv, stdout=sys.stderr, check=False).returncode

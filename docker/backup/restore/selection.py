@@ -18,7 +18,7 @@ from typing import Any
 
 from backup.archives.sealed_dump import SealedDump
 from backup.repository import stanzas
-from backup.repository.contents import read_command
+from backup.repository.stanzas import read_command
 from backup.repository.state_files import replace
 
 # A selective plan also has the names of the wanted ``databases``, the ``superuser``, a ``reserve``

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 
@@ -57,6 +59,58 @@ def spans(found: Repository) -> list[tuple[datetime, datetime]]:
 def test_everything_since_the_first_backup() -> None:
     """Backups joined by continuous WAL form a single period."""
     assert spans(repository(backup(1, 10), backup(20, 16))) == [(at(1), at(60))]
+
+
+def test_period_ends_with_its_last_commit_and_not_when_its_wal_arrived() -> None:
+    first = backup(1, 10) | {"reaches": at(4).timestamp()}
+    second = backup(20, 16) | {"reaches": at(30).timestamp()}
+
+    assert spans(repository(first, second, gaps=1)) == [(at(1), at(4)), (at(20), at(30))]
+
+
+def test_backup_dated_in_the_future_makes_no_gap() -> None:
+    found = repository(backup(1, 10), backup(140, 16) | {"reaches": at(50).timestamp()})
+
+    assert spans(found) == [(at(1), at(50))]
+
+
+def observed(monkeypatch: pytest.MonkeyPatch, own: float, primary: float) -> Repository:
+    """Observe a repository and a primary with these skews; WAL has followed a failure."""
+    now = datetime.now(UTC).timestamp()
+    row = backup(1, 10) | {"stop": now + primary - 630}
+    state = {"backups": [row], "gaps": [], "archived": now + own - 330, "clock": now + own}
+    monkeypatch.setattr(repository_.pgbackrest, "state", lambda *_: state)
+    answer = f"{now + primary} {now + primary - 400}\n"
+    monkeypatch.setattr(repository_.postgres, "run_sql", lambda *_, **__: answer)
+    monkeypatch.setattr(repository_, "time", SimpleNamespace(time=lambda: now))
+    found = repository_.observe(TOPOLOGY, "pg1")
+    assert found
+    return found
+
+
+@pytest.mark.parametrize(
+    ("own", "primary", "expected"),
+    [
+        (5, -5, []),
+        (30 * 86400, 0, ["l'horloge de backup1 avance de 30 jours"]),
+        (-86400, 0, ["l'horloge de backup1 retarde de 24 h 00 min"]),
+        (0, 7200, ["l'horloge de pg1 avance de 2 h 00 min"]),
+    ],
+)
+def test_skew_is_named_and_changes_no_age(
+    monkeypatch: pytest.MonkeyPatch, own: float, primary: float, expected: list[str]
+) -> None:
+    found = observed(monkeypatch, own, primary)
+    warnings = [line for line in backups.warnings(TOPOLOGY, found) if "centre" not in line]
+
+    assert [line.partition(" sur ")[0] for line in warnings] == expected
+    assert re.search("il y a 1. min .*, dernier WAL archivé il y a . min", backups.summary(found))
+
+
+def test_date_in_the_future_is_not_a_negative_age() -> None:
+    row = backup(1, 10) | {"stop": datetime.now(UTC).timestamp() + 365 * 86400}
+
+    assert "à une date future, dans 365 jours" in backups.summary(repository(row))
 
 
 def test_wal_gap_ends_the_restorable_period() -> None:

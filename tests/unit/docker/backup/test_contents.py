@@ -5,7 +5,7 @@ import random
 import time
 
 import pytest
-from backup.repository import contents, integrity, retention, stanzas, wal_index
+from backup.repository import clocks, commits, contents, integrity, retention, stanzas, wal_index
 from backup.restore import planner
 from backup.restore.replay import RestoreError
 
@@ -71,7 +71,7 @@ def test_return_in_time_hides_no_gap(archive):
 
     assert (found["segment"], found["since"]) == ("000000020000000000000005", 108.0)
     # A backup taken just after the restore sorts after the abandoned WAL, and before the gap.
-    assert contents.place(6, 105, [106], 1) < contents.place(3, 107.5, [106], 1) < found["last"]
+    assert contents.place(1, 1, 6, [(1, 2)]) < contents.place(1, 2, 3, [(1, 2)]) < found["last"]
 
 
 def test_other_version_ends_what_can_be_replayed(archive):
@@ -81,14 +81,18 @@ def test_other_version_ends_what_can_be_replayed(archive):
     *_, there, back = gaps()
 
     assert (there["since"], back["since"], back["segment"]) == (110.0, 120.0, None)
-    assert contents.place(7, 130, [106.0], 3) == back["next"]
+    assert contents.place(3, 3, 7, [(1, 2)]) == back["next"]
 
 
 def backup(label, timeline, segment, stop, damage=""):
     """Return a backup as `contents.state` describes it."""
     row = {"label": label, "stop": stop, "size": 1, "version": "17", "database": 1, "needs": []}
     row |= {"wal": wal_index.name(timeline, segment), "lsn": f"0/{segment:X}000200"}
-    return row | {"last": contents.place(segment, stop, [106], 1), "damage": damage, "error": False}
+    return row | {
+        "last": contents.place(1, timeline, segment, [(1, 2)]),
+        "damage": damage,
+        "error": False,
+    }
 
 
 EARLY, GIVEN_UP = backup("early", 1, 1, 100), backup("given up", 1, 5, 104)
@@ -154,13 +158,80 @@ def test_branches_of_an_earlier_release(monkeypatch):
 )
 def test_last_sound_backup_never_expires(flaw, kinds, gone):
     """X is a full backup with a flaw, and only the last backup is within the retention."""
-    sound = dict.fromkeys(("damage", "error", "abandoned"), False)
+    sound = dict.fromkeys(("damage", "error", "abandoned"), False) | {"stanza": "main"}
     rows = [
-        sound | {"type": "diff" if kind == "d" else "full", "stop": at, flaw: kind == "X"}
+        sound | {"type": "diff" if kind == "d" else "full", "label": str(at), flaw: kind == "X"}
         for at, kind in enumerate(kinds)
     ]
 
-    assert retention.expired(rows, 4) == gone
+    assert retention.expired(rows, "0123") == gone
+
+
+def test_full_backup_does_not_expire_while_a_recent_one_depends_on_it():
+    """The second full backup was lost when the differential one was taken, then repaired."""
+    sound = dict.fromkeys(("damage", "error", "abandoned"), False) | {"stanza": "main"}
+    kinds = {"1F": "full", "2F": "full", "1F_3D": "diff"}
+    rows = [sound | {"label": label, "type": kind} for label, kind in kinds.items()]
+
+    assert retention.expired(rows, {"1F", "2F"}) == 0
+
+
+def test_backups_are_in_the_order_of_the_wal():
+    """A backup on a stray timeline, whose number is higher, does not become the last one."""
+    ends = {"b": (1, 9), "a": (1, 2), "stray": (5, 3), "c": (2, 4)}
+    rows = [
+        backup(label, *end, stop=0) | {"abandoned": label == "stray"} for label, end in ends.items()
+    ]
+
+    assert [row["label"] for row in contents.in_order(rows)] == ["a", "b", "stray", "c"]
+
+
+@pytest.mark.parametrize(
+    ("primary", "repository", "expected"),
+    [
+        # The primary was late for the second backup.
+        ([5000, 1000], [5000, 6000], [5000, 6000]),
+        # It was ahead for the first.
+        ([9000, 6000], [5000, 6000], [9000, 6000]),
+        # The repository was ahead for the second.
+        ([5000, 6000], [5000, 9000], [5000, 6000]),
+    ],
+)
+def test_only_a_backup_dated_before_an_earlier_one_gets_a_later_date(primary, repository, expected):
+    dates = zip(primary, repository, strict=True)
+    rows = [{"start": own, "stop": own, "taken": taken} for own, taken in dates]
+    contents.redate(rows)
+
+    assert [row["stop"] for row in rows] == expected
+
+
+def test_search_for_the_last_commit_goes_on_at_each_reading(monkeypatch):
+    """A bulk load leaves many segments without a commit, which one reading has no time to open."""
+    stanzas.backups("main").mkdir(parents=True)
+    opened = []
+
+    def last_in(_offsets, _major, _version, segment):
+        opened.append(segment)
+        return {"3": 30.0, "1": 10.0}.get(segment, 0)
+
+    def reading(last):
+        search = commits.Search({})
+        found = search.last("17", 1, map(str, range(last, 0, -1)))
+        search.save()
+        return found
+
+    monkeypatch.setattr(commits, "last_in", last_in)
+
+    assert [reading(1), reading(9), reading(9), reading(50)] == [10, 10, 30, 30]
+    assert len(opened) == len({*opened}) == 12
+
+
+def test_segment_dated_in_the_future_does_not_hide_the_last_arrival():
+    archive_file(1, 1, time.time() + 365 * 86400)
+    archive_file(2, 2, time.time() + 365 * 86400)
+    archive_file(2, 3, 100)
+
+    assert contents._archived(wal_index.ranges({stanzas.archive("main"): 0})) == 100
 
 
 def test_gap_is_refused_before_any_work(archive, monkeypatch):
@@ -198,13 +269,13 @@ def test_stanzas_make_one_history_after_a_major_upgrade():
         (35, ["main", SECOND, THIRD], []),
         (25, ["main", SECOND, THIRD], [("main", 1)]),
         (15, [THIRD], []),
-        (5, [THIRD], [(THIRD, 1)]),
+        (5, [THIRD], [(THIRD, 2)]),
     ],
 )
 def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, days, left, trimmed):
     """The second stanza has no backup, but the WAL that follows those of the first."""
     sound = dict.fromkeys(("damage", "error", "abandoned"), False) | {"type": "full"}
-    ages = {40: "main", 30: "main", 20: THIRD, 10: THIRD}
+    ages = {40: "main", 30: "main", 20: THIRD, 10: THIRD, 0: THIRD}
     rows = [sound | {"stanza": s, "stop": time.time() - age * 86400} for age, s in ages.items()]
     known = {"backups": rows, "stanza": THIRD, "stanzas": dict.fromkeys(("main", SECOND, THIRD), 0)}
     for name in known["stanzas"]:
@@ -218,6 +289,7 @@ def test_former_stanza_stays_while_a_restore_needs_it(monkeypatch, tmp_path, day
     monkeypatch.setattr(stanzas, "CONFIGURATION", tmp_path / "conf")
     stanzas.CONFIGURATION.write_text(f"[global]\nrepo1-retention-full={days}\n")
     calls = []
+    monkeypatch.setattr(clocks, "LONGEST_INTERVAL_SECONDS", 11 * 86400)
     monkeypatch.setattr(retention, "state", lambda: STATE | known)
     monkeypatch.setattr(retention, "full", lambda: False)
     monkeypatch.setattr(retention, "run_expire", lambda *call: calls.append(call))

@@ -99,6 +99,22 @@ def test_verification_counts_only_for_what_it_read_after_the_difference_was_seen
     assert rules.verified(suspects) == {segment(1, 1)}
 
 
+def test_verification_dated_in_the_future_replaces_no_copy():
+    write("verified", sound={"main": 1e11})
+
+    assert rules.verified({BUNDLE: 99}) == set()
+
+
+@pytest.mark.parametrize("damaged", [True, False])
+def test_history_file_is_repaired_if_damaged_and_else_replaces_its_copy(damaged):
+    name = "archive/main/17-1/00000002.history"
+    write("verified", sound={"main": 100})
+    write("checked", histories=[name] if damaged else [])
+    wanted = repair.wanted_files({name: File(32, 0)}, {name: File(64, 0)})
+
+    assert (name in wanted, name in rules.verified({name: 99})) == (damaged, not damaged)
+
+
 @pytest.mark.parametrize("content", [b"", bytes(32), b"Salted__" + bytes(9)])
 def test_info_files_with_the_same_damage_are_not_sound(content):
     assert not rules.is_sound_info("a.info", {"a.info": content, "a.info.copy": content})

@@ -22,6 +22,9 @@ MONDAY = "full 0 04:00"
         (13, None, True),
         (1, 15, False),
         (1, 13, True),
+        # The clock was ahead then.
+        (1, 31, True),
+        (31, None, True),
     ],
 )
 def test_week_without_a_restoration_is_made_up_for(

@@ -38,7 +38,10 @@ class Site:
     def state(self):
         """Return what the archives need of the repository's state."""
         stops = (self.now.replace(hour=2) - timedelta(days=n) for n in reversed(range(28)))
-        rows = [SOUND | {"stop": stop.timestamp()} for stop in stops]
+        rows = [
+            SOUND | {"stop": stop.timestamp(), "age": (self.now - stop).total_seconds()}
+            for stop in stops
+        ]
         return {"backups": rows, "archived": self.now.timestamp()}
 
     def plan(self, known, target):
@@ -258,9 +261,13 @@ def test_wrong_clock_or_unreadable_rule_deletes_nothing(site):
     assert archive_values(key="expires") == [None]
 
 
-def test_backup_taken_under_a_wrong_clock_deletes_nothing(site):
-    ahead = site.now.timestamp() + 10**9
-    backups = [*site.state()["backups"], SOUND | {"stop": ahead}]
+@pytest.mark.parametrize("days", [25, 10_000])
+def test_backup_taken_under_a_wrong_clock_deletes_nothing(site, days):
+    """March's archive expires in sixteen days."""
+    site.databases = {"dpi": (1, 0)}
+    site.on("2027-03-16")
+    ahead = site.now.timestamp() + days * 86400
+    backups = [*site.state()["backups"], SOUND | {"stop": ahead, "age": 0}]
 
     collector.Pass(backups, ahead, PARIS).run()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -24,7 +24,8 @@ def december_backup(kind: str, day: int, hour: int = 2, first: int = 10) -> dict
     start = datetime(2026, 12, day, hour, 1, tzinfo=PARIS).timestamp()
     return {
         "type": kind,
-        "start": start,
+        "taken": start,
+        "set_back": False,
         "first": first,
         "version": "17",
         "stanza": "main",
@@ -71,10 +72,66 @@ def test_gap_is_closed_by_a_backup(
 ) -> None:
     """WAL cannot be replayed across a gap, so later writes need a new backup."""
     backup = december_backup("full", 17)
-    gap = {"next": following, "until": backup["start"] + 3600 * hours}
+    gap = {"next": following, "until": backup["taken"] + 3600 * hours}
     known = {"backups": [backup], "gaps": [gap], "since": 0, "stanza": "main", "version": version}
 
     assert keeper.due(known, SCHEDULE, NOW) == expected
+
+
+def backups_taken(rows: list[dict[str, Any]], clock: datetime, hours: int) -> list[str]:
+    """Run the schedule every half hour, and return when each backup started."""
+    known = {"backups": rows, "gaps": [], "since": 0, "stanza": "main", "version": "17"}
+    found = []
+    for now in (clock + timedelta(minutes=30 * step) for step in range(2 * hours)):
+        if kind := keeper.due(known, SCHEDULE, now):
+            rows.append(december_backup(kind, 1) | {"taken": now.timestamp()})
+            found.append(f"{kind} {now:%d %H:%M}")
+    return found
+
+
+@pytest.mark.parametrize(
+    ("step", "expected"),
+    [
+        (timedelta(0), ["diff 18 02:00"]),
+        # The night's backup has been taken, and the clock shows its time again.
+        (timedelta(hours=-2), ["diff 18 02:00"]),
+        (timedelta(days=1), ["diff 18 03:00", "diff 19 02:00"]),
+        (timedelta(days=-1), ["diff 16 03:00", "diff 17 02:00"]),
+        (timedelta(days=-365), ["full 17 03:00", "diff 18 02:00"]),
+    ],
+)
+def test_step_of_the_clock_neither_repeats_nor_delays_a_backup(
+    step: timedelta, expected: list[str]
+) -> None:
+    rows = [december_backup("full", 13), december_backup("diff", 17)]
+
+    assert backups_taken(rows, NOW.replace(hour=3, minute=0) + step, hours=30) == expected
+
+
+def test_gap_is_closed_by_one_backup_after_the_clock_went_back() -> None:
+    backup = december_backup("full", 17, hour=16)
+    gap = {"next": 9999, "until": NOW.timestamp() - 60}
+    known = {"backups": [backup], "gaps": [gap], "since": 0, "stanza": "main", "version": "17"}
+    assert keeper.due(known, SCHEDULE, NOW) == "incr"
+
+    backup["taken"] = NOW.timestamp()
+    assert keeper.due(known, SCHEDULE, NOW) is None
+
+
+@pytest.mark.parametrize(
+    ("verified_in_days", "failed_in_days", "expected"),
+    [(-1, None, False), (-8, None, True), (365, None, True), (-8, 0, False), (-8, 365, True)],
+)
+def test_verification_dated_in_the_future_delays_nothing(
+    monkeypatch: pytest.MonkeyPatch, verified_in_days: int, failed_in_days: int, expected: bool
+) -> None:
+    last = {"error": "", "at": 0.0}
+    if failed_in_days is not None:
+        last = {"error": "échec", "at": NOW.timestamp() + failed_in_days * 86400}
+    monkeypatch.setattr(keeper.jobs, "status", lambda _: last)
+    known = {"verified": NOW.timestamp() + verified_in_days * 86400}
+
+    assert keeper.verification_due(known, "full 5 05:00", NOW) is expected
 
 
 def test_failed_backup_is_taken_again_soon() -> None:
@@ -138,6 +195,7 @@ def test_measures_say_what_is_lacking():
     known = {
         "backups": [{"last": 10, "damage": "bundle/1 manque", "error": False}],
         "damaged_nodes": [],
+        "damaged_histories": ["00000002.history"],
         "gaps": [dict(zip(("last", "next", "segment"), gap, strict=True)) for gap in gaps],
         "copies": {
             "sftp": {"date": 0, "lost_count": 3},
@@ -148,7 +206,7 @@ def test_measures_say_what_is_lacking():
     assert [*keeper.integrity_metrics(known)] == [
         "citadelle_archive_lsn_bytes 32",
         'citadelle_archive_gap_segments{segment="B"} 2',
-        "citadelle_repository_damaged 2",
+        "citadelle_repository_damaged 3",
         "citadelle_verify_last_timestamp_seconds 60",
         'citadelle_copy_last_timestamp_seconds{copie="sftp"} 50',
         'citadelle_repository_lost_files{copie="sftp"} 3',
@@ -176,6 +234,15 @@ def test_last_restoration_is_kept(result_file: Path) -> None:
     keeper.drilled(30, 4, [])
     keeper.collect_drill_result()
     assert json.loads(keeper.DRILL.read_text())["date"] == 30
+
+
+@pytest.mark.parametrize("kept", ["", '{"date": 1e11}'], ids=["emptied", "future"])
+def test_unusable_record_hides_no_later_drill(result_file: Path, kept: str) -> None:
+    keeper.DRILL.write_text(kept)
+    result_file.write_text(json.dumps({"date": 20.0, "seconds": 3.0, "problems": []}))
+    keeper.collect_drill_result()
+
+    assert json.loads(keeper.DRILL.read_text())["date"] == 20
 
 
 def test_lie_about_a_restoration_is_not_kept(result_file: Path) -> None:

@@ -1,0 +1,89 @@
+"""Date the archived WAL by its commits, which bear the primary's time, as a PITR's target does.
+
+A file's own date only says when it arrived, by the repository's clock: after an outage, that may
+be days after its last commit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from pathlib import Path
+
+from backup.repository import stanzas, wal_index
+from backup.repository.state_files import replace, stored
+
+COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
+# `invoke status` waits for a search, so it reads this many new segments at most. A later search
+# goes on from there.
+MOST_READ = 4
+
+
+def last_in(offsets: Mapping[str, int], major: str, version: int, segment: str) -> float | None:
+    """Return when a segment's last transaction was committed: 0 without any, None if unreadable.
+
+    ``major`` is PostgreSQL's version, and ``version`` its number in the repository.
+    """
+    pattern = f"{major}-*/{segment[:16]}/{segment}-*.zst"
+    files = [path for own, path, _ in wal_index.arrived(offsets, pattern) if own == version]
+    program = Path(f"/usr/lib/postgresql/{major}/bin/pg_waldump")
+    if not files or not program.exists():
+        return None
+    with tempfile.TemporaryDirectory() as scratch:
+        wal = Path(scratch, segment)
+        if not unpack(files[0], wal):
+            return None
+        dump = [str(program), "-rTransaction", str(wal)]
+        output = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
+    commits = COMMIT.findall(output.decode(errors="replace"))
+    return datetime.fromisoformat(f"{commits[-1]}Z").timestamp() if commits else 0
+
+
+def unpack(file: Path, place: Path) -> bool:
+    """Decrypt and decompress an archived segment; return False unless it is whole."""
+    if not file.is_file() or file.stat().st_size > 2 * wal_index.SEGMENT_BYTES:
+        return False
+    packed = subprocess.run(stanzas.read_command(file), capture_output=True, check=False)
+    # A compromised PostgreSQL may have sent a file that expands without end.
+    argv = ["prlimit", f"--fsize={wal_index.SEGMENT_BYTES}", "zstd", "-dqfo", str(place)]
+    unpacked = subprocess.run(argv, input=packed.stdout, capture_output=True, check=False)
+    if packed.returncode or unpacked.returncode:
+        return False
+    return place.exists() and place.stat().st_size == wal_index.SEGMENT_BYTES
+
+
+class Search:
+    """The searches of one reading of the repository, which remember what earlier ones found."""
+
+    def __init__(self, offsets: Mapping[str, int]) -> None:
+        """Take the stanzas, each with the offset of its version numbers."""
+        self._offsets = offsets
+        self._path = stanzas.backups(stanzas.FIRST) / "commits.json"
+        self._before = stored(self._path)
+        self._used: dict[str, float] = {}
+
+    def last(self, major: str, version: int, newest_first: Iterable[str]) -> float | None:
+        """Return the last commit that is known in these segments; a later one may exist."""
+        reads_left = MOST_READ
+        for segment in newest_first:
+            key = f"{version}/{segment}"
+            commit: float | None = self._before.get(key)
+            if commit is None and reads_left:
+                reads_left -= 1
+                commit = last_in(self._offsets, major, version, segment)
+            if commit is not None:
+                self._used[key] = commit
+            if commit:
+                return commit
+        return None
+
+    def save(self) -> None:
+        """Keep for the next reading what this one has needed."""
+        if self._used != self._before:
+            with contextlib.suppress(OSError):  # a restore only reads the repository
+                replace(self._path, json.dumps(self._used))

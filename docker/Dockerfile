@@ -61,6 +61,7 @@ RUN groupadd -g ${UID_LOG} postgres && useradd -r -u ${UID_LOG} -g postgres -d /
  && install -d -m 0755 -o postgres -g postgres /var/lib/journal
 COPY log/keep /usr/local/sbin/
 COPY log /usr/local/lib/citadelle/log
+COPY backup/repository/clocks.py backup/repository/state_files.py /usr/local/lib/citadelle/backup/repository/
 RUN register
 ENTRYPOINT ["/usr/local/sbin/keep"]
 

@@ -48,16 +48,23 @@ class Journal:
         self.denied += sum(fields.get("access") == entries.DENIED for fields in found)
 
     def _append(self, data: bytes) -> None:
-        now = f"{datetime.now(UTC):%Y-%m-%dT%H%M%S}.json"
+        now = f"{datetime.now(UTC):{log_files.NAME}}.json"
         if self.name[:10] < now[:10] or self.written >= self.size // FILES:
-            # Readers never return to an earlier name, even if the clock does.
-            self.name = max([now, *log_files.names(self.directory)])
+            self.name = self._next_name(now)
         with (self.directory / self.name).open("ab", buffering=0) as file:
             before = file.tell()
             if file.write(data) != len(data):
                 os.ftruncate(file.fileno(), before)
                 raise OSError("disque plein")
             self.written = file.tell()
+
+    def _next_name(self, now: str) -> str:
+        """Name the next file. Readers never return to an earlier name, even if the clock does."""
+        last = max(log_files.names(self.directory), default="")
+        if last <= now:
+            return now
+        # Only a closed file can be pruned, so the last one must not stay open until its date.
+        return f"{log_files.name_after(last)}.json"
 
 
 def directories(root: Path) -> list[Path]:

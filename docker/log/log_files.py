@@ -11,11 +11,14 @@ from __future__ import annotations
 import json
 import os
 import sys
+import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import IO
+
+from backup.repository import clocks
 
 DIRECTORY = Path("/var/log/citadelle")
 # This marks pgAudit's lines. A client cannot forge it, since quotes inside a string are escaped.
@@ -26,6 +29,10 @@ LONGEST = 1 << 16
 END_BYTES, NAME_LENGTH = 1024, 64
 # A batch is limited in bytes, plus at most one line, because applications control line lengths.
 BATCH_BYTES = 1 << 20
+
+NAME = "%Y-%m-%dT%H%M%S"
+# This file of each directory keeps the counted age of its log files.
+AGES = "ages"
 
 # Chooses the lines that remain of a pruned file.
 Keep = Callable[[Iterable[bytes]], Iterable[bytes]]
@@ -110,11 +117,13 @@ def bound(
     ``remove_repeats`` is tried before any of that. It returns the bytes that it will only free once
     the open file is closed, and nothing is deleted to make room for those.
     """
-    oldest = (datetime.now(UTC) - timedelta(days)).date().isoformat()
-    for path in sorted(directory.glob("[0-9]*")):
-        if path.name < oldest:
-            path.unlink()
-            yield f"{path.name} supprimé : plus de {days} jours"
+    ages = _ages(directory)
+    if renamed := list(_restore_order(ages)):
+        yield from renamed
+        ages = _ages(directory)
+    for path in _older_than(ages, days):
+        path.unlink()
+        yield f"{path.name} supprimé : plus de {days} jours"
     while victim := _victim(directory, size):
         if remove_repeats:
             size += remove_repeats()
@@ -128,6 +137,56 @@ def bound(
         else:
             _keep_trail(victim, keep)
             yield f"{victim.name} réduit à sa trace d'audit : journal plein"
+
+
+def name_after(name: str) -> str:
+    """Return, without a suffix, the name of a file opened one second after this one."""
+    opened = datetime.fromisoformat(_opened(name))
+    return f"{opened + timedelta(seconds=1):{NAME}}"
+
+
+def _opened(name: str) -> str:
+    """Return the part of a file's name that stays when the file is reduced."""
+    return name.partition(".")[0]
+
+
+def _ages(directory: Path) -> dict[Path, float]:
+    """Return the counted age of each file, in the order of the names."""
+    opened = {path: _opened(path.name) for path in sorted(directory.glob("[0-9]*"))}
+    ages = clocks.ages(directory / AGES, {name: _date(name) for name in opened.values()})
+    return {path: ages[name] for path, name in opened.items()}
+
+
+def _restore_order(ages: Mapping[Path, float]) -> Iterator[str]:
+    """Rename the files opened after the clock went back, so that they come last.
+
+    They would otherwise be neither read nor forwarded, and be pruned while they are open.
+    """
+    last = max(ages, default=None)
+    if last is None or _date(_opened(last.name)) <= time.time():
+        return
+    name, renamed = last.name, {}
+    for path in (path for path, age in ages.items() if age < ages[last]):
+        opened = _opened(path.name)
+        if opened not in renamed:
+            renamed[opened] = name = name_after(name)
+        new = path.rename(path.with_name(path.name.replace(opened, renamed[opened])))
+        yield f"{path.name} renommé en {new.name} : l'horloge a reculé"
+
+
+def _older_than(ages: Mapping[Path, float], days: int) -> list[Path]:
+    """Return the files that are this old both by their name and by the counted time."""
+    retention = timedelta(days)
+    oldest = (datetime.now(UTC) - retention).date().isoformat()
+    dated_before = (path for path in ages if path.name < oldest)
+    return [path for path in dated_before if ages[path] >= retention.total_seconds()]
+
+
+def _date(name: str) -> float:
+    try:
+        return datetime.fromisoformat(name).replace(tzinfo=UTC).timestamp()
+    except ValueError:
+        return 0
 
 
 def _victim(directory: Path, size: int) -> Path | None:

@@ -156,6 +156,16 @@ def test_a_spool_leads_to_no_other_file(keeper: Keeper) -> None:
     assert (keeper.kept(), key.read_text(), len(keeper.said)) == ([], "secret\nsecret\n", 1)
 
 
+def test_file_dated_in_the_future_does_not_stay_open(tmp_path: Path) -> None:
+    """An open file is never pruned, so it would fill the disk."""
+    kept = journal.Journal(tmp_path / "pgbouncer1", "pgbouncer", 8)
+    (kept.directory / "2999-12-31T235959.json").touch()
+    for user in ("first", "second"):
+        kept.store([(0, refusal(user).encode())], 0)
+
+    assert log_files.names(kept.directory)[1:] == [f"3000-01-01T00000{n}.json" for n in (0, 1)]
+
+
 def test_a_flood_erases_no_other_client(tmp_path: Path) -> None:
     """The files fit again, and the lone attempt in the middle of the flood remains."""
     kept, size = journal.Journal(tmp_path / "pgbouncer1", "pgbouncer", 1 << 20), 1 << 18

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from backup.repository import clocks
 from log import log_files as files
 
 from tests.unit.docker.log_lab import TRAIL, line, write
@@ -104,13 +107,59 @@ def test_long_line_cannot_pose_as_an_audit_line(tmp_path: Path) -> None:
 def test_files_past_retention_are_deleted(tmp_path: Path) -> None:
     """Older files are deleted, including those of PostgreSQL's standard error."""
     now = datetime.now(UTC)
-    old, young = (f"{now - timedelta(days):%Y-%m-%d}T000000" for days in (31, 29))
-    for name in (old, f"{old}.json", young, f"{young}.json"):
+    days = [f"{now - timedelta(age):%Y-%m-%d}T000000" for age in (32, 29, 22, 15, 8, 1)]
+    kept = [name for day in days[1:] for name in (day, f"{day}.json")]
+    for name in (days[0], f"{days[0]}.json", *kept):
         write(tmp_path, name, line("a"))
     said = list(files.bound(tmp_path, 30, 1 << 20))
 
-    assert sorted(path.name for path in tmp_path.iterdir()) == [young, f"{young}.json"]
+    assert sorted(path.name for path in tmp_path.glob("[0-9]*")) == kept
     assert len(said) == 2
+
+
+@pytest.mark.parametrize("counting", [True, False])
+def test_clock_that_jumps_ahead_deletes_no_file(tmp_path: Path, counting: bool) -> None:
+    """PostgreSQL has opened a file under the new date, perhaps before the keeper first ran."""
+    write(tmp_path, "2001-01-01T000000.json", line("act", TRAIL))
+    write(tmp_path, "2001-01-02T000000.json", line("act", TRAIL))
+    if counting:
+        list(files.bound(tmp_path, FOREVER, 1 << 20))
+    write(tmp_path, f"{datetime.now(UTC):%Y-%m-%d}T000000.json", line("a"))
+
+    assert list(files.bound(tmp_path, 30, 1 << 20)) == []
+
+
+def test_file_opened_under_a_late_clock_is_kept_for_the_retention(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Reducing it to its audit trail does not make it younger."""
+    write(tmp_path, f"{datetime.now(UTC):%Y-%m-%d}T000000.json", line("a"))
+
+    def pruned_after(hours: int) -> list[str]:
+        monkeypatch.setattr(clocks, "time", Mock(monotonic=lambda: hours * 3600, time=time.time))
+        return list(files.bound(tmp_path, 2, 1 << 20))
+
+    pruned_after(0)
+    write(tmp_path, "2001-01-01T000000.json", line("act", TRAIL))
+    assert not any(pruned_after(hours) for hours in range(48))
+    (tmp_path / "2001-01-01T000000.json").rename(tmp_path / "2001-01-01T000000.trail.json")
+    assert pruned_after(48) == ["2001-01-01T000000.trail.json supprimé : plus de 2 jours"]
+
+
+def test_file_opened_after_the_clock_went_back_is_still_read(tmp_path: Path) -> None:
+    """PostgreSQL goes on writing to it under its new name."""
+    write(tmp_path, ONE, line("before"))
+    write(tmp_path, "2999-01-01T000000.json", line("ahead"))
+    reader = files.Reader(tmp_path)
+    assert list(files.bound(tmp_path, FOREVER, 1 << 20)) == []
+    assert reader.read() + reader.read() == [line("before"), line("ahead")]
+
+    with (tmp_path / TWO).open("ab", buffering=0) as opened:
+        assert len(list(files.bound(tmp_path, FOREVER, 1 << 20))) == 1
+        opened.write(line("corrected"))
+
+    assert list(files.bound(tmp_path, FOREVER, 1 << 20)) == []
+    assert reader.read() == [line("corrected")]
 
 
 def test_a_flood_costs_only_its_own_day(tmp_path: Path) -> None:
@@ -147,7 +196,7 @@ def test_standard_error_counts_and_goes_first(tmp_path: Path) -> None:
         write(tmp_path, name.removesuffix(".json"), *[line("memory")] * 100)
     said = list(files.bound(tmp_path, FOREVER, 10_000))
 
-    assert sorted(path.name for path in tmp_path.iterdir()) == [ONE, TWO.removesuffix(".json")]
+    assert sorted(path.name for path in tmp_path.glob("2*")) == [ONE, TWO.removesuffix(".json")]
     assert len(said) == 1
 
 

@@ -78,7 +78,7 @@ def keep_archives(site, day):
     script = f"""
 import datetime, json
 from backup.archives import collector
-backups, lost = [{{"stop": {now}, "stored": 0}}], {site.status()["lost_archives"]}
+backups, lost = [{{"stop": {now}, "age": 0, "stored": 0}}], {site.status()["lost_archives"]}
 collector.Pass(backups, {now}, datetime.UTC, only_in_copies=lost).run()
 print(json.dumps(collector.report()["archives"]))
 """

@@ -255,6 +255,7 @@ RUN for program in /usr/lib/postgresql/*/bin/postgres; do \
 COPY failover /usr/local/lib/citadelle/failover
 COPY failover/start log/capture /usr/local/bin/
 COPY monitor /usr/local/lib/citadelle/monitor
+COPY log/log_files.py /usr/local/lib/citadelle/log/
 COPY backup/drill.py backup/jobs.py backup/keeper.py backup/new_stanza.py \
      backup/forks backup/keep-wal backup/pgbackrest-push /usr/local/lib/citadelle/backup/
 COPY backup/repository /usr/local/lib/citadelle/backup/repository

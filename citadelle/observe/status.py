@@ -23,7 +23,7 @@ from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.problem import Problem, ProblemKind
-from citadelle.observe import diagnosis, disks, drift, operations, probe
+from citadelle.observe import diagnosis, disks, drift, incidents, operations, probe
 from citadelle.observe.operations import maintenance_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki import ca_rotation
@@ -152,6 +152,7 @@ def observe(
         saved=saved,
         unfinished=[
             *diagnosis.repairs(cluster.topology, keys),
+            *incidents.warnings(cluster.topology, keys),
             *disks.warnings(cluster.topology, keys),
             *other_disks.result(),
             *expiring,

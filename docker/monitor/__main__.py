@@ -14,6 +14,7 @@ from monitor.archive import Archive
 from monitor.counters import Counters
 from monitor.health import Health
 from monitor.history import History
+from monitor.incidents import Incidents
 from monitor.locks import Locks
 from monitor.node import Node
 from monitor.nosync import Nosync
@@ -57,6 +58,7 @@ def main() -> None:
     health = Health(Etcd(etcd).call, probe, readers, repair)
     archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
     promotions = Promotions(node.name, Etcd(etcd).call)
+    incidents = Incidents(node.name, Etcd(etcd).call)
     nosync = Nosync(node.name)
     padding = Padding(node)
     jobs = (
@@ -66,6 +68,7 @@ def main() -> None:
         health.turn,
         health.space.turn,
         lambda: promotions.turn(health.keys),
+        lambda: incidents.turn(health.keys, probe.server_error),
         Counters(node).turn,
         lambda: archive.turn(health.keys),
         lambda: history.turn(health.keys),

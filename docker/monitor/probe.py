@@ -27,6 +27,8 @@ DAMAGE = re.compile(
     r"|not a valid data directory|catalog is missing|does not exist).*)"
 )
 REFUSALS = 3
+# A refused login has no SQLSTATE. "The database system is…" only follows from another error.
+SERVER_ERROR = re.compile(r"(?:FATAL|PANIC): +(?!the database system is)(.*)")
 # Together with the failover timeout, this is well beyond wal_sender_timeout (patroni.yml), after
 # which a working walsender has dropped a silent standby.
 WALSENDER_SECONDS = 3
@@ -54,6 +56,8 @@ class Probe:
         self.waits = False  # the last refusal was that of a server that is full, or not open yet
         # PostgreSQL's error, once it has refused several sessions in a row for its data.
         self.refused, self._refusals = "", 0
+        # PostgreSQL's answer to the last try, if that was an error.
+        self.server_error = ""
         self._last: DictRow = {}
         self._replied = time.monotonic()
         self._file: IO[bytes] | None = None
@@ -64,6 +68,10 @@ class Probe:
             self._check()
         except (OSError, http.client.HTTPException, psycopg.Error) as error:
             message = str(error)
+            answer = SERVER_ERROR.search(message)
+            self.server_error = answer[1] if answer else ""
+            if isinstance(error, psycopg.Error) and error.sqlstate:
+                self.server_error = str(error.diag.message_primary)
             saturated = bool(BUSY.search(message))
             self.waits = saturated or "not yet accepting" in message
             if damage := DAMAGE.search(message):
@@ -74,6 +82,7 @@ class Probe:
             if not saturated:  # a saturated server passes the probe
                 return PERIOD_SECONDS
         self.refused, self._refusals = "", 0
+        self.server_error = ""
         self.passed = time.monotonic()
         self.passes += 1
         PROBE_PASSED.touch()

@@ -3,11 +3,13 @@
 import re
 import shlex
 import time
+from contextlib import suppress
 
 import pytest
 
 from citadelle.apply import readiness
-from citadelle.clients import engine, haproxy, pgbackrest
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, haproxy, pgbackrest, postgres
 from citadelle.lab.faults import containers
 from citadelle.observe.diagnosis import PGDATA
 from tests.resilience._scene import until
@@ -148,3 +150,43 @@ def test_switchover_with_a_frozen_repository(scene):
     # The segments that the former primary could not send are not lost.
     scene.task("backup.check")
     until(lambda: not scene.status()["problems"], "Cluster sain")
+
+
+def test_process_killed_for_memory_is_named_with_its_cause(scene):
+    """The victim is the background writer, since the governor would end a client first."""
+    container = scene.container(scene.primary)
+    writer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'"
+    pid = int(scene.sql(scene.primary, writer))
+    engine.execute(container, "sh", "-c", f"echo 1000 > /proc/{pid}/oom_score_adj")
+    hog = f"import os\nheld = []\nwhile os.path.exists('/proc/{pid}'): held.append(b'x' * 2**24)"
+    with suppress(CitadelleError):  # the kernel may kill it next
+        engine.execute(container, "python3", "-c", hog)
+
+    def is_named():
+        return "le noyau a tué un processus faute de mémoire" in " ".join(
+            scene.status()["warnings"]
+        )
+
+    until(is_named, "Crash nommé")
+    scene.wait_healthy()
+    assert f"{scene.primary} a rejoué son WAL après un crash" in scene.task("doctor")
+
+
+def test_stalled_primary_gives_the_error_of_postgresql(scene):
+    """The standbys refuse the same login, so none of them takes over."""
+    topology, database = scene.cluster.topology, scene.cluster.settings.app_database
+
+    def allow(answer):
+        order = f"ALTER DATABASE postgres ALLOW_CONNECTIONS {answer}"
+        postgres.run_sql(topology, scene.primary, order, database=database)
+
+    def is_named():
+        return "is not currently accepting connections" in " ".join(scene.status()["warnings"])
+
+    allow("false")
+    try:
+        until(is_named, "Erreur nommée")
+    finally:
+        allow("true")
+    scene.wait_healthy()
+    assert "is not currently accepting connections" in scene.task("doctor")

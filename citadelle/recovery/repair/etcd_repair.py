@@ -22,7 +22,7 @@ from citadelle.observe import diagnosis, operations
 KNOWN_KEYS = frozenset(
     {"config", "failover", "failsafe", "history", "initialize", "leader", "members", "optime"}
     | {"status", "sync", "copies", "copying", "health", "quarantine", "succession"}
-    | {"promotion", "timelines"}
+    | {"incidents", "promotion", "timelines"}
 )
 EVERY_KEY = {"key": "AA==", "range_end": "AA==", "keys_only": True}
 # This is etcd's --max-txn-ops.

@@ -1,0 +1,48 @@
+"""Report the last day's crashes and stalls, which docker/monitor/incidents.py records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+
+from citadelle.backup.repository import format_time
+from citadelle.base.progress import printable
+from citadelle.clients.etcd import Keys
+from citadelle.model.topology import Topology
+
+SHOWN_FOR = timedelta(days=1)
+
+
+@dataclass(frozen=True)
+class Incident:
+    """When a node crashed or stalled, and what PostgreSQL logged about it."""
+
+    time: datetime
+    cause: str
+
+
+def recent(keys: Keys, node: str, kind: str) -> Incident | None:
+    """Return a node's last incident of a kind, ``crash`` or ``stall``, unless it is too old."""
+    record = keys.json(f"incidents/{node}/{kind}")
+    moment = datetime.fromtimestamp(record.get("time", 0), UTC)
+    if datetime.now(UTC) - moment > SHOWN_FOR:
+        return None
+    return Incident(moment, printable(record["cause"]))
+
+
+def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
+    """Yield, in French, each node's recent crash recovery and the error of its recent stall."""
+    for node in topology.pg:
+        advice = f"« invoke logs --node {node} »"
+        if crash := recent(keys, node, "crash"):
+            yield (
+                f"{node} a rejoué son WAL après un crash, le "
+                f"{format_time(crash.time, topology.settings)}, et ses sessions ont été coupées : "
+                f"{crash.cause} ({advice})"
+            )
+        if stall := recent(keys, node, "stall"):
+            yield (
+                f"{node} s'est déclaré bloqué le {format_time(stall.time, topology.settings)}. "
+                f"PostgreSQL a donné cette erreur : {stall.cause} ({advice})"
+            )

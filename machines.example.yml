@@ -28,5 +28,6 @@ machines:
       pgbouncer2: {datacenter: remote}
       # Dépôt des sauvegardes (un, ou aucun) : loin du primaire, dont il garde tout (docs/sauvegardes.md).
       backup1: {datacenter: remote}
-      # Supervision (une, ou aucune) : loin du primaire aussi, pour voir la perte de son centre (docs/supervision.md).
+      # Supervision (aucune, une ou deux) : loin du primaire aussi, pour voir la perte de son centre. Sur plusieurs
+      # serveurs, une par centre (docs/supervision.md).
       watch1: {datacenter: remote}

@@ -26,7 +26,7 @@ from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy import containers, delivery, reloadable
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
-from citadelle.model.network.listeners import LISTENERS, Protocol
+from citadelle.model.network.listeners import Protocol, listeners_of
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.roles import Container, Role
 from citadelle.pki import chains
@@ -175,7 +175,10 @@ def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) 
     rules = [f"{CONFIG_DIRECTORY}/{path}" for path in reloadable.FILES[Role.WATCH] if path in files]
     if not rules:
         return
-    name, prometheus = cluster.topology.container(container.name), Prometheus(cluster)
+    name, prometheus = (
+        cluster.topology.container(container.name),
+        Prometheus(cluster, node=container.node),
+    )
     written = max(map(int, engine.execute(name, "stat", "--format=%Z", *rules).split()))
 
     def state() -> dict[str, str] | None:
@@ -223,13 +226,13 @@ def outdated_listener(cluster: Cluster, container: Container) -> str | None:
 def _handshakes(cluster: Cluster, container: Container) -> Iterator[tuple[int, str, str, bytes]]:
     """Yield each port with its certificate's plane and name, and the certificate it presents."""
     topology, node = cluster.topology, container.node
-    for listener in LISTENERS:
+    for listener in listeners_of(topology):
         if listener.guard is container.role and node in topology.of(listener.kind):
             port = getattr(cluster.settings, listener.port.lower())
             shown = _peer_certificate(
                 topology.inside(node, listener.network), port, listener.protocol
             )
-            yield port, listener.server_plane, node, shown
+            yield port, listener.server_plane, listener.server_name(node), shown
     # A loopback listener is queried from a container of its pod that has Python.
     inner = {
         Role.PG: (node, cluster.settings.patroni_rest_port, "rest"),

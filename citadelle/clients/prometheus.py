@@ -12,32 +12,47 @@ import httpx
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Endpoint
 
 # This is the resolution of the query for fired alerts.
 STEP_SECONDS = 1
+# The heartbeat, which always fires, has no severity.
+FIRING = 'ALERTS{alertstate="firing", gravite!="aucune"}'
 
 
 class Prometheus:
-    """A client of Prometheus's web interface and HTTP API."""
+    """A client of the web interface and HTTP API of one node, or of the first that answers."""
 
-    def __init__(self, cluster: Cluster, password: str | None = None) -> None:
-        s = cluster.settings
-        self.node = cluster.topology.watch[0]
-        self.point = cluster.topology.endpoint("watch", self.node)
+    def __init__(self, cluster: Cluster, password: str | None = None, node: str = "") -> None:
+        s, self.topology = cluster.settings, cluster.topology
+        monitors = self.topology.present(self.topology.watch) or self.topology.watch
+        self._nodes = [node] if node else list(monitors)
         self.tls = https.context(cluster.home, "admin", None)
         self.auth = s.watch_user, password or s.watch_password.reveal()
 
+    @property
+    def node(self) -> str:
+        """The node that the next request goes to first."""
+        return self._nodes[0]
+
+    @property
+    def point(self) -> Endpoint:
+        """That node's published address."""
+        return self.topology.endpoint("watch", self.node)
+
     def ask(self, path: str, method: str = "GET") -> httpx.Response:
-        """Send one request. Raise CitadelleError if there is no answer."""
-        host, port = self.point.host, self.point.port
-        try:
-            return https.request(
-                self.tls, method, host, port, path, server_name=self.node, auth=self.auth
-            )
-        except httpx.HTTPError as error:
-            raise CitadelleError(
-                f"{self.node} ne répond pas ({error}) : voir « invoke status »."
-            ) from None
+        """Send one request. Raise CitadelleError if no node answers."""
+        failures = []
+        for _ in self._nodes:
+            host, port = self.point.host, self.point.port
+            try:
+                return https.request(
+                    self.tls, method, host, port, path, server_name=self.node, auth=self.auth
+                )
+            except httpx.HTTPError as error:
+                failures.append(f"{self.node} ne répond pas ({error})")
+                self._nodes = [*self._nodes[1:], self.node]
+        raise CitadelleError(f"{', '.join(failures)} : voir « invoke status ».")
 
     def fired(self, since: datetime) -> dict[str, float]:
         """Return the alerts that began to fire after ``since``, each with its delay in seconds.
@@ -45,7 +60,7 @@ class Prometheus:
         Alerts that were already firing are left out.
         """
         window = {"start": since.timestamp(), "end": time.time(), "step": STEP_SECONDS}
-        asked = httpx.QueryParams(query='ALERTS{alertstate="firing"}', **window)
+        asked = httpx.QueryParams(query=FIRING, **window)
         found: dict[str, float] = {}
         for row in self._read(f"query_range?{asked}"):
             moments = [since.timestamp(), *(moment for moment, _ in row["values"])]

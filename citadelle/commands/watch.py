@@ -8,9 +8,9 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, plain
 from citadelle.commands.options import IntOption
-from citadelle.commands.shared import current_cluster, handle_errors
+from citadelle.commands.shared import available_cluster, current_cluster, handle_errors
 
 
 @task(name="try")
@@ -19,13 +19,19 @@ def watch_try(_c: Context) -> None:
     from citadelle.observe import alerts
 
     with handle_errors():
-        cluster = current_cluster()
+        cluster = available_cluster()
         with Steps().step("Alerte d'essai"):
-            found = alerts.send_test(cluster)
-        for receiver, delivered in found.items():
-            refused = "refusé (« invoke logs --node watch1-alerts »)"
-            console.print(f"{receiver} : {'parti' if delivered else refused}")
-        if not all(found.values()):
+            deliveries = alerts.send_test(cluster)
+        for delivery in deliveries:
+            line = f"{delivery.channel} : {'parti' if delivery.accepted else 'refusé'}"
+            if delivery.recipient:
+                line += f" pour {delivery.recipient}"
+            if not delivery.accepted:
+                line += f" (« invoke logs --node {delivery.node}-alerts »)"
+            elif cluster.topology.watch_peers(delivery.node):
+                line += f" ({delivery.node})"
+            console.print(plain(line), soft_wrap=True)
+        if not all(delivery.accepted for delivery in deliveries):
             raise Exit("", code=1)
 
 
@@ -48,7 +54,7 @@ def watch_silence(
     from citadelle.observe import alerts
 
     with handle_errors():
-        alerts.silence(current_cluster(), alert, hours, why)
+        alerts.silence(available_cluster(), alert, hours, why)
         console.print(f"« {alert} » ne part plus pendant {hours} h ; la page la montre encore.")
 
 

@@ -143,7 +143,7 @@ def _published(topology: Topology, node: str) -> list[str]:
             f"${{BIND_ADDRESS}}:{p.port}:${{{container_port_variable(p.service)}}}" for p in points
         ]
     address = topology.machine(node).address
-    return [f"{address}:${{{port}}}:${{{port}}}" for port in published(kind_of(node))]
+    return [f"{address}:${{{port}}}:${{{port}}}" for port in published(topology, kind_of(node))]
 
 
 def image_tags(topology: Topology, edition: str | None = None) -> dict[str, str]:
@@ -168,6 +168,7 @@ def values(topology: Topology, ca_fingerprint: str, tags: Mapping[str, str]) -> 
     return {
         "CLUSTER_NAME": s.cluster_name,
         "BIND_ADDRESS": s.bind_address,
+        "ALERTS_PORT": str(s.alerts_port),
         "SYSLOG_ADDRESS": s.syslog_address,
         "CA_FINGERPRINT": ca_fingerprint,
         "ORIGIN": workspace.origin(),

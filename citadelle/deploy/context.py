@@ -7,8 +7,8 @@ from ipaddress import IPv4Address
 
 from citadelle.base import workspace
 from citadelle.model.network import dns_names, ldap_auth, listeners, nat, pools, timeouts, vip
-from citadelle.model.network.flows import FLOWS, POOLED
-from citadelle.model.network.listeners import LISTENERS, Listener
+from citadelle.model.network.flows import POOLED, flows_of
+from citadelle.model.network.listeners import LISTENERS, Listener, listeners_of
 from citadelle.model.parsing import hba_lines
 from citadelle.model.parsing.variables import ALL_TABLES
 from citadelle.model.settings import preload, tuning
@@ -33,11 +33,14 @@ CONNECTION_LIMITS = {
     # Prometheus makes one scrape at a time; each browser opens six connections.
     **dict.fromkeys(("etcd-metrics", "pg-metrics", "machine-metrics", "backup-metrics"), (5, 10)),
     "watch": (None, 100),
+    **dict.fromkeys(("alerts", "alerts-peer"), (20, 10)),
 }
 # The operator's machine's limit at each listener: enough for `status`, the audit and the tests.
 OPERATOR_SHARE = 40
 # The limit of one address at a web page: enough for several browsers behind a proxy.
 BROWSER_SHARE = 20
+# This alert always fires, for an outside tool; docker/watch/page leaves it out.
+HEARTBEAT = "SupervisionVivante"
 
 
 def variables(topology: Topology, container: Container) -> dict[str, object]:
@@ -130,9 +133,13 @@ def _gateway(topology: Topology, container: Container) -> dict[str, object]:
 def _pause_container(topology: Topology, container: Container) -> dict[str, object]:
     kind = kind_of(container.node)
     sources = {"client", *map(kind_of, topology.nodes)}
-    served = {flow.port for flow in FLOWS if flow.target == kind and flow.source in sources}
+    served = {
+        flow.port for flow in flows_of(topology) if flow.target == kind and flow.source in sources
+    }
     listeners = [
-        listener for listener in LISTENERS if listener.kind == kind and listener.port in served
+        listener
+        for listener in listeners_of(topology)
+        if listener.kind == kind and listener.port in served
     ]
     return {
         "listeners": [
@@ -149,7 +156,11 @@ def _pause_container(topology: Topology, container: Container) -> dict[str, obje
 
 def _listener_limits(topology: Topology, listener: Listener, own: str) -> dict[str, object]:
     """Return the nodes that the flow table allows at a listener, and their connection limits."""
-    flows = [flow for flow in FLOWS if (flow.target, flow.port) == (listener.kind, listener.port)]
+    flows = [
+        flow
+        for flow in flows_of(topology)
+        if (flow.target, flow.port) == (listener.kind, listener.port)
+    ]
     sources = {flow.source for flow in flows if flow is not POOLED}
     nodes = [node for node in topology.nodes if kind_of(node) in sources and node != own]
     balancers = topology.haproxy if POOLED in flows else ()
@@ -278,14 +289,28 @@ def _watch(topology: Topology, container: Container) -> dict[str, object]:
         for kind, rows in JOBS.items()
         for name, port, plane, seconds in rows
     ]
-    own = {c.plane: c.file for c in certificates(topology) if c.name == WATCH}
-    here = topology.machine(container.node).name
-    return {"jobs": jobs, "files": own, "machine": here}
+    own = [c for c in certificates(topology) if c.container == container.name and c.client]
+    return _watch_pair(topology, container) | {
+        "jobs": jobs,
+        "files": {certificate.plane: certificate.file for certificate in own},
+        "machine": topology.machine(container.node).name,
+    }
 
 
 def _alerts(topology: Topology, container: Container) -> dict[str, object]:
     """Return the URL of the monitoring page, to which alerts link."""
-    return {"page": topology.endpoint("watch", container.node).page}
+    page = topology.endpoint("watch", container.node).page
+    return _watch_pair(topology, container) | {"page": page}
+
+
+def _watch_pair(topology: Topology, container: Container) -> dict[str, object]:
+    """Return the other monitoring node, and the name of the alert that always fires."""
+    peers = topology.watch_peers(container.node)
+    return {
+        "peers": [topology.inventory.node(peer) for peer in peers],
+        "peer_addresses": {peer: topology.address(peer, "pg") for peer in peers},
+        "heartbeat": HEARTBEAT,
+    }
 
 
 def _tools(topology: Topology, _container: Container) -> dict[str, object]:

@@ -166,6 +166,7 @@ def volumes(topology: Topology) -> tuple[str, ...]:
     return (
         *(f"conf-{container.name}" for container in topology.consumers),
         *(f"data-{node}" for node in (*topology.etcd, *topology.pg, *topology.watch)),
+        *(f"silences-{node}" for node in topology.watch),
         *(f"log-{node}" for node in topology.pg),
         *kept_logs.volumes(topology),
         *(name for name in devices(topology) if name.startswith(("wal", "gauge"))),

@@ -16,12 +16,13 @@ from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import ldap_auth
 from citadelle.model.parsing import spelling, text_files
+from citadelle.model.settings import ALERT_SERVERS
 
 Value = TypeVar("Value", bound=x509.ExtensionType)
 # Each variable has the path at which its file is delivered, and the variables that name its server.
 FILES = {
     "SYSLOG_CA": ("tls/ca-syslog.crt", "syslog_address"),
-    "ALERT_CA": ("tls/ca-syslog.crt", "alert_mail_address", "alert_webhook_address"),
+    "ALERT_CA": ("tls/ca-syslog.crt", *(f"{prefix}_address" for prefix in ALERT_SERVERS)),
     "BACKUP_S3_CA": ("tls/ca-s3.crt", "backup_s3_address"),
     "LDAP_CA": (ldap_auth.AUTHORITY, "ldap_address"),
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain
 
 from citadelle.clients import engine
@@ -93,7 +94,7 @@ def _wanted(topology: Topology, machine: Machine) -> dict[int, str]:
     if not topology.several:
         return {one.port: PUBLISHED[one.service][0].upper() for one in topology.endpoints}
     kinds = (kind_of(node) for node in topology.nodes if topology.machine(node) == machine)
-    names = chain.from_iterable(map(published, kinds))
+    names = chain.from_iterable(map(partial(published, topology), kinds))
     return {port: name for name in names for port in _values(topology.settings, name)}
 
 

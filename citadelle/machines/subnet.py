@@ -34,7 +34,16 @@ SHORTEST_PREFIX = 8
 # The engine describes these bridges itself: Docker's, and those that Citadelle names under Podman.
 BRIDGE = re.compile(r" dev (br-[0-9a-f]{12}|ctd[a-z][0-9a-f]{11}) ")
 # Each of these settings holds the address or the DNS name of one of the site's servers.
-SERVERS = ("ldap", "syslog", "alert_mail", "alert_webhook", "backup_copy", "backup_s3", "import")
+SERVERS = (
+    "ldap",
+    "syslog",
+    "alert_mail",
+    "alert_webhook",
+    "alert_heartbeat",
+    "backup_copy",
+    "backup_s3",
+    "import",
+)
 
 
 @dataclass(frozen=True)

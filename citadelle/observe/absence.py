@@ -6,7 +6,7 @@ not failed back. What it misses needs no record: the plan shows it when the node
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
 from citadelle.base.errors import CitadelleError
@@ -70,6 +70,36 @@ def notes(topology: Topology) -> list[str]:
         f"Ces nœuds sont absents, et ne reçoivent aucun changement : {absence}. À leur retour, "
         f"« {absence.command} » les met à niveau."
     ]
+
+
+def stopped_services(topology: Topology, silent: Collection[str]) -> Iterator[str]:
+    """Say, in French, what has stopped with the silent machines, and how to go on."""
+
+    def is_lost(node: str) -> bool:
+        return topology.machine(node).name in silent
+
+    def move(node: str) -> str:
+        return (
+            f"Si {topology.machine(node).name} ne revient pas bientôt, donnez {node} à un autre "
+            "serveur dans machines.yml, puis « invoke certs up » (docs/machines.md)."
+        )
+
+    for node in filter(is_lost, topology.backup):
+        yield (
+            f"Sans {node}, les sauvegardes et l'archivage du WAL sont arrêtés : ce qui s'écrit "
+            f"maintenant ne se restaurerait pas, et le WAL attend sur les nœuds. {move(node)}"
+        )
+    watching = [node for node in topology.watch if not is_lost(node)]
+    for node in filter(is_lost, topology.watch):
+        if watching:
+            yield f"Sans {node}, {watching[0]} envoie seul les alertes."
+        else:
+            yield f"Sans {node}, plus aucune alerte ne part. {move(node)}"
+    if entries := [node for node in (*topology.haproxy, *topology.pgbouncer) if is_lost(node)]:
+        yield (
+            f"Ces entrées sont fermées : {', '.join(entries)}. Une application qui ne connaît "
+            "qu'elles doit en prendre une autre (« invoke status » donne leurs adresses)."
+        )
 
 
 def require_present(topology: Topology, node: str) -> None:

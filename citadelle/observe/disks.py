@@ -60,10 +60,11 @@ def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
 def measured_warnings(cluster: Cluster, running: Collection[str]) -> list[str]:
     """Return the nearly full disks of the repository and of etcd, if the monitoring answers."""
     topology = cluster.topology
-    if not any(node in running for node in topology.watch):
+    monitor = next((node for node in topology.watch if node in running), None)
+    if not monitor:
         return []
     try:
-        rows = Prometheus(cluster).query(NEARLY_FULL)
+        rows = Prometheus(cluster, node=monitor).query(NEARLY_FULL)
     except CitadelleError:  # `status` must answer without it
         return []
     # A node also measures the dedicated disks of the etcd members of its machine.

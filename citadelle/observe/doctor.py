@@ -86,6 +86,7 @@ def advise(status: Status, facts: Facts) -> list[Advice]:
     facts = facts | {"drift": [*facts["drift"], *lesser]}
     found += [advice for rule in RULES for advice in rule(facts)]
     found += _unused_second_copy(status)
+    found += _single_monitoring_site(status)
     return sorted(found, key=lambda advice: advice.urgency)
 
 
@@ -102,6 +103,32 @@ def _unused_second_copy(status: Status) -> Iterator[Advice]:
             f"{when} acquitte seul ses commits, alors que {unused[0]} le suit",
             "Ce réplica distant peut en être la seconde copie ; chaque commit attendrait le lien.",
             "écrivez REMOTE_REPLICATION=secours dans .env, puis « invoke up » (docs/centres.md)",
+        )
+
+
+def _single_monitoring_site(status: Status) -> Iterator[Advice]:
+    topology = status.topology
+    if not topology.several or not topology.watch:
+        return
+    first, *others = topology.watch
+    site = topology.datacenter(first)
+    other_sites = [name for name in topology.inventory.datacenters if name != site]
+    where = f"un serveur de {other_sites[0]}" if other_sites else "un autre serveur"
+    if not others:
+        second = "watch2" if first == "watch1" else "watch1"
+        yield Advice(
+            Urgency.SOON,
+            f"Si {topology.machine(first).name} s'arrête, plus aucune alerte ne part",
+            f"{first} est le seul nœud de supervision, et ne peut pas signaler sa propre perte.",
+            f"ajoutez {second} à {where} dans machines.yml, puis « invoke certs up » "
+            "(docs/supervision.md)",
+        )
+    elif other_sites and topology.datacenter(others[0]) == site:
+        yield Advice(
+            Urgency.LATER,
+            f"Si {site} est perdu, plus aucune alerte ne part",
+            "Les deux nœuds de supervision y sont.",
+            f"donnez {others[0]} à {where} dans machines.yml, puis « invoke certs up »",
         )
 
 

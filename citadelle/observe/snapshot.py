@@ -246,13 +246,17 @@ class Status:
     def warnings(self) -> list[str]:
         """Return, in French, what will need attention: placement, refusals, backups, expiries."""
         lesser = [one for one in self.runtime_drift if one.effect is not Effect.CLOSES]
+        repository_is_absent = any(
+            self.topology.machine(node).name in self.silent for node in self.topology.backup
+        )
         return [
+            *absence.stopped_services(self.topology, self.silent),
             *(" ".join(operation.message.splitlines()) for operation in self.operations),
             *inventory_rules.warnings(self.topology),
             *self.held,
             *drift.warnings([*self.catalog_drift, *lesser]),
             *self.crowded,
-            *backups.warnings(self.topology, self.saved),
+            *([] if repository_is_absent else backups.warnings(self.topology, self.saved)),
             *self.unfinished,
             *self.pending,
             *absence.notes(self.topology),

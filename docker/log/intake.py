@@ -57,6 +57,7 @@ class Intake:
                     self._prune(kept.directory)
         if time.monotonic() - self.pruned_at > PRUNE_SECONDS:
             self.pruned_at = time.monotonic()
+            self.published = {}  # the monitoring takes an old file for a stopped keeper
             for directory in journal.directories(self.root):
                 with self._reported(f"{directory.name}/"):
                     self._prune(directory)

@@ -27,8 +27,8 @@ def received(copy: Cluster) -> Iterator[str]:
 
     def missing() -> str | None:
         said = receivers.received_alerts(copy).splitlines()
-        found = {line.split()[0] for line in said if "AucunPrimaire" in line}
-        return ", ".join({"COURRIEL", "WEBHOOK"} - found) or None
+        found = {line.split()[1] for line in said if "AucunPrimaire" in line}
+        return ", ".join({*copy.settings.alert_mail_to, "/astreinte"} - found) or None
 
     with receivers.alert_servers(copy):
         engine.cli.docker("pause", *gateways)
@@ -46,7 +46,8 @@ def received(copy: Cluster) -> Iterator[str]:
 
 def test_mail_says_what_to_do(received: str) -> None:
     """The mail goes to every recipient, in French, and describes the effect on users."""
-    assert "COURRIEL astreinte@hopital.invalid dba@hopital.invalid [security-" in received
+    assert "COURRIEL astreinte@hopital.invalid [security-" in received
+    assert "COURRIEL dba@hopital.invalid [security-" in received
     assert "] critique : AucunPrimaire\n" in received
     assert "\nAucun primaire : les applications n'écrivent plus.\n" in received
     assert "À faire : « invoke status »" in received

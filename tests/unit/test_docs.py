@@ -16,8 +16,8 @@ from citadelle.audit.controls import CONTROLS, known_limits
 from citadelle.audit.inspection import privileges
 from citadelle.base.workspace import ROOT
 from citadelle.model.env import defaults
-from citadelle.model.network.flows import FLOWS, LOOKUPS
-from citadelle.model.network.listeners import LISTENERS, Listener
+from citadelle.model.network.flows import FLOWS, LOOKUPS, WATCH_PAIR_FLOWS
+from citadelle.model.network.listeners import LISTENERS, WATCH_PAIR_LISTENERS, Listener
 from citadelle.model.settings import FROZEN
 from citadelle.model.topology.credentials import CREDENTIALS, PASSWORD_LISTENERS
 from tasks import namespace
@@ -266,7 +266,7 @@ def test_table_of_flows_matches_the_model() -> None:
     ports = defaults()
     expected = [
         (f.source, f.target, f.network, f"`{f.port}` ({ports[f.port]})", f.encryption, f.proof)
-        for f in FLOWS
+        for f in (*FLOWS, *WATCH_PAIR_FLOWS)
     ]
     expected += [(f.source, f.target, f.network, f.port, f.encryption, f.proof) for f in LOOKUPS]
     written = [
@@ -293,7 +293,7 @@ def test_table_of_listening_ports_matches_the_model() -> None:
     rows = table(ROOT / "docs" / "flux.md", "Ports en écoute")
     written = [(port, *row[1:3], row[4]) for row in rows for port in row[0].split(", ")]
 
-    assert sorted(written) == sorted(map(_listener, LISTENERS))
+    assert sorted(written) == sorted(map(_listener, (*LISTENERS, *WATCH_PAIR_LISTENERS)))
 
 
 def test_frozen_variables_are_documented() -> None:

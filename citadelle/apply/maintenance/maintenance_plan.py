@@ -81,6 +81,8 @@ def drain(seen: Status, machine: str) -> Iterator[Action]:
             effect = STOP_EFFECTS[kind]
             if kind == "pg" and len(topology.pg[1:]) == 1:
                 effect += " ; le primaire reste sans réplica"
+            if kind == "watch" and (peers := topology.watch_peers(target)):
+                effect = f"rien ; {peers[0]} envoie seul les alertes"
             yield Action(Kind.STOP, target, reason, effect, containers=left)
 
 

@@ -17,7 +17,7 @@ from citadelle.audit.reads import cached, conclude, inside, inside_command, no_a
 from citadelle.machines import dns
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names, listeners
-from citadelle.model.network.listeners import LISTENERS, ClientAuth, Listener, Protocol
+from citadelle.model.network.listeners import ClientAuth, Listener, Protocol, listeners_of
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import certificates
 from citadelle.model.topology.inventory import kind_of
@@ -194,7 +194,7 @@ def _without_certificate(cluster: Cluster) -> Finding:
 
 def _client_certificates(topology: Topology) -> list[ClientCert]:
     """Return a valid client certificate for each listener that requires one."""
-    listeners = (listener for listener in LISTENERS if listener.client_auth is ClientAuth.REQUIRED)
+    listeners = (one for one in listeners_of(topology) if one.client_auth is ClientAuth.REQUIRED)
     return [shown for listener in listeners if (shown := probes.client_cert(topology, listener))]
 
 
@@ -250,7 +250,12 @@ def _rejects_cleartext(cluster: Cluster) -> Finding:
     def faults() -> Iterator[str]:
         for endpoint in found:
             place = endpoint.place
-            answer = probes.answer_in_clear(place.host, place.port, probes.HTTP_REQUEST)
+            try:
+                answer = probes.answer_in_clear(place.host, place.port, probes.HTTP_REQUEST)
+            except TimeoutError:
+                if endpoint.listener.hangs_up:
+                    raise
+                continue
             # etcd may answer in cleartext that it requires TLS, which is only an error.
             if answer and b" 400 " not in answer.partition(b"\r\n")[0]:
                 yield f"{endpoint} : réponse en clair"
@@ -279,7 +284,7 @@ def _ports(cluster: Cluster) -> Finding:
 def expected_ports(cluster: Cluster) -> dict[str, frozenset[tuple[str, int]]]:
     """Return exactly the addresses and ports that each node must listen on."""
     found = {node: set(_loopback(cluster, kind_of(node))) for node in cluster.topology.nodes}
-    for listener in LISTENERS:
+    for listener in listeners_of(cluster.topology):
         for place in listener.listen_addresses(cluster.topology):
             # Published ports belong to the host, not to the node.
             if ip_address(place.host) in cluster.topology.subnets[listener.network]:
@@ -298,7 +303,9 @@ def _connection_limits(cluster: Cluster) -> Finding:
     def faults(name: str) -> Iterator[str]:
         rules = inside(cluster, name, *RULES)
         node = name.removesuffix("-net")
-        for listener in (listener for listener in LISTENERS if listener.kind == kind_of(node)):
+        for listener in (
+            one for one in listeners_of(cluster.topology) if one.kind == kind_of(node)
+        ):
             port = getattr(cluster.settings, listener.port.lower())
             if not re.search(rf"tcp dport {port} .*ct count over \d", rules):
                 yield f"port {port} sans borne : un flot muet le fermerait aux autres"

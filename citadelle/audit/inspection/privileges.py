@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from citadelle.deploy import delivery, images
 from citadelle.model.network import dns_names
-from citadelle.model.network.flows import FLOWS
+from citadelle.model.network.flows import flows_of
 from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.disk_layout import GAUGES, WAL, gauges
 from citadelle.model.topology.inventory import kind_of
@@ -133,8 +133,7 @@ PRIVILEGES: dict[str, Privileges] = {
     ),
     Role.GUARD: _PAUSE,
     Role.HOLDER: _PAUSE,
-    **dict.fromkeys((Role.METRICS, Role.DISK, Role.WATCH), _PROMETHEUS),
-    Role.ALERTS: replace(_PROMETHEUS, tmpfs=frozenset({DATA})),
+    **dict.fromkeys((Role.METRICS, Role.DISK, Role.WATCH, Role.ALERTS), _PROMETHEUS),
 }
 
 
@@ -196,7 +195,7 @@ def _ports(topology: Topology, node: str) -> frozenset[tuple[int, str, int]]:
     s = topology.settings
     if topology.several:  # the ports that the other machines use are published too
         address = topology.machine(node).address
-        numbers = {flow.number(topology) for flow in FLOWS if flow.target == kind_of(node)}
+        numbers = {f.number(topology) for f in flows_of(topology) if f.target == kind_of(node)}
         return frozenset((number, address, number) for number in numbers)
     inside = {
         "rw": s.haproxy_rw_port,
@@ -222,6 +221,8 @@ def _mounts(topology: Topology, container: Container) -> frozenset[tuple[str, st
     volumes |= kept_logs.mounts(topology, container)
     if role in (Role.AGENT, Role.METRICS):
         volumes[f"data-{node}"] = (DATA, False)
+    if role is Role.ALERTS:
+        volumes[f"silences-{node}"] = (DATA, True)
     if role in (Role.PG, Role.AGENT):
         volumes[f"wal-{node}"] = (WAL, role is Role.PG)
     if role in (Role.METRICS, Role.DISK):

@@ -15,11 +15,11 @@ from citadelle.clients import https
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.listeners import (
-    LISTENERS,
     ClientAuth,
     ListenAddress,
     Listener,
     Protocol,
+    listeners_of,
 )
 from citadelle.model.topology import Topology
 from citadelle.pki import trust_file
@@ -56,7 +56,7 @@ class TlsEndpoint:
 
 def endpoints(topology: Topology) -> tuple[TlsEndpoint, ...]:
     """Return every endpoint of the listeners that the operator's machine may reach."""
-    found = (listener for listener in LISTENERS if listener.sources is None)
+    found = (listener for listener in listeners_of(topology) if listener.sources is None)
     return tuple(
         TlsEndpoint(listener, place)
         for listener in found
@@ -98,7 +98,9 @@ def session(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocke
             raw.sendall(SSL_REQUEST)
             if raw.recv(1) != SSL_ACCEPTED:
                 raise ConnectionError("TLS refusé à la négociation de PostgreSQL")
-        with tls.wrap_socket(raw, server_hostname=place.node) as found:
+        with tls.wrap_socket(
+            raw, server_hostname=endpoint.listener.server_name(place.node)
+        ) as found:
             yield found
 
 

@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
 from aiosmtpd.controller import Controller  # type: ignore[import-not-found]  # the image's
-from aiosmtpd.smtp import AuthResult, Envelope  # type: ignore[import-not-found]  # the image's
+from aiosmtpd.smtp import AuthResult, Envelope, Session  # type: ignore[import-not-found]  # the image's
 
 ADDRESS, MAIL_PORT, WEBHOOK_PORT = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -30,7 +30,18 @@ def digest(secret: bytes) -> str:
 
 
 class Mailbox:
-    """An SMTP handler that prints each message."""
+    """An SMTP handler that prints each message, and is as strict as a usual relay."""
+
+    async def handle_RCPT(  # noqa: N802  # the library's name
+        self, _server: object, session: Session, envelope: Envelope, address: str, _options: object
+    ) -> str:
+        """Refuse a client that greeted without a full name, and the mailbox named "inconnu"."""
+        if "." not in session.host_name:
+            return "504 5.5.2 Helo command rejected: need fully-qualified hostname"
+        if address.startswith("inconnu@"):
+            return "550 5.1.1 User unknown"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
 
     async def handle_DATA(  # noqa: N802  # the library's name
         self, _server: object, _session: object, envelope: Envelope

@@ -33,8 +33,14 @@ from citadelle.model.topology import NETWORKS, Topology
 # The analysis must find all of these faults in the witness, the deliberate clear-text exchange.
 WITNESS_FAULTS = frozenset({Fault.NOT_LISTED, Fault.CLEAR, Fault.CANARY, Fault.PROXY})
 
-# The captured cluster has no second backup repository, no server to import from and no LDAP.
-UNUSED_PORTS = ("BACKUP_COPY_PORT", "BACKUP_S3_PORT", "IMPORT_PORT", "LDAP_PORT")
+# The captured cluster has no second backup repository, server to import from, LDAP or heartbeat.
+UNUSED_PORTS = (
+    "BACKUP_COPY_PORT",
+    "BACKUP_S3_PORT",
+    "IMPORT_PORT",
+    "LDAP_PORT",
+    "ALERT_HEARTBEAT_PORT",
+)
 OBSERVED_FLOWS = tuple(flow for flow in FLOWS if flow.port not in UNUSED_PORTS)
 
 

@@ -123,7 +123,7 @@ class Scenario:
 
     def alert(self) -> None:
         """Send a test alert by mail and by webhook."""
-        if refused := [way for way, taken in alerts.send_test(self.cluster).items() if not taken]:
+        if refused := [one.channel for one in alerts.send_test(self.cluster) if not one.accepted]:
             raise CitadelleError(f"Alerte refusée : {', '.join(refused)}.")
 
     def patch(self) -> None:

@@ -47,6 +47,9 @@ def compatible_defaults(values: Mapping[str, str]) -> dict[str, str]:
     # An existing site keeps its failover delay and its replication mode.
     found["SILENT_MACHINE_SECONDS"] = str(number("SUCCESSION_SECONDS"))
     found["REMOTE_REPLICATION"] = "asynchrone"
+    # A relay that works may know the name that it has been greeted with.
+    if values["ALERT_MAIL_ADDRESS"].strip():
+        found["ALERT_MAIL_HELLO"] = values["CLUSTER_NAME"].strip().replace("_", "-")
     memory = number("PG_SHARED_BUFFERS_MB") + SESSION_MB * number("PG_MAX_CONNECTIONS") + BESIDE_MB
     if memory > number("PG_MEMORY_MB"):
         found["PG_MEMORY_MB"] = str(memory)

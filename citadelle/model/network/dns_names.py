@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from citadelle.model.network import ldap_auth
 from citadelle.model.parsing.network_variables import is_address
-from citadelle.model.settings import Settings
+from citadelle.model.settings import ALERT_SERVERS, Settings
 from citadelle.model.topology import Topology, split_subnet
 from citadelle.model.topology.roles import Container, Role
 
@@ -27,7 +27,7 @@ RESERVED = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3")
 # Each role calls these servers directly, named by the prefix of their _ADDRESS and _PORT variables.
 SERVERS_BY_ROLE = {
     Role.LOG: ("syslog",),
-    Role.HOLDER: ("alert_mail", "alert_webhook"),
+    Role.HOLDER: ALERT_SERVERS,
     Role.MIRROR: ("backup_copy",),
     Role.S3: ("backup_s3",),
 }
@@ -55,11 +55,12 @@ def named_servers(topology: Topology, container: Container) -> list[NamedServer]
     if container.role is Role.IMPORT:
         rows = relayed(s).items()
         return [NamedServer(at, port, relay=relay) for relay, (at, port) in rows if is_name(at)]
-    return [
+    servers = [
         NamedServer(name, getattr(s, f"{prefix}_port"), _virtual(s, name))
         for prefix in _prefixes(topology, container)
         if is_name(name := getattr(s, f"{prefix}_address"))
     ]
+    return list(dict.fromkeys(servers))
 
 
 def resolving(topology: Topology) -> dict[Container, list[NamedServer]]:
@@ -116,6 +117,7 @@ def _prefixes(topology: Topology, container: Container) -> tuple[str, ...]:
 
 
 def _virtual(s: Settings, name: str) -> str:
-    """Return a name's virtual address; only a webhook apart from the mail relay has a second."""
-    second = name == s.alert_webhook_address != s.alert_mail_address
-    return str(split_subnet(s.subnet)["out"][FIRST_VIRTUAL + second])
+    """Return a name's virtual address; only the servers of alerts need several in one pod."""
+    alert_servers = [getattr(s, f"{prefix}_address") for prefix in ALERT_SERVERS]
+    position = alert_servers.index(name) if name in alert_servers else 0
+    return str(split_subnet(s.subnet)["out"][FIRST_VIRTUAL + position])

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from citadelle.model.network import dns_names, vip
-from citadelle.model.network.flows import DNS_PORT, FLOWS, LOOKUPS, POOLED, Flow
+from citadelle.model.network.flows import DNS_PORT, LOOKUPS, POOLED, Flow, flows_of
 from citadelle.model.topology import PUBLISHED, Topology, container_port_variable
 from citadelle.model.topology.inventory import Machine
 
@@ -82,7 +82,7 @@ def _merged(rows: Sequence[OpenPort]) -> OpenPort:
 
 def _all_ports(topology: Topology) -> Iterator[OpenPort]:
     tunnelled = topology.settings.pooled_path_between_machines == "tunnel"
-    for flow in (one for one in FLOWS if not (tunnelled and one is POOLED)):
+    for flow in (one for one in flows_of(topology) if not (tunnelled and one is POOLED)):
         for target, machine in _targets(topology, flow):
             everywhere = map(topology.machine, _callers(topology, flow))
             sources = tuple(source for source in everywhere if source != machine)

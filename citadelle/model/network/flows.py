@@ -153,6 +153,7 @@ FLOWS = (
         "certificat + mot de passe",
     ),
     Flow("watch", "collector", "out", "ALERT_WEBHOOK_PORT", "HTTPS", "certificat + jeton"),
+    Flow("watch", "collector", "out", "ALERT_HEARTBEAT_PORT", "HTTPS", "certificat + chemin"),
     Flow("backup", "collector", "out", "BACKUP_COPY_PORT", "SSH (SFTP)", "clé SSH de chaque côté"),
     Flow("backup", "collector", "out", "BACKUP_S3_PORT", "HTTPS", "certificat + signature S3"),
     # These go through the relay container, which can reach nothing but its configured servers.
@@ -165,6 +166,11 @@ FLOWS = (
         for net in ("pg", "out")
     ),
 )
+# These only exist between two monitoring nodes, so a site with one needs no such port.
+WATCH_PAIR_FLOWS = (
+    Flow("watch", "watch", "pg", "ALERTS_PORT", "mTLS admin", "certificat"),
+    Flow("watch", "watch", "pg", "ALERTS_PEER_PORT", "mTLS admin", "certificat"),
+)
 # DNS lookups only occur for servers given by name (model/network/dns_names.py). They are kept out
 # of FLOWS, whose rows are all TCP, encrypted, and on ports set in .env.
 DNS_PORT = 53
@@ -174,16 +180,24 @@ LOOKUPS = tuple(
 )
 
 
-def published(kind: str) -> tuple[str, ...]:
+def flows_of(topology: Topology) -> tuple[Flow, ...]:
+    """Return the flows of a cluster: FLOWS, and those between its monitoring nodes."""
+    if len(topology.watch) > 1:
+        return (*FLOWS, *WATCH_PAIR_FLOWS)
+    return FLOWS
+
+
+def published(topology: Topology, kind: str) -> tuple[str, ...]:
     """Return the ports that a node of a kind publishes when there are several machines."""
-    return tuple(dict.fromkeys(flow.port for flow in FLOWS if flow.target == kind))
+    return tuple(dict.fromkeys(flow.port for flow in flows_of(topology) if flow.target == kind))
 
 
 def external_servers(topology: Topology, kind: str) -> list[tuple[int, IPv4Address]]:
     """Return the port and address of each external server that this kind calls by IP address."""
     flows = (flow for flow in FLOWS if (flow.source, flow.target) == (kind, "collector"))
     found = ((flow.number(topology), flow.collector(topology)) for flow in flows)
-    return [(port, IPv4Address(address)) for port, address in found if is_address(address)]
+    servers = [(port, IPv4Address(address)) for port, address in found if is_address(address)]
+    return list(dict.fromkeys(servers))
 
 
 @dataclass(frozen=True)
@@ -215,7 +229,7 @@ def match(topology: Topology, network: str, source: str, target: str, port: int)
     return next(
         (
             flow
-            for flow in FLOWS
+            for flow in flows_of(topology)
             if (flow.network, flow.source, flow.target) == (network, source, target)
             and flow.number(topology) == port
         ),
@@ -225,4 +239,4 @@ def match(topology: Topology, network: str, source: str, target: str, port: int)
 
 def ports(topology: Topology) -> frozenset[int]:
     """Return every TCP port that some flow of the table goes to."""
-    return frozenset(flow.number(topology) for flow in FLOWS)
+    return frozenset(flow.number(topology) for flow in flows_of(topology))

@@ -14,7 +14,7 @@ from enum import StrEnum
 
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
-from citadelle.model.topology.certificate_specs import WATCH, CertificateSpec
+from citadelle.model.topology.certificate_specs import CertificateSpec, watch_client
 from citadelle.model.topology.roles import Role
 
 # These are OpenSSL's names of the ECDHE and AEAD suites (RFC 9325, 4.2, and RFC 7905) that
@@ -82,6 +82,11 @@ class Listener:
         """Tell whether the node passes TLS through to a PostgreSQL pod behind it."""
         return self.guard is Role.PG and self.kind != "pg"
 
+    @property
+    def hangs_up(self) -> bool:
+        """Tell whether it closes a connection that does not start TLS; Alertmanager ignores it."""
+        return self.port != "ALERTS_PEER_PORT"
+
     def passes(self, certificate: CertificateSpec) -> bool:
         """Tell whether a client with this certificate passes the handshake."""
         return certificate.plane == self.client_plane and certificate.client
@@ -90,13 +95,17 @@ class Listener:
         """Return the names of the client certificates that are served after the handshake."""
         return tuple(name for kind in self.accepts for name in _CLIENTS[kind](topology))
 
+    def server_name(self, node: str) -> str:
+        """Return the name that a client verifies at a node's listener."""
+        return f"loopback.{node}" if self.guard is Role.ALERTS else node
+
     def server_certificates(self, topology: Topology, node: str) -> tuple[str, ...]:
         """Return the names of the server certificates that a node's listener may present."""
-        return topology.pg if self.end_to_end else (node,)
+        return topology.pg if self.end_to_end else (self.server_name(node),)
 
     def logging_containers(self, topology: Topology, node: str) -> tuple[str, ...]:
         """Return the containers, one of which logs a handshake refused at this node."""
-        homes = self.server_certificates(topology, node)
+        homes = topology.pg if self.end_to_end else (node,)
         return tuple(
             c.name for c in topology.containers if c.role is self.guard and c.node in homes
         )
@@ -179,7 +188,8 @@ _CLIENTS: dict[str, Callable[[Topology], tuple[str, ...]]] = {
     "operator": lambda _: ("operator",),
     "archive": lambda topology: tuple(f"archive.{node}" for node in topology.pg),
     "jobs": lambda topology: tuple(f"jobs.{node}" for node in topology.backup),
-    "watch": lambda topology: (WATCH,) if topology.watch else (),
+    "watch": lambda topology: tuple(map(watch_client, topology.watch)),
+    "alerts": lambda topology: tuple(f"alerts.{node}" for node in topology.watch),
 }
 
 LISTENERS = (
@@ -257,6 +267,26 @@ LISTENERS = (
     _metrics("backup-metrics", "backup", "pg", "BACKUP_METRICS_PORT", Role.DISK),
     _page("watch", "watch", "WATCH_PORT", Role.WATCH),
 )
+# Alertmanager only listens on a network when there are two monitoring nodes.
+WATCH_PAIR_LISTENERS = (
+    _metrics("alerts", "watch", "pg", "ALERTS_PORT", Role.ALERTS),
+    _mutual(
+        "alerts-peer",
+        "watch",
+        "pg",
+        "ALERTS_PEER_PORT",
+        plane="admin",
+        accepts=("alerts",),
+        guard=Role.ALERTS,
+    ),
+)
+
+
+def listeners_of(topology: Topology) -> tuple[Listener, ...]:
+    """Return the listeners of a cluster: LISTENERS, and those between its monitoring nodes."""
+    if len(topology.watch) > 1:
+        return (*LISTENERS, *WATCH_PAIR_LISTENERS)
+    return LISTENERS
 
 
 def allows_tls12(s: Settings) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
-from citadelle.model.network.flows import FLOWS, POOLED, external_servers
+from citadelle.model.network.flows import POOLED, external_servers, flows_of
 from citadelle.model.topology import ATTACHED, Topology
 from citadelle.model.topology.inventory import KINDS, kind_of
 
@@ -38,6 +38,8 @@ class NatRules:
     # This gives, by port, the addresses that the pod may connect to.
     ways: dict[int, list[IPv4Address]]
     entries: tuple[InboundPort, ...]
+    # Any client may use these ports.
+    client_ports: tuple[int, ...]
 
 
 def rules(topology: Topology, own: str) -> NatRules | None:
@@ -48,7 +50,7 @@ def rules(topology: Topology, own: str) -> NatRules | None:
         return None
     calls = [
         (flow, node)
-        for flow in FLOWS
+        for flow in flows_of(topology)
         if topology.several and flow.source == kind and flow.target in KINDS
         for node in topology.of(flow.target)
         # `front` leads to other machines, and also to the local nodes attached to it.
@@ -59,6 +61,7 @@ def rules(topology: Topology, own: str) -> NatRules | None:
         ways.setdefault(flow.number(topology), []).append(topology.seen(node, flow.network, own))
     for port, address in external_servers(topology, kind) if "out" in ATTACHED[kind] else ():
         ways.setdefault(port, []).append(address)
+    served = (flow for flow in flows_of(topology) if (flow.source, flow.target) == ("client", kind))
     return NatRules(
         topology.address(own, "front"),
         tuple(topology.subnets[network] for network in ATTACHED[kind] if network not in leading),
@@ -70,6 +73,7 @@ def rules(topology: Topology, own: str) -> NatRules | None:
         },
         ways,
         tuple(_inbound_ports(topology, own)),
+        tuple(flow.number(topology) for flow in served),
     )
 
 
@@ -80,7 +84,7 @@ def _on_other_machines(topology: Topology, kind: str, own: str) -> list[str]:
 
 def _inbound_ports(topology: Topology, own: str) -> Iterator[InboundPort]:
     """Yield the pod's ports on machine-local networks, with the machines that use them."""
-    flows = [f for f in FLOWS if f.target == kind_of(own) and f.source in KINDS]
+    flows = [f for f in flows_of(topology) if f.target == kind_of(own) and f.source in KINDS]
     for port in dict.fromkeys(flow.port for flow in flows):
         same = [flow for flow in flows if flow.port == port]
         names = {

@@ -32,6 +32,8 @@ ALWAYS_PRELOADED = ("pg_stat_statements", "pgaudit", "announce")
 PRELOADED = {"cron": "pg_cron", "timescaledb": "timescaledb"}
 # This is the default SYSLOG_NAME; a DNS name in SYSLOG_ADDRESS takes precedence over it.
 COLLECTOR = "collecteur"
+# Alertmanager calls these servers, named by the prefix of their variables.
+ALERT_SERVERS = ("alert_mail", "alert_webhook", "alert_heartbeat")
 
 
 @dataclass(frozen=True)
@@ -73,6 +75,7 @@ class Settings:
     backup_metrics_port: int = variables.port("backup")
     watch_port: int = variables.port("watch")
     alerts_port: int = variables.integer(1024, 65535)
+    alerts_peer_port: int = variables.port("watch")
     haproxy_rw_published_ports: tuple[int, ...] = variables.ports("hôte")
     haproxy_ro_published_ports: tuple[int, ...] = variables.ports("hôte")
     haproxy_admin_published_ports: tuple[int, ...] = variables.ports("hôte")
@@ -167,6 +170,7 @@ class Settings:
     alert_mail_address: str = network_variables.server()
     alert_mail_port: int = variables.port("alertes", low=1)
     alert_mail_name: str = network_variables.host_name(optional=True)
+    alert_mail_hello: str = network_variables.host_name(optional=True)
     alert_mail_user: str = variables.text()
     alert_mail_password: Secret | None = variables.password()
     alert_mail_from: tuple[str, ...] = network_variables.mailboxes()
@@ -176,6 +180,10 @@ class Settings:
     alert_webhook_name: str = network_variables.host_name(optional=True)
     alert_webhook_path: Secret = network_variables.url_path()
     alert_webhook_token: Secret | None = variables.password()
+    alert_heartbeat_address: str = network_variables.server()
+    alert_heartbeat_port: int = variables.port("alertes", low=1)
+    alert_heartbeat_name: str = network_variables.host_name(optional=True)
+    alert_heartbeat_path: Secret = network_variables.url_path()
     alert_ca: str = variables.text()
 
     succession_seconds: int = variables.integer(0, 300, SECONDS)
@@ -280,6 +288,14 @@ class Settings:
         if name not in ("", default):
             return name
         return address if network_variables.is_host_name(address) else default
+
+    @property
+    def mail_hello(self) -> str:
+        """The name announced to the mail relay; by default, the cluster in its sender's domain."""
+        if self.alert_mail_hello:
+            return self.alert_mail_hello
+        domain = self.alert_mail_from[0].rpartition("@")[2]
+        return f"{self.cluster_name.replace('_', '-')}.{domain}"
 
     @property
     def backup_stanza(self) -> str:

@@ -5,6 +5,7 @@ Each rule yields French messages about settings that are valid individually but 
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -12,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from citadelle.model.parsing.network_variables import is_loopback
 from citadelle.model.parsing.quoting import ENTRIES
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX, WORKLOAD_DATABASES
-from citadelle.model.settings import KINDS, Settings, tuning
+from citadelle.model.settings import ALERT_SERVERS, KINDS, Settings, tuning
 
 # A session that has read the whole catalog takes the first amount (5.6 MiB measured); the second is
 # left for Patroni and for the shared memory of parallel queries. Both are in MiB.
@@ -21,6 +22,7 @@ SESSION_MB, BESIDE_MB = 6, 512
 # These variables name the site's own servers, which containers call.
 OUTSIDE = (
     *("SYSLOG_ADDRESS", "ALERT_MAIL_ADDRESS", "ALERT_WEBHOOK_ADDRESS"),
+    "ALERT_HEARTBEAT_ADDRESS",
     "LDAP_ADDRESS",
     *("BACKUP_COPY_ADDRESS", "BACKUP_S3_ADDRESS", "IMPORT_ADDRESS"),
 )
@@ -152,6 +154,7 @@ def _servers_are_fully_configured(s: Settings) -> Iterator[str]:
     servers = {
         "ALERT_MAIL": (s.alert_mail_address, ("NAME", "FROM", "TO")),
         "ALERT_WEBHOOK": (s.alert_webhook_address, ("NAME",)),
+        "ALERT_HEARTBEAT": (s.alert_heartbeat_address, ("NAME",)),
         "BACKUP_S3": (s.backup_s3_address, ("NAME", "CA", "REGION", "BUCKET", "KEY", "SECRET")),
     }
     for prefix, (address, needed) in servers.items():
@@ -178,10 +181,16 @@ def _mail_is_complete(s: Settings) -> Iterator[str]:
         yield "ALERT_MAIL_FROM : une seule adresse"
     if s.alert_mail_user and s.alert_mail_password is None:
         yield "ALERT_MAIL_USER est défini, ALERT_MAIL_PASSWORD est vide"
-    one, other = s.alert_mail_address, s.alert_webhook_address
-    name = s.certificate_name("alert_mail")
-    if one and other and one != other and name == s.certificate_name("alert_webhook"):
-        yield f"ALERT_MAIL_NAME et ALERT_WEBHOOK_NAME = {name} : un nom, deux adresses"
+
+
+def _alert_servers_have_their_own_names(s: Settings) -> Iterator[str]:
+    """Alertmanager calls each server by the name of its certificate."""
+    addresses = {prefix: getattr(s, f"{prefix}_address") for prefix in ALERT_SERVERS}
+    configured = [prefix for prefix in ALERT_SERVERS if addresses[prefix]]
+    for first, second in itertools.combinations(configured, 2):
+        name = s.certificate_name(first)
+        if addresses[first] != addresses[second] and name == s.certificate_name(second):
+            yield f"{first.upper()}_NAME et {second.upper()}_NAME = {name} : un nom, deux adresses"
 
 
 def _credcheck_lets_roles_be_created(s: Settings) -> Iterator[str]:
@@ -212,6 +221,7 @@ RULES = (
     _servers_are_fully_configured,
     _outside_servers_are_outside,
     _mail_is_complete,
+    _alert_servers_have_their_own_names,
     _s3_secret_is_one_word,
     _credcheck_lets_roles_be_created,
     _pgdg_is_chosen,

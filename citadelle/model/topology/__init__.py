@@ -130,8 +130,12 @@ class Topology:
 
     @property
     def watch(self) -> tuple[str, ...]:
-        """The monitoring node, if there is one."""
+        """The monitoring nodes: none, one or two."""
         return self.of("watch")
+
+    def watch_peers(self, node: str) -> tuple[str, ...]:
+        """Return the other monitoring node, if there is one."""
+        return tuple(other for other in self.watch if other != node)
 
     @property
     def vip(self) -> str:

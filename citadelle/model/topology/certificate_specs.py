@@ -193,15 +193,24 @@ def _watch(topology: Topology) -> list[CertificateSpec]:
     dns, ips = _published(topology)
     for node in topology.watch:
         home, loop = str(topology.address(node, "dcs")), f"loopback.{node}"
+        client = watch_client(node)
         rows += [
             _server("admin", node, (node, *dns), ips, node, "admin-server"),
             _server("admin", loop, (loop,), (), f"{node}-alerts", "alerts-server"),
             # etcd checks this address against the client's source address.
-            replace(_client("dcs-client", WATCH, "", node, "dcs-client"), ips=(home,)),
-            _client("rest", WATCH, WATCH, node, "rest-client"),
-            _client("admin", WATCH, WATCH, node, "admin-client"),
+            replace(_client("dcs-client", client, "", node, "dcs-client"), ips=(home,)),
+            _client("rest", client, WATCH, node, "rest-client"),
+            _client("admin", client, WATCH, node, "admin-client"),
         ]
+        if topology.watch_peers(node):
+            peer = f"alerts.{node}"
+            rows.append(_client("admin", peer, peer, f"{node}-alerts", "alerts-client"))
     return rows
+
+
+def watch_client(node: str) -> str:
+    """Return the name of a monitoring node's client certificates; they share a common name."""
+    return WATCH if node == "watch1" else f"{WATCH}.{node}"
 
 
 def _published(topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:

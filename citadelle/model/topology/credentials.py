@@ -98,7 +98,8 @@ CREDENTIALS = (
 
 # Passwords of servers outside the cluster, and the one role that uses each.
 EXTERNAL_SECRETS = dict.fromkeys(
-    ("ALERT_MAIL_PASSWORD", "ALERT_WEBHOOK_PATH", "ALERT_WEBHOOK_TOKEN"), Role.ALERTS
+    ("ALERT_MAIL_PASSWORD", "ALERT_WEBHOOK_PATH", "ALERT_WEBHOOK_TOKEN", "ALERT_HEARTBEAT_PATH"),
+    Role.ALERTS,
 ) | {"BACKUP_S3_SECRET": Role.S3, "LDAP_BIND_PASSWORD": Role.PG}
 
 

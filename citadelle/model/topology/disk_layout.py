@@ -27,7 +27,7 @@ def owner(volume: str) -> tuple[int, int]:
     part, postgres = volume.partition("-")[0], UID[Role.PG]
     if part in ("archive", "backup", "copies"):
         return UID[Role.BACKUP], postgres
-    if volume.startswith("data-watch"):
+    if volume.startswith(("data-watch", "silences-")):
         return UID[Role.WATCH], UID[Role.WATCH]
     if part == "spool":  # a gateway opens its own as root
         writer = 0 if volume.endswith("-gw") else UID[Role(kind_of(node_of(volume)))]

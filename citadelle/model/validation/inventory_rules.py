@@ -15,12 +15,12 @@ from citadelle.model.network.flows import published
 from citadelle.model.settings import preload, tuning
 from citadelle.model.topology import PUBLISHED, Topology, address_share
 from citadelle.model.topology.inventory import KINDS, TITLES, Node, kind_of, refusal
-from citadelle.model.validation import catalog_rules
+from citadelle.model.validation import catalog_rules, doubts
 
 # etcd needs a majority, so an even number costs a machine and tolerates no more failures. More than
 # five members or nine PostgreSQL nodes are untested; each kind has ten addresses (FIRST_HOST).
 ALLOWED = {"etcd": (1, 3, 5), "pg": range(2, 10), "haproxy": range(1, 9), "pgbouncer": range(1, 9)}
-ALLOWED |= {"backup": range(2), "watch": range(2)}
+ALLOWED |= {"backup": range(2), "watch": range(3)}
 # Port 5000 needs this many direct connections: a migration, a dump with four jobs, a LISTEN.
 DIRECT_MINIMUM = 10
 # This many datacentres are always allowed; beyond it, each needs an etcd member.
@@ -211,6 +211,12 @@ def _disks_are_not_nested(topology: Topology) -> Iterator[str]:
                 yield refusal(node.line, f"{node.name} : {path} est dans {outer}, un autre disque")
 
 
+def _alertmanager_ports_differ(topology: Topology) -> Iterator[str]:
+    s = topology.settings
+    if len(topology.watch) > 1 and s.alerts_port == s.alerts_peer_port:
+        yield f".env : ALERTS_PORT et ALERTS_PEER_PORT = {s.alerts_port} : changez l'un des deux"
+
+
 def _single_points(topology: Topology) -> Iterator[str]:
     for kind in ("etcd", "haproxy", "pgbouncer"):
         if len(topology.of(kind)) == 1:
@@ -302,6 +308,7 @@ REFUSED = (
     _priorities_follow_the_synchronous_set,
     _direct_connections_suffice,
     _disks_are_not_nested,
+    _alertmanager_ports_differ,
 )
 WARNED = (
     _single_points,
@@ -315,6 +322,7 @@ WARNED = (
     lambda topology: preload.warnings(topology.settings),
     _pgdg_key_is_kept,
     lambda topology: catalog_rules.too_many(topology.settings),
+    lambda topology: doubts.warnings(topology.settings),
 )
 
 
@@ -374,7 +382,8 @@ def _ports_are_distinct(topology: Topology) -> Iterator[str]:
     for machine in topology.inventory.machines:
         own = (node.name for node in topology.inventory.nodes if node.machine == machine.name)
         seen: dict[int, str] = {}
-        for name in (port for kind in dict.fromkeys(map(kind_of, own)) for port in published(kind)):
+        kinds = dict.fromkeys(map(kind_of, own))
+        for name in (port for kind in kinds for port in published(topology, kind)):
             number = int(getattr(topology.settings, name.lower()))
             if first := seen.get(number):
                 yield f".env : {first} et {name} = {number}, tous deux publiés par {machine.name}"

@@ -32,7 +32,7 @@ const SERIES = [
   "citadelle_.+_timestamp_seconds|ALERTS",
 ];
 const NOW = [
-  `{__name__=~"${SERIES.join("|")}", proxy=~"|rw|ro", alertstate!="pending"}`,
+  `{__name__=~"${SERIES.join("|")}", proxy=~"|rw|ro", alertstate!="pending", gravite!="aucune"}`,
   named("last_scrape", "max(timestamp(up))"),
   named("lag_bytes", `max by (instance) (${LAG})`),
   named("transactions_rate", `sum by (instance) (${TRANSACTIONS})`),
@@ -52,7 +52,7 @@ const NOW = [
 ].join(" or ");
 
 const PAST = [
-  '{__name__=~"up|patroni_primary|patroni_postmaster_start_time|etcd_server_is_leader|ALERTS", alertstate!="pending"}',
+  '{__name__=~"up|patroni_primary|patroni_postmaster_start_time|etcd_server_is_leader|ALERTS", alertstate!="pending", gravite!="aucune"}',
   named("transactions_rate", `sum(${TRANSACTIONS})`),
 ].join(" or ");
 

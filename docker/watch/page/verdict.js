@@ -6,7 +6,7 @@ const URGENCY = { critique: 0, attention: 1 };
 
 export const firing = (alerts) =>
   alerts
-    .filter(({ state }) => state === "firing")
+    .filter(({ state, labels }) => state === "firing" && labels.gravite in URGENCY)
     .sort((a, b) => URGENCY[a.labels.gravite] - URGENCY[b.labels.gravite] || a.activeAt.localeCompare(b.activeAt));
 
 // `alerts` are those that fire, or null when Prometheus says nothing.

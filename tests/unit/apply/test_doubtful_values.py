@@ -4,7 +4,7 @@ import pytest
 
 from citadelle.apply import applied
 from citadelle.base.errors import CitadelleError
-from citadelle.model.validation import doubts
+from citadelle.model.validation import doubts, inventory_rules
 from tests.unit import factory
 
 DOUBTFUL = [
@@ -34,6 +34,7 @@ def test_new_value_is_refused_and_an_applied_one_gets_a_warning(typed, inputs, w
     applied.refuse_doubtful(cluster, record(inputs))
     (warning,) = doubts.warnings(cluster.settings)
     assert words in warning
+    assert warning in inventory_rules.warnings(cluster.topology)
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ import yaml
 
 from citadelle.deploy import render
 from citadelle.lab.wire import receivers
+from citadelle.model.env import env_file
 from tests.laboratory import CONTAINERS
 from tests.unit import factory
 from tests.unit.env_files import refusal
@@ -21,8 +22,9 @@ RECEIVERS = receivers.alert_variables("192.0.2.25")
 def test_both_ways_are_described() -> None:
     """Mail and webhook use the certificate name, the account and the token from .env."""
     text = render.files(factory.topology(**RECEIVERS), SENDER, "")["alertmanager.yml"]
-    (receiver,) = yaml.safe_load(text)["receivers"]
-    (mail,), (webhook,) = receiver["email_configs"], receiver["webhook_configs"]
+    receivers = {receiver["name"]: receiver for receiver in yaml.safe_load(text)["receivers"]}
+    (mail,) = receivers["dba@hopital.invalid"]["email_configs"]
+    (webhook,) = receivers["maison"]["webhook_configs"]
 
     assert mail["smarthost"] == "collecteur:465"
     assert mail["auth_password"] == RECEIVERS["ALERT_MAIL_PASSWORD"]
@@ -52,7 +54,7 @@ def test_every_alert_links_to_its_runbook() -> None:
     topology = factory.topology(**RECEIVERS)
     groups = yaml.safe_load(render.files(topology, watcher, "")["alertes.yml"])["groups"]
 
-    for rule in (rule for group in groups for rule in group["rules"]):
+    for rule in (rule for group in groups for rule in group["rules"] if "alert" in rule):
         assert rule["annotations"]["runbook"] == f"docs/alertes.md#{rule['alert'].lower()}"
     assert ".Annotations.runbook" in render.files(topology, SENDER, "")["alertmanager.yml"]
 
@@ -133,3 +135,28 @@ def test_refusal_of_a_url_names_the_variables_of_its_parts(url: str) -> None:
     said = refusal(**RECEIVERS | {"ALERT_WEBHOOK_ADDRESS": url})
 
     assert "son port dans ALERT_WEBHOOK_PORT, le chemin dans ALERT_WEBHOOK_PATH" in said
+
+
+def _routed(topology) -> dict:
+    return yaml.safe_load(render.files(topology, SENDER, "")["alertmanager.yml"])
+
+
+def test_each_mailbox_has_its_own_route_and_message() -> None:
+    """Alertmanager gives up a whole message when the relay refuses one of its recipients."""
+    config = _routed(factory.topology(**RECEIVERS))
+    mailboxes = RECEIVERS["ALERT_MAIL_TO"].split(",")
+    sent_to = {
+        r["name"]: [c["to"] for c in r.get("email_configs", ())] for r in config["receivers"]
+    }
+    continued = [route["receiver"] for route in config["route"]["routes"] if route.get("continue")]
+
+    assert [sent_to[address] for address in mailboxes] == [[address] for address in mailboxes]
+    assert continued == [*mailboxes, "maison"]
+
+
+def test_relay_is_greeted_with_a_full_name_unless_the_site_already_sends_mail() -> None:
+    earlier = factory.env(**RECEIVERS, CLUSTER_NAME="dpi_prod")
+    assert env_file.parse(earlier).mail_hello == "dpi-prod.hopital.invalid"
+
+    del earlier["ALERT_MAIL_HELLO"]
+    assert env_file.with_defaults(earlier)["ALERT_MAIL_HELLO"] == "dpi-prod"

@@ -25,6 +25,9 @@ CAPABILITIES = {
 }
 # The default compose.yaml does not use these values, for the reasons given beside them.
 UNUSED = {
+    "ALERTS_PORT",  # these serve a second monitoring node
+    "ALERTS_PEER_PORT",
+    "UID_ALERTS",  # it is the image's account
     "ETCD_PEER_PORT",  # these are in delivered files only
     "GATEWAY_PORT",
     "PG_PORT",
@@ -137,6 +140,7 @@ def test_service_mounts_its_own_volumes_only(name: str) -> None:
     expected = [f"conf-{name}:/etc/citadelle:ro"]
     expected += [f"data-{name}:/var/lib/citadelle"] if name in WITH_DATA else []
     expected += [f"log-{name[:3]}:/var/log/citadelle"] if name in WITH_LOG else []
+    expected += ["silences-watch1:/var/lib/citadelle"] if name == "watch1-alerts" else []
     expected += SAVED.get(name, [])
     kept = KEPT.get(name, ())
     if any(name in names for names in KEPT.values()):

@@ -108,7 +108,10 @@ def test_own_and_unlabelled_volumes_are_no_neighbours(servers):
 
 def test_advised_ports_are_valid_and_end_every_collision(servers):
     for node in OURS.topology.nodes:
-        ports = [getattr(OURS.settings, n.lower()) for n in published(inventory.kind_of(node))]
+        ports = [
+            getattr(OURS.settings, n.lower())
+            for n in published(OURS.topology, inventory.kind_of(node))
+        ]
         servers.add(OURS.topology.machine(node), node, ports)
     values = advised(OURS)
 

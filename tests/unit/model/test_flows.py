@@ -21,8 +21,10 @@ INSIDE = [
     name
     for name, field in FIELDS.items()
     if field.metadata["kind"].startswith("port/") and field.metadata["kind"] != "port/hôte"
+    # Only two monitoring nodes use it.
+    if name != "ALERTS_PEER_PORT"
 ]
-TOPOLOGY = factory.topology()
+TOPOLOGY = factory.topology(ALERT_HEARTBEAT_PORT="8443")
 
 
 def label(flow: Flow) -> str:
@@ -131,3 +133,11 @@ def test_only_clients_and_the_collector_may_be_outside(network: str) -> None:
     found = flows.party(TOPOLOGY, network, ip_address("192.0.2.1"))
 
     assert found == Party("192.0.2.1", {"front": "client", "out": "collector"}.get(network, ""))
+
+
+def test_only_a_second_monitoring_node_opens_ports_between_them() -> None:
+    """An upgrade of a site with one node must not take a port that the site may use."""
+    pair = factory.topology(watch2={"datacenter": "dc1"}, WATCH_PUBLISHED_PORTS="9443,9444")
+
+    assert flows.published(TOPOLOGY, "watch") == ("WATCH_PORT",)
+    assert flows.published(pair, "watch") == ("WATCH_PORT", "ALERTS_PORT", "ALERTS_PEER_PORT")

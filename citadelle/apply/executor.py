@@ -21,7 +21,7 @@ from citadelle.apply import (
 from citadelle.apply.degraded import refusals, withdrawn_access
 from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
-from citadelle.apply.nodes import disk_moves, etcd_member, join
+from citadelle.apply.nodes import disk_moves, etcd_member, join, node_moves
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import diff, engine_limits, planner, rollout, wal_room
 from citadelle.apply.plan.actions import Action, Kind
@@ -45,9 +45,11 @@ from citadelle.observe.operations import dr_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki.site import activation
 
-# The most rounds of planning: a start, the changes, then the restarts that only a reload reveals. A
-# plan that is still not empty after them is stuck.
-ROUNDS = 5
+# The most rounds of planning: a move, a start, the changes, then the restarts that only a reload
+# reveals. A plan that is still not empty after them is stuck.
+ROUNDS = 6
+# These actions end a round: what follows them is planned again.
+STARTS = (Kind.MOVE, Kind.START, Kind.ADD, Kind.REPLACE_ALL)
 # The time allowed for a promotion once the leader lease has expired.
 ELECTION_SECONDS = 10
 # A callback that receives the plan before anything is touched, and raises to refuse it.
@@ -59,6 +61,8 @@ def require_rolling(plan: Plan) -> None:
     if plan.desired.topology.present(plan.observed.health.drained):
         raise CitadelleError(f"{plan.observed.health.maintenance}.")
     _refuse_outage(plan)
+    if moves := plan.of(Kind.MOVE):
+        raise CitadelleError(f"{moves[0].target} change de serveur : « invoke up » d'abord.")
     for action in plan.of(Kind.START, Kind.ADD):
         if not action.containers:
             raise CitadelleError(
@@ -104,7 +108,7 @@ def _checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Pla
         preflight.refuse_undeclared_nodes(cluster)
     backup_key.check_plan(cluster, plan)
     if not plan.online:
-        preflight.check(cluster)
+        preflight.check(cluster, may_move=True)
         dns.check(cluster)
         check_disks(cluster)
         engine_limits.check(plan.desired, plan.observed)
@@ -263,7 +267,7 @@ def _converge(
 def _needs_other_routes(plan: Plan) -> bool:
     """Tell whether the plan's next steps stop a PostgreSQL node or a HAProxy, or promote a node."""
     topology = plan.desired.topology
-    if any(not action.containers for action in plan.of(Kind.START, Kind.ADD, Kind.REPLACE_ALL)):
+    if any(not action.containers for action in plan.of(*STARTS)):
         return False
     routed = (*topology.pg, *topology.haproxy)
     return any(action.target in routed for action in plan.of(*dispatch.RESTARTS))
@@ -402,6 +406,10 @@ def _certificates(plan: Plan) -> list[Action]:
 def _carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
     """Carry out a plan, or only its start step; return the scope of the next round."""
     cluster, steps = operation.cluster, operation.steps
+    if plan.of(Kind.MOVE):
+        bootstrap.ensure_images(cluster, steps)
+        node_moves.run(cluster, steps)
+        return scope
     _require_libraries(operation, plan)
     _withdraw_access(cluster, plan)
     if everything := plan.of(Kind.REPLACE_ALL):

@@ -78,7 +78,7 @@ def backup(_c: Context, kind: str = "incrémentale") -> None:
 @task(name="list", help=JSON)
 def backup_list(_c: Context, json: bool = False) -> None:
     """Montrer les sauvegardes et ce qui peut être restauré."""
-    from citadelle.backup import backups, dump_archives, mirror, repository
+    from citadelle.backup import backups, dump_archives, former_repositories, mirror, repository
     from citadelle.clients import pgbackrest
     from citadelle.clients.patroni import Patroni
 
@@ -89,6 +89,7 @@ def backup_list(_c: Context, json: bool = False) -> None:
         with suppress(CitadelleError):  # the state that follows says what is wrong
             pgbackrest.check(cluster.topology)
         found = repository.observe(cluster.topology, leader, pgbackrest.READ_SECONDS)
+        formers = former_repositories.find(cluster)
         if json:
             if found is None:
                 raise CitadelleError("Le dépôt ne répond pas : voir « invoke status ».")
@@ -97,6 +98,10 @@ def backup_list(_c: Context, json: bool = False) -> None:
                 problems = _problems(cluster, found)
             archives = {"archives": found.archives, "missing_archives": found.missing_archives}
             summary = repository.as_json(found) or {}
+            summary["former_repositories"] = [
+                {"name": one.name, "machine": one.store.machine.name, "backups": one.backups()}
+                for one in formers
+            ]
             write_json({"backups": rows, **archives, "problems": problems, **summary})
             return
         if found is not None:
@@ -110,6 +115,8 @@ def backup_list(_c: Context, json: bool = False) -> None:
             console.print(f"Restauration : {backups.drill_summary(found)}.")
         for line in mirror.summary(cluster.topology, found):
             console.print(plain(line))
+        for former in formers:
+            console.print(plain(former.describe()), soft_wrap=True)
         warn([*_problems(cluster, found), *untried])
         warn(mirror.warnings(cluster.topology, found))
 

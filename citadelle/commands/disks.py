@@ -54,12 +54,17 @@ def disks_list(_c: Context) -> None:
 def disks_forget(_c: Context, yes: bool = False) -> None:
     """Supprimer les anciennes copies des volumes déplacés."""
     from citadelle.apply.nodes import disk_moves
+    from citadelle.backup import former_repositories
 
     with handle_errors(), cluster_lock("disks.forget"):
         cluster = available_cluster()
         if not (found := [name for own in _stores(cluster) for name in disk_moves.leftovers(own)]):
             console.print("Aucune ancienne copie.")
             return
+        warn(
+            f"{former.name} a des sauvegardes et des archives que le dépôt en service n'a pas."
+            for former in former_repositories.find(cluster)
+        )
         if not yes:
             asked = f"{', '.join(found)} : à supprimer. Tapez le nom du cluster : "
             confirm(asked, cluster.name, "Rien n'a été supprimé.")

@@ -42,7 +42,7 @@ LATEST = "dernier"
 
 def _request(cluster: Cluster, text: str, export: str) -> Request:
     """Parse --to and --from, and print the target time as it was understood."""
-    from citadelle.backup import fetch, repository
+    from citadelle.backup import fetch, former_repositories, repository
     from citadelle.recovery.restore.copies import Request
 
     typed, s = " ".join(text.split()), cluster.settings
@@ -51,6 +51,8 @@ def _request(cluster: Cluster, text: str, export: str) -> Request:
     to = None if typed.lower() == LATEST else parse_moment(cluster, "--to", text)
     if to:
         console.print(f"Retour au {repository.format_time(to, s)} ({s.time_zone}).")
+    if former_repositories.NAME.fullmatch(export):
+        return Request(to, typed, Path(former_repositories.named(cluster, export).name))
     return Request(to, typed, Path(export).expanduser().resolve() if export else None)
 
 
@@ -61,7 +63,7 @@ def _request(cluster: Cluster, text: str, export: str) -> Request:
         "to": "Moment : « 2026-12-17 10:41 », « hier 18 h », « il y a 10 min », « dernier ».",
         "aside": "À côté du cluster, qui continue ; sur un port de cette machine.",
         "table": "Avec --aside : table (schema.table) à remettre dans le cluster, sans copie.",
-        "from_": "Dossier d'« invoke backup.export », à lire au lieu du dépôt.",
+        "from_": "Dossier d'« invoke backup.export », ou dépôt précédent, à lire au lieu du dépôt.",
         "base": "Cette base seule revient ; avec --aside, celle à lire, ou celle de --table.",
         "timeline": "Timeline à suivre, au lieu de celle du cluster.",
         "yes": "Avec --base : ne pas demander de confirmation.",
@@ -85,13 +87,17 @@ def restore(
 ) -> None:
     """Revenir à un moment passé : à côté du cluster, à sa place, ou pour une seule base.
 
-    Exemples : invoke restore --aside --to "2026-12-17 10:41"
-    invoke restore --to "hier 18 h" remplace toutes les données, après confirmation ; celles
-    d'aujourd'hui sont gardées. Avec --base NOM, celles de cette base seulement.
-    --to dernier : au plus récent, quand tout est perdu.
+    Pour lire les données d'alors dans une copie, sans toucher au cluster :
+    invoke restore --aside --to "2026-12-17 10:41"
+
+    Pour REMPLACER toutes les données, après confirmation (celles d'aujourd'hui sont gardées) :
+    invoke restore --to "hier 18 h"
+
+    Avec --base NOM, seule cette base est remplacée. Quand tout est perdu, « --to dernier » revient
+    au plus récent.
     """
     from citadelle.apply import bootstrap
-    from citadelle.backup import backups
+    from citadelle.backup import backups, former_repositories
     from citadelle.recovery.access import report
     from citadelle.recovery.restore import in_place, one_database, side_copy
 
@@ -113,6 +119,10 @@ def restore(
             _request(cluster, to, from_), timeline=timeline, old_passwords=old_passwords
         )
         backups.require(cluster.topology)
+        if former_repositories.NAME.fullmatch(from_) and not (aside or base):
+            raise CitadelleError(
+                "Un dépôt précédent se lit avec --aside ou --base. Rien n'a été touché."
+            )
         if table or (base and not aside):
             request = replace(request, reads=database)
         if plan:

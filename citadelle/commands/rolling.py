@@ -131,15 +131,20 @@ def _outage(found: Plan) -> str:
 
 def _approver(*, yes: bool) -> Callable[[Plan], None]:
     """Return the function that shows each plan of `up`, and has its cuts confirmed."""
-    from citadelle.apply.plan import planner
+    from citadelle.apply.plan import diff, planner
     from citadelle.apply.plan.actions import Kind
 
     restarts_accepted = yes
+    losses_accepted: set[str] = set()
 
     def approve(found: Plan) -> None:
         nonlocal restarts_accepted
         if found.observed.containers:
             planner.show(found.actions)
+        losses = diff.left_behind(found.desired, found.observed)
+        if losses.keys() - losses_accepted:
+            confirm_on_terminal(f"{'. '.join(losses.values())}.", yes=yes)
+            losses_accepted.update(losses)
         if outage := _outage(found):
             asks = sys.stdin.isatty() or bool(found.desired.topology.absence.names)
             confirm_outage(outage, yes=yes or not asks)

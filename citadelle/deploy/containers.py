@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
+from citadelle.deploy.placement import is_leftover
 from citadelle.model.cluster import Cluster
 from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology import Topology
@@ -25,9 +26,12 @@ Observation = tuple[Found, dict[str, str]]
 
 
 def inspected(cluster: Cluster, *machines: Machine) -> Found:
-    """Return the engine's description of each existing container, by short name."""
+    """Return the engine's description of each existing container, by short name.
+
+    Those that a node has left on its former server are not among them.
+    """
     names = owned(cluster, "container", machines)
-    found = engine.containers.find(*names)
+    found = engine.containers.find(*(n for n in names if not is_leftover(cluster.topology, n)))
     return {cluster.topology.short(c.name): c for c in found}
 
 

@@ -163,15 +163,27 @@ def unfit(cluster: Cluster, volume: str, path: str, seen: DiskSurvey, *, own: bo
 
 def _space_shortages(cluster: Cluster, store: Store, moving: Iterable[Move]) -> Iterator[str]:
     """Yield a message for each target that lacks the free space for the volumes moving to it."""
-    needed: Counter[str] = Counter()
-    free = {}
+    copies = []
     for move in moving:
         data, place, wal = f"data-{move.node}", move.target, is_wal(move.volume)
         if wal and not place:
             place = paths(cluster.topology).get(data, ENGINE)
         source = (data, "/pgdata/pg_wal") if wal and not move.source else (move.volume, "")
-        copied, free[place] = store.measure_disk(place, COPY + move.volume)
-        needed[place] += int(store.measure(*source)[0] * MARGIN) - copied
+        copies.append((move.volume, place, store.measure(*source)[0]))
+    return _shortages(store, copies)
+
+
+def require_room(store: Store, copies: Iterable[tuple[str, str, int]]) -> None:
+    """Raise CitadelleError unless there is room for these volumes, given with place and size."""
+    _refuse([*_shortages(store, copies)])
+
+
+def _shortages(store: Store, copies: Iterable[tuple[str, str, int]]) -> Iterator[str]:
+    needed: Counter[str] = Counter()
+    free = {}
+    for volume, place, size in copies:
+        copied, free[place] = store.measure_disk(place, COPY + volume)
+        needed[place] += int(size * MARGIN) - copied
     for place, size in needed.items():
         if size > free[place]:
             yield (

@@ -17,7 +17,7 @@ from citadelle.clients import engine
 from citadelle.clients.engine import api_version
 from citadelle.clients.oneoff import volume_files
 from citadelle.clients.oneoff.confined import owned
-from citadelle.deploy import compose, images
+from citadelle.deploy import compose, images, placement
 from citadelle.machines import mislabelled, port_collisions, subnet, survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import FROZEN, MAJOR
@@ -29,14 +29,18 @@ from citadelle.model.topology.roles import UID, Role
 LISTENER = re.compile(r'\(\("([^"]+)",pid=(\d+)')
 
 
-def check(cluster: Cluster) -> None:
-    """Raise CitadelleError with every reason not to start, one per line."""
+def check(cluster: Cluster, *, may_move: bool = False) -> None:
+    """Raise CitadelleError with every reason not to start, one per line.
+
+    With ``may_move``, the caller first moves the nodes that can change servers.
+    """
     pki.require(cluster)
     engine.require()
     machines = cluster.topology.reachable
     problems = [
         *_single_remote_machine(cluster),
         *_moved(cluster),
+        *(() if may_move else _not_moved_yet(cluster)),
         *(one for machine in machines for one in foreign_objects(cluster, machine)),
         *_frozen(cluster),
         *(one for machine in machines for one in _unfit(cluster, machine)),
@@ -124,14 +128,20 @@ def _single_remote_machine(cluster: Cluster) -> Iterator[str]:
 def _moved(cluster: Cluster) -> Iterator[str]:
     """Refuse a node whose data are on another reachable machine, as it would then exist twice."""
     start = f"{cluster.name}_data-"
+    fixed = {*cluster.topology.nodes} - {*placement.movable(cluster.topology)}
     for volume in owned(cluster, "volume") if cluster.topology.several else ():
         node, there = volume.removeprefix(start), engine.where(volume)
-        if node in cluster.topology.nodes and there != cluster.topology.machine(node):
+        if node in fixed and there != cluster.topology.machine(node):
             yield refusal(
                 cluster.topology.inventory.node(node).line,
                 f"{node} a ses données sur {there.name} : remettez-l'y ; si {there.name} ne sert "
-                "plus, arrêtez-la et retirez-la du fichier",
+                "plus, arrêtez-la et retirez-la du fichier (docs/machines.md#remplacer-un-serveur)",
             )
+
+
+def _not_moved_yet(cluster: Cluster) -> Iterator[str]:
+    for move in placement.misplaced(cluster):
+        yield f"{move.node} a encore ses fichiers sur {move.machine.name} : « invoke up » d'abord."
 
 
 def foreign_objects(cluster: Cluster, machine: Machine) -> Iterator[str]:

@@ -11,6 +11,7 @@ that a restore or an upgrade puts aside keeps its WAL.
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import json
 import os
 import shutil
@@ -18,7 +19,7 @@ import stat
 import sys
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -259,13 +260,49 @@ def unlink_wal(data: Path, wal: Path, copy: Callable[[Path, Path], None]) -> Non
             remove(directory / FORMER)
 
 
+def listing(top: Path) -> dict[str, list[object]]:
+    """Describe each entry for citadelle/clients/oneoff/volume_transfer.py."""
+    described = _described(top)
+    found: dict[str, list[object]] = {}
+    for name, s in entries(top):
+        if name in described:
+            description = [str(part) for part in described[name]]
+            found[str(name)] = [description, stat.S_ISREG(s.st_mode), s.st_size, s.st_ctime_ns]
+    return found
+
+
+def digests(top: Path, names: list[str]) -> dict[str, str]:
+    """Return the SHA-256 of those files that exist, as read from the disk and not the cache."""
+    found = {}
+    for name in names:
+        with suppress(FileNotFoundError):
+            _flush(top / name)
+            with (top / name).open("rb") as file:
+                found[name] = hashlib.file_digest(file, "sha256").hexdigest()
+    return found
+
+
+def _serve_transfer(order: str, top: Path) -> Mapping[str, object]:
+    names = json.load(sys.stdin)
+    if order == "list":
+        return listing(top)
+    if order == "digest":
+        return digests(top, names)
+    for name in names:
+        remove(top / name)
+    return {}
+
+
 def _print(**row: object) -> None:
     print(json.dumps({"at": time.time(), **row}), flush=True)
 
 
 def main(order: str, one: Path, other: Path) -> None:
-    """Run one command (measure, copy, link or unlink) on two folders."""
+    """Run one command: measure, copy, link or unlink on two folders, or a step of a transfer."""
     try:
+        if order in ("list", "digest", "remove"):
+            _print(error="", files=_serve_transfer(order, one))
+            return
         if order == "measure":
             disk = os.statvfs(other)
             _print(error="", size=size(one), free=disk.f_bavail * disk.f_frsize)

@@ -177,19 +177,36 @@ def _copy(cluster: Cluster, store: Store, moves: Sequence[Move], report: Report)
     if any(map(disk_checks.leaves_wal, moves)):
         store.work("unlink", {f"data-{node}": DATA, f"wal-{node}": WAL}, report)
     for one in (one for one in moves if one.target or not is_wal(one.volume)):
-        copy = COPY + one.volume
-        if store.locations().get(copy, one.target) != one.target:
-            disk_volumes.delete(cluster, store.machine, [copy])  # it was for another location
-        disk_volumes.add(cluster, store.machine, copy, one.target)
-        prune_guard.protect(cluster, store.machine, stopping=True)
+        add_copy(cluster, store, one.volume, one.target)
         if one.source or not is_wal(one.volume):
-            volumes = {one.volume: "/source", copy: "/copie"}
+            volumes = {one.volume: "/source", COPY + one.volume: "/copie"}
             store.work("copy", volumes, lambda text, v=one.volume: report(f"{v}, {text}"))  # type: ignore[misc]  # bound now
+
+
+def add_copy(cluster: Cluster, store: Store, volume: str, location: str) -> None:
+    """Create the volume that receives a copy; that of an interrupted move keeps its files."""
+    copy = COPY + volume
+    if store.locations().get(copy, location) != location:
+        disk_volumes.delete(cluster, store.machine, [copy])  # it was for another location
+    disk_volumes.add(cluster, store.machine, copy, location)
+    prune_guard.protect(cluster, store.machine, stopping=True)
+
+
+def adopt(cluster: Cluster, store: Store, volume: str, location: str) -> None:
+    """Make a verified copy the volume itself, on a machine that does not have that volume."""
+    marks = {"former": "", "move": datetime.now(UTC).isoformat(), "target": location}
+    store.create(SWITCH + volume, ENGINE, labels(cluster, **marks))
+    _finish(cluster, store, volume)
+
+
+def stamp() -> str:
+    """Return the present time, as it appears in the names of former volumes."""
+    return f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
 
 
 def _former(cluster: Cluster, store: Store, volume: str, location: str) -> str:
     """Create the volume that will keep another volume's former files, and return its name."""
-    name = f"{FORMER}{datetime.now(UTC):%Y%m%d-%H%M%S}-{volume}"
+    name = f"{FORMER}{stamp()}-{volume}"
     # Create the volume before its directory, because the directory is found through it.
     store.create(name, location, labels(cluster))
     store.make(name, location)

@@ -15,6 +15,8 @@ class Kind(StrEnum):
     REPLACE_ALL = "replace_all"
     START = "start"
     ADD = "add"
+    # Take a node off a server that machines.yml no longer gives it.
+    MOVE = "move"
     REMOVE = "remove"
     DELIVER = "deliver"
     SQL = "sql"

@@ -22,6 +22,7 @@ ROLLING = (
     *(compose.SET_TAG, *compose.TAG_VARIABLES.values()),
     *("PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
     *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
+    *("ALERTS_PORT", "ALERTS_PEER_PORT"),
 )
 # The values of the releases that did not have these variables.
 UNRECORDED = {"TRANSACTION_POOLING": "oui"}
@@ -34,12 +35,12 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
 
     After a start or a replacement of everything, the executor plans the rest again.
     """
-    build = [*_build(observed)]
+    first = [*_build(observed), *_moves(desired, observed)]
     if everything := _replace_all(desired, observed):
-        return [*build, everything]
+        return [*first, everything]
     start = [*_start(desired, observed)]
     if not observed.health.leader:
-        return [*build, *start]
+        return [*first, *start]
     repairs = (
         Change(d.title, d.found, d.declared) for d in observed.drift if d.repair is Repair.UP
     )
@@ -54,7 +55,7 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
     # The expiry alert gets the new dates only once every listener has its new certificate.
     watch = [action for action in reloaded if action.target in desired.topology.watch]
     return [
-        *build,
+        *first,
         *start,
         *_deliver(desired, observed),
         *_containers(desired, observed),
@@ -70,6 +71,32 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
 def _build(observed: Observed) -> Iterator[Action]:
     if observed.missing_images:
         yield Action(Kind.BUILD, "images", f"absentes : {', '.join(observed.missing_images)}")
+
+
+def _moves(desired: Desired, observed: Observed) -> Iterator[Action]:
+    for move in observed.misplaced:
+        old, new = move.machine.name, desired.topology.machine(move.node).name
+        if move.carries_data:
+            reason = f"il passe de {old} à {new} avec ses données ; {old} garde les anciennes"
+        else:
+            reason = f"il sert sur {new} ; {old} l'arrête et garde ses anciennes données"
+        yield Action(Kind.MOVE, move.node, f"{reason} jusqu'à « invoke disks.forget »")
+
+
+def left_behind(desired: Desired, observed: Observed) -> dict[str, str]:
+    """Say, in French and by node, what stays on an absent server when that node starts empty."""
+    found = {}
+    for node, server in observed.left_behind.items():
+        if node in desired.topology.watch:
+            found[node] = f"{node} repart vide : ses mesures et ses silences restent sur {server}"
+            continue
+        found[node] = (
+            f"{node} repart d'un dépôt vide : les sauvegardes, le WAL et les archives restent sur "
+            f"{server}, et ne se restaureront qu'à son retour"
+        )
+        if desired.topology.settings.backup_copies:
+            found[node] += " ; pour repartir de leur copie, lancez d'abord « invoke backup.fetch »"
+    return found
 
 
 def _replace_all(desired: Desired, observed: Observed) -> Action | None:
@@ -127,7 +154,9 @@ def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
         if health.containers[topology.services(node)[0]] == "absent"
     ]
     if new and health.leader:
-        yield from (Action(Kind.ADD, node, "nouveau nœud") for node in new)
+        reasons = {move.node: "démarrage sur son nouveau serveur" for move in observed.misplaced}
+        reasons |= left_behind(desired, observed)
+        yield from (Action(Kind.ADD, node, reasons.get(node, "nouveau nœud")) for node in new)
     elif problems := unhealthy(observed):
         yield Action(Kind.START, CLUSTER, joined(problems), "ce qui sert continue")
 

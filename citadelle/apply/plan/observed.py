@@ -16,7 +16,15 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import access, accounts
-from citadelle.deploy import compose, containers, delivery, disk_checks, images, reloadable
+from citadelle.deploy import (
+    compose,
+    containers,
+    delivery,
+    disk_checks,
+    images,
+    placement,
+    reloadable,
+)
 from citadelle.deploy.delivery import Delivered
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift
@@ -109,6 +117,9 @@ class Observed:
     superseded: frozenset[str] = frozenset()
     # The volumes that are not on the disks of machines.yml.
     moves: tuple[disk_checks.Move, ...] = ()
+    # The nodes that are still on another server, and those whose data stay on an absent one.
+    misplaced: tuple[placement.Misplaced, ...] = ()
+    left_behind: Mapping[str, str] = field(default_factory=dict)
 
 
 def observe(cluster: Cluster, health: Status | None = None) -> Observed:
@@ -124,6 +135,7 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
         servers = {node: _attempt(pool, server, cluster, node) for node in running}
         stored = pool.submit(_images, cluster, found)
         moves = pool.submit(disk_checks.pending, cluster, silent)
+        misplaced = pool.submit(placement.misplaced, cluster, silent)
         seen = health or status.health(cluster, (found, silent))
         leader = seen.leader if seen.leader in running else None
         shared = _attempt(pool, Patroni(cluster).configuration, leader) if leader else None
@@ -164,6 +176,10 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
         missing_images=missing,
         superseded=_superseded(found),
         moves=moves.result(),
+        misplaced=misplaced.result(),
+        left_behind=placement.left_behind(
+            cluster, known.inputs if known else {}, misplaced.result()
+        ),
     )
 
 

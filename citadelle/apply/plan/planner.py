@@ -32,6 +32,7 @@ TITLES = {
     Kind.REPLACE_ALL: "Remplacement de tout à la fois",
     Kind.START: "Démarrage",
     Kind.ADD: "Ajout",
+    Kind.MOVE: "Déplacement",
     Kind.REMOVE: "Suppression",
     Kind.DELIVER: "Livraison",
     Kind.SQL: "SQL",

@@ -37,6 +37,9 @@ from citadelle.model.topology.inventory import LocatedName, Machine
 ENGINE = ""
 # During a move, these prefixes name the copy, the marker of the switch to it, and the old data.
 COPY, SWITCH, FORMER = "copie-", "bascule-", "ancien-"
+# This prefix names the marker of a node's departure from a machine.
+DEPARTURE = "depart-"
+MOUNT_POINT = "/volume"
 PROGRAM = ROOT / "docker/postgres/disks.py"
 # Measuring or deleting terabytes of files can take this long.
 SECONDS = 24 * 3600
@@ -109,6 +112,11 @@ class Store:
         return Confined(
             image, user=0, rights=(*WRITE_ANY, "FSETID"), mounts=mounts, labels=UNLISTED
         )
+
+    def mounting(self, volume: str, *, read_only: bool) -> Confined:
+        """Return a container that has a volume at MOUNT_POINT, and whose output is not logged."""
+        helper = self._helper(self._mount(volume, MOUNT_POINT, read_only=read_only))
+        return replace(helper, logged=False, low_priority=True)
 
     def _with_bind(self, directory: str, *, read_only: bool = False) -> Confined:
         """Return a container with a host directory bind-mounted at /disk."""

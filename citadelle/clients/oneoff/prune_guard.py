@@ -15,7 +15,7 @@ from citadelle.clients.oneoff.confined import UNLISTED, Confined, Volume, owned
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import Machine
 
-# Volumes with these prefixes hold irreplaceable data. The last three exist only during a move.
+# Volumes with these prefixes hold irreplaceable data. The last four exist only during a move.
 PROTECTED_PREFIXES = (
     "data",
     "wal",
@@ -28,6 +28,7 @@ PROTECTED_PREFIXES = (
     "copies",
     "copie",
     "bascule",
+    "depart",
     "ancien",
 )
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
-from citadelle.backup import backups, export
+from citadelle.backup import backups, export, former_repositories
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine, locks, postgres
@@ -68,7 +68,12 @@ def restore(
     elif exists(cluster):
         raise CitadelleError("Une copie est déjà là : « invoke restore.drop » la supprime d'abord.")
     else:
-        if request.export:
+        if request.export and former_repositories.NAME.fullmatch(str(request.export)):
+            console.print(
+                "Ce dépôt est recopié à côté de l'actuel, jusqu'à « invoke restore.drop »."
+            )
+            former_repositories.load(copy.source, str(request.export), steps)
+        elif request.export:
             console.print("L'export est recopié à côté du dépôt, jusqu'à « invoke restore.drop ».")
             export.load(copy.source, request.export, steps)
         try:

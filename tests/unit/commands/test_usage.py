@@ -71,6 +71,7 @@ def test_help_of_a_task(citadelle, name):
     ("name", "line"),
     [
         ("restore", '  citadelle restore --aside --to "2026-12-17 10:41"'),
+        ("restore", '  citadelle restore --to "hier 18 h"'),
         ("upgrade", "  citadelle upgrade --to 18 --rehearse"),
         ("roll", "  citadelle roll --node pgbouncer1"),
         (

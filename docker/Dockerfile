@@ -302,7 +302,7 @@ RUN groupadd -g ${UID_WATCH} prometheus \
  && rm -rf /var/lib/apt/lists/* \
  # It stays empty: exporters mount other containers' volumes here, which may still be empty.
  && chown prometheus:prometheus /var/lib/citadelle
-COPY watch/measure /usr/local/bin/measure
+COPY watch/measure watch/send /usr/local/bin/
 COPY watch/queries.yml /usr/local/share/citadelle/
 COPY watch/page /usr/local/share/citadelle/page
 RUN ln -s /usr/share/javascript/dygraphs /usr/local/share/citadelle/page/dygraphs

@@ -78,7 +78,8 @@ def misplaced(cluster: Cluster, silent: Collection[str] = ()) -> tuple[Misplaced
 def _misplaced(
     cluster: Cluster, node: str, held: Mapping[Machine, Collection[str]]
 ) -> Iterator[Misplaced]:
-    home, own = cluster.topology.machine(node), volumes(node)
+    home = cluster.topology.machine(node)
+    own = volumes(node)
     for machine, names in held.items():
         if machine == home or {*own, DEPARTURE + node}.isdisjoint(names):
             continue
@@ -109,7 +110,8 @@ def left_behind(
     """
     topology, found = cluster.topology, {}
     for node in topology.present(movable(topology)) if topology.several else ():
-        home, words = topology.machine(node), recorded.get(node, "").split(", ")
+        home = topology.machine(node)
+        words = recorded.get(node, "").split(", ")
         if words == [""] or home.address in words or any(move.node == node for move in moves):
             continue
         if volumes(node)[-1] not in disk_volumes.store(cluster, home).locations():

@@ -22,7 +22,8 @@ ROLLING = (
     *(compose.SET_TAG, *compose.TAG_VARIABLES.values()),
     *("PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
     *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
-    *("ALERTS_PORT", "ALERTS_PEER_PORT"),
+    "ALERTS_PORT",
+    "ALERTS_PEER_PORT",
 )
 # The values of the releases that did not have these variables.
 UNRECORDED = {"TRANSACTION_POOLING": "oui"}

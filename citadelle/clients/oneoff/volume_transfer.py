@@ -62,7 +62,8 @@ class Transfer:
 
     def catch_up(self, report: Callable[[str], None]) -> None:
         """Send and verify what the copy lacks; files that change meanwhile are left for later."""
-        wanted, present = _listing(self._reader), _listing(self._writer)
+        wanted = _listing(self._reader)
+        present = _listing(self._writer)
         outdated = {name for name in present if self._is_outdated(name, wanted, present)}
         _ask(self._writer, "remove", sorted(outdated))
         kept = present.keys() - outdated
@@ -72,7 +73,8 @@ class Transfer:
             for name, entry in wanted.items()
             if entry.is_file and (name not in kept or name not in self._verified)
         }
-        total, done, started = sum(entry.size for entry in files.values()), 0, time.monotonic()
+        total = sum(entry.size for entry in files.values())
+        done, started = 0, time.monotonic()
         for batch in _batches(files):
             self._send([name for name in batch if name not in kept])
             self._verify({name: files[name] for name in batch})
@@ -82,7 +84,8 @@ class Transfer:
     def finish(self, report: Callable[[str], None]) -> None:
         """Make the copy of an unused source exact, or raise CitadelleError."""
         self.catch_up(report)
-        wanted, present = _listing(self._reader), _listing(self._writer)
+        wanted = _listing(self._reader)
+        present = _listing(self._writer)
         for name in sorted(wanted.keys() | present.keys()):
             is_same = name in present and not self._is_outdated(name, wanted, present)
             if not is_same or (wanted[name].is_file and name not in self._verified):

@@ -407,6 +407,7 @@ def _carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
     """Carry out a plan, or only its start step; return the scope of the next round."""
     cluster, steps = operation.cluster, operation.steps
     if plan.of(Kind.MOVE):
+        operations.check(cluster, operations.Step.APPLY)
         bootstrap.ensure_images(cluster, steps)
         node_moves.run(cluster, steps)
         return scope

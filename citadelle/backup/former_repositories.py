@@ -13,8 +13,9 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.oneoff import disk_volumes
 from citadelle.clients.oneoff.confined import labels
-from citadelle.clients.oneoff.disk_volumes import FORMER, MOUNT_POINT, Store
+from citadelle.clients.oneoff.disk_volumes import ENGINE, FORMER, MOUNT_POINT, Store
 from citadelle.clients.oneoff.volume_transfer import Transfer
+from citadelle.deploy import disk_checks
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import disk_layout
 
@@ -85,6 +86,8 @@ def load(source: Source, name: str, steps: Steps) -> None:
     former = named(cluster, name)
     source.prepare(steps)
     store = disk_volumes.store(cluster, cluster.topology.machine(source.node))
+    sizes = {part: former.store.measure(former.volume(part))[0] for part in source.volumes}
+    disk_checks.require_room(store, [(part, ENGINE, size) for part, size in sizes.items()])
     with steps.step(f"Sauvegardes et WAL de {former.store.machine.name}") as report:
         for part, volume in source.volumes.items():
             engine.volumes.create(volume, labels(cluster), owner=disk_layout.owner(part))

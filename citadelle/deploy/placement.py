@@ -5,7 +5,6 @@ Nothing is moved here; citadelle/apply/nodes/node_moves.py does that.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
@@ -19,12 +18,11 @@ from citadelle.model.topology.inventory import Machine, kind_of
 
 # These volumes follow each kind of node. The last one arrives last, and stands for them all.
 CARRIED = {"backup": ("archive", "copies", "backup"), "watch": ("silences", "data")}
-# This prints the major version and the name of the furthest segment in an archive.
+# This prints the name of the furthest segment of a major version in an archive.
 LAST_SEGMENT = f"""
-import json, pathlib
-files = pathlib.Path("{MOUNT_POINT}").glob("*/[0-9]*-[0-9]*/" + "[0-9A-F]" * 16 + "/*-*")
-found = ((int(file.parts[-3].partition("-")[0]), file.name[:24]) for file in files)
-print(json.dumps(max(found, default=())))
+import pathlib, sys
+files = pathlib.Path("{MOUNT_POINT}").glob(f"*/{{sys.argv[1]}}-*/" + "[0-9A-F]" * 16 + "/*-*")
+print(max((file.name[:24] for file in files), default=""))
 """
 
 
@@ -69,7 +67,8 @@ def misplaced(cluster: Cluster, silent: Collection[str] = ()) -> tuple[Misplaced
     held = engine.each(machines, lambda machine: disk_volumes.store(cluster, machine).locations())
     return tuple(
         found
-        for node in movable(topology)
+        # The repository comes last, so that no other move can delay its start.
+        for node in reversed(movable(topology))
         if topology.machine(node) in machines
         for found in _misplaced(cluster, node, held)
     )
@@ -79,26 +78,46 @@ def _misplaced(
     cluster: Cluster, node: str, held: Mapping[Machine, Collection[str]]
 ) -> Iterator[Misplaced]:
     home = cluster.topology.machine(node)
-    own = volumes(node)
+    if DEPARTURE + node in held[home]:  # its former data were being put aside
+        yield Misplaced(node, home, carries_data=False)
     for machine, names in held.items():
-        if machine == home or {*own, DEPARTURE + node}.isdisjoint(names):
-            continue
-        if DEPARTURE + node in names or own[-1] not in names:
-            carries_data = False
-        elif DEPARTURE + node in held[home] or own[-1] not in held[home]:
-            carries_data = True
-        elif node in cluster.topology.backup:
-            # The repository in service is the one that has the latest WAL, whatever the clocks say.
-            there, here = (disk_volumes.store(cluster, one) for one in (machine, home))
-            carries_data = _last_segment(there, node) > _last_segment(here, node)
-        else:
-            carries_data = False
-        yield Misplaced(node, machine, carries_data)
+        if machine != home and {*volumes(node), DEPARTURE + node}.intersection(names):
+            yield Misplaced(node, machine, _is_in_service(cluster, node, machine))
 
 
-def _last_segment(store: Store, node: str) -> list[int | str]:
+def _is_in_service(cluster: Cluster, node: str, machine: Machine) -> bool:
+    """Tell whether a node must go on with the data of this machine, rather than of its own."""
+    there = disk_volumes.store(cluster, machine)
+    home = disk_volumes.store(cluster, cluster.topology.machine(node))
+    if not _has_data(there, node):
+        return False
+    if not _has_data(home, node):
+        return True
+    if node not in cluster.topology.backup:
+        return False
+    # The repository in service is the one that has the latest WAL, whatever the clocks say.
+    return _last_segment(cluster, there, node) > _last_segment(cluster, home, node)
+
+
+def is_mounted(store: Store, volume: str) -> bool:
+    """Tell whether an existing volume can be read: its disk, if it has one, is there."""
+    location = store.locations()[volume]
+    return not location or volume in store.survey(location).folders
+
+
+def _has_data(store: Store, node: str) -> bool:
+    """Tell whether a machine has files of a node; any delivery creates its volumes, empty."""
+    volume = volumes(node)[-1]
+    held = store.locations()
+    if DEPARTURE + node in held or volume not in held or not is_mounted(store, volume):
+        return False
+    reader = store.mounting(volume, read_only=True)
+    return bool(reader.run("find", MOUNT_POINT, "-type", "f", "-print", "-quit"))
+
+
+def _last_segment(cluster: Cluster, store: Store, node: str) -> str:
     reader = store.mounting(f"archive-{node}", read_only=True)
-    return list(json.loads(reader.run("python3", "-Ic", LAST_SEGMENT, seconds=SECONDS)))
+    return reader.run("python3", "-Ic", LAST_SEGMENT, cluster.settings.pg_major, seconds=SECONDS)
 
 
 def left_behind(
@@ -112,9 +131,10 @@ def left_behind(
     for node in topology.present(movable(topology)) if topology.several else ():
         home = topology.machine(node)
         words = recorded.get(node, "").split(", ")
-        if words == [""] or home.address in words or any(move.node == node for move in moves):
+        is_carried = any(move.node == node and move.carries_data for move in moves)
+        if words == [""] or home.address in words or is_carried:
             continue
-        if volumes(node)[-1] not in disk_volumes.store(cluster, home).locations():
+        if not _has_data(disk_volumes.store(cluster, home), node):
             former = (machine.name for machine in topology.machines if machine.address in words)
             found[node] = next(former, words[-1])
     return found

@@ -141,7 +141,8 @@ def _moved(cluster: Cluster) -> Iterator[str]:
 
 def _not_moved_yet(cluster: Cluster) -> Iterator[str]:
     for move in placement.misplaced(cluster):
-        yield f"{move.node} a encore ses fichiers sur {move.machine.name} : « invoke up » d'abord."
+        if move.carries_data:
+            yield f"{move.node} a ses données sur {move.machine.name} : « invoke up » le déplace."
 
 
 def foreign_objects(cluster: Cluster, machine: Machine) -> Iterator[str]:

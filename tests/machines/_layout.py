@@ -27,6 +27,10 @@ class Layout:
         self.content["machines"][server] = row
         return self._write()
 
+    def add(self, server, node):
+        self.content["machines"][server]["nodes"][node] = {}
+        return self._write()
+
     def give(self, server, *nodes):
         machines = self.content["machines"]
         for node in nodes:

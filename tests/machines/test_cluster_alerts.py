@@ -16,8 +16,9 @@ from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy import images
 from citadelle.lab.wire import receivers
 from citadelle.observe import alerts
-from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke, problems, write_machines
+from tests.machines._cluster import BACK_SECONDS, ensure_primary, invoke, problems
 from tests.machines._laboratory import OPERATOR
+from tests.machines._layout import Layout
 from tests.operator import change_env
 
 pytestmark = pytest.mark.slow
@@ -58,11 +59,14 @@ def _wait(condition, what, seconds=TOLD_SECONDS):
 
 
 @pytest.fixture(scope="module")
-def site(cluster):
+def site(lab, cluster):
     """A site that had one monitoring node, and has followed the advice of `doctor`."""
-    ensure_primary(cluster, "pg1")
     home = cluster.home
-    layout, variables = home.machines.read_text(), home.env_file.read_text()
+    layout = Layout(lab, home)
+    cluster = layout.cluster
+    ensure_primary(cluster, "pg1")
+    machines = home.machines.read_text()
+    variables = home.env_file.read_text()
     advice = invoke(cluster, "doctor")
     keys = [
         f"--volume={home.pki}/syslog/collector.{end}:/etc/citadelle/tls/collector.{end}:ro"
@@ -85,10 +89,10 @@ def site(cluster):
             "ALERT_WEBHOOK_PORT": "443",
         }
         change_env(home, **settings)
-        paired = write_machines(cluster, layout.replace("etcd2: {},", "etcd2: {}, watch2: {},"))
+        paired = layout.add(layout.server_of("pg2"), "watch2")
         invoke(paired, "certs", "up")
         yield SimpleNamespace(cluster=paired, advice=advice)
-        home.machines.write_text(layout)
+        home.machines.write_text(machines)
         home.env_file.write_text(variables)
         invoke(cluster, "node.remove", "watch2", "--yes")
         invoke(cluster, "up")
@@ -143,7 +147,7 @@ def test_alerts_arrive_once_and_a_lost_source_ends_none(site):
         postgres.run_sql(topology, "pg1", f"ALTER ROLE {role} LOGIN")
         engine.execute(jobs, "mv", "/tmp/kept", file)  # the container's
         engine.containers.start(exporter, topology.container("watch2"))
-    invoke(site.cluster, "backup.verify")
+        invoke(site.cluster, "backup.verify")
     _wait(lambda: _mails("fini : SauvegardeAbimee", since), "Fin de l'alerte")
 
 
@@ -169,15 +173,20 @@ def test_silence_reaches_the_other_node_and_survives_a_restart_of_both(site):
 
 
 @pytest.mark.parametrize(
-    ("server", "alert", "said"),
+    ("node", "alert", "said"),
     [
-        ("srv3", "CentreMuet", "Sans backup1, les sauvegardes et l'archivage du WAL sont arrêtés"),
-        ("srv2", "NoeudMuet", "Sans watch2, watch1 envoie seul les alertes"),
-        pytest.param("srv1", "NoeudMuet", "Ces entrées sont fermées", marks=pytest.mark.variant),
+        (
+            "watch1",
+            "CentreMuet",
+            "Sans backup1, les sauvegardes et l'archivage du WAL sont arrêtés",
+        ),
+        ("watch2", "NoeudMuet", "Sans watch2, watch1 envoie seul les alertes"),
+        pytest.param("pg1", "NoeudMuet", "Ces entrées sont fermées", marks=pytest.mark.variant),
     ],
 )
-def test_person_on_call_is_told_with_any_server_off(lab, site, server, alert, said):
+def test_person_on_call_is_told_with_any_server_off(lab, site, node, alert, said):
     cluster = site.cluster
+    server = cluster.topology.machine(node).name
     wait_until(lambda: problems(cluster), "Un cluster sain", BACK_SECONDS)
     _wait(lambda: not Prometheus(cluster).query('ALERTS{alertname="NoeudMuet"}'), "Calme")
     since, started = len(_received()), time.monotonic()

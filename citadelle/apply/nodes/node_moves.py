@@ -7,13 +7,14 @@ The former files are renamed, and kept until `invoke disks.forget`. The plan the
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from functools import partial
 
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.nodes.disk_moves import Report
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
+from citadelle.base.progress import Steps, console, plain
 from citadelle.clients import engine
 from citadelle.clients.oneoff import disk_volumes, prune_guard
 from citadelle.clients.oneoff.confined import labels
@@ -25,6 +26,8 @@ from citadelle.model.topology.disk_layout import paths
 
 # A restore drill erases its copy when it is stopped (docker/compose.yaml.j2).
 STOP_SECONDS = 60
+# A long pass leaves much that is new, so the node only stops after a short one, or after this many.
+SHORT_PASS_SECONDS, MOST_PASSES = 120, 5
 
 
 def run(cluster: Cluster, steps: Steps) -> None:
@@ -54,8 +57,12 @@ def _carry(cluster: Cluster, node: str, old: Store, new: Store, report: Report) 
             )
     _prepare_copies(cluster, old, new, targets)
     transfers = [Transfer(old, volume, new, COPY + volume) for volume in targets]
-    for transfer in transfers:
-        transfer.catch_up(partial(_report_on, report, transfer.volume))
+    for _ in range(MOST_PASSES):
+        started = time.monotonic()
+        for transfer in transfers:
+            transfer.catch_up(partial(_report_on, report, transfer.volume))
+        if time.monotonic() - started < SHORT_PASS_SECONDS:
+            break
     running = [container.name for container in containers if container.running]
     try:
         engine.containers.stop(*running, grace=STOP_SECONDS)
@@ -116,13 +123,13 @@ def _retire(cluster: Cluster, store: Store, node: str, *, was_copied: bool) -> N
 def _keep_files(cluster: Cluster, store: Store, volume: str, stamp: str, history: str) -> None:
     """Move a volume's files to a volume that no container mounts, then remove the empty one."""
     location = store.locations()[volume]
-    if location and not store.survey(location).mounted:
-        raise CitadelleError(
-            f"{volume} est sur {location} ({store.machine.name}), qui n'est pas monté : montez-le, "
-            "puis « invoke up »."
-        )
     former = f"{FORMER}{stamp}-{volume}"
-    if former in store.locations() or store.measure(volume)[0]:
+    if location and not store.survey(location).mounted:
+        warning = f"{location} ({store.machine.name}) n'est pas monté : {volume} y reste tel quel."
+        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+    elif former in store.locations() or (
+        placement.is_mounted(store, volume) and store.measure(volume)[0]
+    ):
         store.create(former, location, labels(cluster, history=history))
         store.make(former, location)
         prune_guard.protect(cluster, store.machine, stopping=True)

@@ -93,7 +93,7 @@ def left_behind(desired: Desired, observed: Observed) -> dict[str, str]:
             continue
         found[node] = (
             f"{node} repart d'un dépôt vide : les sauvegardes, le WAL et les archives restent sur "
-            f"{server}, et ne se restaureront qu'à son retour"
+            f"{server}, et ne se restaureront que si ce serveur et son disque reviennent"
         )
         if desired.topology.settings.backup_copies:
             found[node] += " ; pour repartir de leur copie, lancez d'abord « invoke backup.fetch »"

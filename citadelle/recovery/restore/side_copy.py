@@ -69,10 +69,7 @@ def restore(
         raise CitadelleError("Une copie est déjà là : « invoke restore.drop » la supprime d'abord.")
     else:
         if request.export and former_repositories.NAME.fullmatch(str(request.export)):
-            console.print(
-                "Ce dépôt est recopié à côté de l'actuel, jusqu'à « invoke restore.drop »."
-            )
-            former_repositories.load(copy.source, str(request.export), steps)
+            _load_former(copy, str(request.export), steps)
         elif request.export:
             console.print("L'export est recopié à côté du dépôt, jusqu'à « invoke restore.drop ».")
             export.load(copy.source, request.export, steps)
@@ -91,6 +88,15 @@ def restore(
         raise CitadelleError(f"{error}\nLa copie incomplète est supprimée.") from None
     copy.report_last_write()
     return port(cluster)
+
+
+def _load_former(copy: Copy, name: str, steps: Steps) -> None:
+    console.print("Ce dépôt est recopié à côté de l'actuel, jusqu'à « invoke restore.drop ».")
+    try:
+        former_repositories.load(copy.source, name, steps)
+    except CitadelleError:  # a partial copy could fill a disk that PostgreSQL shares
+        drop(copy.cluster)
+        raise
 
 
 def _resume(copy: Copy, request: Request) -> None:

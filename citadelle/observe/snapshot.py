@@ -233,12 +233,19 @@ class Status:
         ]
         return shown + self.access_problems() + self.import_problems()
 
-    def require(self, but: Collection[ProblemKind] = (), *, complete: bool = True) -> Status:
+    def require(
+        self,
+        but: Collection[ProblemKind] = (),
+        *,
+        complete: bool = True,
+        without: Collection[str] = (),
+    ) -> Status:
         """Return this status, or raise CitadelleError if it has a problem of a kind not in ``but``.
 
         If ``complete`` is false, the containers that this version adds to nodes may be absent.
+        The problems of the nodes in ``without`` do not count.
         """
-        obstacles = self.obstacles(() if complete else self.new_containers)
+        obstacles = self.obstacles(() if complete else self.new_containers, without)
         if problems := joined(problem for problem in obstacles if problem.kind not in but):
             raise CitadelleError(f"Cluster pas sain, rien de plus n'est touché : {problems}")
         return self

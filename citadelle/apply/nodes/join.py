@@ -45,7 +45,8 @@ def joining_nodes(cluster: Cluster) -> tuple[str, ...]:
     # A machine that died may have taken the only synchronous replica with it.
     cured = [ProblemKind.NO_STANDBY] if topology.several and {*new} & {*cluster.pg} else []
     try:
-        seen = status.health(without(cluster, new)).require(cured, complete=False)
+        # Patroni lists the node of a replaced machine until its lease expires.
+        seen = status.health(without(cluster, new)).require(cured, complete=False, without=new)
         if seen.leader in new:
             # Its lease outlives it, so the cluster looks healthy for a few seconds.
             raise CitadelleError(f"{seen.leader}, le primaire, vient de disparaître.")

@@ -20,7 +20,7 @@ from citadelle.apply import (
 )
 from citadelle.apply.degraded import refusals, withdrawn_access
 from citadelle.apply.dispatch import HEALTH_SECONDS
-from citadelle.apply.maintenance import maintenance_plan
+from citadelle.apply.maintenance import maintenance, maintenance_plan
 from citadelle.apply.nodes import disk_moves, etcd_member, join, node_moves
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import diff, engine_limits, planner, rollout, wal_room
@@ -309,6 +309,7 @@ def _finish(operation: OperationContext, plan: Plan) -> Status | None:
         backups.ensure_first(cluster, steps)
     if stale and stale.result():
         collations.ensure(collations.on_primary(cluster), steps)
+    maintenance.end_if_replaced(operation, health.maintenance)
     if health.better_etcd_leader:
         etcd_member.place_leader(cluster, steps)
     if not left:

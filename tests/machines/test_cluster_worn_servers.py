@@ -11,7 +11,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import placement
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
-from citadelle.observe.operations.maintenance_state import nodes_of
+from citadelle.observe.operations import maintenance_state
 from tests.machines._cluster import BACK_SECONDS, invoke, problems, reinstall
 from tests.machines._layout import Layout
 
@@ -26,7 +26,9 @@ def test_live_server_is_replaced_without_losing_a_write_or_a_backup(lab, cluster
     node = "backup1" if holder == "repository" else Patroni(cluster).require_leader()
     old, new = layout.server_of(node), layout.spare()
     labels = [row["label"] for row in pgbackrest.state(cluster.topology)["backups"]]
-    movable = {*nodes_of(cluster.topology, old)} & {*placement.movable(cluster.topology)}
+    movable = [
+        node for node in placement.movable(cluster.topology) if layout.server_of(node) == old
+    ]
 
     with running(cluster, LoadPlan(threads=2, path="pooled", pause_seconds=0.05)) as load:
         layout.declare(new, cluster.topology.datacenter(node))
@@ -39,7 +41,7 @@ def test_live_server_is_replaced_without_losing_a_write_or_a_backup(lab, cluster
 
     print(f"Écart entre deux écritures : {load.result.longest_gap_seconds} s")
     assert load.result.verdict.clean, load.result.problems()
-    assert problems(cluster) is None
+    assert (problems(cluster), maintenance_state.read(cluster)) == (None, None)
     state = pgbackrest.state(cluster.topology)
     assert ([row["label"] for row in state["backups"]], state["gaps"]) == (labels, [])
     invoke(cluster, "backup.check", "status")

@@ -273,6 +273,27 @@ def _start_at_once(cluster: Cluster, actions: list[Action], name: str) -> Citade
     )
 
 
+def _end_substitution(operation: OperationContext) -> None:
+    cluster = operation.cluster
+    with operation.steps.step("Réplication synchrone habituelle"):
+        switchover.await_preferred(cluster, Patroni(cluster).require_leader())
+        for node in cluster.pg:
+            if not cluster.topology.sync_priority(node):
+                node_maintenance.allow_synchronous(cluster, node, allowed=False)
+
+
+def end_if_replaced(operation: OperationContext, state: Maintenance | None) -> None:
+    """End the maintenance of a machine that has left machines.yml, once all nodes are present."""
+    cluster = operation.cluster
+    declared = {machine.name for machine in cluster.topology.machines}
+    if state is None or state.machine in declared or cluster.topology.absence.names:
+        return
+    _end_substitution(operation)
+    with operation.steps.step(f"Fin de la maintenance de {state.machine}, qui est remplacé"):
+        alerts.silence_machine(cluster, state.machine, 0)
+        maintenance_state.write(cluster, None)
+
+
 def resume(operation: OperationContext, state: Maintenance) -> None:
     """Start a machine's nodes and wait for a healthy cluster; the caller then ends the record."""
     cluster, topology, name = operation.cluster, operation.cluster.topology, state.machine
@@ -285,11 +306,7 @@ def resume(operation: OperationContext, state: Maintenance) -> None:
     missed_restore.reset_returned(cluster, operation.steps)
     for action in actions:
         dispatch.act(operation, [action])
-    with operation.steps.step("Réplication synchrone habituelle"):
-        switchover.await_preferred(cluster, Patroni(cluster).require_leader())
-        for node in cluster.pg:
-            if not topology.sync_priority(node):
-                node_maintenance.allow_synchronous(cluster, node, allowed=False)
+    _end_substitution(operation)
     if later := kept_logs.not_created(topology, seen.containers):
         operation.notes.append(f"Il manque {', '.join(later)} : lancez « invoke certs up ».")
     with operation.steps.step(f"{name} de retour, cluster sain"):

@@ -131,6 +131,17 @@ SCENES = (
         {up("postgresql", "pg2"): "1x23 0x35 1x90"},
         ("NoeudMuet",),
     ),
+    # Prometheus has restarted with new labels, so no mark ends the former series.
+    Scene(
+        "serveur remplacé",
+        {
+            series("patroni_primary", instance="pg1", machine="ancienne"): "1x1 _x149",
+            series("node_time_seconds", instance="backup1", machine="ancienne"): "0+5x1 _x149",
+            series(
+                "up", job="haproxy", instance="haproxy1", datacentre="dc1", machine="ancienne"
+            ): "0x1 _x149",
+        },
+    ),
     Scene("personne ne mène", {patroni("primary", "pg1"): GONE}, ("AucunPrimaire",)),
     Scene(
         "machine saturée : le primaire sert, et ne répond pas à temps",
@@ -248,6 +259,12 @@ SCENES = (
     Scene(
         "PostgreSQL refuse le rôle de supervision",
         {series("pg_up"): "0", series("pg_exporter_last_scrape_error"): "1"},
+        ("MesuresAbsentes",),
+    ),
+    # The exporter keeps one connection open, and makes a new one for its collectors.
+    Scene(
+        "PostgreSQL refuse les nouvelles connexions de l'exporteur",
+        {series("pg_scrape_collector_success"): GONE},
         ("MesuresAbsentes",),
     ),
     Scene(

@@ -110,7 +110,7 @@ class Healthy:
         job = next(job for start, job in JOBS.items() if re.match(start, selector.name))
         target = series("up", job=job, instance=selector.label("instance"))
         (up,) = filter(target.selects, self.values)
-        return Series(selector.name, up.labels | selector.labels)
+        return series(selector.name, **dict(up.labels) | dict(selector.labels))
 
     def _value(self, one, first, moment):
         s = self.settings

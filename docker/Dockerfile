@@ -311,7 +311,7 @@ ENTRYPOINT ["/usr/bin/prometheus", "--config.file=/etc/citadelle/prometheus.yml"
   "--web.config.file=/etc/citadelle/web.yml", "--web.user-assets=/usr/local/share/citadelle/page", \
   "--web.read-timeout=10s", \
   "--storage.tsdb.path=/var/lib/citadelle", "--storage.tsdb.retention.time=30d", \
-  "--storage.tsdb.retention.size=1GB", "--log.level=warn"]
+  "--storage.tsdb.retention.size=4GB", "--log.level=warn"]
 
 # Diagnostics and the operator's commands; never part of the running cluster.
 FROM pg AS tools

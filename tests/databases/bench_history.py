@@ -26,6 +26,7 @@ from tests.databases.bench_switchover import serve
 
 SIZES = (50, 400)
 MEASURED_SECONDS = 150
+CREATED_AT_ONCE = 25
 # One series in this many is compressed.
 SAMPLING = 40
 BLOCK_SECONDS = 7200
@@ -103,7 +104,9 @@ def test_bench(site, tmp_path_factory):
     try:
         for size in SIZES:
             used = names[: size - 1]
-            site.sql("".join(f"CREATE DATABASE {name} OWNER tous;" for name in used[created:]))
+            for start in range(created, len(used), CREATED_AT_ONCE):
+                batch = used[start : start + CREATED_AT_ONCE]
+                site.sql("".join(f"CREATE DATABASE {name} OWNER tous;" for name in batch))
             created = len(used)
             declared = catalog_file.parse(_declaration(used))
             serve(site.cluster.with_settings(declared=declared, pg_max_connections=5 * size))

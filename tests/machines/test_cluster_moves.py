@@ -32,7 +32,8 @@ def layout(lab, cluster):
     before = cluster.home.machines.read_text()
     found.declare(found.second, "remote")
     with connect.connection(found.cluster, "rw") as link:
-        link.execute("DROP TABLE IF EXISTS public.periodes; CREATE TABLE public.periodes (nom text)")
+        link.execute("DROP TABLE IF EXISTS public.periodes")
+        link.execute("CREATE TABLE public.periodes (nom text)")
     yield found
     cluster.home.machines.write_text(before)
 

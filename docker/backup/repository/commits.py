@@ -39,6 +39,7 @@ def last_in(offsets: Mapping[str, int], major: str, version: int, segment: str) 
         if not unpack(files[0], wal):
             return None
         dump = [str(program), "-rTransaction", str(wal)]
+        # pg_waldump can exit with an error at the end of a lone segment; what it printed counts.
         output = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
     commits = COMMIT.findall(output.decode(errors="replace"))
     return datetime.fromisoformat(f"{commits[-1]}Z").timestamp() if commits else 0

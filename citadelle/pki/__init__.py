@@ -4,347 +4,38 @@ The same checks (:mod:`citadelle.pki.checks`) decide what ``invoke certs`` reiss
 certs.check`` reports and what stops ``invoke up``.
 """
 
-from __future__ import annotations
-
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from datetime import datetime
-
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-
-from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import quantity
-from citadelle.base.workspace import Home
-from citadelle.model.cluster import Cluster
-from citadelle.model.settings import Settings
-from citadelle.model.topology.certificate_specs import PLANES, CertificateSpec, certificates
-from citadelle.pki import checks, policy, store
-from citadelle.pki.checks import DiskState, authority_name, first_of_each
-from citadelle.pki.policy import Pair, Validity
-from citadelle.pki.site import activation, folder, validation
+from citadelle.pki.inspection import (
+    ABSENT,
+    Row,
+    authorities,
+    expiry,
+    expiry_timestamps,
+    fingerprint,
+    problems,
+    require,
+    require_own,
+    rows,
+    trusts,
+)
+from citadelle.pki.issuing import Issued, ensure, renew, renewal_warnings
 from citadelle.pki.site.folder import clients_file, trust_file
-from citadelle.pki.store import AUTHORITY, NEXT, Kind, Problem
 
 __all__ = [
+    "ABSENT",
     "Issued",
-    "Kind",
-    "Problem",
     "Row",
+    "authorities",
     "clients_file",
     "ensure",
     "expiry",
+    "expiry_timestamps",
     "fingerprint",
     "problems",
     "renew",
+    "renewal_warnings",
     "require",
     "require_own",
     "rows",
     "trust_file",
+    "trusts",
 ]
-
-ABSENT = "certificats absents : lancez « invoke certs »"
-SHOWN_PROBLEMS = 5  # a refusal fits on a screen; `invoke certs.check` lists them all
-SHOWN_NAMES = 3
-
-
-@dataclass(frozen=True)
-class Row:
-    """One certificate as ``invoke certs.list`` shows it."""
-
-    plane: str
-    name: str
-    subject: str
-    sans: tuple[str, ...]
-    usages: tuple[str, ...]
-    expiry: datetime
-    days_left: int
-    fingerprint: str
-
-
-def ensure(cluster: Cluster, now: datetime | None = None) -> list[Issued]:
-    """Issue the certificates that are missing, wrong or due for renewal; keep the others.
-
-    A certificate signed by a foreign CA is kept, even if it is wrong or expired.
-
-    Raises:
-        CitadelleError: before anything is written, if a CA is unusable while certificates of its
-            plane are still valid.
-    """
-    settings = cluster.settings
-    disk = checks.read(cluster, now)
-    found = checks.find_problems(disk, settings.cert_renew_days, settings.cert_days)
-    due = first_of_each(problem for problem in found if problem.kind is not Kind.OPEN)
-    # A CA that expires soon still signs: the operator decides when to replace it. A certificate
-    # that expires with its CA would not last longer if it were reissued.
-    ends = {(s.plane, s.name): s.certificate.not_valid_after_utc for s in disk.all if s.certificate}
-    for plane in _planes_with_expiring_ca(cluster.home, due, disk.now):
-        for key in [key for key in due if key[0] == plane and due[key].kind is Kind.SOON]:
-            if ends[key] == ends[plane, AUTHORITY]:
-                del due[key]
-    _refuse_to_orphan(cluster.home, [p for p in due.values() if p.name == AUTHORITY], disk.now)
-    checks.refuse_foreign(cluster.home, [key for key in due if key[1] == AUTHORITY])
-    for key in checks.foreign_certificates(cluster.home, due):
-        del due[key]
-    return _issue(cluster, disk, due, PLANES)
-
-
-def _issue(
-    cluster: Cluster,
-    disk: checks.DiskState,
-    due: dict[tuple[str, str], Problem],
-    planes: Sequence[str],
-) -> list[Issued]:
-    issuer = Issuer(cluster.home, cluster.settings, disk, due, _serials(cluster.home))
-    found = [issued for plane in planes for issued in issuer.plane(plane)]
-    activation.refresh(cluster)
-    return found
-
-
-def renewal_warnings(cluster: Cluster, now: datetime | None = None) -> list[str]:
-    """Return French warnings, with advice, about what `ensure` cannot renew.
-
-    These are CAs that expire before a new certificate would, and foreign or site certificates.
-    """
-    disk = checks.read(cluster, now)
-    due = first_of_each(checks.find_problems(disk, 0, cluster.settings.cert_days))
-    authorities = [
-        f"{due[plane, AUTHORITY]} : « invoke rotate --authority {plane} »"
-        for plane in _planes_with_expiring_ca(cluster.home, due, disk.now)
-    ]
-    return [
-        *authorities,
-        *checks.foreign_certificates(cluster.home, due).values(),
-        *validation.warnings(cluster, now),
-    ]
-
-
-def renew(cluster: Cluster, planes: Sequence[str] = PLANES) -> list[Issued]:
-    """Reissue every certificate of these planes with a new key; the CAs are kept."""
-    disk = checks.read(cluster)
-    leaves = [stored for stored in disk.leaves.values() if stored.plane in planes]
-    due = {(leaf.plane, leaf.name): leaf.problem("renouvelé à la demande") for leaf in leaves}
-    for plane in planes:
-        if disk.authorities[plane].pair is None:
-            raise CitadelleError(f"{disk.authorities[plane].problems[0]}. Rien n'a été écrit.")
-    checks.refuse_foreign(cluster.home, due)
-    return _issue(cluster, disk, due, planes)
-
-
-def problems(cluster: Cluster, days: int, now: datetime | None = None) -> list[Problem]:
-    """Return all that is wrong today or expires within the given number of days."""
-    own = checks.find_problems(checks.read(cluster, now), days, days)
-    return own + validation.problems(cluster, days, now)
-
-
-def require(cluster: Cluster, now: datetime | None = None) -> None:
-    """Raise CitadelleError unless every certificate is usable right now."""
-    require_own(cluster, now)
-    if found := [p for p in validation.problems(cluster, 0, now) if p.kind is not Kind.SOON]:
-        advice = "« invoke certs.revert » revient à l'autorité de Citadelle."
-        raise CitadelleError("\n".join(["certificats du site refusés :", *map(str, found), advice]))
-
-
-def require_own(cluster: Cluster, now: datetime | None = None) -> None:
-    """Do as `require`, but ignore the certificates that the site's CA signed."""
-    found = checks.find_problems(checks.read(cluster, now), 0, 0)
-    if not found:
-        return
-    checks.refuse_foreign(cluster.home, first_of_each(found))
-    if all(problem.kind is Kind.MISSING for problem in found):
-        raise CitadelleError(f"{ABSENT} ({_shortened([p.file for p in found])})")
-    lines = [str(problem) for problem in first_of_each(found).values()]
-    more = len(lines) - SHOWN_PROBLEMS
-    lines[SHOWN_PROBLEMS:] = [f"… et {more} de plus"] if more > 0 else []
-    advice = "Lancez « invoke certs », qui réémet ce qui doit l'être, puis « invoke certs.check »."
-    raise CitadelleError("\n".join(["certificats refusés :", *lines, advice]))
-
-
-def rows(cluster: Cluster, now: datetime | None = None) -> list[Row]:
-    """Return every readable certificate: by plane with its CA first, then the site's."""
-    disk = checks.read(cluster, now)
-    order = sorted(disk.all, key=lambda stored: PLANES.index(stored.plane))
-    own = [_row(s.plane, s.name, s.certificate, disk.now) for s in order if s.certificate]
-    return own + [
-        _row(one.path.name, name, chain[0], disk.now)
-        for one in folder.folders(cluster.home)
-        for name, chain in one.signed(one.read(folder.WANTED)).items()
-    ]
-
-
-def expiry(cluster: Cluster, now: datetime | None = None) -> str | None:
-    """Return a French warning if certificates expire within CERT_RENEW_DAYS, else None.
-
-    It reads the local files; a component serves what was last delivered, which is never newer.
-    """
-    own = (row for row in rows(cluster, now) if row.plane in PLANES)  # the site's are checked apart
-    ending = [row for row in own if row.days_left < cluster.settings.cert_renew_days]
-    if not ending:
-        return None
-    first = min(ending, key=lambda row: row.expiry)
-    verb = "a expiré" if first.days_left < 0 else "expire"
-    return (
-        f"{quantity(len(ending), 'certificat')} à renouveler, le premier {verb} le "
-        f"{first.expiry:%d/%m/%Y} : « invoke certs.renew »."
-    )
-
-
-def expiry_timestamps(cluster: Cluster) -> dict[str, int]:
-    """Return the earliest expiry in each plane and site folder, as a Unix timestamp."""
-    wanted = {(c.plane, c.name) for c in certificates(cluster.topology)}
-    return {
-        plane: min(
-            int(found.not_valid_after_utc.timestamp())
-            for name, found in store.certificates(cluster.home, plane)
-            if name == AUTHORITY or (plane, name) in wanted
-        )
-        for plane in PLANES
-    } | {name: int(end.timestamp()) for name, end in validation.expiry_dates(cluster).items()}
-
-
-def fingerprint(home: Home) -> str:
-    """Return the cluster's identity: the fingerprint of its first ``server`` CA."""
-    if home.identity.is_file():
-        return home.identity.read_text(encoding="ascii")
-    return _authority(home, "server")
-
-
-def trusts(home: Home, plane: str, authority: str) -> bool:
-    """Tell whether a plane trusts the CA that has this fingerprint."""
-    return authority in map(_digest, store.trusted(home, plane))
-
-
-def authorities(home: Home) -> dict[str, str]:
-    """Return the fingerprint of each plane's CA."""
-    return {plane: _authority(home, plane) for plane in PLANES}
-
-
-def _authority(home: Home, plane: str) -> str:
-    certificate = store.read(home, plane, AUTHORITY).certificate
-    if certificate is None:
-        raise CitadelleError(ABSENT)
-    return _digest(certificate)
-
-
-def _digest(certificate: x509.Certificate) -> str:
-    return certificate.fingerprint(hashes.SHA256()).hex()[:16]  # 64 bits: to compare by eye
-
-
-def _row(plane: str, name: str, certificate: x509.Certificate, now: datetime) -> Row:
-    expiry = certificate.not_valid_after_utc
-    return Row(
-        plane,
-        name,
-        policy.subject(certificate),
-        policy.alternative_names(certificate),
-        policy.usages(certificate),
-        expiry,
-        (expiry - now).days,
-        _digest(certificate),
-    )
-
-
-def _shortened(names: list[str]) -> str:
-    more = len(names) - SHOWN_NAMES
-    return ", ".join(names[:SHOWN_NAMES]) + (f" et {more} de plus" if more > 0 else "")
-
-
-def _refuse_to_orphan(home: Home, authorities: list[Problem], now: datetime) -> None:
-    """Raise CitadelleError if a CA that must be recreated still has valid certificates."""
-    refusals = [
-        _refusal(home, problem, unexpired)
-        for problem in authorities
-        if (unexpired := _unexpired(home, problem.plane, now))
-    ]
-    if refusals:
-        raise CitadelleError("\n".join([*refusals, "Rien n'a été écrit."]))
-
-
-def _planes_with_expiring_ca(
-    home: Home, due: dict[tuple[str, str], Problem], now: datetime
-) -> list[str]:
-    """Return the planes whose CA expires soon and still has valid certificates."""
-    return [
-        plane
-        for (plane, name), problem in due.items()
-        if name == AUTHORITY and problem.kind is Kind.SOON and _unexpired(home, plane, now)
-    ]
-
-
-def _unexpired(home: Home, plane: str, now: datetime) -> list[str]:
-    """Return the names of a plane's unexpired certificates, even those without a spec."""
-    return [
-        name
-        for name, certificate in store.certificates(home, plane)
-        if name not in (AUTHORITY, NEXT) and now < certificate.not_valid_after_utc
-    ]
-
-
-def _refusal(home: Home, problem: Problem, unexpired: list[str]) -> str:
-    valid = (
-        f"alors que des certificats de cette autorité sont encore valides ({_shortened(unexpired)})"
-    )
-    if problem.plane == "server":  # the cluster's identity
-        return f"{problem}, {valid} : restaurez ce fichier."
-    return (
-        f"{problem}, {valid} : restaurez ce fichier, ou déplacez "
-        f"{store.directory(home, problem.plane)} ailleurs pour les renouveler tous, puis "
-        "relancez « invoke certs »."
-    )
-
-
-def _serials(home: Home) -> set[int]:
-    return {c.serial_number for plane in PLANES for _, c in store.certificates(home, plane)}
-
-
-@dataclass(frozen=True)
-class Issued:
-    """A certificate just written, and why (French)."""
-
-    plane: str
-    name: str
-    file: str
-    reason: str
-
-
-@dataclass(frozen=True)
-class Issuer:
-    """An issuer of the certificates in ``due``, which is keyed by plane and name."""
-
-    home: Home
-    settings: Settings
-    disk: DiskState
-    due: dict[tuple[str, str], Problem]
-    serials: set[int]
-
-    def plane(self, plane: str) -> Iterator[Issued]:
-        """Issue what is due on a plane, its authority first."""
-        authority = None if (plane, AUTHORITY) in self.due else self.disk.authorities[plane].pair
-        if authority is None:
-            authority = self._authority(plane)
-            yield self._write(plane, AUTHORITY, authority)
-        for spec in self.disk.leaves:
-            if spec.plane == plane and (plane, spec.name) in self.due:
-                yield self._write(plane, spec.name, self._leaf(spec, authority))
-
-    def _authority(self, plane: str) -> Pair:
-        name = authority_name(self.settings.cluster_name, plane)
-        validity = Validity.of(self.disk.now, self.settings.ca_days)
-        return policy.new_authority(name, validity, self._serial())
-
-    def _leaf(self, spec: CertificateSpec, authority: Pair) -> Pair:
-        limit = authority.certificate.not_valid_after_utc
-        validity = Validity.of(self.disk.now, self.settings.cert_days, limit)
-        return policy.new_leaf(spec, authority, validity, self._serial())
-
-    def _serial(self) -> int:
-        """Reserve and return a serial that no certificate on disk has (RFC 5280, 4.1.2.2)."""
-        while (serial := x509.random_serial_number()) in self.serials:
-            continue
-        self.serials.add(serial)
-        return serial
-
-    def _write(self, plane: str, name: str, pair: Pair) -> Issued:
-        store.write(self.home, plane, name, pair)
-        file = f"{store.directory(self.home, plane)}/{name}.crt"
-        return Issued(plane, name, file, self.due[plane, name].reason)

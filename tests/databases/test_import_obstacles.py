@@ -11,7 +11,7 @@ import yaml
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.databases import imports
-from citadelle.databases.imports import obstacles, workers
+from citadelle.databases.imports import obstacles, subscription, workers
 from citadelle.model.catalog import Database
 from citadelle.model.parsing.quoting import conninfo, identifier, literal
 from tests.databases._server import BASE, OWNER, Server, until
@@ -115,7 +115,7 @@ def source(lone_server):
 @pytest.fixture
 def pair(source, server, monkeypatch):
     """Yield both servers with an empty database, and leave no subscription."""
-    monkeypatch.setattr(imports, "COPY_POLL_SECONDS", 0.1)
+    monkeypatch.setattr(subscription, "COPY_POLL_SECONDS", 0.1)
     source.reset()
     source.sql("DROP ROLE IF EXISTS citadelle;")
     found = Pair(source, server)

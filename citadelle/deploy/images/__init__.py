@@ -5,320 +5,87 @@ time when `invoke update` last refreshed them. An existing image is assumed to m
 image_build.py builds the images.
 """
 
-from __future__ import annotations
-
-import fnmatch
-import functools
-import hashlib
-import json
-import re
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
-from pathlib import Path
-
-from citadelle.base import files
-from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT, SITE
-from citadelle.clients import engine
-from citadelle.deploy.images.dockerfile import Dockerfile
-from citadelle.model.cluster import Cluster
-from citadelle.model.settings import Settings, majors
-from citadelle.model.topology import Topology
-from citadelle.model.topology.roles import UID
-
-# Debian's major version of PostgreSQL, and the images that depend on the version and extensions.
-DEBIAN_MAJOR, WITH_POSTGRESQL = majors.DEBIAN, ("pg", "mask", "tools")
-STAGES = (
-    *("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "vip", "watch"),
-    *("mask", "tools"),
+from citadelle.deploy.images.availability import (
+    VERIFIED_FILE,
+    available,
+    bundle_origin,
+    earlier_bundle_images,
+    editions,
+    known,
+    latest_edition,
+    missing,
+    ready,
+    require_verified,
+    size,
+    sizes,
+    verified_ids,
 )
-SOURCES = ROOT / "docker"
-LOCK = SOURCES / "patroni" / "requirements.lock"
-# dnf is a separate image (citadelle/airgap/rpms/dnf.py).
-IGNORED = ("README.md", "compose.yaml.j2", "__pycache__", "dnf")
-# The date of their package index is not checked, so minimum versions keep old vulnerabilities out.
-ETCD_MINIMUM, PGBOUNCER_MINIMUM, PGBACKREST_MINIMUM = "3.5.30", "1.26.1", "2.60.0"
-ARGUMENTS = {
-    **{f"UID_{role.upper()}": str(uid) for role, uid in UID.items()},
-    "ETCD_MINIMUM": ETCD_MINIMUM,
-    "PGBACKREST_MINIMUM": PGBACKREST_MINIMUM,
-    "PGBOUNCER_MINIMUM": PGBOUNCER_MINIMUM,
-    "POSTGRESQL_MINIMUM": majors.MAJORS[majors.NEWEST].minimum,
-}
-# The edition belongs to the checkout, like docker/: each cluster gets it at its next `up` or
-# `roll`.
-EDITION = SITE / "build" / "edition"
-_EDITION_IN_TAG = re.compile(r"[0-9a-f]{12}-(\d{8}-\d{4})\b")
-
-# airgap-install lists here, with their IDs, the images that it checked against what was signed.
-VERIFIED_FILE = SITE / ".citadelle-images.json"
-# The label of an image to which files were added. Its value is the ID of the bundle image that
-# lacks them, because labels are inherited: a later bundle may carry this image, files included.
-EXTENDED_LABEL = "extended"
-# The label that holds the dates of the package indexes from which an image was built.
-INDEXES_LABEL = "indexes"
-# The label that holds the PG_EXTENSIONS of PostgreSQL's image, whose tag only has their digest.
-EXTENSIONS_LABEL = "extensions"
-
-
-def needed(topology: Topology) -> list[str]:
-    """Return the stages that a cluster runs or is operated with; others are built on demand."""
-    optional = {
-        "wan": False,
-        "mask": False,
-        "mirror": bool(topology.settings.backup_copies),
-        "vip": bool(topology.vip_nodes),
-        "watch": bool(topology.watch),
-    }
-    return [stage for stage in STAGES if optional.get(stage, True)]
-
-
-def tag(topology: Topology, edition: str | None = None, stage: str = "") -> str:
-    """Return a stage's tag, by default in the current edition; without a stage, that of the set."""
-    s = topology.settings
-    return _tag(_origin(s), edition, stage) + (suffix(s) if stage in WITH_POSTGRESQL else "")
-
-
-def tags(topology: Topology, edition: str | None = None) -> dict[str, str]:
-    """Return the tag of each stage, without the `suffix` of PostgreSQL's images."""
-    return {stage: _tag(_origin(topology.settings), edition, stage) for stage in STAGES}
-
-
-def _origin(s: Settings) -> str:
-    """Return what the images are made from: the base, and the chosen package sources."""
-    pgdg = f" pgdg {s.pgdg_mirror} {s.pgdg_key}" if s.pg_packages == "pgdg" else ""
-    testing = f" testing {s.debian_testing_mirror}" if s.debian_testing_mirror else ""
-    return s.base_image + pgdg + testing
-
-
-def _tag(base: str, edition: str | None, stage: str) -> str:
-    edition = current_edition() if edition is None else edition
-    # A bundle also carries the base image, which is no stage and takes the tag of the set.
-    contents = _contents(SOURCES)[stage if stage in STAGES else ""]
-    digest = hashlib.sha256(base.encode() + contents).hexdigest()[:12]
-    return f"{digest}-{edition}" if edition else digest
-
-
-def suffix(s: Settings) -> str:
-    """Return the tag suffix of PostgreSQL's images, from PG_MAJOR and PG_EXTENSIONS."""
-    major = "" if s.pg_major == DEBIAN_MAJOR else f"-pg{s.pg_major}"
-    more = hashlib.sha256(" ".join(s.pg_extensions).encode()).hexdigest()[:8]
-    return major + (f"-{more}" if s.pg_extensions else "")
-
-
-def tag_of(image: str) -> str:
-    """Return the tag in an image's full name."""
-    return image.rpartition(":")[2]
-
-
-def stage_of(image: str) -> str:
-    """Return the stage in an image's full name."""
-    return image.partition("/")[2].partition(":")[0]
-
-
-def edition_of(image: str) -> str:
-    """Return the edition in an image's full name."""
-    found = _EDITION_IN_TAG.match(tag_of(image))
-    return found[1] if found else ""
-
-
-def current_edition() -> str:
-    """Return the current edition, which is empty until the first `update`."""
-    return EDITION.read_text(encoding="ascii") if EDITION.is_file() else ""
-
-
-@functools.cache
-def _contents(folder: Path) -> dict[str, bytes]:
-    """Return the digest of each stage's instructions, arguments and files; "" has that of all."""
-    recipe = Dockerfile((folder / "Dockerfile").read_text(encoding="utf-8"))
-    sources = {path.relative_to(folder).as_posix(): path.read_bytes() for path in _sources(folder)}
-    found = {}
-    for stage in STAGES:
-        stages = recipe.closure([stage])
-        if "forky" in stages:  # PG_PACKAGES may put this stage in its place
-            stages.append("pgdg")
-        patterns = recipe.copied(*stages)
-        if "wheels" in patterns:
-            patterns.append("patroni/requirements.lock")
-        patterns += [f"{pattern}/*" for pattern in patterns]
-        total = hashlib.sha256(recipe.only(*stages).encode())
-        for argument in sorted(recipe.arguments(*stages) & ARGUMENTS.keys()):
-            total.update(f"{argument}={ARGUMENTS[argument]}\n".encode())
-        for path in sorted(
-            {one for pattern in patterns for one in fnmatch.filter(sources, pattern)}
-        ):
-            total.update(path.encode() + sources[path])
-        found[stage] = total.digest()
-    return found | {"": b"".join(found.values())}
-
-
-def _sources(folder: Path) -> list[Path]:
-    """Return the files that images are built from, without Python's bytecode caches."""
-    found = (path for path in folder.rglob("*") if path.is_file())
-    return sorted(p for p in found if not set(p.relative_to(folder).parts) & set(IGNORED))
-
-
-def copy_sources(context: Path, folder: Path | None = None) -> None:
-    """Copy docker/, or another folder, into a build context, with the two modes that git knows.
-
-    An installed package may be read-only or private, and COPY keeps modes, which the tag ignores.
-    """
-    folder = folder or SOURCES
-    for source in _sources(folder):
-        target = context / source.relative_to(folder)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        target.write_bytes(source.read_bytes())
-        target.chmod(files.mode(source))
-    for inner in filter(Path.is_dir, context.rglob("*")):
-        inner.chmod(0o755)
-
-
-def name(topology: Topology, stage: str, edition: str | None = None) -> str:
-    """Return an image's full name."""
-    return f"{topology.settings.cluster_name}/{stage}:{tag(topology, edition, stage)}"
-
-
-def bundle_name(stage: str, edition: str | None = None, s: Settings | None = None) -> str:
-    """Return the name that an image has in an air-gap bundle.
-
-    It ignores the base image and the mirrors, which the offline site cannot choose. Without
-    settings, it is the name of a default cluster's image.
-    """
-    more = suffix(s) if s and stage in WITH_POSTGRESQL else ""
-    source = "pgdg" if s and s.pg_packages == "pgdg" else ""
-    return f"citadelle-airgap/{stage}:{_tag(source, edition, stage)}{more}"
-
-
-def missing(
-    topology: Topology, edition: str | None = None, present: set[str] | None = None
-) -> list[str]:
-    """Return the `needed` stages without an image in ``present``, by default the local engine."""
-    present = present or known(_own(topology))
-    return [stage for stage in needed(topology) if name(topology, stage, edition) not in present]
-
-
-def available(topology: Topology) -> dict[str, str]:
-    """Return, by stage, the names of the `needed` images and of the others that are built."""
-    present, wanted = known(_own(topology)), needed(topology)
-    names = {stage: name(topology, stage) for stage in STAGES}
-    return {stage: one for stage, one in names.items() if stage in wanted or one in present}
-
-
-def _own(topology: Topology) -> str:
-    return f"{topology.settings.cluster_name}/*"
-
-
-def known(pattern: str = "") -> set[str]:
-    """Return the names of the engine's images; a pattern is faster, as each match is sized."""
-    return {*engine.images.identifiers(pattern)}
-
-
-def sizes(topology: Topology) -> dict[str, int]:
-    """Return the size of each image, in bytes (layers that images share count in each)."""
-    return {stage: size(name(topology, stage)) for stage in STAGES}
-
-
-def size(image: str) -> int:
-    """Return an image's size unpacked; with containerd's store, `inspect` gives it compressed."""
-    return sum(step.size for step in engine.images.history(image))
-
-
-def latest_edition(
-    topology: Topology, present: set[str] | None = None, running: Collection[str] = ()
-) -> str:
-    """Return the latest edition that is here, even from a bundle, or in the ``running`` images.
-
-    It is older than the current edition only if a bundle brought it and nothing else is available.
-    """
-    present = present or known(_own(topology))
-    own = editions(present, name(topology, "pod", ""))
-    own = {one for one in own if not missing(topology, one, present)}
-    brought = editions(verified_ids(), bundle_name("pod", "", topology.settings))
-    # A running image whose sources have not changed stays, so the others are built in its edition.
-    prefixes = tuple(f"{stage}:{digest}" for stage, digest in tags(topology, "").items())
-    unchanged = {image for image in running if image.partition("/")[2].startswith(prefixes)}
-    in_use = {edition_of(image) for image in unchanged}
-    can_be_fetched = in_use - {edition_of(image) for image in running if image not in unchanged}
-    latest = max({current_edition(), *own, *brought, *in_use})
-    if brought and latest not in own | can_be_fetched:
-        return max(brought)
-    return latest
-
-
-def editions(names: Iterable[str], first: str) -> set[str]:
-    """Return the editions of an image among ``names``; ``first`` is its name without an edition."""
-    return {one.removeprefix(first).removeprefix("-") for one in names if one.startswith(first)}
-
-
-def ready(topology: Topology) -> dict[str, str]:
-    """Return the images that a build would reuse, by stage; nothing if one must be built."""
-    edition, present = latest_edition(topology), known()
-    own = {stage: name(topology, stage, edition) for stage in STAGES}
-    brought = {stage: bundle_name(stage, edition, topology.settings) for stage in STAGES}
-    for names, usable in ((own, present), (brought, present & verified_ids().keys())):
-        found = {stage: image for stage, image in names.items() if image in usable}
-        if found.keys() >= {*needed(topology)}:
-            return found
-    return {}
-
-
-def verified_ids() -> dict[str, str]:
-    """Return the identifiers of the images that airgap-install has verified, by name."""
-    found: dict[str, str] = (
-        json.loads(VERIFIED_FILE.read_bytes()) if VERIFIED_FILE.is_file() else {}
-    )
-    return found
-
-
-def earlier_bundle_images(names: Iterable[str]) -> list[str]:
-    """Return the names of the images of earlier bundles from which these images were derived."""
-    origins, rows = {*map(bundle_origin, names)}, engine.images.identifiers().items()
-    return sorted(name for name, one in rows if one in origins and name not in verified_ids())
-
-
-def require_verified(image: str, verified: Mapping[str, str]) -> str:
-    """Return an image's ID, after checking that it is the verified one: anybody can retag."""
-    found = engine.images.get(image).id
-    if found != verified[image]:
-        raise CitadelleError(
-            f"L'image {image} n'est plus celle que airgap-install a vérifiée : relancez-le."
-        )
-    return found
-
-
-def bundle_origin(image: str) -> str | None:
-    """Return the ID of the bundle image from which this image was derived, if any."""
-    return engine.images.get(image).labels.get("bundle")
-
-
-def is_extended(image: str) -> bool:
-    """Tell whether an image has files that the bundle image it was derived from lacks."""
-    added_to = engine.images.get(image).labels.get(EXTENDED_LABEL)
-    return bool(added_to) and added_to == bundle_origin(image)
-
-
-def record_export(cluster: Cluster, place: Path) -> None:
-    """Record that an export or a bundle contains the cluster's images."""
-    image = name(cluster.topology, "pg")
-    exported = _exports(cluster) | dict.fromkeys((image, engine.images.get(image).id), str(place))
-    files.replace(cluster.home.kept_images, json.dumps(exported, indent=1).encode())
-
-
-def export_warnings(cluster: Cluster) -> Iterator[str]:
-    """Yield a French warning if the images were never exported: Debian drops old packages."""
-    if not _is_exported(name(cluster.topology, "pg"), _exports(cluster)):
-        yield (
-            "les images qui relisent ces sauvegardes ne sont gardées nulle part : sans Internet, "
-            "rien ne se restaurerait (« invoke airgap.export », ou « invoke backup.export »)"
-        )
-
-
-def _is_exported(image: str, exported: Container[str]) -> bool:
-    if image not in known() or not bundle_origin(image):
-        return image in exported
-    # Compare by ID, because the image of an earlier bundle may have had the same name.
-    return not is_extended(image) or engine.images.get(image).id in exported
-
-
-def _exports(cluster: Cluster) -> dict[str, str]:
-    path = cluster.home.kept_images
-    return dict(json.loads(path.read_bytes())) if path.is_file() else {}
+from citadelle.deploy.images.exports import export_warnings, record_export
+from citadelle.deploy.images.naming import (
+    ARGUMENTS,
+    DEBIAN_MAJOR,
+    EDITION,
+    ETCD_MINIMUM,
+    EXTENDED_LABEL,
+    EXTENSIONS_LABEL,
+    INDEXES_LABEL,
+    LOCK,
+    PGBACKREST_MINIMUM,
+    PGBOUNCER_MINIMUM,
+    SOURCES,
+    STAGES,
+    WITH_POSTGRESQL,
+    bundle_name,
+    copy_sources,
+    current_edition,
+    edition_of,
+    name,
+    needed,
+    stage_of,
+    suffix,
+    tag,
+    tag_of,
+    tags,
+)
+
+__all__ = [
+    "ARGUMENTS",
+    "DEBIAN_MAJOR",
+    "EDITION",
+    "ETCD_MINIMUM",
+    "EXTENDED_LABEL",
+    "EXTENSIONS_LABEL",
+    "INDEXES_LABEL",
+    "LOCK",
+    "PGBACKREST_MINIMUM",
+    "PGBOUNCER_MINIMUM",
+    "SOURCES",
+    "STAGES",
+    "VERIFIED_FILE",
+    "WITH_POSTGRESQL",
+    "available",
+    "bundle_name",
+    "bundle_origin",
+    "copy_sources",
+    "current_edition",
+    "earlier_bundle_images",
+    "edition_of",
+    "editions",
+    "export_warnings",
+    "known",
+    "latest_edition",
+    "missing",
+    "name",
+    "needed",
+    "ready",
+    "record_export",
+    "require_verified",
+    "size",
+    "sizes",
+    "stage_of",
+    "suffix",
+    "tag",
+    "tag_of",
+    "tags",
+    "verified_ids",
+]

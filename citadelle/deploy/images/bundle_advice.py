@@ -9,17 +9,17 @@ from itertools import product
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import images
-from citadelle.deploy.images import indexes
+from citadelle.deploy.images import availability, indexes
 from citadelle.model.settings import Settings
 from citadelle.model.settings.majors import MAJORS
 
 
 def require_mirror(settings: Settings, stages: Sequence[str]) -> None:
     """Refuse to build these stages on a site that has a bundle and reaches no Debian mirror."""
-    verified = images.verified_ids()
+    verified = availability.verified_ids()
     if not verified or settings.debian_mirror:
         return
-    if verified.keys() - images.known():
+    if verified.keys() - availability.known():
         raise CitadelleError(
             "Des images du bundle ont été supprimées de ce poste. Relancez airgap-install "
             "(docs/airgap.md), ou nommez un miroir par DEBIAN_MIRROR dans .env."

@@ -25,10 +25,12 @@ from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Bind, Confined, Mount, Tmpfs, owned
 from citadelle.deploy import containers, images
 from citadelle.deploy.images import (
+    availability,
     bundle_advice,
     debian,
     freshness,
     indexes,
+    naming,
     package_source,
     packages,
     pip_settings,
@@ -121,7 +123,7 @@ def provide(cluster: Cluster, stage: str, machine: Machine = HERE) -> LocatedNam
 def fetch_running(cluster: Cluster, steps: Steps) -> None:
     """Fetch the running images that are missing here: a rebuild would replace every container."""
     topology = cluster.topology
-    found, known = containers.observe(cluster)[0], images.known()
+    found, known = containers.observe(cluster)[0], availability.known()
     lacking = {image: name for name, c in found.items() if (image := c.image) not in known}
     if lacking:
         machine = topology.container(next(iter(lacking.values()))).machine
@@ -157,7 +159,7 @@ def build_standalone(settings: Settings, folder: Path) -> str:
     for path in sorted(path for path in folder.iterdir() if path.is_file()):
         recipe.update(path.read_bytes())
     found = f"citadelle-{folder.name}:{recipe.hexdigest()[:12]}"
-    if found not in images.known():
+    if found not in availability.known():
         with tempfile.TemporaryDirectory() as scratch:
             images.copy_sources(context := Path(scratch), folder)
             engine.images.build(context, found, arguments={"BASE": debian.base_image(settings)})
@@ -174,7 +176,7 @@ def renew(cluster: Cluster, steps: Steps) -> None:
 def _new_edition(topology: Topology) -> str:
     """Return the edition of a recently interrupted build, or else a new edition."""
     now = datetime.now(UTC)
-    begun = max(images.editions(images.known(), images.name(topology, "pod", "")), default="")
+    begun = max(images.editions(availability.known(), images.name(topology, "pod", "")), default="")
     recent = begun > f"{now - RESUME_WITHIN:%Y%m%d-%H%M}"
     return begun if recent and images.missing(topology, begun) else f"{now:%Y%m%d-%H%M}"
 
@@ -186,7 +188,7 @@ def follow_edition(topology: Topology, running: Collection[str] = ()) -> None:
 
 
 def _write_edition(edition: str) -> None:
-    files.replace(images.EDITION, edition.encode())
+    files.replace(naming.EDITION, edition.encode())
 
 
 def _make(
@@ -227,7 +229,7 @@ def _make(
 
 def _reusable(topology: Topology, edition: str, stages: Collection[str]) -> dict[str, str]:
     """Return the existing images of other stages: built again, they might get other packages."""
-    present = images.known(f"{topology.settings.cluster_name}/*")
+    present = availability.known(f"{topology.settings.cluster_name}/*")
     names = {one: images.name(topology, one, edition) for one in images.STAGES if one not in stages}
     return {stage: image for stage, image in names.items() if image in present}
 
@@ -262,7 +264,7 @@ def _label_indexes(image: str) -> list[indexes.Index]:
 
 
 def _dockerfile(source: PackageSource) -> Dockerfile:
-    text = (images.SOURCES / "Dockerfile").read_text(encoding="utf-8")
+    text = (naming.SOURCES / "Dockerfile").read_text(encoding="utf-8")
     return Dockerfile(source.recipe(text), source.built)
 
 
@@ -310,8 +312,8 @@ def _adopt(cluster: Cluster, steps: Steps) -> list[str]:
     Return the stages that changed.
     """
     adopted = []
-    verified = images.verified_ids()
-    present = images.known() if verified else set()
+    verified = availability.verified_ids()
+    present = availability.known() if verified else set()
     brought = {stage: images.bundle_name(stage, s=cluster.settings) for stage in images.STAGES}
     for stage in (one for one in images.STAGES if brought[one] in present & verified.keys()):
         origin = images.require_verified(brought[stage], verified)

@@ -13,7 +13,8 @@ from typing import Any
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
 from citadelle.base.errors import CitadelleError
-from citadelle.model.catalog import (
+from citadelle.model.catalog import secret_settings
+from citadelle.model.catalog.declarations import (
     FILE,
     READ_ONLY,
     SESSION_STATES,
@@ -27,7 +28,6 @@ from citadelle.model.catalog import (
     Server,
     Slot,
     is_on,
-    secret_settings,
 )
 from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from citadelle.model.settings import ALWAYS_PRELOADED, PRELOADED, Settings
+from citadelle.model.settings.fields import ALWAYS_PRELOADED, PRELOADED, Settings
 
 # These libraries ignore their settings unless they are preloaded. Each maps to the suffix of its
 # package, which is empty if it comes with PostgreSQL. Libraries that a session loads on first use

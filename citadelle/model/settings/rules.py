@@ -13,7 +13,8 @@ from collections.abc import Iterator, Mapping
 from citadelle.model.parsing.network_variables import is_loopback
 from citadelle.model.parsing.quoting import ENTRIES
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX, WORKLOAD_DATABASES
-from citadelle.model.settings import ALERT_SERVERS, KINDS, Settings, tuning
+from citadelle.model.settings import tuning
+from citadelle.model.settings.fields import ALERT_SERVERS, KINDS, Settings
 
 # A session that has read the whole catalog takes the first amount (5.6 MiB measured); the second is
 # left for Patroni and for the shared memory of parallel queries. Both are in MiB.

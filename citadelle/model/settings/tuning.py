@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from citadelle.model.parsing import pg_settings
 from citadelle.model.parsing.pg_settings import MIB, NUMBERS, WORDS
-from citadelle.model.settings import Settings
+from citadelle.model.settings.fields import Settings
 from citadelle.model.settings.majors import MAJORS
 
 # These processes come on top of the sessions: PostgreSQL's own and its default workers, Patroni's

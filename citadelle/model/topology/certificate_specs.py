@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 from citadelle.model.parsing.network_variables import is_address
-from citadelle.model.topology import LOAD_BALANCERS, Topology
+from citadelle.model.topology.layout import LOAD_BALANCERS, Topology
 from citadelle.model.topology.roles import COPY, TOOLS, Role
 
 PLANES = (

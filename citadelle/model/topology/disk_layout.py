@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 
-from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import DISKS, kind_of
+from citadelle.model.topology.layout import Topology
 from citadelle.model.topology.roles import UID, Role
 
 # Containers mount the WAL disk (docker/postgres/disks.py) and the gauge volumes at these paths.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from citadelle.model.topology import Topology
+from citadelle.model.topology.layout import Topology
 from citadelle.model.topology.roles import LOGGED, Container, Role
 
 # A container appends its log at SPOOL, and its keeper reads it at SPOOL/container. The keeper

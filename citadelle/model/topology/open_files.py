@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.model.settings import tuning
-from citadelle.model.topology import Topology
+from citadelle.model.topology.layout import Topology
 
 # A new limit recreates the container. With a floor this high, a reloadable setting
 # (PGBOUNCER_MAX_CLIENTS) seldom changes it. Above, steps are small: an engine has its own ceiling.

@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from citadelle.model.catalog import is_on
 from citadelle.model.parsing import pg_settings
 from citadelle.model.settings import Settings, rules, tuning
-from citadelle.model.topology import Topology, disk_layout
+from citadelle.model.topology import disk_layout
 from citadelle.model.topology.inventory import Machine, kind_of
+from citadelle.model.topology.layout import Topology
 
 GIB = 1024
 PRIMARY_AND_STANDBY = 2

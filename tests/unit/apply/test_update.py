@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import containers, images
-from citadelle.deploy.images import freshness, image_build, packages
+from citadelle.deploy.images import freshness, image_build, naming, packages
 from citadelle.deploy.images.indexes import Index
 from citadelle.deploy.images.packages import Offer, Package, Update
 from citadelle.model.cluster import Cluster
@@ -186,7 +186,7 @@ def test_only_unused_images_of_this_cluster_go(
     asked: list[tuple[str, ...]] = []
     user = engine.Container("pg1", image="citadelle/pg:vieux")
     own = ["<none>:<none>", "citadelle/pg:vieux", "citadelle/etcd:vieux", "citadelle/pg:courant"]
-    monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
+    monkeypatch.setattr(naming, "tag", lambda *_, **__: "courant")
     monkeypatch.setattr(
         images, "earlier_bundle_images", lambda old: [f"bundle de {one}" for one in old]
     )
@@ -210,7 +210,7 @@ def test_image_of_the_keeper_stays(
     keeper = engine.Container("garde", image=kept, image_id=kept)
     monkeypatch.setattr(engine.containers, "everything", lambda _: [keeper])
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: pods)
-    monkeypatch.setattr(images, "tag", lambda *_, **__: "courant")
+    monkeypatch.setattr(naming, "tag", lambda *_, **__: "courant")
     monkeypatch.setattr(images, "earlier_bundle_images", lambda _: [])
     monkeypatch.setattr(engine, "names", lambda *_, **__: [*pods])
     monkeypatch.setattr(engine.cli, "docker", lambda *_: "")

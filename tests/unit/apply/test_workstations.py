@@ -11,8 +11,8 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine, etcd_users
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers, images
-from citadelle.deploy.images import image_build, shipping
+from citadelle.deploy import containers
+from citadelle.deploy.images import availability, image_build, shipping
 from citadelle.model.cluster import Cluster
 
 
@@ -45,7 +45,7 @@ def test_images_that_run_are_not_made_anew(
     made, old = (f"citadelle/{stage}:{tag}" for stage, tag in (("pod", "a"), ("pod", "old")))
     container = engine.Container("pg1-net", image=made)
     monkeypatch.setattr(containers, "observe", lambda *_: ({"pg1-net": container}, {}))
-    monkeypatch.setattr(images, "known", lambda *_: {old})
+    monkeypatch.setattr(availability, "known", lambda *_: {old})
     monkeypatch.setattr(image_build, "owned", lambda *_: [made, old, "citadelle/tools:a"])
     monkeypatch.setattr(shipping, "contents", lambda *_: {})
     taken: list[object] = []

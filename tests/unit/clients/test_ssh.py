@@ -14,6 +14,7 @@ import pytest
 from citadelle.base import unix_sockets
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import ssh
+from citadelle.clients.ssh import connection
 from citadelle.model.topology.inventory import Machine
 
 SRV1 = Machine("srv1", ssh="admin@srv1")
@@ -22,7 +23,7 @@ SRV1 = Machine("srv1", ssh="admin@srv1")
 @pytest.fixture(autouse=True)
 def folder(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Keep the SSH connections in a folder of the test's own, whose path is short."""
-    monkeypatch.setattr(ssh, "SILENT_SECONDS", 0)
+    monkeypatch.setattr(connection, "SILENT_SECONDS", 0)
     with tempfile.TemporaryDirectory(dir="/tmp") as short:
         monkeypatch.setattr(tempfile, "tempdir", short)
         monkeypatch.setattr(unix_sockets, "FALLBACK", Path(short))
@@ -79,7 +80,7 @@ def test_local_command_runs_without_ssh() -> None:
 def test_sockets_avoid_an_unsuitable_tmpdir(folder, monkeypatch, name):
     monkeypatch.setattr(tempfile, "tempdir", str(folder / name))
 
-    assert ssh._control(SRV1).is_relative_to(folder / f"citadelle-{os.getuid()}")
+    assert connection._control(SRV1).is_relative_to(folder / f"citadelle-{os.getuid()}")
 
 
 def test_control_socket_fits_in_the_longest_accepted_tmpdir(folder, monkeypatch):
@@ -87,7 +88,7 @@ def test_control_socket_fits_in_the_longest_accepted_tmpdir(folder, monkeypatch)
     longest = Path(f"{folder}/".ljust(unix_sockets.MAX_FOLDER_BYTES, "x"))
     longest.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(longest))
-    control = ssh._control(SRV1)
+    control = connection._control(SRV1)
     control.parent.mkdir()
     missing_digits = 10 - len(str(os.getuid()))
 
@@ -100,4 +101,4 @@ def test_error_names_tmpdir_when_no_folder_suits(folder, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(folder / ("x" * 120)))
     monkeypatch.setattr(unix_sockets, "FALLBACK", folder / "absent")
     with pytest.raises(CitadelleError, match="TMPDIR de 48 caractères au plus"):
-        ssh._control(SRV1)
+        connection._control(SRV1)

@@ -13,8 +13,7 @@ from invoke.context import Context
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.commands.db import replication
-from citadelle.databases import imports
-from citadelle.databases.imports import Import, State, workers
+from citadelle.databases.imports import Import, State, subscription, workers
 from tests.unit import factory
 
 
@@ -39,7 +38,7 @@ def test_any_database_has_a_slot_of_its_own() -> None:
 
 def test_copy_that_hears_nothing_is_not_awaited_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
     """PostgreSQL counts no error when a worker cannot connect."""
-    monkeypatch.setattr(imports, "SILENT_SECONDS", -1)
+    monkeypatch.setattr(subscription, "SILENT_SECONDS", -1)
     monkeypatch.setattr(Import, "_here", lambda *_: "")
     monkeypatch.setattr(Import, "_there", Mock(side_effect=CitadelleError("injoignable")))
     monkeypatch.setattr(Import, "_state", lambda _: State(2, 1, 0, receives=False))

@@ -10,7 +10,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.deploy import images
-from citadelle.deploy.images import image_build, indexes
+from citadelle.deploy.images import availability, image_build, indexes, naming
 from tests.unit import factory
 
 EDITION = "20261230-0800"
@@ -28,11 +28,11 @@ def install(monkeypatch, tmp_path):
         settings = factory.topology(**variables).settings
         names = {images.bundle_name(stage, EDITION, settings) for stage in images.STAGES}
         labels = {images.EXTENSIONS_LABEL: ",".join(settings.pg_extensions)}
-        monkeypatch.setattr(images, "verified_ids", lambda: dict.fromkeys(names, "sha256:0"))
-        monkeypatch.setattr(images, "known", lambda *_: names)
+        monkeypatch.setattr(availability, "verified_ids", lambda: dict.fromkeys(names, "sha256:0"))
+        monkeypatch.setattr(availability, "known", lambda *_: names)
         monkeypatch.setattr(engine.images, "get", lambda _: engine.images.Image("", labels))
 
-    monkeypatch.setattr(images, "EDITION", tmp_path / "edition")
+    monkeypatch.setattr(naming, "EDITION", tmp_path / "edition")
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: {})
     monkeypatch.setattr(indexes, "read", Mock(side_effect=CitadelleError("aucune route")))
     monkeypatch.setattr(image_build, "_adopt", lambda *_: [])
@@ -74,7 +74,7 @@ def test_site_is_told_what_to_export(install):
 def test_images_of_other_sources_need_a_new_export(install, monkeypatch):
     """A partial bundle has brought the code without its images, so no variable would help."""
     install()
-    monkeypatch.setitem(images._contents(images.SOURCES), "pg", b"changed")
+    monkeypatch.setitem(naming._contents(naming.SOURCES), "pg", b"changed")
 
     said = refusal()
 
@@ -84,7 +84,7 @@ def test_images_of_other_sources_need_a_new_export(install, monkeypatch):
 
 def test_deleted_images_are_installed_again(install, monkeypatch):
     install()
-    monkeypatch.setattr(images, "known", lambda *_: {"autre/image:1"})
+    monkeypatch.setattr(availability, "known", lambda *_: {"autre/image:1"})
 
     assert "Relancez airgap-install" in refusal()
 

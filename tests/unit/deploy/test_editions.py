@@ -13,7 +13,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
 from citadelle.deploy import images
-from citadelle.deploy.images import debian, image_build, indexes
+from citadelle.deploy.images import availability, debian, image_build, indexes, naming
 from citadelle.model.cluster import Cluster
 from tests.unit import factory
 
@@ -25,10 +25,10 @@ EARLIER, LATER = "20261101-0800", "20261201-0800"
 def edition(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a temporary edition file, so that this checkout's own is left alone."""
     path = tmp_path / "build" / "edition"
-    monkeypatch.setattr(images, "EDITION", path)
+    monkeypatch.setattr(naming, "EDITION", path)
     monkeypatch.setattr(image_build, "CONTEXT", tmp_path / "images")
     monkeypatch.setattr(image_build, "WHEELS", tmp_path / "wheels")
-    monkeypatch.setattr(images, "VERIFIED_FILE", tmp_path / "verifiees.json")
+    monkeypatch.setattr(availability, "VERIFIED_FILE", tmp_path / "verifiees.json")
     monkeypatch.setattr(debian, "identity", lambda _: "base@sha256:1")
     monkeypatch.setattr(engine.api, "inspect", lambda *_, **__: [{}])  # no name is taken
     return path
@@ -88,8 +88,8 @@ def test_latest_complete_edition_is_chosen(
     """The latest edition that has all of its images is chosen."""
     set_edition(edition, current)
     noted = {name: "sha256:1" for name in present if name.startswith("citadelle-airgap/")}
-    images.VERIFIED_FILE.write_text(json.dumps(noted))
-    monkeypatch.setattr(images, "known", lambda *_: present)
+    availability.VERIFIED_FILE.write_text(json.dumps(noted))
+    monkeypatch.setattr(availability, "known", lambda *_: present)
 
     assert images.latest_edition(TOPOLOGY) == expected
     whole = [one for one in (cluster_images(expected), bundle_images(expected)) if one <= present]
@@ -103,7 +103,7 @@ def test_new_images_are_in_force_at_the_end(
     built: list[str] = []
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
-    monkeypatch.setattr(images, "known", lambda *_: set())
+    monkeypatch.setattr(availability, "known", lambda *_: set())
     monkeypatch.setattr(indexes, "read", lambda _: [])
     monkeypatch.setattr(engine.cli, "docker", lambda *argv, **_: built.append(" ".join(argv) + " "))
     image_build.renew(certified_cluster, Steps())
@@ -129,7 +129,7 @@ def test_failed_build_changes_nothing(
 
     monkeypatch.setattr(debian, "base_image", lambda *_: "base")
     monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
-    monkeypatch.setattr(images, "known", lambda *_: set())
+    monkeypatch.setattr(availability, "known", lambda *_: set())
     monkeypatch.setattr(engine.cli, "docker", docker)
     with pytest.raises(CitadelleError, match="miroir"):
         image_build.renew(certified_cluster, Steps())
@@ -144,7 +144,7 @@ def test_images_of_earlier_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine.images, "get", lambda _: Image("sha256:3", {"bundle": "sha256:1"}))
     listing = {kept: "sha256:1", gone: "sha256:1", "autre:1": "sha256:2"}
     monkeypatch.setattr(engine.images, "identifiers", lambda: listing)
-    images.VERIFIED_FILE.write_text(json.dumps({kept: "sha256:1"}))
+    availability.VERIFIED_FILE.write_text(json.dumps({kept: "sha256:1"}))
 
     assert images.earlier_bundle_images(["citadelle/pod:vieux"]) == [gone]
 
@@ -164,7 +164,7 @@ def test_interrupted_build_goes_on(
 ) -> None:
     """The images that are already built took minutes to make."""
     begun = f"{datetime.now(UTC) - age:%Y%m%d-%H%M}"
-    monkeypatch.setattr(images, "known", lambda *_: cluster_images(begun, stages))
+    monkeypatch.setattr(availability, "known", lambda *_: cluster_images(begun, stages))
 
     assert (image_build._new_edition(TOPOLOGY) == begun) is resumed
 
@@ -179,6 +179,6 @@ def test_running_edition_is_kept_unless_only_a_bundle_has_the_new_image(changed,
     if changed:
         running.add(f"citadelle/watch:0123456789ab-{LATER}")
     if bundle:
-        images.VERIFIED_FILE.write_text(json.dumps(dict.fromkeys(bundle_images(EARLIER), "")))
+        availability.VERIFIED_FILE.write_text(json.dumps(dict.fromkeys(bundle_images(EARLIER), "")))
 
     assert images.latest_edition(TOPOLOGY, running, running) == expected

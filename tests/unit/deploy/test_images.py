@@ -17,7 +17,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.engine.images import Image
 from citadelle.deploy import images
-from citadelle.deploy.images import debian, image_build
+from citadelle.deploy.images import availability, debian, image_build, naming
 from citadelle.deploy.images.dockerfile import Dockerfile
 from tests.unit import factory
 
@@ -28,9 +28,9 @@ TOPOLOGY = factory.topology()
 def sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a copy of the sources that may be changed."""
     copy = tmp_path / "docker"
-    shutil.copytree(images.SOURCES, copy, ignore=shutil.ignore_patterns("__pycache__"))
-    monkeypatch.setattr(images, "SOURCES", copy)
-    monkeypatch.setattr(images, "_contents", images._contents.__wrapped__)  # as in a new command
+    shutil.copytree(naming.SOURCES, copy, ignore=shutil.ignore_patterns("__pycache__"))
+    monkeypatch.setattr(naming, "SOURCES", copy)
+    monkeypatch.setattr(naming, "_contents", naming._contents.__wrapped__)  # as in a new command
     return copy
 
 
@@ -65,30 +65,30 @@ def test_what_is_no_source_changes_nothing(sources: Path, name: str) -> None:
     ],
 )
 def test_a_source_changes_the_tags_of_the_images_that_hold_it(sources, name, stages):
-    before = images._contents(sources)
+    before = naming._contents(sources)
     with (sources / name).open("a") as file:
         file.write("# A comment.\n")
-    after = images._contents(sources)
+    after = naming._contents(sources)
 
     assert [stage for stage in images.STAGES if after[stage] != before[stage]] == stages.split()
 
 
 def test_every_source_is_in_an_image():
-    recipe = Dockerfile((images.SOURCES / "Dockerfile").read_text())
+    recipe = Dockerfile((naming.SOURCES / "Dockerfile").read_text())
     patterns = recipe.copied(*images.STAGES, "pgdg")
-    copied = {path for pattern in patterns for path in images.SOURCES.glob(pattern)}
-    left = [one for one in images._sources(images.SOURCES) if not copied & {one, *one.parents}]
+    copied = {path for pattern in patterns for path in naming.SOURCES.glob(pattern)}
+    left = [one for one in naming._sources(naming.SOURCES) if not copied & {one, *one.parents}]
 
     assert {one.name for one in left} == {"Dockerfile", "requirements.in", "requirements.lock"}
 
 
 def test_testing_s_packages_are_never_older_than_they_were() -> None:
     """The expiry of testing's index is not checked, so a mirror could replay an old one."""
-    recipe = (images.SOURCES / "Dockerfile").read_text()
-    pins = (images.SOURCES / "apt" / "forky.pref").read_text()
+    recipe = (naming.SOURCES / "Dockerfile").read_text()
+    pins = (naming.SOURCES / "apt" / "forky.pref").read_text()
     packages = re.findall(r"^Package: ([^*\n]+)$", pins, re.MULTILINE)[0].split()
 
-    assert "check-valid-until=no" in (images.SOURCES / "apt" / "add-testing").read_text()
+    assert "check-valid-until=no" in (naming.SOURCES / "apt" / "add-testing").read_text()
     assert packages
     # pgBackRest's own package says which version of that library it needs.
     assert {*packages} - {"libxml2-16"} == {*re.findall(r"([\w-]+) \(>= \${\w+_MINIMUM}\)", recipe)}
@@ -99,7 +99,7 @@ def test_pooler_tracks_what_postgresql_announces() -> None:
 
     One that is only tracked leaks to other clients.
     """
-    library = (images.SOURCES / "extension" / "settings.c").read_text()
+    library = (naming.SOURCES / "extension" / "settings.c").read_text()
     pooler = (ROOT / "config" / "pgbouncer" / "pgbouncer.ini.j2").read_text()
     [(tracked, parts)] = re.findall(r"track_extra_parameters = (.+){% for .+\((\d+)\)", pooler)
     [announced] = re.findall(r"tracked\[\] = {([^}]+)}", library)
@@ -108,7 +108,7 @@ def test_pooler_tracks_what_postgresql_announces() -> None:
     built_in += ["IntervalStyle", "scram_iterations", "standard_conforming_strings", "TimeZone"]
 
     assert sorted(re.findall(r'"(\w+)"', announced)) == sorted([*built_in, *tracked.split(", ")])
-    assert f"#define PARTS {parts}\n" in (images.SOURCES / "extension/descriptions.c").read_text()
+    assert f"#define PARTS {parts}\n" in (naming.SOURCES / "extension/descriptions.c").read_text()
 
 
 DIGEST = "debian@sha256:" + "0" * 64
@@ -176,14 +176,14 @@ def added_tags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     )
     monkeypatch.setattr(engine.images, "identifiers", lambda *_: {image: "sha256:1"})
     monkeypatch.setattr(image_build, "_labels", lambda *_: {})
-    monkeypatch.setattr(images, "VERIFIED_FILE", tmp_path / "verifiees.json")
+    monkeypatch.setattr(availability, "VERIFIED_FILE", tmp_path / "verifiees.json")
     return told
 
 
 def adopt(**identifiers: str) -> None:
     """Record these image identifiers as airgap-install does, then adopt the images."""
     noted = {images.bundle_name(stage): one for stage, one in identifiers.items()}
-    images.VERIFIED_FILE.write_text(json.dumps(noted))
+    availability.VERIFIED_FILE.write_text(json.dumps(noted))
     image_build._adopt(factory.cluster(), Steps())
 
 

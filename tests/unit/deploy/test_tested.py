@@ -8,7 +8,7 @@ from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import engine
 from citadelle.deploy import images
-from citadelle.deploy.images import freshness, image_build, packages
+from citadelle.deploy.images import availability, freshness, image_build, packages
 from citadelle.deploy.images.packages import Package
 from tests.unit import factory
 
@@ -31,8 +31,8 @@ def test_build_warns_once_about_an_untested_version(tmp_path, monkeypatch, capsy
     """The warning appears once, however many images hold the package."""
     name, version = package.split()
     monkeypatch.setattr(image_build, "follow_edition", lambda _: None)
-    monkeypatch.setattr(images, "verified_ids", dict)
-    monkeypatch.setattr(images, "known", lambda _: set())
+    monkeypatch.setattr(availability, "verified_ids", dict)
+    monkeypatch.setattr(availability, "known", lambda _: set())
     monkeypatch.setattr(images, "missing", lambda _: [])
     monkeypatch.setattr(engine.images, "get", lambda _: SimpleNamespace(id="sha256:1"))
     monkeypatch.setattr(packages, "installed", lambda _: [Package("deb", name, version)])

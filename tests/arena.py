@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from citadelle.apply import bootstrap, readiness
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, home
 from citadelle.lab import sandbox
 from citadelle.model.cluster import Cluster

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import psycopg
 import yaml
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.model.cluster import Cluster
 from tests import operator

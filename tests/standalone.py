@@ -4,7 +4,7 @@ import os
 import secrets
 from contextlib import contextmanager
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import UNLISTED, Bind, Confined, Tmpfs, Volume

@@ -30,7 +30,8 @@ from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.backup import backups
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain, wait_until
+from citadelle.base.progress import console, plain
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.databases import access, collations, declared, extensions
 from citadelle.deploy import compose, images, reloadable, site_authorities, validate

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from citadelle.apply.plan.planner import Plan
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, ldap_probe
 from citadelle.clients.ldap_probe import Call
 from citadelle.clients.oneoff.confined import Confined

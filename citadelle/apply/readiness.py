@@ -8,7 +8,8 @@ from functools import partial
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain, wait_progressing, wait_until
+from citadelle.base.progress import Steps, console, plain
+from citadelle.base.waiting import wait_progressing, wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers

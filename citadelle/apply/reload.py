@@ -19,7 +19,7 @@ from citadelle.apply.plan import desired, observed, parameters
 from citadelle.apply.plan.actions import Action
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, https, pgbouncer, postgres
 from citadelle.clients.postgres import SSL_REQUEST
 from citadelle.clients.prometheus import Prometheus

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.apply import bootstrap, readiness
-from citadelle.base.progress import wait_progressing
+from citadelle.base.waiting import wait_progressing
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
 from citadelle.model.problem import joined

@@ -8,7 +8,8 @@ because a restart policy only covers containers that have run (moby/moby, issue 
 from __future__ import annotations
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, wait_until
+from citadelle.base.progress import Steps, console
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster

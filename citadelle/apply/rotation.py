@@ -19,7 +19,8 @@ from citadelle.apply.plan import planner
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain, wait_until
+from citadelle.base.progress import Steps, console, plain
+from citadelle.base.waiting import wait_until
 from citadelle.clients import etcd_users, pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts

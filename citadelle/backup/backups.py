@@ -15,7 +15,8 @@ from citadelle.backup.repository import Clock, Repository, format_time
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import NODES
 from citadelle.base.numbers import count, duration, quantity
-from citadelle.base.progress import Steps, printable, table, wait_advancing
+from citadelle.base.progress import Steps, printable, table
+from citadelle.base.waiting import wait_advancing
 from citadelle.clients import engine, locks, pgbackrest, postgres
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.patroni import Patroni

@@ -11,7 +11,7 @@ import psycopg
 from psycopg.pq import ExecStatus
 
 from citadelle import pki
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import timeouts
 from citadelle.model.topology import Endpoint

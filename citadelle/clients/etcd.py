@@ -16,7 +16,7 @@ from typing import Any
 import httpx
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology

@@ -7,7 +7,8 @@ from contextlib import suppress
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, wait_until
+from citadelle.base.progress import console
+from citadelle.base.waiting import wait_until
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.model.catalog import Slot
 from citadelle.model.parsing.quoting import literal

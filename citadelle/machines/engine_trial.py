@@ -6,7 +6,8 @@ import socket
 from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import UNLISTED, Confined, labels, owned
 from citadelle.deploy import images

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 import yaml
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy import render

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import httpx
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Mount
 from tests.confined import Confined

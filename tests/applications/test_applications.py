@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients.patroni import Patroni
 from tests.applications._applications import ALL, Application
 from tests.applications._operator import succeed

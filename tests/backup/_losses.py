@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from citadelle.backup import repository
 from citadelle.backup.restore_source import REPOSITORY_PATH
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from tests.backup._local_repository import HOME, PAUSE, PRIMARY, LocalRepository
 
 COPY, SNAPSHOT = f"{HOME}/copy", f"{HOME}/snapshot"

@@ -12,7 +12,7 @@ import time
 
 import jinja2
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import UNLISTED, Bind, Confined, Tmpfs

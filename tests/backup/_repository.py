@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from citadelle import pki
 from citadelle.apply import teardown
 from citadelle.backup import backups
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, pgbackrest
 from citadelle.clients.oneoff import prune_guard
 from citadelle.clients.oneoff.confined import owned

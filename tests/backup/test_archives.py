@@ -8,7 +8,7 @@ import pyrage
 import pytest
 
 from citadelle.backup.restore_source import Source
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbackrest
 from citadelle.deploy import images
 from tests.backup._repository import PLACE, damaged, refused, shell, sql, take

@@ -11,7 +11,8 @@ import pytest
 from citadelle.apply import bootstrap, teardown
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbackrest
 from citadelle.observe import status
 from citadelle.recovery.restore import in_place, side_copy

@@ -10,7 +10,8 @@ from contextlib import contextmanager
 import pytest
 
 from citadelle.backup import backups
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbackrest
 from citadelle.lab import restore_drill
 from citadelle.model.cluster import Cluster

@@ -11,7 +11,8 @@ import pytest
 
 from citadelle.backup import backups, fetch
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster

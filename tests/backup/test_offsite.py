@@ -15,7 +15,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.deploy.images import image_build
 from tests.backup import _minio, _sftp
 from tests.backup._offsite import COPY, FOLDER, SECONDS, Site, encrypted

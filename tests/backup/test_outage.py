@@ -10,7 +10,7 @@ import pytest
 
 from citadelle.apply import readiness
 from citadelle.backup import backups, repository
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.load import cluster_checks

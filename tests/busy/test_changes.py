@@ -10,7 +10,7 @@ from dotenv import dotenv_values
 
 from citadelle import pki
 from citadelle.apply.plan import planner
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.oneoff import volume_files

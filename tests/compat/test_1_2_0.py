@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from citadelle import pki
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home, version
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from citadelle.base.pages import REPORTS
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home, version
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._dumps import loaded_rows, masked_dump

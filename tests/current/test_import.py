@@ -9,7 +9,7 @@ from subprocess import CompletedProcess
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql

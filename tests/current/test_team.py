@@ -12,7 +12,7 @@ import pytest
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.backup import vault
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, pgbouncer
 from citadelle.deploy import secret_scan

@@ -3,7 +3,7 @@
 import itertools
 from types import SimpleNamespace
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.parsing.quoting import identifier, literal

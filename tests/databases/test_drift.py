@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from citadelle.audit.controls import roles
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import drift

@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import pgbouncer
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.network import pools

@@ -11,7 +11,7 @@ from psycopg.conninfo import make_conninfo
 
 from citadelle.apply import readiness
 from citadelle.audit.controls import replication, roles
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.parsing.quoting import literal

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pyrage
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from tests.operator import started
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.lengthy]

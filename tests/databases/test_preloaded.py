@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.audit.controls import parameters, roles
 from citadelle.audit.reads import fresh
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from tests.operator import change_env
 
 FILE = "databases:\n  mesures: {extensions: [pg_cron, pg_partman, timescaledb]}\n"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from citadelle import pki
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.deploy import delivery

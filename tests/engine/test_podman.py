@@ -5,7 +5,7 @@ import json
 import pytest
 
 from citadelle.audit.runner import FAILURES
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import DISPOSABLE_VARIABLE
 from citadelle.clients.ssh import tunnel
 from citadelle.deploy import images

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.clients.haproxy import REFUSED_ADDRESS
 from citadelle.model.cluster import Cluster

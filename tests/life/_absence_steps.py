@@ -1,6 +1,6 @@
 """The steps that take a node or the preferred site away, and bring it back later."""
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from tests.life._steps import FAILBACK, KINDS, PREFERRED_SITE, QUICK, SLOW, step, take_over, when
 
 # These steps need every node, or another one than those that may be left.

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pyrage
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from tests.life import _checks
 from tests.life._model import APP, READER, SECOND, Database

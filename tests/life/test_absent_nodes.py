@@ -10,7 +10,8 @@ import pytest
 import yaml
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import haproxy, postgres
 from citadelle.deploy import containers
 from citadelle.observe import absence

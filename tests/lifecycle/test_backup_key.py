@@ -20,7 +20,8 @@ from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.backup import backups, keys, repository, vault
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, engine, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from citadelle import pki
 from citadelle.apply.nodes import etcd_member
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.deploy.images import image_build
 from citadelle.observe import status

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import ssh
 from citadelle.clients.patroni import Patroni

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Interface
 from pathlib import Path
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.deploy.images import debian
 from citadelle.model.settings import Settings
 from tests.machine import COMMAND_SECONDS, PATH, POWERED, child, held

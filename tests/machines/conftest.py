@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle import pki
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.lab import sandbox
 from citadelle.model import env
 from citadelle.model.cluster import Cluster

@@ -9,7 +9,7 @@ import re
 import pytest
 
 from citadelle import pki
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.ssh import tunnel

@@ -14,7 +14,8 @@ import psycopg
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.prometheus import Prometheus

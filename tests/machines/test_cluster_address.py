@@ -22,7 +22,7 @@ from citadelle.apply import reload
 from citadelle.apply.nodes import etcd_member
 from citadelle.audit.controls.containers import VIP_CONTROLS
 from citadelle.audit.reads import fresh
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine
 from citadelle.deploy import containers
 from citadelle.lab.faults.fault import unreachable_delay

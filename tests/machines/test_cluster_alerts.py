@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy import images

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from citadelle.apply import readiness
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import run

@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.lab.faults import run
 from citadelle.model.cluster import Cluster

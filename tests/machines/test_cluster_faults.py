@@ -11,7 +11,8 @@ import pytest
 from citadelle import pki
 from citadelle.apply.nodes import etcd_member, join
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers

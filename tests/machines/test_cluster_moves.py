@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from citadelle.backup import backups
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, pgbackrest
 from citadelle.clients.oneoff import disk_volumes
 from citadelle.clients.prometheus import Prometheus

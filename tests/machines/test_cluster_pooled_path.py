@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.machines.pooled_path import VARIABLE
 from citadelle.model.cluster import Cluster

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster

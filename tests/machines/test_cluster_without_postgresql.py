@@ -5,7 +5,7 @@ import json
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running

@@ -5,7 +5,7 @@ It runs after the other tests of the cluster, since it leaves its nodes on other
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import pgbackrest
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import placement

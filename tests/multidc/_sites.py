@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import psycopg
 
 from citadelle.apply import readiness
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.lab.faults import containers

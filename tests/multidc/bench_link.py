@@ -8,7 +8,7 @@ import time
 import pytest
 
 from citadelle.backup import backups
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.lab.wan import emulation
 from citadelle.lab.wan.link import Link

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.model.cluster import Cluster
 from tests.multidc._sites import Sites
 from tests.probes import https

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, pgbouncer
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.result import Result

@@ -2,7 +2,8 @@
 
 import pytest
 
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.lab.faults import cleanup, containers, drills, run
 from citadelle.lab.faults.catalogue import unsteady

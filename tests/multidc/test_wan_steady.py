@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import etcd
 from citadelle.lab.wan import emulation, stability
 from citadelle.lab.wan.link import Link

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.deploy.images import STAGES, VERIFIED_FILE
 from tests.machine import Machine
 from tests.offline.conftest import BUNDLE, TARGET

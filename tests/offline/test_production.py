@@ -13,7 +13,7 @@ import shutil
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.lab import sandbox
 from citadelle.lab.wire.receivers import ALERT_SERVERS_SCRIPT
 from citadelle.model.env import env_file

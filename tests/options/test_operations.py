@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from citadelle.backup import backups
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.databases import slots

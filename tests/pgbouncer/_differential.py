@@ -9,7 +9,7 @@ import re
 import struct
 from collections import Counter
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from tests.probes.wire_client import DESCRIBE_PORTAL, EXECUTE, SYNC, Client, bind, parse
 
 CLIENTS = 3

@@ -8,7 +8,7 @@ import struct
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, pgbouncer
 from tests.laboratory import PGBOUNCER
 from tests.pgbouncer._differential import await_replay

@@ -5,7 +5,7 @@ from __future__ import annotations
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import psycopg
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 
 SECONDS = 180

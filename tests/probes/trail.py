@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.model.cluster import Cluster
 from citadelle.observe import trail
 from citadelle.observe.trail import Event

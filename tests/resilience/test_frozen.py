@@ -7,7 +7,7 @@ import time
 import pytest
 
 from citadelle.apply import readiness
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.haproxy import READ_ONLY, Routing
 from citadelle.model.cluster import Cluster

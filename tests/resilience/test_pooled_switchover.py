@@ -11,7 +11,7 @@ import pytest
 from psycopg_pool import ConnectionPool
 
 from citadelle.apply import readiness
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from tests.operator import invoke
 from tests.probes.wire_client import Client

@@ -12,7 +12,7 @@ import pytest
 
 from citadelle.apply import bootstrap, readiness
 from citadelle.apply.nodes import etcd_member
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbouncer
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.deploy import compose, containers

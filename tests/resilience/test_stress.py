@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.lab.load.load import Load
 from citadelle.lab.load.load_plan import PATHS, LoadPlan

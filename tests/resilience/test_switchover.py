@@ -15,7 +15,7 @@ import pytest
 
 from citadelle.apply import readiness
 from citadelle.apply.switchover import resume_timer
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, engine, pgbouncer
 from citadelle.clients.patroni import Patroni

@@ -16,7 +16,8 @@ import pytest
 from citadelle.apply import readiness
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni

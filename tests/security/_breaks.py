@@ -9,7 +9,7 @@ from pathlib import Path
 
 from citadelle import pki
 from citadelle.audit.controls.dcs import LEASES
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.etcd_users import PATRONI_ROLE, READWRITE

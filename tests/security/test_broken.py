@@ -6,7 +6,7 @@ import pytest
 
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.model.cluster import Cluster
 from tests.security import _breaks
 from tests.security._breaks import Break

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.haproxy import Routing
 from citadelle.model.cluster import Cluster

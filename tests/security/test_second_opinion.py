@@ -11,7 +11,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.deploy import images
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.listeners import LISTENERS, Listener, Protocol

@@ -7,7 +7,7 @@ import secrets
 from contextlib import contextmanager
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.deploy import images
 from citadelle.deploy.images import debian, image_build

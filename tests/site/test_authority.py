@@ -10,7 +10,7 @@ import pytest
 
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.reads import fresh
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.clients.prometheus import Prometheus
 from tests.authority import Site

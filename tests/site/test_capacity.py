@@ -8,7 +8,7 @@ import pytest
 from citadelle.apply import readiness
 from citadelle.apply.plan import engine_limits
 from citadelle.backup import backups
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.clients.oneoff import prune_guard
 from citadelle.clients.patroni import Patroni

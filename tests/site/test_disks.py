@@ -10,7 +10,7 @@ from citadelle.apply import readiness
 from citadelle.audit.controls import containers
 from citadelle.audit.reads import fresh
 from citadelle.backup import repository
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus

@@ -17,7 +17,7 @@ import pytest
 from citadelle.apply import bootstrap, readiness
 from citadelle.audit.controls import trail as control
 from citadelle.audit.reads import fresh
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, https
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.prometheus import Prometheus

@@ -10,7 +10,7 @@ import pytest
 from citadelle.audit import reads
 from citadelle.audit.controls import CONTROLS
 from citadelle.base.pages import REPORTS
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine
 from citadelle.model.network import ldap_auth
 from citadelle.observe import trail

@@ -10,7 +10,7 @@ import re
 import time
 from dataclasses import dataclass
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients.prometheus import FIRING
 
 DAY = 86400

@@ -17,7 +17,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, postgres
 from citadelle.clients.prometheus import Prometheus

@@ -6,7 +6,7 @@ from threading import Event
 import psycopg
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 
 pytestmark = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import httpx
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy.context import JOBS
 from citadelle.model.cluster import Cluster

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import ROOT
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster

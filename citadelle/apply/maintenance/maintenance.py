@@ -21,7 +21,7 @@ from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action
 from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, ssh
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.ssh import Sudo

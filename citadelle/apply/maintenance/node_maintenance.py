@@ -12,7 +12,7 @@ from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni

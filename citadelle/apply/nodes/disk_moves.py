@@ -14,7 +14,8 @@ from datetime import UTC, datetime
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_progressing
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_progressing
 from citadelle.clients import engine, etcd
 from citadelle.clients.oneoff import disk_volumes, prune_guard
 from citadelle.clients.oneoff.confined import labels, owned

@@ -11,7 +11,7 @@ import yaml
 
 from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_advancing
+from citadelle.base.waiting import wait_advancing
 from citadelle.clients import etcd, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import render

@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain, wait_until
+from citadelle.base.progress import Steps, console, plain
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.etcd import Etcd, EtcdError, as_root
 from citadelle.clients.oneoff import namespace, volume_files

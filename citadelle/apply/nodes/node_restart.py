@@ -27,7 +27,8 @@ from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions, DrainTi
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain, wait_until
+from citadelle.base.progress import Steps, console, plain
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer, pgbouncer_batch, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.pgbouncer import CONSOLE, NOT_PAUSED, PAUSE_TOKEN, SOCKET_DIRECTORY, Database
 from citadelle.model.parsing.quoting import console_word

@@ -24,10 +24,11 @@ from citadelle.apply.nodes import etcd_member
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import Pause
-from citadelle.base import progress
+from citadelle.base import progress, waiting
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, quantity, size
-from citadelle.base.progress import Steps, console, printable, wait_until
+from citadelle.base.progress import Steps, console, printable
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
@@ -270,7 +271,7 @@ def _poll_members(
         chosen = target or choose(cluster.topology, members)
         if _low_lag(members.get(chosen, {})) or time.monotonic() > deadline:
             return seen, members, chosen
-        time.sleep(progress.POLL_SECONDS)  # until Patroni's next round
+        time.sleep(waiting.POLL_SECONDS)  # until Patroni's next round
 
 
 def _cluster(patroni: Patroni, leader: str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients.engine import api, cli, hosts, images, podman
 from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 

@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import IO
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import POLL_SECONDS, Steps
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import POLL_SECONDS
 from citadelle.clients import engine
 from citadelle.model.topology.inventory import HERE, Machine
 

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.base.progress import Steps, console, wait_until
+from citadelle.base.progress import Steps, console
+from citadelle.base.waiting import wait_until
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import containers, partitions
 from citadelle.lab.faults.containers import pod

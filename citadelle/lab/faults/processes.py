@@ -12,7 +12,7 @@ from datetime import datetime
 
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.machines.data_volumes import PGDATA
 

@@ -12,8 +12,9 @@ from datetime import UTC, datetime
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_progressing, wait_until
+from citadelle.base.progress import Steps
 from citadelle.base.signals import terminated_as_interrupted, uninterrupted
+from citadelle.base.waiting import wait_progressing, wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus

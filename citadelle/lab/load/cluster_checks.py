@@ -13,7 +13,7 @@ from citadelle.apply import readiness
 from citadelle.backup import backups, repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
-from citadelle.base.progress import wait_advancing, wait_until
+from citadelle.base.waiting import wait_advancing, wait_until
 from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.load.ledger_table import READ_SECONDS

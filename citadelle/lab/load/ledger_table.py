@@ -14,7 +14,7 @@ from uuid import UUID, uuid4
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect
 from citadelle.lab.load.ledger import Key
 from citadelle.lab.load.session import Connection, TimeoutConnection

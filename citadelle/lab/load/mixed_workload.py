@@ -17,7 +17,7 @@ from uuid import UUID, uuid4
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.load import cluster_checks

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.oneoff import namespace
 from citadelle.clients.oneoff.confined import labels, owned

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, labels
 from citadelle.deploy import images

@@ -20,7 +20,8 @@ from psycopg import sql
 from citadelle.apply import readiness
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, https
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff.confined import Confined, labels

@@ -19,7 +19,8 @@ from citadelle.apply.degraded import missed_restore
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, wait_until
+from citadelle.base.progress import Steps, console
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff.disk_volumes import store

@@ -20,7 +20,8 @@ from citadelle.apply import dynamic_config
 from citadelle.apply.nodes import election
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.base.progress import Steps, console, wait_until
+from citadelle.base.progress import Steps, console
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni

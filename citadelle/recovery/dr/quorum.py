@@ -21,7 +21,7 @@ import yaml
 from citadelle import pki
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.etcd import Etcd, EtcdError, key_of, prefix, range_of
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels

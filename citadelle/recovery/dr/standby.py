@@ -19,7 +19,8 @@ from citadelle.backup import timelines
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
-from citadelle.base.progress import console, wait_advancing
+from citadelle.base.progress import console
+from citadelle.base.waiting import wait_advancing
 from citadelle.clients import engine, etcd, postgres
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume
 from citadelle.machines.data_volumes import DATA, PGDATA

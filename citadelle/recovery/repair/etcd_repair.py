@@ -9,7 +9,8 @@ from contextlib import suppress
 from citadelle.apply import applied, bootstrap
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import etcd
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.databases import declared, state

@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from citadelle.apply import bootstrap, dynamic_config, readiness
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, pgbackrest, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni

@@ -21,7 +21,8 @@ from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS, LOADER
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain, wait_advancing
+from citadelle.base.progress import Steps, console, plain
+from citadelle.base.waiting import wait_advancing
 from citadelle.clients import engine, locks
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql

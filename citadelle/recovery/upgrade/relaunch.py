@@ -14,7 +14,8 @@ from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.pause import Pause
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, wait_until
+from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, haproxy, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni

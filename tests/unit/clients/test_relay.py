@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import ssh
 from citadelle.clients.ssh import relay, tunnel
 from citadelle.model.topology.inventory import Machine

@@ -20,7 +20,7 @@ from citadelle.apply import applied, teardown
 from citadelle.base import files
 from citadelle.base.errors import BusyError
 from citadelle.base.needs import LOADER
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import HOME_VARIABLE, ROOT, Home
 from citadelle.clients import locks
 from citadelle.clients.ssh import operator_lock

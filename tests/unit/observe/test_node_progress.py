@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from citadelle.base import progress
+from citadelle.base import waiting
 from citadelle.base.errors import CitadelleError
 from citadelle.observe import node_progress
 from tests.unit.factory import CLUSTER
@@ -15,8 +15,8 @@ from tests.unit.factory import CLUSTER
 @pytest.fixture(autouse=True)
 def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     """Poll without sleeping, and give errors no grace period."""
-    monkeypatch.setattr(progress, "POLL_SECONDS", 0)
-    monkeypatch.setattr(progress, "ERROR_GRACE_SECONDS", 0)
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0)
+    monkeypatch.setattr(waiting, "ERROR_GRACE_SECONDS", 0)
 
 
 def _wait(monkeypatch: pytest.MonkeyPatch, *copies: str) -> None:

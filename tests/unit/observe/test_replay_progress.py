@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.base import progress
+from citadelle.base import waiting
 from citadelle.base.errors import CitadelleError
 from citadelle.observe import node_progress
 
@@ -15,8 +15,8 @@ def wait_end_time(monkeypatch, processes):
     """Return when a wait of 90 s ends, for a node that is healthy after an hour."""
     slept = []
     clock = SimpleNamespace(monotonic=lambda: len(slept), sleep=slept.append)
-    monkeypatch.setattr(progress, "time", clock)
-    progress.wait_progressing(
+    monkeypatch.setattr(waiting, "time", clock)
+    waiting.wait_progressing(
         lambda: f"pg1 arrêté depuis {len(slept)} s" if len(slept) < 3600 else None,
         lambda: node_progress.parse_markers(processes(len(slept))),
         "Sain",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from citadelle.apply.nodes import etcd_member
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients.etcd import Etcd
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.containers import pod

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.lab.faults import containers, processes
 from citadelle.lab.faults.fault import FAILOVER_HOLD_SECONDS, REBUILD_SECONDS, Fault, FaultContext

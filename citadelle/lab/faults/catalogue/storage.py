@@ -5,7 +5,7 @@ from __future__ import annotations
 from citadelle.backup import backups
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.oneoff import volume_files
 from citadelle.lab.faults import containers, processes

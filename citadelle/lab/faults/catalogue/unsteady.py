@@ -12,7 +12,7 @@ import psycopg
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, etcd, haproxy, postgres
 from citadelle.lab.faults import background, containers, partitions, processes
 from citadelle.lab.faults.fault import FROZEN_GAP_SECONDS, REBUILD_SECONDS, Fault, FaultContext

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from log import log_keeper as keeper
 
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from tests.unit.docker.log_lab import TRAIL, line, write

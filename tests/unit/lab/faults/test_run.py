@@ -9,7 +9,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from citadelle.base import progress, signals
+from citadelle.base import signals, waiting
 from citadelle.base.errors import CitadelleError
 from citadelle.lab.faults import cleanup, run
 from citadelle.lab.faults.fault import FaultContext
@@ -33,7 +33,7 @@ STEPS = [
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the waits that only a real cluster needs."""
-    monkeypatch.setattr(progress, "POLL_SECONDS", 0.001)
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.001)
     monkeypatch.setattr(run, "TAIL_SECONDS", 0.0)
     monkeypatch.setattr(run, "READY_SECONDS", 0.01)
 

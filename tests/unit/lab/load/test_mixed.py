@@ -11,7 +11,7 @@ from uuid import UUID
 import psycopg
 import pytest
 
-from citadelle.base import progress
+from citadelle.base import waiting
 from citadelle.lab.load import cluster_checks, mixed_workload, session
 from citadelle.lab.load.mixed_databases import BATCHES, REPORTS, Databases
 from citadelle.lab.load.result import ClientReport
@@ -55,7 +55,7 @@ class Server:
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     """Replace everything that reaches a cluster, and check that no connection stays open."""
     found = Server()
-    monkeypatch.setattr(progress, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(session, "with_timeout", lambda _expired: found)
     for name in ("_create_tables", "_spread_checkpoint"):
         monkeypatch.setattr(mixed_workload, name, lambda _: None)

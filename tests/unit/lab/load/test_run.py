@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.lab.load import run
 from citadelle.lab.load.ledger import Ledger, Verdict, compare

@@ -9,7 +9,7 @@ from typing import cast
 
 import pytest
 
-from citadelle.base import progress
+from citadelle.base import waiting
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
@@ -67,7 +67,7 @@ def run(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[[Taps], dic
     """Return a function that captures an empty scenario."""
 
     def capture_nothing(taps: Taps) -> dict[str, Path]:
-        monkeypatch.setattr(progress, "POLL_SECONDS", 0.001)
+        monkeypatch.setattr(waiting, "POLL_SECONDS", 0.001)
         monkeypatch.setattr(capture, "_open", taps.open)
         monkeypatch.setattr(engine.cli, "docker", taps.docker)
         with capturing(factory.cluster(Home(tmp_path)), tmp_path, LAST) as found:

@@ -12,7 +12,7 @@ from pathlib import Path
 from citadelle.airgap import archives, debs, disk_space, manual, sbom, source, wheels
 from citadelle.airgap.rpms import FOLDER as RPMS
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, warn
 from citadelle.base.workspace import ROOT
 from citadelle.deploy.images import image_build
 from citadelle.model.topology import Topology
@@ -77,8 +77,8 @@ def write_debs(build: BundleBuild) -> None:
 def copy_rpms(build: BundleBuild) -> None:
     """Copy the output of ``invoke airgap.rpms``: its lists, and any packages that it downloaded."""
     if not any(RPMS.rglob("*.txt")):
-        console.print(
-            "  [yellow]![/] Pas de RPM : dist/rpms est vide. Pour des machines RHEL, lancez "
+        warn(
+            "Pas de RPM : dist/rpms est vide. Pour des machines RHEL, lancez "
             "d'abord « invoke airgap.rpms --download »."
         )
         return
@@ -117,8 +117,8 @@ def _inspect_images(
 
 def _warn_unlicensed(packages: set[str]) -> None:
     if packages:
-        console.print(
-            f"  [yellow]![/] {len(packages)} paquets Debian sans fichier de licence : "
+        warn(
+            f"{len(packages)} paquets Debian sans fichier de licence : "
             f"{', '.join(sorted(packages))}. Une base (BASE_IMAGE) qui les efface ?"
         )
 

@@ -18,7 +18,7 @@ from citadelle.apply.plan.planner import Plan
 from citadelle.backup import backups, keys, repository
 from citadelle.backup.repository import Repository
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, locks, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, delivery, reloadable
@@ -178,7 +178,7 @@ def _back_up(cluster: Cluster, steps: Steps) -> None:
     )
     warnings = (*backups.damage_warnings(found), *backups.gap_warnings(found, s))
     for line in (*warnings, *keys.warnings(cluster, None)):
-        console.print(f"[yellow]⚠[/] {plain(line)}")
+        warn(line)
 
 
 def check_plan(cluster: Cluster, plan: Plan) -> None:

@@ -20,7 +20,7 @@ from citadelle.apply.nodes import disk_moves, election, etcd_member, etcd_versio
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups, keys
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.clients import engine, etcd, etcd_users, pgbouncer
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts, declared, extensions
@@ -188,8 +188,7 @@ def prepare(
         etcd_users.ensure_auth(cluster)
         applied.record(cluster)
     members = [node for node in cluster.topology.present(cluster.etcd) if node not in down]
-    for warning in etcd_checks.warnings(cluster, members):
-        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+    warn(*etcd_checks.warnings(cluster, members))
     install_postgres(cluster, steps, whole=not down)
 
 
@@ -367,7 +366,6 @@ def show_summary(cluster: Cluster, steps: Steps, seen: Status | None = None) -> 
         f"Fini en {total:.0f} s, mais des accès sont fermés" if closed else f"Prêt en {total:.0f} s"
     )
     console.print(f"{verdict}. Autorité des clients : {authority}")
-    for note in absence.notes(cluster.topology):
-        console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)
+    warn(*absence.notes(cluster.topology))
     for problem in closed:
         console.print(f"[red]✘[/] {plain(problem)}", soft_wrap=True)

@@ -7,7 +7,7 @@ from typing import Any
 
 import yaml
 
-from citadelle.base.progress import console
+from citadelle.base.progress import warn
 from citadelle.clients.patroni import Member, Patroni
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
@@ -18,7 +18,7 @@ def suspend_strict(cluster: Cluster) -> None:
     """Let a primary without replicas commit, until `ensure_dynamic_configuration` runs."""
     if cluster.settings.synchronous_strict == "oui":
         Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
-        console.print("[yellow]⚠[/] SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
+        warn("SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
 
 
 def resume_strict(cluster: Cluster) -> None:

@@ -30,7 +30,7 @@ from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.backup import backups
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import console, plain, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd_users
 from citadelle.databases import access, collations, declared, extensions
@@ -71,7 +71,7 @@ def require_rolling(plan: Plan) -> None:
                 " (« invoke up »)."
             )
     if plan.emptied:
-        console.print(f"[yellow]⚠[/] {plain(plan.emptied)}.")
+        warn(f"{plan.emptied}.")
 
 
 def _refuse_outage(plan: Plan) -> None:
@@ -380,8 +380,7 @@ def apply_online(operation: OperationContext, *, certificates: bool = False) -> 
     )
     if health.leader and plan.online and not certificates:
         withdrawn_access.refuse_remembered(cluster, health.leader)
-    for note in absence.notes(cluster.topology):
-        console.print(f"[yellow]⚠[/] {plain(note)}", soft_wrap=True)
+    warn(*absence.notes(cluster.topology))
 
 
 def _renewed(path: str) -> bool:

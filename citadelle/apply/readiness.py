@@ -8,7 +8,7 @@ from functools import partial
 import psycopg
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, warn
 from citadelle.base.waiting import wait_progressing, wait_until
 from citadelle.clients import connect
 from citadelle.clients.patroni import Patroni
@@ -121,7 +121,7 @@ def wait_endpoints(cluster: Cluster, trouble: str = "") -> None:
         raise CitadelleError("\n  ".join(["Des clients n'arrivent pas à PostgreSQL :", *closed]))
     if trouble:
         text = f"Les entrées n'ont pas été essayées avec {cluster.settings.app_user} : {trouble}."
-        console.print(f"[yellow]⚠[/] {plain(text)}", soft_wrap=True)
+        warn(text)
 
 
 def wait_healthy(

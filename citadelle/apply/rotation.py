@@ -19,7 +19,7 @@ from citadelle.apply.plan import planner
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import etcd_users, pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
@@ -158,7 +158,7 @@ def change_passwords(cluster: Cluster, operation: OperationContext) -> None:
         _change_roles(new, accounts.OWN_ROLES)
         _reload_poolers(new)
     if problem := held.problem():
-        console.print(f"[yellow]![/] {plain(problem)}")
+        warn(problem)
     # A pooler remembers for a while the logins that failed while its password was out of date.
     readiness.wait_healthy(new)
     new.home.rotation.unlink()

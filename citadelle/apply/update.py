@@ -13,7 +13,7 @@ from citadelle.apply.nodes import etcd_version
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain, table
+from citadelle.base.progress import Steps, console, plain, table, warn
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import containers, images
@@ -185,8 +185,7 @@ def show(updates: AvailableUpdates) -> None:
         console.print(f"{packages} à changer, dont {security_fixes} pour une faille connue.")
     else:
         console.print(_without_changes(updates))
-    for warning in indexes.expiry_warnings(updates.indexes):
-        console.print(f"[yellow]![/] {plain(warning)}", soft_wrap=True)
+    warn(*indexes.expiry_warnings(updates.indexes))
 
 
 def _without_changes(updates: AvailableUpdates) -> str:

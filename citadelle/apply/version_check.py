@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import warn
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined
 from citadelle.deploy import images
@@ -47,4 +47,4 @@ def warn_new_cluster(cluster: Cluster) -> None:
     """Warn that a cluster is about to be created on a version that `upgrade` would refuse."""
     if reason := missing_fixes(cluster):
         after = "Le cluster est créé quand même : « invoke update » le corrigera."
-        console.print(f"[yellow]⚠[/] {plain(reason)}. {after}", soft_wrap=True)
+        warn(f"{reason}. {after}")

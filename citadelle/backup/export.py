@@ -22,7 +22,7 @@ from typing import IO, NamedTuple, cast
 from citadelle.backup import backups, fetch, repository
 from citadelle.backup.restore_source import REPOSITORY_PATH, Source
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import labels
@@ -69,7 +69,7 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
         with steps.step("Lecture de tout le dépôt (pgbackrest verify)") as report:
             backups.verify(cluster, report)
     else:
-        console.print("[yellow]⚠[/] Le dépôt est arrêté : exporté sans « invoke backup.verify ».")
+        warn("Le dépôt est arrêté : exporté sans « invoke backup.verify ».")
     found = source.survey(fallback=False)
     if refusal := found.get("refusal"):
         raise CitadelleError(f"Rien n'est exporté : {refusal}. Voir « invoke backup.check ».")
@@ -78,7 +78,7 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
         *backups.damage_warnings(known),
         *backups.gap_warnings(known, cluster.settings),
     ):
-        console.print(f"[yellow]⚠[/] {plain(problem)}")
+        warn(problem)
     path.mkdir(exist_ok=True)
     # Only the same repository may resume an export, because another one has different keys.
     work = ExportSet.resumed(path / f"{cluster.name}-{found['since'] or 0:.0f}{PARTIAL}")
@@ -155,8 +155,8 @@ def _opened(cluster: Cluster, path: Path) -> ExportSet:
     with suppress(CitadelleError):
         return ExportSet.opened(path, cluster.settings.backup_key)
     found = ExportSet.opened(path, *cluster.settings.backup_keys.values())
-    console.print(
-        "[yellow]⚠[/] Cet export n'est signé que par une ancienne clé : quiconque l'a connue a pu "
+    warn(
+        "Cet export n'est signé que par une ancienne clé : quiconque l'a connue a pu "
         "le modifier, images comprises."
     )
     return found
@@ -178,8 +178,8 @@ def load_images(cluster: Cluster, path: Path, steps: Steps) -> None:
         engine.images.load(Path(copy.name))
     image_build.follow_edition(cluster.topology)
     if not images.ready(cluster.topology):
-        console.print(
-            f"[yellow]⚠[/] {plain(str(found.folder))} vient d'une autre version de Citadelle : les "
+        warn(
+            f"{found.folder} vient d'une autre version de Citadelle : les "
             "images de celle-ci vont être construites, ce qui demande un miroir Debian."
         )
 

@@ -10,7 +10,7 @@ from citadelle.backup import backups, repository
 from citadelle.backup.restore_source import REPOSITORY_PATH, Source, UnusableError
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import Volume, labels, owned
@@ -87,7 +87,7 @@ def repair(
         f"{quantity(end['files'], 'fichier')} de sauvegarde ou de WAL."
     )
     for name in end["failed"]:
-        console.print(f"[yellow]⚠[/] Cette copie n'a pas l'archive {plain(name)} intacte.")
+        warn(f"Cette copie n'a pas l'archive {name} intacte.")
     with steps.step("Liste des sauvegardes"):
         _relist(source)
     # An interrupted command may have put files back without verifying them.
@@ -189,6 +189,6 @@ def show_restorable(source: Source) -> None:
         raise UnusableError(f"Rien ne se restaure de cette copie : {found['refusal']}.")
     console.print(backups.as_table(repository.read(found), source.cluster.settings))
     if found["stanza"] not in found["stanzas"]:
-        console.print("[yellow]⚠[/] Cette copie date d'avant la dernière clé des sauvegardes.")
+        warn("Cette copie date d'avant la dernière clé des sauvegardes.")
     for problem in found["plan"]["skipped"] if "plan" in found else [found["refusal"]]:
-        console.print(f"[yellow]⚠[/] {plain(problem)}")
+        warn(problem)

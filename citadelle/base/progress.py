@@ -47,6 +47,12 @@ def plain(text: str) -> str:
     return escape("\n".join(map(printable, text.splitlines())))
 
 
+def warn(*warnings: str) -> None:
+    """Print warnings. Their lines are not wrapped, so that a command in them can be copied."""
+    for text in warnings:
+        console.print(f"[yellow]⚠[/] {plain(text)}", soft_wrap=True)
+
+
 def table(title: str, *columns: str, numbers: tuple[str, ...] = ()) -> Table:
     """Return an empty table in the project's style, narrow enough for 80 columns."""
     grid = Table(

@@ -13,7 +13,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
@@ -24,7 +24,6 @@ from citadelle.commands.shared import (
     handle_errors,
     messages_to_stderr,
     parse_moment,
-    warn,
     write_json,
 )
 from citadelle.model.parsing.schedule import BACKUP_TYPES, TYPES
@@ -117,8 +116,8 @@ def backup_list(_c: Context, json: bool = False) -> None:
             console.print(plain(line))
         for former in formers:
             console.print(plain(former.describe()), soft_wrap=True)
-        warn([*_problems(cluster, found), *untried])
-        warn(mirror.warnings(cluster.topology, found))
+        warn(*_problems(cluster, found), *untried)
+        warn(*mirror.warnings(cluster.topology, found))
 
 
 @task(
@@ -170,7 +169,7 @@ def _repair(cluster: Cluster, kind: str, at: str) -> None:
     if damaged:
         advice = "essayez un état antérieur de la copie (--at MOMENT), ou une autre copie (--from)"
         _exit_on_problems([*damaged, advice])
-    warn(backups.gap_warnings(found, cluster.settings))
+    warn(*backups.gap_warnings(found, cluster.settings))
     console.print("Le dépôt ne signale aucun fichier abîmé.")
 
 
@@ -188,7 +187,7 @@ def backup_export(_c: Context, to: str = "") -> None:
         console.print(
             "Il s'ouvre avec le coffre, par « invoke restore --from DOSSIER --to dernier »."
         )
-        warn(filter(None, [vault.advice(cluster.home)]))
+        warn(*filter(None, [vault.advice(cluster.home)]))
 
 
 @task(name="check", help=JSON)
@@ -200,7 +199,7 @@ def backup_check(_c: Context, json: bool = False) -> None:
         if json:
             write_json({"problems": problems})
         else:
-            warn(problems)
+            warn(*problems)
         if problems:
             raise Exit("", code=1)
 
@@ -254,16 +253,18 @@ def _problems(cluster: Cluster, found: repository.Repository | None) -> list[str
     problems += dump_archives.warnings(found)
     if found:
         warn(
-            line
-            for line in backups.stray_timeline_warnings(found, cluster.settings)
-            if line not in problems
+            *(
+                line
+                for line in backups.stray_timeline_warnings(found, cluster.settings)
+                if line not in problems
+            )
         )
     return problems
 
 
 def _exit_on_problems(problems: list[str]) -> None:
     if problems:
-        warn(problems)
+        warn(*problems)
         raise Exit("", code=1)
 
 

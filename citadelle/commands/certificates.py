@@ -10,7 +10,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import console, plain, table
+from citadelle.base.progress import console, plain, table, warn
 from citadelle.base.workspace import home
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
@@ -21,7 +21,6 @@ from citadelle.commands.shared import (
     create_env,
     current_cluster,
     handle_errors,
-    warn,
     write_json,
 )
 
@@ -49,9 +48,9 @@ def certs(_c: Context, detail: bool = False) -> None:
         if env.needs_migration(home()):
             complete_env()
         cluster = current_cluster()
-        warn(inventory_rules.warnings(cluster.topology))
+        warn(*inventory_rules.warnings(cluster.topology))
         issued = pki.ensure(cluster)
-        warn(pki.renewal_warnings(cluster))
+        warn(*pki.renewal_warnings(cluster))
         for line in show.issued(issued, detail=detail):
             console.print(f"  {line}")
         console.print(f"{quantity(len(issued), 'certificat émis')}.")
@@ -78,7 +77,7 @@ def certs_renew(_c: Context) -> None:
         absence = cluster.topology.absence
         where = " sur les autres nœuds" if absence.names else ""
         console.print(f"{quantity(len(issued), 'certificat émis')} ; tous sont en service{where}.")
-        warn(pki.renewal_warnings(cluster))
+        warn(*pki.renewal_warnings(cluster))
         if silent := ", ".join(absence.silent):
             raise CitadelleError(
                 f"Fait, sauf sur {silent}, qui ne répond pas : relancez à son retour."
@@ -106,7 +105,7 @@ def certs_timer(
             operator_files.check_timer_identity(cluster.home, key),
             operator_files.check_timer_ssh_key(cluster, login_key),
         ]
-        warn(filter(None, dict.fromkeys(warnings)))
+        warn(*filter(None, dict.fromkeys(warnings)))
         service, timer = operator_files.write_renewal(cluster, Path(to), key, login_key)
         console.print(
             f"Écrits : {service}, {timer}.\nPour l'activer : systemctl daemon-reload && "
@@ -203,7 +202,7 @@ def certs_import(_c: Context, file: list[str]) -> None:
                 grid.add_row(plane, name, plain(policy.subject(chain[-1])), f"{end:%d/%m/%Y}")
         pki.require(cluster)
         console.print(grid)
-        warn(pki.renewal_warnings(cluster))
+        warn(*pki.renewal_warnings(cluster))
         console.print(f"Autorité des clients : {pki.clients_file(cluster.home)}", soft_wrap=True)
         console.print(APPLY)
 
@@ -225,7 +224,7 @@ def certs_revert(_c: Context, plane: str = "") -> None:
         for one in used:
             activation.set_wanted(cluster, one, {})
             authority = pki.clients_file(cluster.home, one.plane)
-            warn([f"{one.plane} : ses clients devront connaître {authority}."])
+            warn(f"{one.plane} : ses clients devront connaître {authority}.")
         console.print(APPLY if used else "Rien à faire : le site n'a rien signé ici.")
 
 

@@ -15,7 +15,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
@@ -29,7 +29,6 @@ from citadelle.commands.shared import (
     create_env,
     current_cluster,
     handle_errors,
-    warn,
     write_json,
 )
 
@@ -218,7 +217,7 @@ def _print_status(seen: Status, *, as_json: bool) -> None:
         write_json(seen.as_json())
         return
     console.print(show.cluster(seen))
-    warn(seen.warnings())
+    warn(*seen.warnings())
     for problem in seen.summary():
         console.print(f"[red]✘[/] {plain(problem)}")
 
@@ -246,7 +245,7 @@ def restart(_c: Context, node: str, yes: bool = False) -> None:
         if outage and cluster.topology.absence.names:
             confirm_outage(outage, yes=yes)
         else:
-            warn(filter(None, [outage]))
+            warn(*filter(None, [outage]))
             confirm_on_terminal(f"{node} redémarrera, et coupera ses clients.", yes=yes)
         with Steps().step(f"Redémarrage de {node}"):
             restart_.run(cluster, node, before)

@@ -15,14 +15,8 @@ from invoke.tasks import task
 from citadelle.base import files, terminal
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
-from citadelle.base.progress import Steps, console, plain
-from citadelle.commands.shared import (
-    current_cluster,
-    exit_with,
-    handle_errors,
-    require_container,
-    warn,
-)
+from citadelle.base.progress import Steps, console, plain, warn
+from citadelle.commands.shared import current_cluster, exit_with, handle_errors, require_container
 from citadelle.observe.trail_kinds import KINDS, LOGIN, REFUSAL
 
 if TYPE_CHECKING:
@@ -69,8 +63,7 @@ def top(_c: Context, node: str = "", base: str = "") -> None:
             ) from None
         if base:
             activity.require_database(cluster.topology, node, base)
-        for warning in warnings:
-            console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+        warn(*warnings)
         if sys.stdin.isatty() and sys.stdout.isatty():
             if warnings:  # pg_activity takes the whole screen
                 console.print("Tapez Entrée pour voir les sessions.")
@@ -103,7 +96,7 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
         chosen = dict(cluster.settings.pg_settings)
         plans = ["auto_explain.log_min_duration"] * ("auto_explain" in cluster.settings.preloaded)
         if all(chosen.get(name, "-1").startswith("-") for name in (THRESHOLD, *plans)):
-            warn([NO_THRESHOLD])
+            warn(NO_THRESHOLD)
         path = pages.REPORTS / "pgbadger.html"
         path.parent.mkdir(parents=True, exist_ok=True)
         # Use an unnamed file beside the report, because /tmp may be in memory.

@@ -8,15 +8,8 @@ from invoke.context import Context
 from invoke.tasks import task
 
 from citadelle.base.numbers import count
-from citadelle.base.progress import console, plain, table
-from citadelle.commands.shared import (
-    YES,
-    available_cluster,
-    cluster_lock,
-    confirm,
-    handle_errors,
-    warn,
-)
+from citadelle.base.progress import console, plain, table, warn
+from citadelle.commands.shared import YES, available_cluster, cluster_lock, confirm, handle_errors
 
 if TYPE_CHECKING:
     from citadelle.clients.oneoff.disk_volumes import Store
@@ -37,7 +30,7 @@ def disks_list(_c: Context) -> None:
 
     with handle_errors():
         cluster, numbers = available_cluster(), ("Mio", "Mio libres")
-        warn(cluster.topology.absence.silent.values())
+        warn(*cluster.topology.absence.silent.values())
         grid = table("Disques", "Volume", "Machine", "Disque", *numbers, numbers=numbers)
         for own in _stores(cluster):
             locations = own.locations()
@@ -62,8 +55,10 @@ def disks_forget(_c: Context, yes: bool = False) -> None:
             console.print("Aucune ancienne copie.")
             return
         warn(
-            f"{former.name} a des sauvegardes et des archives que le dépôt en service n'a pas."
-            for former in former_repositories.find(cluster)
+            *(
+                f"{former.name} a des sauvegardes et des archives que le dépôt en service n'a pas."
+                for former in former_repositories.find(cluster)
+            )
         )
         if not yes:
             asked = f"{', '.join(found)} : à supprimer. Tapez le nom du cluster : "

@@ -8,7 +8,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
@@ -19,7 +19,6 @@ from citadelle.commands.shared import (
     handle_errors,
     require_one_machine,
     require_unchanged,
-    warn,
 )
 
 if TYPE_CHECKING:
@@ -98,7 +97,7 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
     with handle_errors(RESUME), cluster_lock("dr.failback"):
         cluster = current_cluster()
         failback_.show(failback_.run(cluster, Steps(), _ask(confirm), rebuild=rebuild))
-        warn(planner.pending(cluster, status.health(cluster))[0])
+        warn(*planner.pending(cluster, status.health(cluster))[0])
 
 
 def _drill(task_name: str, name: str, yes: bool, runs: int = 1) -> None:

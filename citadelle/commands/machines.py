@@ -12,7 +12,7 @@ from invoke.tasks import task
 
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
@@ -27,7 +27,6 @@ from citadelle.commands.shared import (
     handle_errors,
     messages_to_stderr,
     require_unchanged,
-    warn,
     write_json,
 )
 
@@ -152,10 +151,10 @@ def machines_drain(
             known = maintenance_state.read(work.cluster)
             state = known if known and known.machine == machine else maintenance.new_record(machine)
             maintenance.drain(work, state, hours)
-        warn(work.notes)
+        warn(*work.notes)
         server = maintenance.require_drainable(work.cluster, machine)
         needed = other_clusters.refusals(work.cluster, server)
-        warn(needed or other_clusters.warnings(work.cluster, server))
+        warn(*(needed or other_clusters.warnings(work.cluster, server)))
         verdict = "est vidée, mais un autre cluster en dépend" if needed else "peut s'arrêter"
         console.print(f"{machine} {verdict}. Ensuite : « invoke machines.resume ».")
 
@@ -181,7 +180,7 @@ def machines_resume(_c: Context, machine: str = "") -> None:
             raise CitadelleError(f"Pas {machine} : {state}.")
         maintenance.resume(work, state)
         maintenance_state.write(work.cluster, None)
-        warn([*work.notes, *(f"{name} n'a pas été redémarrée." for name in state.following)])
+        warn(*work.notes, *(f"{name} n'a pas été redémarrée." for name in state.following))
         console.print(f"{state.machine} est en service.")
 
 
@@ -222,12 +221,12 @@ def machines_reboot(
         machines = maintenance.machines_to_reboot(work.cluster, machine)
         names = ", ".join(one.name for one in machines)
         for one in machines:
-            warn(other_clusters.warnings(work.cluster, one))
+            warn(*other_clusters.warnings(work.cluster, one))
         if not yes:
             confirm(f"Redémarrer {names} ? Tapez « oui » : ", "oui", "Rien n'a été touché.")
         roots = ssh.obtain_sudo(machines, ask_secret)
         maintenance.Reboot(
             work, roots, lambda: cluster_lock("machines.reboot"), minutes, SILENCE_HOURS
         ).run()
-        warn(work.notes)
+        warn(*work.notes)
         console.print(f"Redémarrées, et en service : {names}.")

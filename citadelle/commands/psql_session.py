@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, cast
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console
+from citadelle.base.progress import warn
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.shared import ask_secret
@@ -100,7 +100,7 @@ class Session:
             raise CitadelleError(f"Pas un nœud PostgreSQL : {self.node} ({', '.join(cluster.pg)}).")
         container = cluster.topology.container(self.node or Patroni(cluster).require_leader())
         if terminal and not options:
-            console.print(f"[yellow]⚠[/] {WARNING}")
+            warn(WARNING)
         argv = [*postgres.psql_argv(cluster.topology, database=self.base or "postgres"), *options]
         # The name goes in the environment, so that it survives `\connect`.
         name = keyring.application_name(cluster.home, trail.operator_application_name())

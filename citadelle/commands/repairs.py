@@ -6,7 +6,7 @@ from invoke.context import Context
 from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, printable
+from citadelle.base.progress import Steps, console, printable, warn
 from citadelle.commands import shared
 from citadelle.commands.dr import CONFIRM, YES
 from citadelle.commands.shared import (
@@ -14,7 +14,6 @@ from citadelle.commands.shared import (
     cluster_lock,
     current_cluster,
     handle_errors,
-    warn,
 )
 
 AGAIN = "relancez la même commande"
@@ -31,9 +30,9 @@ def node_rebuild(_c: Context, node: str, yes: bool = False) -> None:
 
     def confirmed() -> None:
         if node in cluster.pg and etcd.QUARANTINE + node in etcd.read_keys(cluster).texts:
-            warn([f"{node} peut avoir la seule copie d'écritures acquittées."])
+            warn(f"{node} peut avoir la seule copie d'écritures acquittées.")
         if node in cluster.pg and cluster.settings.synchronous_strict == "oui":
-            warn(["SYNCHRONOUS_STRICT : sans autre réplica, les commits attendront cette copie."])
+            warn("SYNCHRONOUS_STRICT : sans autre réplica, les commits attendront cette copie.")
         if not yes:
             asked = f"Les données de {node} seront effacées. Tapez son nom : "
             shared.confirm(asked, node, "Rien n'a été touché.")
@@ -108,4 +107,4 @@ def failover(
             raise CitadelleError(f"Attendu « {found.sentence} » : rien n'a été changé.")
         with cluster_lock("failover"):
             failover_.run(cluster, found, Steps(), archive=not without_archive)
-        warn(map(str, diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))))
+        warn(*map(str, diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))))

@@ -17,7 +17,7 @@ from invoke.tasks import task
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.needs import DUMP_COPY
 from citadelle.base.numbers import decimal, duration, quantity
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.db.transfers import exit_if_incomplete
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
@@ -29,7 +29,6 @@ from citadelle.commands.shared import (
     confirm_on_terminal,
     handle_errors,
     parse_moment,
-    warn,
 )
 
 if TYPE_CHECKING:
@@ -135,7 +134,7 @@ def restore(
             confirmed = partial(_confirm_base, database, agreed=agreed)
             skipped = one_database.run(cluster, replace(request, base=database), confirmed, Steps())
             _report_kept(one_database.swap_of(cluster, database))
-            warn(filter(None, [skipped]))
+            warn(*filter(None, [skipped]))
             side_copy.drop(cluster)
             exit_if_incomplete(database, skipped)
         else:
@@ -203,7 +202,7 @@ def _restore_table(cluster: Cluster, request: Request, database: str, table: str
 
     password = ""
     if side_copy.needs_password(cluster, database):
-        warn(["Après « invoke up », cette commande ne demandera plus de mot de passe."])
+        warn("Après « invoke up », cette commande ne demandera plus de mot de passe.")
         password = ask_secret(f"Mot de passe de {cluster.settings.databases[database]} : ")
     side_copy.restore(cluster, request, Steps())
     side_copy.require_database(cluster, request, database)
@@ -396,7 +395,7 @@ def drill_restore(_c: Context) -> None:
         cluster = available_cluster()
         drill = restore_drill.run(cluster, Steps())
         restore_drill.write_report(cluster, drill)
-        warn(drill.problems)
+        warn(*drill.problems)
         console.print(
             f"{quantity(drill.acknowledged, 'écriture acquittée')} avant le moment choisi ; perte "
             f"{decimal(drill.loss_seconds)} s ; de nouveau en service en "

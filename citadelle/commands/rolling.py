@@ -14,7 +14,7 @@ from invoke.tasks import task
 
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     YES,
@@ -26,7 +26,6 @@ from citadelle.commands.shared import (
     handle_errors,
     messages_to_stderr,
     settle_records,
-    warn,
     write_json,
 )
 
@@ -84,7 +83,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         later = [*activation.unfinished(cluster.home), *absence.notes(cluster.topology)]
         later += [str(state)] if (state := found.observed.health.maintenance) else []
         for line in (*lost, *later, *found.warnings):
-            console.print(f"[yellow]⚠[/] {plain(line)}", soft_wrap=True)
+            warn(line)
         drift.show(changed)
         if actions:
             planner.show(actions)
@@ -200,9 +199,9 @@ def up(
         cluster = backup_key.forget_expired(cluster)
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
-        warn([*inventory_rules.warnings(cluster.topology), *ends])
+        warn(*inventory_rules.warnings(cluster.topology), *ends)
         if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
-            warn([f".env : valeur par défaut pour {missing} (« invoke env »)."])
+            warn(f".env : valeur par défaut pour {missing} (« invoke env »).")
         teardown.remove_mislabelled(cluster, work.steps)
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             if revert_drift:
@@ -216,7 +215,7 @@ def up(
                     revert.run(cluster, work.steps)
             seen = executor.run(work, approve=approve)
         operator_files.write_pg_service(cluster)
-        warn(work.notes)
+        warn(*work.notes)
         seen = seen or status.observe(cluster)
         drift.show([d for d in (*work.drift, *seen.runtime_drift) if d.repair is not Repair.NEVER])
         bootstrap.show_summary(cluster, work.steps, seen)
@@ -256,7 +255,7 @@ def switchover(
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
-            warn(filter(None, [switchover_.unlogged_warning(cluster.topology, found.leader)]))
+            warn(*filter(None, [switchover_.unlogged_warning(cluster.topology, found.leader)]))
             seen = drain.transaction_finder(cluster, writers=True, direct=True)()
             if long := [one for one in seen if one.seconds >= drain.LONG_SECONDS]:
                 console.print(f"Elle attendrait :\n{plain(drain.format_transactions(long))}")
@@ -313,7 +312,7 @@ def roll(
         confirm_on_terminal(RESTARTS, yes=yes)
         executor.run(work, Scope(force=not pending, node=node), approve)
         work.show()
-        warn(absence.notes(work.cluster.topology))
+        warn(*absence.notes(work.cluster.topology))
 
 
 @task(

@@ -9,7 +9,7 @@ from invoke.tasks import task
 
 from citadelle.apply.defaults import DRAIN_SECONDS, WAIT_SECONDS
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain, table
+from citadelle.base.progress import Steps, console, plain, table, warn
 from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
@@ -19,7 +19,6 @@ from citadelle.commands.shared import (
     confirm_on_terminal,
     current_cluster,
     handle_errors,
-    warn,
 )
 
 if TYPE_CHECKING:
@@ -99,7 +98,7 @@ def rotate(
             rotation.rotate_authorities(cluster, planes, work)
         if backup_key:
             rotate_backup_key(cluster, work.steps)
-        warn([*dict.fromkeys(work.notes), *absence.notes(cluster.topology)])
+        warn(*dict.fromkeys(work.notes), *absence.notes(cluster.topology))
         if others or not backup_key:
             _show(cluster)
 
@@ -117,7 +116,7 @@ def _depart(cluster: Cluster, work: OperationContext) -> None:
     for what, how in departure.needs_people(current_cluster()):
         console.print(plain(f"  {what}"))
         console.print(plain(f"      {how}"), soft_wrap=True)
-    warn([*dict.fromkeys(work.notes), "Refaites le coffre, avec une autre phrase de passe."])
+    warn(*dict.fromkeys(work.notes), "Refaites le coffre, avec une autre phrase de passe.")
 
 
 def _planes(named: list[str]) -> list[str]:

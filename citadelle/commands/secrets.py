@@ -9,7 +9,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import console, plain, table
+from citadelle.base.progress import console, plain, table, warn
 from citadelle.base.workspace import ROOT, home
 from citadelle.commands.shared import (
     JSON,
@@ -17,7 +17,6 @@ from citadelle.commands.shared import (
     cluster_lock,
     current_cluster,
     handle_errors,
-    warn,
     write_json,
 )
 
@@ -58,11 +57,12 @@ def secrets_list(_c: Context, json: bool = False) -> None:
             grid.add_row(plain(one.name), one.short, "vous" * (one == keyring.operator(home())))
         console.print(grid)
         console.print(f"{len(forms) - len(exposed)} secrets et clés chiffrés, tous relus.")
-        warn([f"{ring.resume} a été interrompu : relancez-le."] if ring.pending else [])
+        if ring.pending:
+            warn(f"{ring.resume} a été interrompu : relancez-le.")
         for name in exposed:
             remedy = ring.resume if ring.pending else encryption.remedy(name, forms[name])
-            warn([f"{name} est {forms[name]} : {remedy}."])
-        warn((*encryption.leftovers(home()), *encryption.clear_settings(home())))
+            warn(f"{name} est {forms[name]} : {remedy}.")
+        warn(*encryption.leftovers(home()), *encryption.clear_settings(home()))
 
 
 @task(name="encrypt", iterable=["recipient"], help={"recipient": KEY})
@@ -84,15 +84,19 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
         if done and not first:
             console.print(plain(f"  {', '.join(done)}"))
         warn(
-            f"{name} était lisible par un exploitant retiré : remplacez-le (docs/secrets.md)."
-            for name, form in done.items()
-            if form is Form.RETIRED
+            *(
+                f"{name} était lisible par un exploitant retiré : remplacez-le (docs/secrets.md)."
+                for name, form in done.items()
+                if form is Form.RETIRED
+            )
         )
-        warn((*encryption.leftovers(home()), *encryption.clear_settings(home())))
+        warn(*encryption.leftovers(home()), *encryption.clear_settings(home()))
         if first:
             applied.note_local(home())
-            warn([IN_HISTORY] if repository.has_history(home()) else [])
-            warn([IN_IMAGES] if encrypted_values.MIRROR in done else [])
+            if repository.has_history(home()):
+                warn(IN_HISTORY)
+            if encrypted_values.MIRROR in done:
+                warn(IN_IMAGES)
             console.print("Si un timer est installé, refaites-le : « invoke certs.timer ».")
             if home().path == ROOT:
                 console.print("Pour git, il faut un dossier distinct du projet : docs/secrets.md.")

@@ -11,7 +11,7 @@ import os
 import platform
 import select
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,7 +21,7 @@ from invoke.exceptions import Exit
 
 from citadelle.base import program, terminal
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain, printable
+from citadelle.base.progress import console, plain, printable, warn
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import INSTALLED, home
 from citadelle.commands.needs import NEEDS
@@ -217,12 +217,6 @@ def require_container(cluster: Cluster, name: str) -> None:
         raise CitadelleError(f"Conteneur inconnu : {name}. Connus : {known}.")
 
 
-def warn(warnings: Iterable[str]) -> None:
-    """Print warnings without stopping the command."""
-    for warning in warnings:
-        console.print(f"[yellow]⚠[/] {plain(warning)}")
-
-
 def messages_to_stderr(*, when: bool) -> contextlib.AbstractContextManager[object]:
     """Print the block's steps and warnings on standard error, to keep standard output for JSON."""
     return contextlib.redirect_stdout(sys.stderr) if when else contextlib.nullcontext()
@@ -274,14 +268,14 @@ def is_attended() -> bool:
 def confirm_on_terminal(consequence: str, *, yes: bool) -> None:
     """Have an operator accept what will be destroyed or cut; a script is not asked."""
     if not yes and is_attended():
-        warn([consequence])
+        warn(consequence)
         if ask("Tapez « oui » pour continuer : ").lower() not in ("oui", "o", "yes", "y"):
             raise Exit("Rien n'a été touché.", code=2)
 
 
 def confirm_outage(consequence: str, *, yes: bool) -> None:
     """Announce an outage and have it accepted, even by a script."""
-    warn([consequence])
+    warn(consequence)
     try:
         if not yes:
             confirm("Tapez « oui » pour continuer : ", "oui", "Rien n'a été touché.")
@@ -294,7 +288,7 @@ def settle_records(cluster: Cluster) -> None:
     from citadelle.observe import operations
 
     if doubts := operations.unconfirmed(cluster):
-        warn(doubts.values())
+        warn(*doubts.values())
         sentence = "cette opération est finie"
         confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été touché.")
         operations.set_aside(cluster, doubts)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, warn
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import every_database
 from citadelle.databases.every_database import RunSql
@@ -81,7 +81,7 @@ def ensure(run: RunSql, steps: Steps) -> None:
     found = every_database.read(run, CHANGED)
     for one in found.unread:
         unchecked = " Ses index de textes ne sont pas vérifiés." if one.has_data else ""
-        console.print(f"[yellow]⚠[/] {plain(str(one))}{unchecked}", soft_wrap=True)
+        warn(f"{one}{unchecked}")
     if names := _outdated(found):
         with steps.step("Index de textes refaits : ICU ou la libc a changé") as report:
             failed = [reason for name in names for reason in rebuild(run, name, report)]

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console
+from citadelle.base.progress import warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.model.catalog import Slot
@@ -115,8 +115,8 @@ def describe(topology: Topology, leader: str, name: str) -> str:
 def warn_of_loss(topology: Topology, when: str = "ensuite") -> None:
     """Warn that the cluster will discard commits that slot consumers may have received."""
     if names := ", ".join(slot.name for slot in topology.settings.catalog.slots):
-        console.print(
-            f"[yellow]⚠[/] Slots logiques ({names}) : un consommateur qui a reçu des transactions "
+        warn(
+            f"Slots logiques ({names}) : un consommateur qui a reçu des transactions "
             "abandonnées en manquerait d'autres. Arrêtez-le. Avec le nouveau primaire, « invoke "
             f"db.slot NOM --drop » ; {when}, « invoke up » et sa copie initiale."
         )

@@ -19,7 +19,7 @@ from citadelle import pki
 from citadelle.apply import teardown
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import warn
 from citadelle.base.workspace import HOME_VARIABLE, SITE, Home
 from citadelle.base.workspace import home as current_home
 from citadelle.clients import engine
@@ -119,7 +119,7 @@ def remove(place: Home) -> list[str]:
     try:
         return teardown.destroy(_name(place.path.name), pki.fingerprint(place))
     except teardown.NetworksLeftError as error:  # the engine's fault: the tests' results stand
-        console.print(f"[yellow]⚠[/] {plain(str(error))}")
+        warn(str(error))
         return []
 
 

@@ -20,7 +20,7 @@ from citadelle.observe.doctor_facts import Facts, Row
 from citadelle.observe.remedies import as_owner, as_superuser, terminate
 from citadelle.observe.snapshot import Status
 
-GIB = 1024**3
+BYTES_PER_GIB = 1024**3
 HOUR = 3600
 DAY = 24 * HOUR
 # VACUUM enters failsafe mode at 1.6 billion transactions, and PostgreSQL refuses writes at 2.1
@@ -32,7 +32,7 @@ AGES = {
     "multixact_age": ("multixacts", 700_000_000, "de partager un verrou de ligne"),
 }
 # This is a quarter of the WAL that a slot may retain by default (config/patroni/patroni.yml.j2).
-RETAINED_BYTES = GIB // 2
+RETAINED_BYTES = BYTES_PER_GIB // 2
 LONG_TRANSACTION_SECONDS = HOUR // 4
 # VACUUM is said to be held back by what is older than this many transactions.
 HELD_XID_AGE = 1_000_000
@@ -42,7 +42,7 @@ USED_CONNECTIONS = 0.8
 BLOATED, BLOATED_ROWS = 0.4, 50_000
 UNANALYZED_ROWS = 10_000
 USED_SEQUENCE, NEARLY_EXHAUSTED = 0.7, 0.99
-SPILLED_BYTES_PER_DAY = 20 * GIB
+SPILLED_BYTES_PER_DAY = 20 * BYTES_PER_GIB
 # Blocks are 8 kB. The hit ratio is ignored below 80 GB read, while the cache may still be cold.
 READ_BLOCKS, CACHED = 10_000_000, 0.9
 WAITING_SECONDS = 1
@@ -526,8 +526,8 @@ def _temporary_files(facts: Facts) -> Iterator[Advice]:
         if row["bytes"] * DAY > SPILLED_BYTES_PER_DAY * max(row["seconds"], DAY):
             yield Advice(
                 Urgency.LATER,
-                f"Base {row['name']} : {row['bytes'] // GIB} Gio de tris écrits sur disque en "
-                f"{duration(row['seconds'])}",
+                f"Base {row['name']} : {row['bytes'] // BYTES_PER_GIB} Gio de tris écrits sur "
+                f"disque en {duration(row['seconds'])}",
                 "Des tris et des jointures ne tiennent pas dans work_mem.",
                 "donnez-en plus au rôle qui les fait : ALTER ROLE … SET work_mem = '64MB'",
             )

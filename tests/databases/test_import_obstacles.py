@@ -394,7 +394,7 @@ def test_identities_are_restored_on_both_sides(pair, dumped):
     later = re.sub(r"(?m)^GRANT .* TO citadelle;", "", pair.schema())
     pair.here.sql(original if dumped == "before" else later)
     warnings = []
-    pair.job.begin(BASE, "", warnings.extend)
+    pair.job.begin(BASE, "", lambda *texts: warnings.extend(texts))
     pair.follow()
     for table in TABLES:
         pair.there.as_owner(

@@ -12,7 +12,7 @@ from citadelle.airgap import disk_space
 from citadelle.airgap.rpms import config, dnf
 from citadelle.airgap.rpms.config import Repository, RepositorySet, Target
 from citadelle.base.numbers import decimal
-from citadelle.base.progress import console, table
+from citadelle.base.progress import console, table, warn
 from citadelle.base.workspace import SITE
 
 FOLDER = SITE / "dist" / "rpms"
@@ -90,8 +90,8 @@ def run(request: Request, image: str, *, fetch: bool) -> Resolution:
 def _warn_clear_text(depots: RepositorySet) -> None:
     for one in depots.repositories:
         if one.url.startswith("http:"):
-            console.print(
-                f"[yellow]![/] Dépôt {one.name} en http:// : les signatures prouvent l'origine des "
+            warn(
+                f"Dépôt {one.name} en http:// : les signatures prouvent l'origine des "
                 "paquets, mais un intermédiaire peut en servir d'anciens."
             )
 
@@ -155,7 +155,7 @@ def report(request: Request, found: Resolution) -> None:
     grid.add_row("total", str(counts.total()), decimal(sizes.total() / 1e6))
     console.print(grid)
     for package in found.absent:
-        console.print(f"[yellow]![/] {package} (facultatif) : dans aucun dépôt.")
+        warn(f"{package} (facultatif) : dans aucun dépôt.")
     console.print(f"Adresses : {request.urls}")
     if (request.repository / "repodata").is_dir():
         console.print(f"Dépôt hors ligne : {request.repository} (mode d'emploi dans le .repo)")

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from citadelle.apply.degraded import hba_rules
 from citadelle.apply.degraded.hba_rules import Rule
 from citadelle.base import files
-from citadelle.base.progress import console, plain, printable
+from citadelle.base.progress import printable, warn
 from citadelle.clients.oneoff import prune_guard, volume_files
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.postgres import run_sql
@@ -161,7 +161,7 @@ def _remembered(cluster: Cluster) -> dict[str, str]:
 
 
 def _warn(warning: str) -> None:
-    console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+    warn(warning)
 
 
 def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[str]:

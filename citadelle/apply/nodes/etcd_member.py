@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.etcd import Etcd, EtcdError, as_root
@@ -203,7 +203,7 @@ def place_leader(cluster: Cluster, steps: Steps) -> None:
         except CitadelleError as error:
             problem = str(error)
     if problem:
-        console.print(f"[yellow]![/] Leader etcd laissé où il est : {plain(problem)}")
+        warn(f"Leader etcd laissé où il est : {problem}")
 
 
 def _place_leader(cluster: Cluster) -> None:

@@ -14,7 +14,7 @@ from functools import partial
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.nodes.disk_moves import Report
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, warn
 from citadelle.clients import engine
 from citadelle.clients.oneoff import disk_volumes, prune_guard
 from citadelle.clients.oneoff.confined import labels
@@ -126,7 +126,7 @@ def _keep_files(cluster: Cluster, store: Store, volume: str, stamp: str, history
     former = f"{FORMER}{stamp}-{volume}"
     if location and not store.survey(location).mounted:
         warning = f"{location} ({store.machine.name}) n'est pas monté : {volume} y reste tel quel."
-        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+        warn(warning)
     elif former in store.locations() or (
         placement.is_mounted(store, volume) and store.measure(volume)[0]
     ):

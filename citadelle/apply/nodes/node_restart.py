@@ -27,7 +27,7 @@ from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions, DrainTi
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer, pgbouncer_batch, postgres
 from citadelle.clients.haproxy import Routing
@@ -76,8 +76,7 @@ class OperationContext:
         """Print the total duration and the notes."""
         total = sum(seconds for _, seconds in self.steps.durations)
         console.print(f"Tous les nœuds demandés sont passés, en {total:.0f} s.")
-        for note in self.notes:
-            console.print(f"[yellow]![/] {plain(note)}")
+        warn(*self.notes)
 
     def wait_back(self, title: str) -> None:
         """Wait until the cluster is healthy again."""

@@ -391,9 +391,7 @@ def end_sessions(
     if not pids:
         return True
     if forced := failures >= FAILURES:
-        progress.console.print(
-            "[yellow]⚠[/] Mode session : les transactions qui restent inactives sont annulées."
-        )
+        progress.warn("Mode session : les transactions qui restent inactives sont annulées.")
     grace = SHORT_GRACE_MS if failures else GRACE_MS
     sql = END_SESSIONS.format(
         pids=pids, grace=grace, seconds=seconds, forced=forced, idle=STUCK_SECONDS

@@ -27,7 +27,7 @@ from citadelle.apply.switchover.pause import Pause
 from citadelle.base import progress, waiting
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, quantity, size
-from citadelle.base.progress import Steps, console, printable
+from citadelle.base.progress import Steps, console, printable, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
@@ -116,7 +116,7 @@ def run(
     with steps.step("Vérifications"):
         plan = prepare(cluster, target, end_readers=True)
     if emptied := unlogged_warning(cluster.topology, plan.leader):
-        console.print(f"[yellow]⚠[/] {progress.plain(emptied)}.")
+        warn(f"{emptied}.")
     if disks.is_data_full(etcd.read_keys(cluster), plan.leader):
         return _await_failover(cluster, steps, plan)
     wait = DrainOptions(

@@ -17,7 +17,7 @@ from pathlib import PurePosixPath
 from citadelle import pki
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import warn
 from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.oneoff import jobs, prune_guard
@@ -194,7 +194,7 @@ class Store:
                 return
         where = f"{location}/{folder} ({self.machine.name})"
         warning = f"{where} est hors d'atteinte : effacez-le vous-même."
-        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+        warn(warning)
 
     def measure(self, volume: str, below: str = "") -> tuple[int, int]:
         """Return the size of a volume and the free space of its file system, in bytes."""

@@ -15,15 +15,9 @@ from invoke.tasks import task
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity, size
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.restore import LATEST
-from citadelle.commands.shared import (
-    available_cluster,
-    cluster_lock,
-    handle_errors,
-    parse_moment,
-    warn,
-)
+from citadelle.commands.shared import available_cluster, cluster_lock, handle_errors, parse_moment
 
 if TYPE_CHECKING:
     from citadelle.databases.masking.plan import Plan
@@ -167,7 +161,7 @@ def _check_mask(plan: Plan) -> None:
     from citadelle.databases.masking import checks
 
     faults = checks.problems(plan) + checks.missing_rules(plan) + checks.risks(plan)
-    warn(faults + checks.warnings(plan) + checks.unproven(plan))
+    warn(*faults, *checks.warnings(plan), *checks.unproven(plan))
     if faults:
         raise Exit(f"{plan.mask.path} est à revoir (voir ci-dessus).", code=1)
     summary = f"{plan.mask.path} convient au schéma de « {plan.database} »."
@@ -190,7 +184,7 @@ def _write_mask(plan: Plan, accept: str, persons: str) -> None:
         mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
         files.replace(path.resolve(), mask.text.encode(), mode)
     plan = replace(plan, mask=mask)
-    warn(checks.problems(plan) + checks.risks(plan) + checks.warnings(plan))
+    warn(*checks.problems(plan), *checks.risks(plan), *checks.warnings(plan))
     summary = f"{path} : {quantity(added, 'colonne ajoutée')}"
     if accept:
         summary += f", {quantity(accepted, 'règle acceptée')}"

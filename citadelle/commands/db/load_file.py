@@ -14,11 +14,11 @@ from citadelle.apply.plan import planner
 from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.clients import locks
 from citadelle.clients.patroni import Patroni
 from citadelle.commands.db.manage import declare, give_password, valid_name
-from citadelle.commands.shared import available_cluster, warn
+from citadelle.commands.shared import available_cluster
 from citadelle.databases import accounts, declared, kept_databases
 from citadelle.databases.dump import (
     dumpall,
@@ -93,7 +93,7 @@ def open_dump(cluster: Cluster, path: Path, key_file: str, *, script: bool) -> D
             text = f"Le fichier est conforme à son manifeste : « {manifest.database} » au {when}"
             console.print(plain(f"{text}, {masked}."), soft_wrap=True)
     elif key_file:
-        warn([f"{path} n'est pas chiffré : --identity ne sert pas."])
+        warn(f"{path} n'est pas chiffré : --identity ne sert pas.")
     return DumpFile(cluster.topology, Patroni(cluster).require_leader(), path, script, key)
 
 
@@ -180,14 +180,15 @@ def prepare(request: Request, job: LoadJob) -> None:
         console.print(plain(KEPT.format(job.target.name)), soft_wrap=True)
         return
     if not survey.script:
-        warn(loading.locale_warnings(job.topology, job.leader, job.target, survey))
+        warn(*loading.locale_warnings(job.topology, job.leader, job.target, survey))
     space = Space.of(job.topology, job.leader, dump.size if dump.path.is_dir() else 0)
     space.require(dump.size if dump.kind is Kind.ARCHIVE else survey.size)
     # The trial of a script would be its whole load, which already lists every obstacle.
     job.tried = request.check or survey.script or dump.size >= SMALL_BYTES
     if request.check or (job.tried and not survey.script):
         notes = try_schema(job)
-        warn(notes if request.check else ())
+        if request.check:
+            warn(*notes)
     if dump.kind is Kind.ARCHIVE:
         items = job.items
         job.items = lambda report: space.guard(items(report))
@@ -261,10 +262,12 @@ def warn_secrets(cluster: Cluster, settings: Pairs) -> None:
     """Say where each of these settings went, if it is kept out of databases.yml."""
     how = "chiffrée" if keyring.exists(cluster.home) else "en clair (mode 0600)"
     warn(
-        f"Le réglage {name} peut être une clé : sa valeur est {how} dans {FOLDER}/{value.file}, "
-        f"que {FILE} ne fait que nommer."
-        for name, value in settings
-        if isinstance(value, SecretSetting)
+        *(
+            f"Le réglage {name} peut être une clé : sa valeur est {how} dans "
+            f"{FOLDER}/{value.file}, que {FILE} ne fait que nommer."
+            for name, value in settings
+            if isinstance(value, SecretSetting)
+        )
     )
 
 
@@ -284,7 +287,7 @@ def declare_loaded(
     cluster: Cluster, name: str, keys: Mapping[str, object], outcome: Outcome
 ) -> None:
     """Declare a fully loaded database, and print how to connect to it."""
-    warn(outcome.notes)
+    warn(*outcome.notes)
     with locks.holding(DECLARATIONS, patient=True):
         try:
             cluster = declare(reloaded(cluster), name, keys)

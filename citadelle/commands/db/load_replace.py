@@ -8,12 +8,12 @@ from functools import partial
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS
-from citadelle.base.progress import Steps, console, plain, printable
+from citadelle.base.progress import Steps, console, plain, printable, warn
 from citadelle.clients import locks
 from citadelle.commands.db import load_file
 from citadelle.commands.db.load_file import CHECKED, Request
 from citadelle.commands.db.manage import valid_name
-from citadelle.commands.shared import confirm, warn
+from citadelle.commands.shared import confirm
 from citadelle.databases.dump import dumpall, loader, source_only
 from citadelle.recovery.restore import from_dump, one_database
 
@@ -48,7 +48,7 @@ def replace_one(request: Request, base: str, source: str, *, yes: bool) -> None:
         survey, items = load_file.read_survey(dump, source, cursor)
         from_dump.require_same_schemas(swap.database, survey)
         if removed:
-            warn([f"--replace ne reprend pas du dump : {', '.join(sorted(removed))}."])
+            warn(f"--replace ne reprend pas du dump : {', '.join(sorted(removed))}.")
         job = request.job(swap.database, survey, items, "")
         job.replacing = True
         load_file.prepare(request, job)
@@ -56,7 +56,7 @@ def replace_one(request: Request, base: str, source: str, *, yes: bool) -> None:
             console.print(CHECKED, soft_wrap=True)
             return
         outcome = load_file.run_load(job, load)
-    warn(outcome.notes)
+    warn(*outcome.notes)
     try:
         with (
             locks.holding(DECLARATIONS, patient=True),

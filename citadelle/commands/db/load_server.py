@@ -16,7 +16,7 @@ from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS
-from citadelle.base.progress import Steps, console, plain, printable
+from citadelle.base.progress import Steps, console, plain, printable, warn
 from citadelle.clients import locks
 from citadelle.clients.postgres import run_sql
 from citadelle.commands.db.load_file import (
@@ -28,7 +28,7 @@ from citadelle.commands.db.load_file import (
     try_schema,
     warn_secrets,
 )
-from citadelle.commands.shared import ask, confirm, warn
+from citadelle.commands.shared import ask, confirm
 from citadelle.databases import accounts, comparison, declared, drift
 from citadelle.databases.dump import dumpall, load_state, loader, loading
 from citadelle.databases.dump.dump_survey import Survey
@@ -80,7 +80,7 @@ class DumpallLoad:
         """List what is skipped and load the rest; exit with code 1 if a database was skipped."""
         plan, refused = self._plan(date_order)
         left = [*(f"base {name} : {why}" for name, why in refused.items()), *plan.left()]
-        warn(f"Non repris, {one}" for one in left)
+        warn(*(f"Non repris, {one}" for one in left))
         future = self._check(plan)
         names = ", ".join(map(printable, refused))
         if self.request.check:
@@ -153,7 +153,8 @@ class DumpallLoad:
                 except ObstaclesError as error:
                     yield one.name, str(error)
                 else:
-                    warn(notes if self.request.check else ())
+                    if self.request.check:
+                        warn(*notes)
 
     def _job(self, plan: Plan, target: Database, one: Survey) -> LoadJob:
         rank = next(rank for rank, other in enumerate(plan.server.databases) if other is one)
@@ -204,9 +205,7 @@ class DumpallLoad:
             raise CitadelleError("Rien à charger.")
         todo = self._to_load(plan)
         if kept := ", ".join(one.name for one in plan.taken if one not in todo):
-            warn(
-                [f"Déjà chargées, d'après le fichier d'alors : {kept} (« invoke db.drop » sinon)."]
-            )
+            warn(f"Déjà chargées, d'après le fichier d'alors : {kept} (« invoke db.drop » sinon).")
         try:
             future = catalog_edit.extended(self.cluster, plan.databases(), plan.declared_roles())[1]
         except CitadelleError as error:
@@ -221,8 +220,10 @@ class DumpallLoad:
         for one in todo:
             target = future.settings.catalog.database(one.name)
             warn(
-                f"{one.name} : {warning}"
-                for warning in loading.locale_warnings(self.topology, self.leader, target, one)
+                *(
+                    f"{one.name} : {warning}"
+                    for warning in loading.locale_warnings(self.topology, self.leader, target, one)
+                )
             )
         return future
 
@@ -245,7 +246,7 @@ class DumpallLoad:
         for one in plan.taken:
             if not (outcome := self._loaded(one.name)):
                 raise CitadelleError(f"« {one.name} » n'est plus là : relancez la même commande.")
-            warn(outcome.notes)
+            warn(*outcome.notes)
             warn_secrets(cluster, cluster.settings.catalog.database(one.name).settings)
             console.print(plain(outcome.shown(one.name)), soft_wrap=True)
             if (owner := plan.owner(one)) not in plan.roles:
@@ -258,12 +259,14 @@ class DumpallLoad:
         console.print(plain(comparison.roles_verdict(found)), soft_wrap=True)
         # databases.yml cannot declare every membership, such as one in an account.
         warn(
-            f"Venu du dump, et signalé par « invoke plan » : {one}. {one.remedy}."
-            for one in drift.read(self.topology, self.leader)
-            if one.name in plan.roles and one.repair is not Repair.NEVER
+            *(
+                f"Venu du dump, et signalé par « invoke plan » : {one}. {one.remedy}."
+                for one in drift.read(self.topology, self.leader)
+                if one.name in plan.roles and one.repair is not Repair.NEVER
+            )
         )
         unmarked = f"SELECT format('COMMENT ON ROLE %I IS NULL', rolname) {self.marked} \\gexec\n"
         notes = "".join(load_state.FORGOTTEN.format(literal(one.name)) for one in plan.taken)
         self._sql(f"BEGIN;\n{unmarked}{notes}COMMIT;")
-        warn(["Un dump n'a pas pg_hba.conf : donnez aux rôles leurs networks (databases.yml)."])
+        warn("Un dump n'a pas pg_hba.conf : donnez aux rôles leurs networks (databases.yml).")
         console.print("« invoke db.show NOM » donne les adresses.")

@@ -10,7 +10,7 @@ from invoke.context import Context
 from invoke.tasks import task
 
 from citadelle.base.errors import BusyError, CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.shared import (
     YES,
     ask_secret,
@@ -18,7 +18,6 @@ from citadelle.commands.shared import (
     cluster_lock,
     confirm_on_terminal,
     handle_errors,
-    warn,
 )
 
 if TYPE_CHECKING:
@@ -122,7 +121,7 @@ def db_import(
             found.follow(report)
         if not finish:
             if resumed:
-                warn(found.current_obstacles())
+                warn(*found.current_obstacles())
             console.print(plain(comparison.verdict(found.differences())), soft_wrap=True)
             console.print(
                 "Chaque écriture suit désormais. Le moment venu : arrêtez l'application, puis "
@@ -165,11 +164,9 @@ def _begin_in_turn(found: Import, source: str, password: str) -> Import:
     found.check(source, password)
     others = ", ".join(workers.places(found.cluster.topology, found.leader).taken_by)
     warn(
-        [
-            f"« {name} » attend son tour, car ces bases occupent les processus de réplication : "
-            f"{others}. Finissez l'une d'elles (--finish), ou ajoutez des processus "
-            "(docs/migration.md#migrer-plus-de-trois-bases)."
-        ]
+        f"« {name} » attend son tour, car ces bases occupent les processus de réplication : "
+        f"{others}. Finissez l'une d'elles (--finish), ou ajoutez des processus "
+        "(docs/migration.md#migrer-plus-de-trois-bases)."
     )
     answered = time.monotonic()
     while True:

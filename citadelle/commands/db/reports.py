@@ -11,7 +11,7 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity, size
-from citadelle.base.progress import Steps, console, plain, table
+from citadelle.base.progress import Steps, console, plain, table, warn
 from citadelle.base.workspace import SITE
 from citadelle.commands.shared import (
     JSON,
@@ -19,7 +19,6 @@ from citadelle.commands.shared import (
     current_cluster,
     exit_with,
     handle_errors,
-    warn,
     write_json,
 )
 
@@ -167,7 +166,7 @@ def db_rights(_c: Context) -> None:
         written = rights.write(pages.REPORTS, cluster.name, leader, accounts, unread)
         names = ", ".join(str(path.relative_to(SITE)) for path in written)
         console.print(plain(f"Rapport : {names}"))
-        warn(map(str, unread))
+        warn(*map(str, unread))
         # Where nobody can connect, no privilege can be used, and the review lacks nothing.
         if any(one.reason not in (CLOSED, INVALID) for one in unread):
             exit_with(1)

@@ -14,9 +14,9 @@ from invoke.tasks import task
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.db.manage import valid_name
-from citadelle.commands.shared import available_cluster, cluster_lock, confirm, handle_errors, warn
+from citadelle.commands.shared import available_cluster, cluster_lock, confirm, handle_errors
 
 if TYPE_CHECKING:
     from citadelle.databases import dropping
@@ -87,7 +87,7 @@ def db_load(
                 "--source choisit une base d'un pg_dumpall ; ce fichier n'en est pas un."
             )
         if page := dump.misread_code_page:
-            warn([f"PowerShell a lu ce dump en {page} : ses accents sont rétablis."])
+            warn(f"PowerShell a lu ce dump en {page} : ses accents sont rétablis.")
         request = Request(cluster, dump, check, skip_unsupported)
         if whole:
             load_server.DumpallLoad(request).run(yes=yes, date_order=date_order.upper())

@@ -7,8 +7,8 @@ import os
 import sys
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
-from citadelle.commands.shared import current_cluster, exit_with, handle_errors, warn
+from citadelle.base.progress import console, plain, warn
+from citadelle.commands.shared import current_cluster, exit_with, handle_errors
 from citadelle.commands.support import archive, parts
 
 
@@ -22,7 +22,7 @@ def run(path: str, *, as_json: bool) -> None:
             console.print(f"La lecture du cluster dure {archive.SECONDS} s au plus.")
             report = archive.collect(parts.readers(cluster))
             archive.write(file, report, cluster.settings)
-    warn(f"{name} manque : {why}" for name, why in report.missing.items())
+    warn(*(f"{name} manque : {why}" for name, why in report.missing.items()))
     console.print(f"Le rapport est écrit dans {plain(path)} (tar.gz).", soft_wrap=True)
     console.print("Il nomme vos machines, vos bases et vos rôles : relisez-le avant de l'envoyer.")
     if archive.LATE in report.missing.values():

@@ -105,22 +105,20 @@ class Import:
             raise CitadelleError("\n  ".join((head, *obstacles.abridged(found.blocking))))
         return obstacles.abridged(found.risks)
 
-    def begin(
-        self, name: str, password: str, warn: Callable[[Iterable[str]], None] = lambda _: None
-    ) -> None:
+    def begin(self, name: str, password: str, warn: Callable[..., None] = lambda *_: None) -> None:
         """Start copying the database that is called ``name`` on the source server.
 
         Raises:
             CitadelleError: as `check` does; nothing is begun then.
         """
-        warn(self.check(name, password))
+        warn(*self.check(name, password))
         dsn = self._dsn(name, password)
         one = self.cluster.settings.catalog.database(self.database)
         before, former, unreplicated = self._inspect_source(f"SELECT {_literal(dsn)} AS source")
         here = read_inventory(self._here, one.owner)[0]
-        warn(comparison.locale_differences(before.options, here.options))
+        warn(*comparison.locale_differences(before.options, here.options))
         if unreplicated:
-            warn([f"Contenu qui ne sera pas copié : {comparison.listed(unreplicated)}."])
+            warn(f"Contenu qui ne sera pas copié : {comparison.listed(unreplicated)}.")
         settings = role_settings.carried(before, former, one.owner, dict(one.settings))
         self._here(role_settings.carry_over_sql(one.owner, one.name, settings))
         # With synchronous_commit, whatever is confirmed to the source is also on the failover

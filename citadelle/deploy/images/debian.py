@@ -15,7 +15,7 @@ from pathlib import Path
 
 from citadelle.base.environment import proxy_advice
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import console, plain, warn
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.model.settings import Settings
@@ -98,11 +98,10 @@ def _apt_files(settings: Settings) -> dict[str, str]:
     """Return the files that apt needs for the mirrors of .env, by name."""
     listing = "".join(f"{line}\n" for line in sources(settings)) if settings.debian_mirror else ""
     if "@" in listing:
-        console.print(
-            "  [yellow]![/] DEBIAN_MIRROR ne sert pas à cette construction, car son mot de passe "
+        warn(
+            "DEBIAN_MIRROR ne sert pas à cette construction, car son mot de passe "
             "resterait dans les images : les paquets viennent des dépôts de BASE_IMAGE. Donnez "
-            "un miroir sans compte, ou un proxy (http_proxy).",
-            soft_wrap=True,
+            "un miroir sans compte, ou un proxy (http_proxy)."
         )
         listing = ""
     found = {"sources.list": listing} if listing else {}
@@ -131,10 +130,9 @@ def identity(image: str) -> str:
 def _warn_if_unpinned(image: str) -> None:
     """Suggest pinning the image by digest, unless it is pinned or came from no registry."""
     if "@" not in image and engine.images.get(image).registry_digests:
-        console.print(
-            f"  [yellow]![/] {image} peut désigner demain une autre image. Pour garder celle-ci, "
-            f"dans .env : BASE_IMAGE={identity(image)}",
-            soft_wrap=True,
+        warn(
+            f"{image} peut désigner demain une autre image. Pour garder celle-ci, "
+            f"dans .env : BASE_IMAGE={identity(image)}"
         )
 
 

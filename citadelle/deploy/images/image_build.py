@@ -19,7 +19,7 @@ from citadelle import pki
 from citadelle.base import files
 from citadelle.base.environment import proxy_advice
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, warn
 from citadelle.base.workspace import SITE
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Bind, Confined, Mount, Tmpfs, owned
@@ -86,8 +86,7 @@ def build(cluster: Cluster, steps: Steps, *more: str, anew: bool = False) -> Non
     if made or adopted or not listing.is_file():
         with steps.step("Liste des paquets de chaque image"):
             packages.record(listing, images.available(topology))
-    for warning in freshness.untested_warnings(packages.recorded(listing)):
-        console.print(f"  [yellow]![/] {plain(warning)}")
+    warn(*freshness.untested_warnings(packages.recorded(listing)))
 
 
 def _to_build(topology: Topology, more: Collection[str], *, anew: bool) -> list[str]:
@@ -223,8 +222,7 @@ def _make(
             for stage in _concurrently(make, _graph(stages, source)):
                 if stage in stages:
                     console.print(f"    Image {stage} prête")
-    for warning in indexes.expiry_warnings(indexes.oldest(seen)):
-        console.print(f"  [yellow]![/] {plain(warning)}", soft_wrap=True)
+    warn(*indexes.expiry_warnings(indexes.oldest(seen)))
 
 
 def _reusable(topology: Topology, edition: str, stages: Collection[str]) -> dict[str, str]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import containers, partitions
@@ -104,9 +104,7 @@ def show(topology: Topology, fault: Fault, runs: int) -> None:
     if fault.name in where:
         console.print(f"  Conteneurs : {', '.join(where[fault.name])}")
     if fault is SITE:
-        console.print(
-            "[yellow]⚠[/] Les dernières écritures de vos applications peuvent être perdues."
-        )
+        warn("Les dernières écritures de vos applications peuvent être perdues.")
     console.print("  1. cluster sain exigé ; charge par le pooler et en direct, veilleur")
     console.print("  2. la panne, puis la remise en état, quoi qu'il arrive")
     console.print("  3. cluster sain de nouveau ; écritures acquittées comparées au primaire")

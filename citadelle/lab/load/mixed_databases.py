@@ -12,7 +12,7 @@ from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, warn
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
@@ -97,8 +97,8 @@ def _remove(cluster: Cluster, operator_lock: OperatorLock) -> None:
             # DROP DATABASE waits for a checkpoint.
             postgres.run_sql(cluster.topology, leader, sql, seconds=postgres.CHECKPOINT_SECONDS)
     except CitadelleError as error:
-        console.print(
-            f"[yellow]⚠[/] {NAMES} restent : {plain(str(error))}\nEnsuite, « invoke stress "
+        warn(
+            f"{NAMES} restent : {error}\nEnsuite, « invoke stress "
             "--profile mixte --duration 1 » les supprime."
         )
 

@@ -27,7 +27,7 @@ from citadelle.base.environment import prepare as prepare_environment
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.pages import REPORTS, Head
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import console, plain, warn
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, PACKAGE, SITE, Home
 from citadelle.base.workspace import home as current_home
 from citadelle.deploy import containers, images
@@ -67,7 +67,7 @@ def main(argv: list[str]) -> int:
         console.print("Interrompu ; avec --resume, la même commande reprend à cette étape.")
         return 130
     for name, reason in wanted.impossible.items():
-        console.print(f"[yellow]⚠[/] Sans l'étape {name} : elle demande {reason}.")
+        warn(f"Sans l'étape {name} : elle demande {reason}.")
     if not wanted.dry_run:
         _report(stages, verification.failures)
     return 1 if any(stage.problem for stage in stages) else 0
@@ -158,7 +158,7 @@ class Verification:
             now = Sources()
             stale = run in self.wanted.shared and now.product_key() != self.shared_product
             if changed := stale or now.stage_key(run.stage) != key:
-                console.print("[yellow]⚠[/] Les sources ont changé : --resume refera cette étape.")
+                warn("Les sources ont changé : --resume refera cette étape.")
                 results.forget_passes(left)
         result = _judged(run, result)
         if not (keys or changed):
@@ -290,7 +290,7 @@ def _judged(run: Run, result: Result) -> Result:
     if not run.modules:
         return replace(result, problem="aucun test n'a tourné")
     advice = f"« nox -s {run.stage} -- -m variant » joue les variantes"
-    console.print(f"[yellow]⚠[/] Aucun test de {run} n'a tourné : {advice}.", soft_wrap=True)
+    warn(f"Aucun test de {run} n'a tourné : {advice}.")
     return result
 
 

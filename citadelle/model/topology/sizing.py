@@ -16,7 +16,7 @@ from citadelle.model.topology import disk_layout
 from citadelle.model.topology.inventory import Machine, kind_of
 from citadelle.model.topology.layout import Topology
 
-GIB = 1024
+MIB_PER_GIB = 1024
 PRIMARY_AND_STANDBY = 2
 # A former primary takes this long to rejoin, and more for each GiB of WAL since its checkpoint.
 # tests/resilience/bench_redundancy.py measures these figures.
@@ -24,7 +24,7 @@ REJOIN_SECONDS, SECONDS_PER_GIB, RECYCLED_SECONDS_PER_GIB = 20, 15, 30
 # This many MiB are left to each other node, and to each PostgreSQL's gateway, log and agent.
 BESIDE_MB = {"etcd": 256, "pg": 256, "haproxy": 128, "pgbouncer": 128, "backup": 512, "watch": 512}
 # These repeat the bounds of the variables in `Settings`.
-LEAST_MB, MOST_MB, MOST_POOL, MOST_CONNECTIONS = GIB, 4096 * GIB, 1000, 5000
+LEAST_MB, MOST_MB, MOST_POOL, MOST_CONNECTIONS = MIB_PER_GIB, 4096 * MIB_PER_GIB, 1000, 5000
 # These values apply when PG_SETTINGS omits them: PostgreSQL's defaults, or the cluster's.
 DEFAULTS = {
     "effective_cache_size": "4GB",
@@ -109,7 +109,7 @@ def share(
     rows = []
     for machine, size in sizes.items():
         kinds = [kind_of(node) for node in topology.nodes if topology.machine(node) == machine]
-        system = max(GIB, size.memory_mb // 10)
+        system = max(MIB_PER_GIB, size.memory_mb // 10)
         beside = others[machine].memory_mb + sum(BESIDE_MB[kind] for kind in kinds)
         memory = max(size.memory_mb - system - beside, 0)
         nodes = kinds.count("pg")
@@ -144,8 +144,8 @@ def _clamp(least: int, wanted: int, most: int) -> int:
 
 def _format_size(mebibytes: int) -> str:
     """Format a size for PostgreSQL, in whole GB from 4 GB on."""
-    whole = mebibytes >= 4 * GIB or not mebibytes % GIB
-    return f"{mebibytes // GIB}GB" if whole else f"{mebibytes}MB"
+    whole = mebibytes >= 4 * MIB_PER_GIB or not mebibytes % MIB_PER_GIB
+    return f"{mebibytes // MIB_PER_GIB}GB" if whole else f"{mebibytes}MB"
 
 
 def _with_pg_settings(s: Settings, values: Mapping[str, object]) -> Settings:
@@ -194,19 +194,21 @@ def _query_memory(s: Settings, poolers: int) -> dict[str, str]:
     return {
         "effective_cache_size": _format_size(s.pg_memory_mb * 3 // 4),
         "work_mem": _format_size(_clamp(4, each, min(joined, 256))),
-        "maintenance_work_mem": _format_size(_clamp(64, s.pg_memory_mb // 16, 2 * GIB)),
+        "maintenance_work_mem": _format_size(_clamp(64, s.pg_memory_mb // 16, 2 * MIB_PER_GIB)),
     }
 
 
 def _wal(room_mb: int) -> dict[str, str]:
     """Size the WAL; crash recovery replays up to max_wal_size, so it is capped at 16 GB."""
-    most = _clamp(1, room_mb // 4 // GIB, 16) * GIB
+    most = _clamp(1, room_mb // 4 // MIB_PER_GIB, 16) * MIB_PER_GIB
     # A promotion deletes the recycled segments, and pg_rewind copies those that are left.
-    recycling = {"wal_recycle": "off"} if most > GIB else {}
+    recycling = {"wal_recycle": "off"} if most > MIB_PER_GIB else {}
     return {
         "max_wal_size": _format_size(most),
         **recycling,
-        "max_slot_wal_keep_size": _format_size(_clamp(2, room_mb // 2 // GIB, 256) * GIB),
+        "max_slot_wal_keep_size": _format_size(
+            _clamp(2, room_mb // 2 // MIB_PER_GIB, 256) * MIB_PER_GIB
+        ),
     }
 
 
@@ -221,7 +223,7 @@ def rejoin_seconds(topology: Topology, s: Settings) -> int:
     wal_mb = tuning.wal_limits(s, archived=bool(topology.backup)).max_wal_size
     recycles = is_on(dict(s.pg_settings).get("wal_recycle", DEFAULTS["wal_recycle"]))
     per_gib = RECYCLED_SECONDS_PER_GIB if recycles else SECONDS_PER_GIB
-    return REJOIN_SECONDS + per_gib * wal_mb // GIB
+    return REJOIN_SECONDS + per_gib * wal_mb // MIB_PER_GIB
 
 
 def compared(current: Settings, proposed: Settings) -> Iterator[Advice]:

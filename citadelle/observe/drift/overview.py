@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import console, plain, warn
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift, Effect, Repair
@@ -72,7 +72,7 @@ def warnings(found: Sequence[Drift]) -> Iterator[str]:
 def show(found: Sequence[Drift]) -> None:
     """Print each drift that `up` leaves, with the ways on; then what is only information."""
     if left := [one for one in found if one.repair in (Repair.ON_REQUEST, Repair.MANUAL)]:
-        console.print("[yellow]⚠[/] Changé à la main ; « invoke up » seul n'y touche pas :")
+        warn("Changé à la main ; « invoke up » seul n'y touche pas :")
     for one in left:
         console.print(plain(f"  • {one}\n    → {one.remedy}"), soft_wrap=True, highlight=False)
     if kept := [one for one in found if one.repair is Repair.NEVER]:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from citadelle.apply import applied, bootstrap
 from citadelle.apply.degraded import withdrawn_access
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, warn
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, delivery, disk_checks, images
 from citadelle.model.cluster import Cluster
@@ -29,7 +29,7 @@ def deliver(cluster: Cluster, steps: Steps, nodes: Sequence[str]) -> Sequence[st
             f"Ce poste a des changements non appliqués ({', '.join(one.name for one in different)})"
             " : le centre revient avec ses anciens fichiers. Lancez « invoke up » aussitôt après."
         )
-        console.print(f"[yellow]⚠[/] {plain(warning)}", soft_wrap=True)
+        warn(warning)
         return ()
     bootstrap.ensure_images(cluster, steps)
     with steps.step("Livraison des fichiers au centre qui revient"):

@@ -20,7 +20,7 @@ from citadelle.apply import dynamic_config
 from citadelle.apply.nodes import election
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.base.progress import Steps, console
+from citadelle.base.progress import Steps, console, warn
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, engine
@@ -254,7 +254,7 @@ def _catch_up(cluster: Cluster, takeover: Takeover) -> None:
     if not any(map(cluster.topology.is_remote, cluster.topology.backup)):
         standby.final_position(cluster, takeover.node)
     elif not standby.replay_archive(cluster, takeover.node):
-        console.print("[yellow]⚠[/] Le dépôt ne répond pas : la perte reste celle annoncée.")
+        warn("Le dépôt ne répond pas : la perte reste celle annoncée.")
 
 
 def _require_still_lost(cluster: Cluster, takeover: Takeover) -> None:

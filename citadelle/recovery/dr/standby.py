@@ -19,7 +19,7 @@ from citadelle.backup import timelines
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import size
-from citadelle.base.progress import console
+from citadelle.base.progress import warn
 from citadelle.base.waiting import wait_advancing
 from citadelle.clients import engine, etcd, postgres
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume
@@ -70,7 +70,7 @@ def replay_archive(cluster: Cluster, node: str) -> bool:
     finally:
         engine.execute(container, "rm", "-f", FETCH)
     if archived and position.lsn and (left := archived.lsn - position.lsn) > SEGMENT_BYTES:
-        console.print(f"[yellow]⚠[/] {size(left)} de WAL archivé n'ont pas pu être rejoués.")
+        warn(f"{size(left)} de WAL archivé n'ont pas pu être rejoués.")
     return True
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.base.signals import uninterrupted
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
@@ -68,8 +68,7 @@ def dump(
 
 
 def _warn(warnings: Sequence[str]) -> None:
-    for warning in warnings:
-        console.print(f"[yellow]⚠[/] {plain(warning)}")
+    warn(*warnings)
 
 
 @contextmanager

@@ -21,7 +21,7 @@ from citadelle.backup import repository
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS, LOADER
 from citadelle.base.numbers import quantity
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.base.waiting import wait_advancing
 from citadelle.clients import engine, locks
 from citadelle.clients.patroni import Patroni
@@ -150,7 +150,7 @@ def _run(
             f"« {request.base} » est déjà revenue au {then}, par une commande interrompue. "
             "Celle-ci ne fait que la finir : relancez-la ensuite pour une nouvelle restauration."
         )
-        console.print(f"[yellow]⚠[/] {plain(message)}", soft_wrap=True)
+        warn(message)
     with steps.step("Réglages de databases.yml, lecteurs des réplicas"):
         swap = swap_of(cluster, request.base)
         swap.reconcile(oid)
@@ -197,7 +197,7 @@ def restore_cron_jobs(swap: Swap, jobs: str) -> None:
     if "pg_cron" in extensions.installed(swap.topology, swap.leader, name):
         swap.ask(WRITE_JOBS.format(literal(jobs)), name)
     else:
-        console.print("[yellow]⚠[/] pg_cron n'y est plus déclarée : ses tâches ne reviennent pas.")
+        warn("pg_cron n'y est plus déclarée : ses tâches ne reviennent pas.")
 
 
 def revert(cluster: Cluster, kept: str, confirm: Callable[[str, list[str]], None]) -> Swap:
@@ -378,7 +378,7 @@ class Swap:
                 run_sql(self.topology, node, NAMES)
             except CitadelleError:
                 text = f"{node} ne répond pas : une session restée là lirait l'état d'avant."
-                console.print(f"[yellow]⚠[/] {plain(text)}")
+                warn(text)
                 continue
             self._wait_replayed(node, oid)
             run_sql(self.topology, node, "".join(map(TERMINATE_SESSIONS.format, kept)))

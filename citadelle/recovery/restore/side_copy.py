@@ -11,7 +11,7 @@ from functools import partial
 
 from citadelle.backup import backups, export, former_repositories
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, locks, postgres
 from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.clients.patroni import Patroni
@@ -148,7 +148,7 @@ def deliver(cluster: Cluster, steps: Steps) -> None:
     try:
         collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
     except CitadelleError as error:  # its tables can still be read
-        console.print(f"[yellow]⚠[/] Dans la copie : {plain(str(error))}")
+        warn(f"Dans la copie : {error}")
     engine.execute(copy.name, "touch", DELIVERED)
 
 

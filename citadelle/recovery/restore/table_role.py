@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import warn
 from citadelle.clients.oneoff import namespace
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import accounts, role_settings
@@ -64,7 +64,7 @@ COMMIT;
             _drop(topology, leader)
         except CitadelleError as error:  # the outcome of the load matters more
             text = f"Le rôle provisoire {ROLE} reste jusqu'à la prochaine table restaurée : {error}"
-            console.print(f"[yellow]⚠[/] {plain(text)}")
+            warn(text)
 
 
 def command(topology: Topology, leader: str, database: str, *psql: str) -> list[str]:

@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 from citadelle.backup import backups, repository
 from citadelle.backup.restore_source import Source
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import console, plain
+from citadelle.base.progress import warn
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
@@ -43,7 +43,7 @@ def archive_pending_wal(cluster: Cluster, to: datetime | None) -> bool:
         since = f" depuis le {repository.format_time(lacking, cluster.settings)}" if lacking else ""
         if to and lacking and to > lacking:
             raise CitadelleError(f"Le dépôt n'a pas tout{since}.\n{error}") from None
-        console.print(f"[yellow]⚠[/] Le dépôt n'a pas tout ce que {leader} a écrit{since}.")
+        warn(f"Le dépôt n'a pas tout ce que {leader} a écrit{since}.")
         return False
     return True
 
@@ -53,8 +53,8 @@ def _warn_of_unarchived(cluster: Cluster) -> None:
     for node in cluster.pg:
         with suppress(CitadelleError):
             if int(postgres.run_sql(cluster.topology, node, backups.UNARCHIVED, seconds=10)):
-                console.print(
-                    f"[yellow]⚠[/] {node} a du WAL que le dépôt n'a pas, et qui manquera à cette "
+                warn(
+                    f"{node} a du WAL que le dépôt n'a pas, et qui manquera à cette "
                     "restauration : le promouvoir perdrait moins (« invoke status »)."
                 )
 
@@ -93,18 +93,16 @@ def plan(
     if "refusal" in found and (not to or any(one.stop <= to for one in known.backups)):
         raise CitadelleError(failure_message(found["refusal"], found.get("reached"), settings))
     for line in backups.locked_warnings(known):
-        console.print(f"[yellow]⚠[/] {line}.")
+        warn(f"{line}.")
     bounds = [(span.start, max(span.end, span.arrived + SLACK)) for span in known.spans()]
     if to and not any(start <= to <= end for start, end in bounds):
         repository.refuse_unreachable(known, to, settings)
     for reason in found["plan"]["skipped"]:
-        console.print(f"[yellow]⚠[/] {plain(reason)} : une plus ancienne sert à sa place.")
+        warn(f"{reason} : une plus ancienne sert à sa place.")
     if found["plan"]["damaged_pages"]:
-        console.print(
-            "[yellow]⚠[/] Cette sauvegarde a des pages abîmées, qui reviendront avec elle."
-        )
+        warn("Cette sauvegarde a des pages abîmées, qui reviendront avec elle.")
     for line in () if timeline else backups.stray_timeline_warnings(known, settings):
-        console.print(f"[yellow]⚠[/] {line}.")
+        warn(f"{line}.")
     latest = max(found["archived"] or 0, found["plan"]["stop"])
     return {**found["plan"], "moment": to.timestamp() if to else latest}
 

@@ -18,7 +18,7 @@ from citadelle.backup import backups
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count, decimal
-from citadelle.base.progress import Steps, console, plain
+from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, postgres
 from citadelle.clients.oneoff.confined import labels
 from citadelle.clients.patroni import Patroni
@@ -251,8 +251,7 @@ def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
     if cluster.topology.backup:
         with steps.step("Sauvegarde de cette version") as report:
             backups.take(cluster, "full", report)
-    for problem in problems:
-        console.print(f"[yellow]![/] {plain(problem)}")
+    warn(*problems)
     collations.raise_if_failed(indexes, again)
 
 
@@ -319,4 +318,4 @@ def show_rehearsal(seen: Rehearsal) -> None:
         "manquer des lignes."
     )
     for reason in seen.refused:
-        console.print(f"[yellow]![/] Pas refait : {plain(reason)}")
+        warn(f"Pas refait : {reason}")

@@ -14,7 +14,7 @@ from citadelle.machines import disk_space
 from tests.unit import factory
 from tests.unit.apply._model import Model, wanted
 
-GIB = 1024
+MIB_PER_GIB = 1024
 OWN = {"pg1": {"disks": {"wal": "/srv/wal"}}}
 LARGE = "max_wal_size=16GB; max_slot_wal_keep_size=100GB"
 
@@ -25,17 +25,17 @@ def _disks(monkeypatch):
 
     def measure(_machine, path):
         size, free = (1024, 512) if path == "/engine" else (50, 49)
-        return disk_space.Space(path, size * GIB, free * GIB, mounted=True)
+        return disk_space.Space(path, size * MIB_PER_GIB, free * MIB_PER_GIB, mounted=True)
 
     monkeypatch.setattr(engine.system, "storage", lambda _: "/engine")
     monkeypatch.setattr(disk_space, "measure", measure)
 
 
-def running(home, most=GIB, slot=2 * GIB):
+def running(home, most=MIB_PER_GIB, slot=2 * MIB_PER_GIB):
     """Return a cluster that runs with these limits, and 1 GiB of WAL on each node."""
     raw = {"max_wal_size": most, "max_slot_wal_keep_size": slot, "wal_keep_size": 256}
     raw["archive_command"] = "/backup/pgbackrest-push 0 1024 %p"
-    server = Server({}, {name: Setting("", str(value)) for name, value in raw.items()}, GIB)
+    server = Server({}, {name: Setting("", str(value)) for name, value in raw.items()}, MIB_PER_GIB)
     seen = Model(wanted(home)).observe()
     return replace(seen, servers=dict.fromkeys(seen.servers, server))
 
@@ -65,11 +65,13 @@ def test_wal_already_there_counts_as_room(certified_cluster):
     assert wal_room.check(cluster, running(certified_cluster.home)) == []
 
 
-@pytest.mark.parametrize("slot", [100 * GIB, 200 * GIB, -1], ids=["same", "lower", "unlimited"])
+@pytest.mark.parametrize(
+    "slot", [100 * MIB_PER_GIB, 200 * MIB_PER_GIB, -1], ids=["same", "lower", "unlimited"]
+)
 def test_values_in_force_are_a_warning_until_the_wal_moves(certified_cluster, slot):
     """Such a cluster can still be changed and upgraded."""
     cluster = factory.cluster(certified_cluster.home, PG_SETTINGS=LARGE, **OWN)
-    seen = running(certified_cluster.home, 16 * GIB, slot)
+    seen = running(certified_cluster.home, 16 * MIB_PER_GIB, slot)
 
     (warning,) = wal_room.check(cluster, seen)
     assert "invoke tune" in warning

@@ -82,7 +82,7 @@ def test_missing_threshold_is_told(
     cluster = factory.cluster(PG_SETTINGS=value and f"log_min_duration_statement={value}")
     warnings: list[str] = []
     monkeypatch.setattr(diagnostic, "current_cluster", lambda: cluster)
-    monkeypatch.setattr(diagnostic, "warn", warnings.extend)
+    monkeypatch.setattr(diagnostic, "warn", lambda *texts: warnings.extend(texts))
     diagnostic.pgbadger_(Context())
 
     assert ("PG_SETTINGS" in "".join(warnings)) == warned

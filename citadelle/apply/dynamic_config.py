@@ -41,9 +41,9 @@ def applicable(
     topology: Topology, wanted: Mapping[str, Any], members: Sequence[Member]
 ) -> dict[str, Any]:
     """Return ``wanted``, without strict mode if turning it on now would block every commit."""
-    standbys = [member for member in members if member.state == "streaming"]
+    standbys = [member for member in members if member.is_streaming]
     if topology.lacks_postgresql:
-        standbys = [member for member in standbys if member.role == "sync_standby"]
+        standbys = [member for member in standbys if member.is_sync_standby]
     found = dict(wanted)
     if found.get("synchronous_mode_strict") and not standbys:
         del found["synchronous_mode_strict"]

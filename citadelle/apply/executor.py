@@ -467,7 +467,7 @@ def _serving(plan: Plan) -> set[str]:
     if not health.leader:
         return set()
     well = {name for name, word in health.containers.items() if word == "healthy"}
-    well -= {*topology.pg} - {m.name for m in health.members if m.state == "streaming"}
+    well -= {*topology.pg} - {m.name for m in health.members if m.is_streaming}
     well -= {f"{pooler}-net" for pooler in health.closed}
     well |= {health.leader}
     return {c.name for c in topology.containers if {c.name, topology.services(c.node)[0]} <= well}

@@ -11,7 +11,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
 from citadelle.base.waiting import wait_progressing, wait_until
 from citadelle.clients import connect
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
@@ -59,8 +59,8 @@ def _unready(patroni: Patroni) -> str | None:
     """Return the state of the nodes unless every replica streams, one of them synchronously."""
     members = patroni.members()
     present = patroni.topology.present(patroni.topology.pg)
-    streaming = sum(m.state == "streaming" and patroni.topology.is_present(m.name) for m in members)
-    synchronous = any(m.role == "sync_standby" for m in members) or not _expects_standby(patroni)
+    streaming = sum(m.is_streaming and patroni.topology.is_present(m.name) for m in members)
+    synchronous = any(m.is_sync_standby for m in members) or not _expects_standby(patroni)
     return None if streaming == len(present) - 1 and synchronous else _states(patroni)
 
 
@@ -70,7 +70,7 @@ def _expects_standby(patroni: Patroni) -> bool:
     if not topology.lacks_postgresql:
         return True
     states = [patroni.state(node) for node in topology.present(topology.pg)]
-    replicas = [state for state in states if state.get("role") != "primary"]
+    replicas = [state for state in states if state.get("role") != PatroniRole.PRIMARY]
     return any(state.get("tags", {}).get("sync_priority") for state in replicas)
 
 

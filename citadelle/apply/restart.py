@@ -31,7 +31,7 @@ def outage(seen: Status, node: str) -> str:
             return f"Sans {node}, etcd perd son quorum : les écritures s'arrêtent s'il tarde."
     if node == seen.leader and not any(map(seen.promotable_without_loss, seen.members)):
         return f"Aucun réplica ne peut remplacer {node} : le service s'arrête jusqu'à son retour."
-    streaming = [one.name for one in seen.members if one.state == "streaming"]
+    streaming = [one.name for one in seen.members if one.is_streaming]
     if streaming == [node] and topology.settings.synchronous_strict == "oui":
         return f"{node} est le dernier réplica : les commits attendent son retour."
     serving = [one for one in topology.of(kind) if seen.containers[one] == "healthy"]
@@ -62,6 +62,6 @@ def run(cluster: Cluster, node: str, before: Status) -> None:
 def _failing(seen: Status) -> Iterator[str]:
     """Yield the containers and the nodes that do not work."""
     yield from (name for name, state in seen.containers.items() if state != "healthy")
-    working = {one.name for one in seen.members if one.state == "streaming"} | {seen.leader}
+    working = {one.name for one in seen.members if one.is_streaming} | {seen.leader}
     if seen.leader:
         yield from (node for node in seen.topology.pg if node not in working)

@@ -10,8 +10,6 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
-import httpx
-
 from citadelle import pki
 from citadelle.apply import applied, executor, readiness, reload
 from citadelle.apply.nodes.node_restart import OperationContext
@@ -187,21 +185,9 @@ def _reload_patroni(new: Cluster) -> None:
             reload.send_sighup(new, container)
 
     def missing() -> str | None:
-        return (
-            ", ".join(node for node in new.pg if not _patroni_accepts_password(patroni, node))
-            or None
-        )
+        return ", ".join(node for node in new.pg if not patroni.accepts_password(node)) or None
 
     wait_until(missing, "Patroni", RELOAD_SECONDS, "Relancez la même commande.")
-
-
-def _patroni_accepts_password(patroni: Patroni, node: str) -> bool:
-    """Tell whether a node accepts the API password, by cancelling a restart that is not planned."""
-    try:
-        answer = patroni.request(node, "DELETE", "/restart", auth=patroni.auth)
-    except httpx.HTTPError:
-        return False
-    return answer.status_code in (httpx.codes.OK, httpx.codes.NOT_FOUND)
 
 
 def _change_roles(new: Cluster, prefixes: Sequence[str]) -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Any
 
 import httpx
@@ -14,15 +16,56 @@ from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 
 
+class PatroniRole(StrEnum):
+    """The roles that Citadelle acts on."""
+
+    # GET /cluster gives these, according to the keys in etcd.
+    LEADER = "leader"
+    SYNC_STANDBY = "sync_standby"
+    # GET /patroni gives these, according to the node's own PostgreSQL. Patroni 3 said "master".
+    PRIMARY = "primary"
+    MASTER = "master"
+    # Both give this one.
+    REPLICA = "replica"
+
+
+class PatroniState(StrEnum):
+    """The states that Citadelle acts on, of PostgreSQL and of its replication."""
+
+    CREATING_REPLICA = "creating replica"
+    STARTING = "starting"
+    RUNNING = "running"
+    STREAMING = "streaming"
+    IN_ARCHIVE_RECOVERY = "in archive recovery"
+
+
 @dataclass(frozen=True)
 class Member:
-    """One PostgreSQL node as Patroni sees it; ``lag_bytes`` is None when unknown."""
+    """One PostgreSQL node as Patroni sees it; ``lag_bytes`` is None when unknown.
+
+    ``role`` and ``state`` may also have values that the enums lack, which are shown as they come.
+    """
 
     name: str
     role: str
     state: str
     timeline: int | None
     lag_bytes: int | None
+
+    @property
+    def is_leader(self) -> bool:
+        """Tell whether it holds the leader lock, even if its PostgreSQL does not run."""
+        return self.role == PatroniRole.LEADER
+
+    @property
+    def is_sync_standby(self) -> bool:
+        """Tell whether it is a synchronous standby, which has every acknowledged write."""
+        return self.role == PatroniRole.SYNC_STANDBY
+
+    @property
+    def is_streaming(self) -> bool:
+        """Tell whether it receives WAL from the primary."""
+        return self.state == PatroniState.STREAMING
 
 
 class Patroni:
@@ -97,10 +140,13 @@ class Patroni:
         try:
             response = self.request(node, "GET", "/primary")
             reported = response.json()
-            running = (reported.get("state"), reported.get("role")) == ("running", "primary")
         except (httpx.HTTPError, ValueError):
             return False
-        return response.status_code == httpx.codes.OK and running
+        return (
+            response.status_code == httpx.codes.OK
+            and reported.get("state") == PatroniState.RUNNING
+            and reported.get("role") == PatroniRole.PRIMARY
+        )
 
     def configuration(self, node: str) -> dict[str, Any]:
         """Return the shared configuration. Raise CitadelleError if the node does not answer."""
@@ -114,6 +160,40 @@ class Patroni:
         """Make a node run its HA loop now, as it does after any PATCH, even without a change."""
         with suppress(httpx.HTTPError):  # it will run at its usual time
             self.request(node, "PATCH", "/config", body={"no_such_key": None}, auth=self.auth)
+
+    def switch_over(self, leader: str, candidate: str, seconds: float) -> httpx.Response:
+        """Ask the leader to give its role to a candidate. Patroni answers when that is done."""
+        return self._post(
+            leader, "/switchover", {"leader": leader, "candidate": candidate}, seconds
+        )
+
+    def fail_over(self, candidate: str, seconds: float) -> httpx.Response:
+        """Ask a node to take the leader lock, even if it is not a synchronous standby."""
+        return self._post(candidate, "/failover", {"candidate": candidate}, seconds)
+
+    def restart_primary(self, node: str, seconds: float) -> httpx.Response:
+        """Restart a node's PostgreSQL if it is the primary; it keeps the lock for ``seconds``."""
+        # Without a timeout of its own, primary_start_timeout would give the lock up at once.
+        body = {"role": PatroniRole.PRIMARY.value, "timeout": seconds}
+        return self._post(node, "/restart", body, seconds)
+
+    def reinitialize(self, node: str, seconds: float = https.TIMEOUT_SECONDS) -> httpx.Response:
+        """Make a replica delete its data and copy them again, whatever it is doing."""
+        return self._post(node, "/reinitialize", {"force": True}, seconds)
+
+    def _post(
+        self, node: str, path: str, body: Mapping[str, object], seconds: float
+    ) -> httpx.Response:
+        """Send an order and return the answer, even a refusal, or raise httpx.HTTPError."""
+        return self.request(node, "POST", path, body=body, auth=self.auth, seconds=seconds)
+
+    def accepts_password(self, node: str) -> bool:
+        """Tell whether a node accepts the password, by cancelling a restart that is not planned."""
+        try:
+            answer = self.request(node, "DELETE", "/restart", auth=self.auth)
+        except httpx.HTTPError:
+            return False
+        return answer.status_code in (httpx.codes.OK, httpx.codes.NOT_FOUND)
 
     def ensure_configuration(self, wanted: dict[str, Any]) -> bool:
         """Merge ``wanted`` into the shared configuration and return whether it changed."""
@@ -138,15 +218,16 @@ def _no_answer(node: str, error: Exception) -> CitadelleError:
 
 
 def _member(row: dict[str, Any]) -> Member:
+    state = row["state"]
+    # Patroni reports this for any replica that has a restore_command and is not streaming.
+    if state == PatroniState.IN_ARCHIVE_RECOVERY:
+        state = PatroniState.RUNNING.value
     lag = row.get("lag")
-    return Member(
-        name=row["name"],
-        role=row["role"],
-        # Patroni reports this for any replica that has a restore_command and is not streaming.
-        state="running" if row["state"] == "in archive recovery" else row["state"],
-        timeline=row.get("timeline"),
-        lag_bytes=0 if row["role"] == "leader" else lag if isinstance(lag, int) else None,
-    )
+    if row["role"] == PatroniRole.LEADER:
+        lag = 0
+    elif not isinstance(lag, int):
+        lag = None
+    return Member(row["name"], row["role"], state, row.get("timeline"), lag)
 
 
 def _merged(base: dict[str, Any], patch: dict[str, Any]) -> dict[str, Any]:

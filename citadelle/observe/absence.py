@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import ssh
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Absence, Topology
@@ -58,7 +58,7 @@ def _lost_nodes(cluster: Cluster, found: containers.Found, silent: dict[str, str
 def _primaries(cluster: Cluster, found: containers.Found) -> set[str]:
     patroni = Patroni(cluster)
     running = [node for node in cluster.pg if node in found and found[node].running]
-    return {node for node in running if patroni.state(node).get("role") == "primary"}
+    return {node for node in running if patroni.state(node).get("role") == PatroniRole.PRIMARY}
 
 
 def notes(topology: Topology) -> list[str]:

@@ -19,6 +19,7 @@ from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, Keys, Member
+from citadelle.clients.patroni import PatroniState
 from citadelle.databases import access
 from citadelle.databases.dump.loader import LOADER
 from citadelle.model.problem import Problem, ProblemKind
@@ -148,7 +149,7 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
     verdict = keys.json(f"health/{primary}")
     has_standby = keys.json("sync").get("sync_standby")
     for node in topology.pg:
-        if keys.json(f"members/{node}").get("replication_state") != "streaming":
+        if keys.json(f"members/{node}").get("replication_state") != PatroniState.STREAMING:
             continue
         if why := verdict.get("excluded", {}).get(node):
             text = (
@@ -255,7 +256,7 @@ def nobody_promoted(topology: Topology, keys: Keys) -> str:
     if keys.complete == [NOBODY]:
         return ETCD_LOST
     allowed = (node for node in topology.pg if node in keys.complete and topology.priority(node))
-    if any(keys.json(f"members/{node}").get("state") == "running" for node in allowed):
+    if any(keys.json(f"members/{node}").get("state") == PatroniState.RUNNING for node in allowed):
         return ""
     names = " ou ".join(keys.complete)
     return (

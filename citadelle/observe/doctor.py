@@ -92,9 +92,9 @@ def advise(status: Status, facts: Facts) -> list[Advice]:
 
 def _unused_second_copy(status: Status) -> Iterator[Advice]:
     topology = status.topology
-    streaming = (m.name for m in status.members if m.state == "streaming" and m.name in topology.pg)
+    streaming = (m.name for m in status.members if m.is_streaming and m.name in topology.pg)
     unused = [name for name in streaming if not topology.sync_priority(name)]
-    is_alone = not any(member.role == "sync_standby" for member in status.members)
+    is_alone = not any(member.is_sync_standby for member in status.members)
     has_no_spare = sum(bool(topology.sync_priority(node)) for node in topology.pg) <= COPIES
     if unused and (is_alone or has_no_spare) and topology.settings.synchronous_strict == "non":
         when = "Le primaire" if is_alone else "Dès qu'un nœud manque à son centre, le primaire"

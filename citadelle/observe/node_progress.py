@@ -10,7 +10,7 @@ from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
@@ -71,8 +71,11 @@ def _copying_nodes(cluster: Cluster) -> set[str]:
     return {
         member.name
         for member in Patroni(cluster).members()
-        if member.state == "creating replica"
-        or (member.state not in ("running", "streaming") and _rewinds(cluster, member.name))
+        if member.state == PatroniState.CREATING_REPLICA
+        or (
+            member.state not in (PatroniState.RUNNING, PatroniState.STREAMING)
+            and _rewinds(cluster, member.name)
+        )
     }
 
 

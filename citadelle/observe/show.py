@@ -19,7 +19,7 @@ from citadelle.backup.repository import format_time
 from citadelle.base import progress, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, quantity, size
-from citadelle.clients.patroni import Member
+from citadelle.clients.patroni import Member, PatroniState
 from citadelle.deploy import render
 from citadelle.deploy.containers import UNKNOWN
 from citadelle.deploy.images import freshness
@@ -239,7 +239,7 @@ def _lag(behind: int | None, seconds: float | None) -> str:
 
 
 def _add_member(grid: Table, status: Status, member: Member) -> None:
-    good = "running" if member.role == "leader" else "streaming"
+    good = PatroniState.RUNNING if member.is_leader else PatroniState.STREAMING
     known = member.name in status.topology.pg
     grid.add_row(
         progress.plain(member.name),

@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients.engine import Container
 from citadelle.clients.etcd import Member as EtcdMember
-from citadelle.clients.patroni import Member
+from citadelle.clients.patroni import Member, PatroniRole, PatroniState
 from citadelle.databases import access
 from citadelle.deploy import containers
 from citadelle.model.drift import Drift, Effect
@@ -103,7 +103,7 @@ class Status:
     @property
     def leader(self) -> str | None:
         """The running primary."""
-        return next((m.name for m in self.members if m.role == "leader"), None)
+        return next((m.name for m in self.members if m.is_leader), None)
 
     @property
     def better_etcd_leader(self) -> str | None:
@@ -128,7 +128,7 @@ class Status:
 
     def lag_seconds(self, member: Member) -> float | None:
         """Return a member's replication lag in seconds, or None if it is unknown."""
-        return 0.0 if member.role == "leader" else self.seconds.get(member.name)
+        return 0.0 if member.is_leader else self.seconds.get(member.name)
 
     def promotable_without_loss(self, member: Member) -> bool:
         """Return whether a member could be promoted now without losing an acknowledged write.
@@ -136,7 +136,10 @@ class Status:
         It must be the synchronous standby (Patroni reads that role from ``/sync`` in etcd, even
         without a primary), running and undamaged. etcd must accept writes, and .env must allow it.
         """
-        ready = member.role == "sync_standby" and member.state in ("streaming", "running")
+        ready = member.is_sync_standby and member.state in (
+            PatroniState.STREAMING,
+            PatroniState.RUNNING,
+        )
         ready &= member.name not in self.damaged and not any(m.alarm for m in self.etcd)
         return ready and member.name in self.topology.pg and self.topology.priority(member.name) > 0
 
@@ -352,16 +355,16 @@ def replication_problems(topology: Topology, members: list[Member], paused: bool
         if node not in names:
             text = f"{node} absent du cluster PostgreSQL"
             problems.append(Problem(ProblemKind.NOT_REPLICATING, text, node))
-    if sum(m.role == "leader" and m.state == "running" for m in members) != 1:
+    if sum(m.is_leader and m.state == PatroniState.RUNNING for m in members) != 1:
         problems.append(Problem(ProblemKind.NO_PRIMARY, "pas de primaire en service"))
     for member in members:
-        if member.role != "leader" and member.state != "streaming":
+        if not member.is_leader and not member.is_streaming:
             text = f"{member.name} ne réplique pas ({translate.state(member.state)})"
             problems.append(Problem(ProblemKind.NOT_REPLICATING, text, member.name))
     if paused:
         text = "Patroni est en pause, personne ne serait promu (« patronictl resume »)"
         problems.append(Problem(ProblemKind.PATRONI_PAUSED, text))
-    if not any(member.role == "sync_standby" for member in members):
+    if not any(member.is_sync_standby for member in members):
         problems.append(Problem(ProblemKind.NO_STANDBY, "pas de réplica synchrone"))
     elif returning := returning_standby(topology, members):
         text = f"{returning} n'a pas encore repris sa place de réplica synchrone"
@@ -372,7 +375,7 @@ def replication_problems(topology: Topology, members: list[Member], paused: bool
 def returning_standby(topology: Topology, members: list[Member]) -> str:
     """Return a node of the preferred datacentre that is about to replace a remote standby."""
     near = [m for m in members if m.name in topology.pg and not topology.is_remote(m.name)]
-    if any(m.role == "sync_standby" for m in near):
+    if any(m.is_sync_standby for m in near):
         return ""
-    streaming = (m.name for m in near if m.role == "replica" and m.state == "streaming")
+    streaming = (m.name for m in near if m.role == PatroniRole.REPLICA and m.is_streaming)
     return next((name for name in streaming if topology.priority(name)), "")

@@ -16,7 +16,7 @@ from citadelle.base.workspace import SITE
 from citadelle.clients import connect, engine, etcd, pgbouncer, postgres
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.haproxy import REFUSED_ADDRESS, REFUSED_ALL, Routing
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.databases.imports import workers
 from citadelle.deploy import containers, site_authorities
 from citadelle.deploy.images import freshness
@@ -47,8 +47,8 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
     found, silent = looked or containers.observe(cluster)
     members, paused = Patroni(cluster).view()
     states = containers.states(cluster.topology, found, silent)
-    leader = next((m.name for m in members if m.role == "leader"), None)
-    starting = [m.name for m in members if m.state == "starting"]
+    leader = next((m.name for m in members if m.is_leader), None)
+    starting = [m.name for m in members if m.state == PatroniState.STARTING]
     voters, state = Etcd(cluster).members(), None
     with suppress(CitadelleError):  # etcd's problems are reported separately
         state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from citadelle.clients.patroni import PatroniRole
+
 # Patroni calls the primary "leader" or "primary", depending on the API endpoint.
-ROLES = {
-    "leader": "primaire",
-    "primary": "primaire",
-    "sync_standby": "réplica sync.",
-    "replica": "réplica",
+ROLES: dict[str, str] = {
+    PatroniRole.LEADER: "primaire",
+    PatroniRole.PRIMARY: "primaire",
+    PatroniRole.SYNC_STANDBY: "réplica sync.",
+    PatroniRole.REPLICA: "réplica",
 }
 STATES = {
     # These are Patroni's states (postgresql/misc.py, PostgresqlState) and its replication states.

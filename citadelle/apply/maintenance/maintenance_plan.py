@@ -71,7 +71,7 @@ def substitute_standbys(topology: Topology, machine: str) -> list[str]:
 def drain(seen: Status, machine: str) -> Iterator[Action]:
     """Yield the remaining actions that stop everything on a machine."""
     topology, reason = seen.topology, f"maintenance de {machine}"
-    synchronous = {member.name for member in seen.members if member.role == "sync_standby"}
+    synchronous = {member.name for member in seen.members if member.is_sync_standby}
     if not synchronous & {*(remote := substitute_standbys(topology, machine))}:
         yield from (Action(Kind.SYNCHRONOUS, node, reason, REMOTE_WAIT) for node in remote)
     if seen.leader and seen.leader in nodes_of(topology, machine):

@@ -15,7 +15,7 @@ from citadelle.apply.switchover.drain import DrainOptions
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, pgbouncer
 from citadelle.clients.etcd import Etcd
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.observe import node_progress
@@ -54,9 +54,9 @@ def allow_synchronous(cluster: Cluster, node: str, *, allowed: bool) -> None:
             return "pas de réponse"
         rank, role = rows[node].get("tags", {}).get("sync_priority"), rows[node]["role"]
         if allowed:  # the primary hands over to a synchronous standby only
-            ready = rank and any(row["role"] == "sync_standby" for row in rows.values())
+            ready = rank and any(row["role"] == PatroniRole.SYNC_STANDBY for row in rows.values())
             return None if ready else "pas encore candidat"
-        return "encore candidat" if rank or role == "sync_standby" else None
+        return "encore candidat" if rank or role == PatroniRole.SYNC_STANDBY else None
 
     wait_until(missing, f"{node}, réplica synchrone", BACK_SECONDS, ADVICE)
 
@@ -108,7 +108,7 @@ def _start(cluster: Cluster, action: Action) -> None:
 
         def missing() -> str | None:
             own = [m for m in patroni.members() if m.name == node]
-            ready = any(m.state == "streaming" or m.role == "leader" for m in own)
+            ready = any(m.is_streaming or m.is_leader for m in own)
             return None if ready else "ne réplique pas"
 
         node_progress.wait(cluster, missing, node, BACK_SECONDS, ADVICE)

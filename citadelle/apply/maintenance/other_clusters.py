@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
+from citadelle.clients.patroni import PatroniRole
 from citadelle.machines import neighbours
 from citadelle.machines.neighbours import Neighbour
 from citadelle.model.cluster import Cluster
@@ -59,14 +60,14 @@ def _role_refusals(neighbour: Neighbour) -> Iterator[str]:
     nodes = [node for node in neighbour.nodes if kind_of(node) == "pg"]
     for node in (one for one in nodes if one in neighbour.running):
         role = _role(neighbour.nodes[node])
-        if role == "primary":
+        if role == PatroniRole.PRIMARY:
             # Only a single-machine cluster has several PostgreSQL nodes on one machine.
             command = "down » : il n'a pas d'autre machine" if nodes[1:] else "switchover »"
             yield (
                 f"le cluster « {neighbour.name} » y a son primaire, {node}. Depuis son dossier, "
                 f"lancez « invoke {command}."
             )
-        elif role != "replica":
+        elif role != PatroniRole.REPLICA:
             yield (
                 f"{node}, du cluster « {neighbour.name} », ne dit pas son rôle, et peut être son "
                 "primaire. Depuis son dossier, lancez « invoke status », et rétablissez ce nœud."

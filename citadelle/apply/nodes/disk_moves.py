@@ -28,7 +28,7 @@ from citadelle.clients.oneoff.disk_volumes import (
     SWITCH,
     Store,
 )
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.deploy import delivery, disk_checks
 from citadelle.deploy.disk_checks import Move
 from citadelle.machines.data_volumes import DATA
@@ -65,7 +65,11 @@ def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ())
     urgent = {m.node for m in moves if disk_checks.leaves_wal(m) and m.node in replaced}
     # Patroni keeps its container running while PostgreSQL fails to start on a full disk.
     waiting = {m.node for m in moves if m.node in replaced} - urgent
-    urgent |= {node for node in waiting if Patroni(cluster).state(node).get("state") != "running"}
+    urgent |= {
+        node
+        for node in waiting
+        if Patroni(cluster).state(node).get("state") != PatroniState.RUNNING
+    }
     urgent.update(on_full_disk(cluster, waiting))
     for node in dict.fromkeys(one.node for one in moves):
         # A restore in progress relies on the volumes as they were when it began.

@@ -13,7 +13,7 @@ from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_advancing
 from citadelle.clients import etcd, postgres
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.deploy import render
 from citadelle.machines import data_volumes, preflight
 from citadelle.model.cluster import Cluster
@@ -91,7 +91,7 @@ def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, 
             output = postgres.run_sql(cluster.topology, node, REPLAY, seconds=ANSWER_SECONDS)
         except CitadelleError:
             return f"{node} démarre"
-        if not output.strip() and (own := patroni.state(node)).get("role") == "primary":
+        if not output.strip() and (own := patroni.state(node)).get("role") == PatroniRole.PRIMARY:
             # Patroni promotes a synchronous standby by itself.
             found[node] = Position(int(own.get("timeline") or 0), 0)
             return ""

@@ -169,11 +169,8 @@ def restart_primary(operation: OperationContext, node: str) -> None:
         pause.paused(cluster, operation.steps, seconds=RESTART_SECONDS, wait=wait) as held,
         operation.steps.step(f"{node} : redémarrage de PostgreSQL sur place"),
     ):
-        # Without a timeout of its own, primary_start_timeout would give the lock up at once.
-        body = {"role": "primary", "timeout": BACK_SECONDS}
         try:
-            options = {"body": body, "auth": patroni.auth, "seconds": BACK_SECONDS}
-            answer = patroni.request(node, "POST", "/restart", **options)
+            answer = patroni.restart_primary(node, BACK_SECONDS)
         except httpx.HTTPError as error:
             raise CitadelleError(f"Patroni ne répond plus ({error}).") from None
         if answer.is_error:

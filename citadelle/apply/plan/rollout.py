@@ -13,6 +13,7 @@ from citadelle.apply.plan import parameters
 from citadelle.apply.plan.actions import Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.observed import Observed
+from citadelle.clients.patroni import PatroniRole
 from citadelle.deploy import compose, reloadable
 from citadelle.deploy.images import stage_of, tag_of
 from citadelle.deploy.reloadable import Effect
@@ -80,7 +81,11 @@ def order(seen: Status) -> list[str]:
 
     def rank(node: str) -> tuple[bool, bool, bool]:
         # The synchronous standby comes just before the primary, as it is the switchover's target.
-        return node == seen.leader, role.get(node) == "sync_standby", not topology.is_remote(node)
+        return (
+            node == seen.leader,
+            role.get(node) == PatroniRole.SYNC_STANDBY,
+            not topology.is_remote(node),
+        )
 
     return [
         *sorted(topology.etcd, key=lambda name: leads[name]),

@@ -31,7 +31,7 @@ from citadelle.base.progress import Steps, console, printable, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole, PatroniState
 from citadelle.clients.pgbouncer import Database
 from citadelle.databases import every_database, slots
 from citadelle.model.cluster import Cluster
@@ -192,7 +192,7 @@ def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECO
     near = {node for node in others if not topology.is_remote(node) and topology.priority(node)}
 
     def missing() -> str | None:
-        ready = any(m.name in near and m.role == "sync_standby" for m in patroni.members())
+        ready = any(m.name in near and m.is_sync_standby for m in patroni.members())
         return None if ready or not near else "le réplica synchrone est distant"
 
     wait_until(missing, "Réplica synchrone du centre préféré", seconds, "Voir « invoke status ».")
@@ -202,12 +202,18 @@ def _missing_standby(patroni: Patroni, leader: str, wakes: Iterator[int]) -> str
     """Return the state of each node as long as none is a synchronous standby, then None."""
     if not (rows := patroni.state(leader, "/cluster").get("members")):
         return f"{leader} ne répond pas"
-    if any(row["role"] == "sync_standby" for row in rows):
+    if any(row["role"] == PatroniRole.SYNC_STANDBY for row in rows):
         return None
     eligible = (
-        r for r in rows if r["role"] == "replica" and r.get("tags", {}).get("sync_priority")
+        r
+        for r in rows
+        if r["role"] == PatroniRole.REPLICA and r.get("tags", {}).get("sync_priority")
     )
-    back = any(row["state"] in ("running", "streaming", "in archive recovery") for row in eligible)
+    back = any(
+        row["state"]
+        in (PatroniState.RUNNING, PatroniState.STREAMING, PatroniState.IN_ARCHIVE_RECOVERY)
+        for row in eligible
+    )
     if back and next(wakes) < WAKES:
         patroni.wake(leader)
     return ", ".join(f"{row['name']} {translate.state(row['state'])}" for row in rows)
@@ -250,7 +256,7 @@ def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, An
     """Return the result of `_poll_members`, after ending queries that delay the target's replay."""
     seen, members, chosen = _poll_members(cluster, leader, target)
     row = members.get(chosen, {})
-    if cluster_problems(seen) or row.get("role") != "sync_standby" or _low_lag(row):
+    if cluster_problems(seen) or row.get("role") != PatroniRole.SYNC_STANDBY or _low_lag(row):
         return seen, members, chosen
     console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
     engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
@@ -289,7 +295,7 @@ def choose(topology: Topology, members: Members) -> str:
 
     Patroni may still have a node that is being removed.
     """
-    ready = [n for n in topology.pg if members.get(n, {}).get("role") == "sync_standby"]
+    ready = [n for n in topology.pg if members.get(n, {}).get("role") == PatroniRole.SYNC_STANDBY]
     return min(ready, key=lambda n: (topology.is_remote(n), -topology.priority(n)), default="")
 
 
@@ -323,8 +329,9 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
     lags = [size(lag) if isinstance(lag, int) else "? o" for lag in behind]
     found = {
         f"{node} n'est pas synchrone ({translate.role(row['role'])}) : des écritures acquittées "
-        "pourraient y manquer": row["role"] != "sync_standby",
-        f"{node} ne réplique pas ({translate.state(row['state'])})": row["state"] != "streaming",
+        "pourraient y manquer": row["role"] != PatroniRole.SYNC_STANDBY,
+        f"{node} ne réplique pas ({translate.state(row['state'])})": row["state"]
+        != PatroniState.STREAMING,
         f"{node} est en retard : {lags[0]} à recevoir, {lags[1]} à rejouer (au plus "
         f"{size(LAG_BYTES)})": not _low_lag(row),
         f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
@@ -366,7 +373,7 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
             "changé, ils continuent. Réessayez quand la machine sera moins chargée."
         )
     pool = ThreadPoolExecutor(1)
-    order = pool.submit(_order, patroni, plan)
+    order = pool.submit(patroni.switch_over, plan.leader, plan.target, ORDER_SECONDS)
     state: dict[str, Any] = {}
 
     def missing() -> str | None:
@@ -385,12 +392,6 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
     return int(state["timeline"])
 
 
-def _order(patroni: Patroni, plan: SwitchoverPlan) -> httpx.Response:
-    body = {"leader": plan.leader, "candidate": plan.target}
-    options = {"body": body, "auth": patroni.auth, "seconds": ORDER_SECONDS}
-    return patroni.request(plan.leader, "POST", "/switchover", **options)
-
-
 def _refusal(order: Future[httpx.Response]) -> str:
     """Return Patroni's error as soon as it has refused, else an empty string."""
     if not order.done() or order.exception() or not order.result().is_error:
@@ -402,7 +403,7 @@ def _refusal(order: Future[httpx.Response]) -> str:
 def _unpromoted(plan: SwitchoverPlan, state: dict[str, Any]) -> str | None:
     """Return the target's role and state until it serves as the primary, then None."""
     # /primary's status code is not enough: it is 200 once the lock is held, before the promotion.
-    if state.get("role") == "primary" and int(state.get("timeline") or 0) > plan.timeline:
+    if state.get("role") == PatroniRole.PRIMARY and int(state.get("timeline") or 0) > plan.timeline:
         return None
     return f"{plan.target} : {state.get('role', 'muet')} {state.get('state', '')}".strip()
 

@@ -116,7 +116,7 @@ def _round(cluster: Cluster, replica: str) -> list[tuple[Workload, str, float]]:
 def _replica(cluster: Cluster) -> str:
     """Return a streaming replica, since backups are taken from one too."""
     members = Patroni(cluster).members()
-    if found := [m.name for m in members if m.role != "leader" and m.state == "streaming"]:
+    if found := [m.name for m in members if not m.is_leader and m.is_streaming]:
         return found[-1]
     raise CitadelleError("Aucun réplica ne suit le primaire : voir « invoke status ».")
 

@@ -85,7 +85,7 @@ class FaultContext:
     def standby(self) -> str:
         """The synchronous standby when this was first asked."""
         members = Patroni(self.cluster).members()
-        name = next((m.name for m in members if m.role == "sync_standby"), None)
+        name = next((m.name for m in members if m.is_sync_standby), None)
         return _known(name, "réplica synchrone")
 
     @cached_property

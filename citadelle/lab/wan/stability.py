@@ -166,7 +166,7 @@ def _sample(cluster: Cluster, load: Load, exchange_at: float | None) -> Iterable
         console.print(stress_report.progress_line(load.snapshot()))
         leader, members = patroni.leader(), patroni.members()
         timeline = next((m.timeline for m in members if m.name == leader), None)
-        synchronous = tuple(m.name for m in members if m.role == "sync_standby")
+        synchronous = tuple(m.name for m in members if m.is_sync_standby)
         lags = parse_lags(postgres.run_sql(cluster.topology, leader, LAG)) if leader else {}
         at = time.monotonic() - start
         remote_lags = [lag for node, (lag, _) in lags.items() if cluster.topology.is_remote(node)]

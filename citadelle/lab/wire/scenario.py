@@ -25,7 +25,7 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, https
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff.confined import Confined, labels
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole, PatroniState
 from citadelle.deploy import images
 from citadelle.lab.wire.canaries import PROXY_V2
 from citadelle.model.cluster import Cluster
@@ -159,16 +159,13 @@ class Scenario:
     def rebuild(self) -> None:
         """Reinitialize an asynchronous replica, and wait until it is streaming again."""
         patroni = Patroni(self.cluster)
-        node = next(m.name for m in patroni.members() if m.role == "replica")
+        node = next(m.name for m in patroni.members() if m.role == PatroniRole.REPLICA)
         before = self._postmaster_start(patroni, node)
-        answer = patroni.request(
-            node, "POST", "/reinitialize", body={"force": True}, auth=patroni.auth
-        )
-        answer.raise_for_status()
+        patroni.reinitialize(node).raise_for_status()
 
         def missing() -> str | None:
             states = {m.name: m.state for m in patroni.members()}
-            if states.get(node) != "streaming":
+            if states.get(node) != PatroniState.STREAMING:
                 return states.get(node, "absent")
             return (
                 None
@@ -182,12 +179,8 @@ class Scenario:
         """Switch over to the synchronous standby."""
         patroni = Patroni(self.cluster)
         leader = patroni.require_leader()
-        target = next(m.name for m in patroni.members() if m.role == "sync_standby")
-        body = {"leader": leader, "candidate": target}
-        answer = patroni.request(
-            leader, "POST", "/switchover", body=body, auth=patroni.auth, seconds=SWITCHOVER_SECONDS
-        )
-        answer.raise_for_status()
+        target = next(m.name for m in patroni.members() if m.is_sync_standby)
+        patroni.switch_over(leader, target, SWITCHOVER_SECONDS).raise_for_status()
         readiness.wait_settled(self.cluster)
 
     def _each_host(self, service: str) -> Iterator[dict[str, Any]]:

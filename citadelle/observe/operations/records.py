@@ -10,7 +10,7 @@ from enum import Enum, auto
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole, PatroniState
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.observe.operations.dr_state import Takeover
@@ -39,9 +39,11 @@ def of_takeover(cluster: Cluster, takeover: Takeover) -> Verdict:
     lost = [n for n in (*cluster.pg, *cluster.etcd) if topology.datacenter(n) == takeover.lost]
     is_fenced = any(found[node].restart_policy == "no" for node in lost if node in found)
     promoted = patroni.state(takeover.node)
-    if is_fenced or promoted.get("role") == "primary":
+    if is_fenced or promoted.get("role") == PatroniRole.PRIMARY:
         return Verdict.STANDS
-    follows = promoted.get("replication_state") == "streaming" and patroni.leader() in lost
+    follows = (
+        promoted.get("replication_state") == PatroniState.STREAMING and patroni.leader() in lost
+    )
     if follows and takeover.finished:
         return Verdict.ENDED
     return Verdict.STANDS if silent else Verdict.UNKNOWN
@@ -55,7 +57,7 @@ def of_upgrade(cluster: Cluster, change: Change) -> Verdict:
     if not found.keys() & {*cluster.pg}:
         return Verdict.STANDS if silent else Verdict.UNKNOWN
     patroni = Patroni(cluster)
-    replicas = [one for one in patroni.members() if one.state == "streaming"]
+    replicas = [one for one in patroni.members() if one.is_streaming]
     if len(replicas) == len(cluster.pg) - 1 and patroni.major() == cluster.settings.pg_major:
         with suppress(CitadelleError):
             for node in {change.kept} & {*cluster.pg}:

@@ -14,7 +14,7 @@ import httpx
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, etcd, postgres, ssh
 from citadelle.clients.etcd import Etcd
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
@@ -138,7 +138,7 @@ def _probe_postgres(cluster: Cluster, node: str) -> tuple[str, bool]:
         is_open = _is_listening(cluster.topology, node)
         return ("PostgreSQL écoute, sans Patroni", True) if is_open else ("", False)
     reply = f"Patroni répond : {translate.role(role)}, {translate.state(state)}"
-    return reply, role in ("primary", "master")
+    return reply, role in (PatroniRole.PRIMARY, PatroniRole.MASTER)
 
 
 def _is_listening(topology: Topology, node: str) -> bool:
@@ -175,7 +175,7 @@ def read_candidate(cluster: Cluster, node: str) -> Candidate:
     if not (found := query_candidate(cluster, node)).problem:
         return found
     try:
-        return Candidate(node, "replica", *standby.read_data_files(cluster, node))
+        return Candidate(node, PatroniRole.REPLICA, *standby.read_data_files(cluster, node))
     except CitadelleError as error:
         return replace(found, problem=" ".join(str(error).split()))
 

@@ -258,16 +258,14 @@ def _wait_streaming(cluster: Cluster, nodes: tuple[str, ...], seconds: float) ->
 def _not_streaming(cluster: Cluster, nodes: tuple[str, ...]) -> list[str]:
     """Return the nodes that are neither the leader nor streaming."""
     patroni = Patroni(cluster)
-    streaming = {m.name for m in patroni.members() if m.state == "streaming"}
+    streaming = {m.name for m in patroni.members() if m.is_streaming}
     leader = patroni.leader()
     return [node for node in nodes if node not in streaming and node != leader]
 
 
 def _reinitialize(cluster: Cluster, node: str) -> None:
-    patroni = Patroni(cluster)
-    options = {"body": {"force": True}, "auth": patroni.auth, "seconds": REQUEST_SECONDS}
     try:
-        answer = patroni.request(node, "POST", "/reinitialize", **options)
+        answer = Patroni(cluster).reinitialize(node, REQUEST_SECONDS)
     except httpx.HTTPError as error:
         raise CitadelleError(f"{node} ne répond pas ({error}) : « invoke logs ».") from None
     if answer.is_error:
@@ -304,7 +302,7 @@ def _await_standby(cluster: Cluster) -> None:
     patroni = Patroni(cluster)
 
     def missing() -> str | None:
-        ready = [m.name for m in patroni.members() if m.role == "sync_standby"]
+        ready = [m.name for m in patroni.members() if m.is_sync_standby]
         if any(not cluster.topology.is_remote(node) for node in ready):
             return None
         return f"synchrones : {', '.join(ready) or 'aucun'}"

@@ -24,7 +24,7 @@ from citadelle.base.progress import Steps, console, warn
 from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, engine
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole, PatroniState
 from citadelle.deploy import containers
 from citadelle.deploy.containers import DISCONNECTED
 from citadelle.model.cluster import Cluster
@@ -116,7 +116,7 @@ def _has_failed_back(cluster: Cluster, takeover: Takeover) -> bool:
     # A stopped survivor shows nothing, and resuming the promotion starts it.
     if containers.health(cluster)[member] not in containers.RUNNING:
         return False
-    is_replica = Patroni(cluster).state(takeover.node).get("role") == "replica"
+    is_replica = Patroni(cluster).state(takeover.node).get("role") == PatroniRole.REPLICA
     return is_replica and not quorum.is_sole_member(cluster, member)
 
 
@@ -171,7 +171,7 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
     with _recorded_step(cluster.home, steps, takeover, f"Quorum d'etcd refait de {member} seul"):
         _start_survivors(cluster, but=member)
         _recreate_quorum(cluster, takeover, member)
-    if Patroni(cluster).state(takeover.node).get("role") != "primary":
+    if Patroni(cluster).state(takeover.node).get("role") != PatroniRole.PRIMARY:
         with _recorded_step(
             cluster.home, steps, takeover, f"{takeover.node} rejoue le WAL archivé"
         ):
@@ -296,20 +296,14 @@ def _poll_promotion(
     if not (row := patroni.state(takeover.node)):
         return f"{takeover.node} muet"
     role, state = str(row.get("role")), str(row.get("state"))
-    if (role, state) == ("primary", "running") and int(
+    if (role, state) == (PatroniRole.PRIMARY, PatroniState.RUNNING) and int(
         row.get("timeline") or 0
     ) > takeover.timeline:
         return None
     if not requests or requests[-1].done():
-        requests.append(pool.submit(_request_failover, patroni, takeover.node))
+        requests.append(pool.submit(patroni.fail_over, takeover.node, REQUEST_SECONDS))
     described = f"{takeover.node} {translate.role(role)}, {translate.state(state)}"
     return f"{described}, {_last_response(requests)}"
-
-
-def _request_failover(patroni: Patroni, node: str) -> httpx.Response:
-    body = {"candidate": node}
-    options = {"body": body, "auth": patroni.auth, "seconds": REQUEST_SECONDS}
-    return patroni.request(node, "POST", "/failover", **options)
 
 
 def _last_response(requests: list[Future[httpx.Response]]) -> str:

@@ -9,6 +9,7 @@ from rich.table import Table
 from citadelle.base import progress
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
+from citadelle.clients.patroni import PatroniRole
 from citadelle.databases import slots
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import kind_of
@@ -106,7 +107,7 @@ def _blockers(seen: Assessment) -> list[str]:
     found = []
     if seen.remote.problem:
         found.append(f"{seen.remote.node} ne répond pas : {seen.remote.problem}")
-    elif seen.remote.role in ("primary", "master"):
+    elif seen.remote.role in (PatroniRole.PRIMARY, PatroniRole.MASTER):
         found.append(f"{seen.remote.node} est déjà le primaire")
     if seen.etcd_problem:
         found.append(f"le quorum ne se refait pas de {seen.etcd_problem}")

@@ -13,7 +13,7 @@ from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, pgbackrest, postgres
 from citadelle.clients.etcd import Etcd
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.machines import data_volumes
 from citadelle.model.cluster import Cluster
 from citadelle.observe import absence, node_progress, operations, translate
@@ -116,8 +116,8 @@ def _rebuild_replica(
             patroni = Patroni(cluster)
             leader, own = patroni.require_leader(), patroni.state(node)
             if node in postgres.run_sql(cluster.topology, leader, STREAMING).split():
-                return None if own.get("replication_state") == "streaming" else "démarre"
-            state = translate.state(own.get("state", "starting"))
+                return None if own.get("replication_state") == PatroniState.STREAMING else "démarre"
+            state = translate.state(own.get("state", PatroniState.STARTING))
             report(f"{state} {postgres.run_sql(cluster.topology, leader, SENT).strip()}")
             return state
 
@@ -154,7 +154,9 @@ def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:
 def _is_copying(keys: etcd.Keys, node: str) -> bool:
     """Tell whether the node is being copied, and is not merely waiting after a failed attempt."""
     blocked = keys.json(f"health/{node}").get("repair_blocked")
-    return keys.json(f"members/{node}").get("state") == "creating replica" and not blocked
+    return (
+        keys.json(f"members/{node}").get("state") == PatroniState.CREATING_REPLICA and not blocked
+    )
 
 
 def _wipe(cluster: Cluster, node: str) -> None:

@@ -18,7 +18,7 @@ from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine, etcd
-from citadelle.clients.patroni import Patroni
+from citadelle.clients.patroni import Patroni, PatroniRole
 from citadelle.databases import collations
 from citadelle.deploy import containers, delivery, images
 from citadelle.machines import preflight
@@ -326,7 +326,7 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
             snapshot.forget(cluster, node)
     if not any(roles.values()):
         return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
-    if len(primaries := [node for node, role in roles.items() if role == "primary"]) == 1:
+    if len(primaries := [node for node, role in roles.items() if role == PatroniRole.PRIMARY]) == 1:
         # Start the former primary first: it stopped last, and a replica may lack its last commits.
         bootstrap.prepare(cluster, steps)
         missed_restore.release_cancelled(cluster)

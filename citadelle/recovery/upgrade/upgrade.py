@@ -198,7 +198,7 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
     prepare_images(cluster, new, steps)
     with steps.step("Cluster sain, place pour les données de maintenant"):
         seen = status.health(cluster).require()
-        kept = next(m.name for m in seen.members if m.role == "sync_standby")
+        kept = next(m.name for m in seen.members if m.is_sync_standby)
         leader = str(seen.leader)
         size = int(postgres.run_sql(cluster.topology, leader, SIZE))
         image = cluster.topology.there(images.name(cluster.topology, "pg"), kept)

@@ -25,6 +25,7 @@ from citadelle import pki
 from citadelle.apply import catalog_inputs
 from citadelle.apply.plan.actions import Change
 from citadelle.base import files, release
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.clients import etcd, etcd_users
@@ -220,7 +221,7 @@ def refuse_doubtful(cluster: Cluster, known: Record | None = None) -> None:
     if not (found or addresses or names):
         return
     if known is None and cluster.home.applied.is_file() and owned(cluster, "volume"):
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             known = read(cluster)
         if known is None:
             return
@@ -270,7 +271,7 @@ def follow_pull(home: Home) -> None:
         return
     if home.applied_here.is_file() and home.applied_here.read_bytes() == home.applied.read_bytes():
         return
-    with suppress(CitadelleError):  # the command reports or repairs this itself
+    with ignoring(CitadelleError):  # the command reports or repairs this itself
         cluster = Cluster.load(home)
         for path in home.build.glob("compose*.yaml"):
             path.unlink()
@@ -332,7 +333,7 @@ def _version(cluster: Cluster) -> str:
     running = [node for node in cluster.etcd if node in found and found[node].status == "running"]
     # After a takeover, a single member is the quorum.
     if len(running) > len(cluster.etcd) // 2 or (running and cluster.home.takeover.exists()):
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             if known := read(cluster, running):
                 return known.version
     memory = cluster.home.applied_version

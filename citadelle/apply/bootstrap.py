@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import NoReturn
 
@@ -19,6 +18,7 @@ from citadelle.apply.degraded import missed_restore, refusals, withdrawn_access
 from citadelle.apply.nodes import disk_moves, election, etcd_member, etcd_version
 from citadelle.apply.plan import diff, planner
 from citadelle.backup import backups, keys
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.clients import engine, etcd, etcd_users, pgbouncer
@@ -61,7 +61,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
     missed_restore.release_cancelled(cluster)
     if ran:
         # Reload first: a certificate may have expired, and a node must know its new replicas.
-        with contextlib.suppress(CitadelleError):
+        with ignoring(CitadelleError):
             reload_files(cluster)
     if election.suspended(cluster):
         with steps.step("etcd a perdu ses données : le nœud le plus avancé sera promu"):

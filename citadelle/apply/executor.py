@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -29,6 +28,7 @@ from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.backup import backups
 from citadelle.base import files
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, warn
 from citadelle.base.waiting import wait_until
@@ -161,7 +161,7 @@ def _plan(cluster: Cluster, scope: Scope) -> Plan:
         raise
     if not plan.observed.health.leader and any(not a.changes for a in plan.of(Kind.REPLACE_ALL)):
         # A switchover may be under way: once it has ended, no outage is needed.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             readiness.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
         return planner.make(cluster, scope)
     return plan
@@ -243,7 +243,7 @@ def _converge(
         scope = _carry_out(operation, plan, scope)
         plan = _plan(cluster, scope)
         if plan.of(Kind.START):  # a container that was just added may still be starting
-            with suppress(CitadelleError):
+            with ignoring(CitadelleError):
                 readiness.wait_healthy(cluster, HEALTH_SECONDS)
             plan = _plan(cluster, scope)
         if scope.node:  # a standby cannot lower a parameter before its primary does

@@ -8,7 +8,6 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from datetime import datetime
 from functools import partial
 
@@ -18,6 +17,7 @@ from citadelle.apply import applied
 from citadelle.apply.plan import desired, observed, parameters
 from citadelle.apply.plan.actions import Action
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, haproxy, https, pgbouncer, postgres
@@ -140,7 +140,7 @@ def reconnect(cluster: Cluster) -> None:
             with pgbouncer.closing_console(cluster, pooler) as console:
                 pgbouncer.reconnect(console)
         except CitadelleError:  # its console may still have the former password
-            with suppress(CitadelleError):  # a pooler that is down has no connection
+            with ignoring(CitadelleError):  # a pooler that is down has no connection
                 pgbouncer.send_locally(cluster.topology, pooler, "RECONNECT")
 
 

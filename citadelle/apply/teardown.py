@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps
@@ -43,7 +43,7 @@ def down(cluster: Cluster) -> None:
     networks = owned(cluster, "network")
     # A network that another container has joined stays, as with `docker compose down`.
     if unused := [name for name in networks if not engine.networks.get(name).members]:
-        with suppress(CitadelleError):  # `up` uses it again
+        with ignoring(CitadelleError):  # `up` uses it again
             engine.networks.remove(*unused)
 
 
@@ -77,7 +77,7 @@ def _without_pod(cluster: Cluster, machine: Machine) -> list[str]:
 def release_vip(names: Iterable[str]) -> None:
     """Stop the keepalived containers among these: a killed one leaves its rules on the machine."""
     if found := [name for name in names if name.endswith("-vip")]:
-        with suppress(CitadelleError):  # the removal that follows reports the error
+        with ignoring(CitadelleError):  # the removal that follows reports the error
             engine.containers.stop(*found)
 
 
@@ -109,7 +109,7 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
         known = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
         release_vip(known if kind == "container" else ())
         for batch in filter(None, _batches(known) if kind == "container" else [known]):
-            with suppress(CitadelleError):
+            with ignoring(CitadelleError):
                 engine.remove(kind, *batch)
         # Remove the rest one by one, to report the reason of each failure.
         left_over = engine.names(kind, machines=machines, cluster=cluster, ca=ca)
@@ -135,7 +135,7 @@ def _release(cluster: str, ca: str, machines: Iterable[Machine]) -> None:
     """Unprotect the volumes, and delete the files that the engine leaves on dedicated disks."""
     for machine in machines:
         if keepers := prune_guard.find(cluster, ca, [machine]):
-            with suppress(CitadelleError):  # the volumes that stay are named afterwards
+            with ignoring(CitadelleError):  # the volumes that stay are named afterwards
                 engine.containers.remove(*keepers)
         store = Store(cluster, ca, machine)
         for volume, location in store.locations().items():

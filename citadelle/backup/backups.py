@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 import textwrap
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 from rich.table import Table
 
 from citadelle.backup.repository import Clock, Repository, format_time
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import NODES
 from citadelle.base.numbers import count, duration, quantity
@@ -317,7 +317,7 @@ def flush(cluster: Cluster) -> str:
         return None if kept == "0" else f"segments de l'ancien primaire à envoyer : {kept}"
 
     advice = f"Voir « invoke logs --node {leader} » et « invoke logs --node {topology.backup[0]} »."
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         wait_advancing(missing, "WAL au dépôt", QUICK_SECONDS, advice)
         return segment
     # Waiting cannot cure this cause.
@@ -333,7 +333,7 @@ def flush(cluster: Cluster) -> str:
 def _archiving_error(topology: Topology, leader: str) -> str:
     """Return, on a new line, the last error that archive_command has logged, if any."""
     for name in (leader, f"{leader}-log"):
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             log = engine.logs(topology.container(name), f"{2 * FLUSH_SECONDS}s", LOG_LINES)
             if errors := PUSH_ERROR.findall(log):
                 return f"\nDernière erreur de pgBackRest : {printable(reason(errors[-1]))}"

@@ -21,6 +21,7 @@ from typing import IO, NamedTuple, cast
 
 from citadelle.backup import backups, fetch, repository
 from citadelle.backup.restore_source import REPOSITORY_PATH, Source
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, pgbackrest
@@ -152,7 +153,7 @@ def load(source: Source, path: Path, steps: Steps) -> None:
 
 def _opened(cluster: Cluster, path: Path) -> ExportSet:
     """Open an export, with a warning if only a former key vouches for it."""
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         return ExportSet.opened(path, cluster.settings.backup_key)
     found = ExportSet.opened(path, *cluster.settings.backup_keys.values())
     warn(

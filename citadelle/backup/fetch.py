@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 
 from citadelle.backup import backups, repository
 from citadelle.backup.restore_source import REPOSITORY_PATH, Source, UnusableError
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, warn
@@ -49,7 +49,7 @@ def run(
     work = engine.containers.get(container)
     _follow(container, request, steps, "Copie rendue par le second dépôt")
     # The copy keeps the backups that the repository had lost, and so no longer listed.
-    with suppress(CitadelleError):  # the next step says why a repository does not open
+    with ignoring(CitadelleError):  # the next step says why a repository does not open
         _relist(source)
     try:
         show_restorable(source)
@@ -78,7 +78,7 @@ def repair(
     container = topology.container(f"{source.node}-fetch")
     if container not in owned(cluster, "container", [container.machine]):
         # This check fails if an info file is lost, which the repair then puts back.
-        with suppress(CitadelleError), steps.step("Recherche des fichiers de chaque sauvegarde"):
+        with ignoring(CitadelleError), steps.step("Recherche des fichiers de chaque sauvegarde"):
             pgbackrest.check(topology)
         _start(source, container, kind, "repair", _epoch(at), request=request)
     end = _follow(container, request, steps, "Reprise de ce qui manque ou est abîmé")

@@ -21,6 +21,7 @@ from pathlib import Path
 import pyrage
 
 from citadelle.base import files
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import PGDG_KEYS, Home
 from citadelle.deploy.images.freshness import today
@@ -246,7 +247,7 @@ def _put(home: Home, name: str, data: bytes) -> None:
 
 def _remember(home: Home, kept: Mapping[str, bytes]) -> None:
     found = {"date": str(today()), "files": _digests(kept)}
-    with suppress(CitadelleError):  # the oldest vaults have no such key
+    with ignoring(CitadelleError):  # the oldest vaults have no such key
         key = one_secret.show(home, backup_keys.CURRENT).decode().strip()
         found["stanza"] = backup_keys.stanza(Secret(key))
     files.replace(home.vault, json.dumps(found, indent=1).encode())

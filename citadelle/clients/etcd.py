@@ -9,12 +9,12 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 import httpx
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import https
@@ -128,7 +128,7 @@ class Etcd:
             CitadelleError: with etcd's message, or when no member answers.
         """
         for node in nodes or self.nodes:
-            with suppress(httpx.HTTPError):
+            with ignoring(httpx.HTTPError):
                 return self._call(node, path, body)
         raise CitadelleError(
             f"Aucun membre etcd ne répond : voir « invoke logs --node {self.nodes[0]} »."

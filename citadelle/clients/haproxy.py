@@ -10,10 +10,10 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 
 import httpx
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.model.cluster import Cluster
@@ -64,10 +64,10 @@ class Routing:
 
     def _statistics(self, balancer: str) -> str:
         """Return HAProxy's statistics as CSV, or an empty string if it does not answer."""
-        with suppress(httpx.HTTPError):
+        with ignoring(httpx.HTTPError):
             return self._page(balancer)
         ask = (self.topology.container(balancer), "socat", "-", SOCKET)
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             return engine.execute(*ask, stdin=b"show stat\n", seconds=SOCKET_SECONDS)
         return ""
 

@@ -16,12 +16,13 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
 from citadelle import pki
 from citadelle.base import files, program
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.needs import DECLARATIONS, DUMP_COPY, LOADER, NODES, REPOSITORY, TRIAL, Needs
 from citadelle.base.workspace import Home
@@ -131,7 +132,7 @@ class _Command:
     def _lock_machine(self, group: _Group, stack: ExitStack) -> Holder | None:
         path, own = self.home.machines, ""
         machines = inventory.load(path).machines if path.is_file() else ()
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             own = f"-{pki.fingerprint(self.home)[:16]}"
         if len(machines) <= 1 and not own:  # without certificates, this folder reaches no cluster
             return None

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
 import httpx
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
@@ -158,7 +158,7 @@ class Patroni:
 
     def wake(self, node: str) -> None:
         """Make a node run its HA loop now, as it does after any PATCH, even without a change."""
-        with suppress(httpx.HTTPError):  # it will run at its usual time
+        with ignoring(httpx.HTTPError):  # it will run at its usual time
             self.request(node, "PATCH", "/config", body={"no_such_key": None}, auth=self.auth)
 
     def switch_over(self, leader: str, candidate: str, seconds: float) -> httpx.Response:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,6 +10,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, plain, warn
@@ -85,7 +85,7 @@ def backup_list(_c: Context, json: bool = False) -> None:
         cluster = available_cluster()
         backups.require(cluster.topology)
         leader = Patroni(cluster).leader()
-        with suppress(CitadelleError):  # the state that follows says what is wrong
+        with ignoring(CitadelleError):  # the state that follows says what is wrong
             pgbackrest.check(cluster.topology)
         found = repository.observe(cluster.topology, leader, pgbackrest.READ_SECONDS)
         formers = former_repositories.find(cluster)
@@ -306,7 +306,7 @@ def vault_import(_c: Context, file: str) -> None:
     with handle_errors(), cluster_lock("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
         # Files from another version may be unreadable until `invoke certs` has run.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             if written:
                 applied.adopt(current_cluster())
         if ring := keyring.load(home()):

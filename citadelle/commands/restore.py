@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import threading
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,6 +13,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.needs import DUMP_COPY
 from citadelle.base.numbers import decimal, duration, quantity
@@ -417,6 +417,6 @@ def restore_drop(_c: Context, yes: bool = False) -> None:
         with Steps().step("Copie supprimée"):
             side_copy.drop(cluster)
             # A running dump removes its own copy.
-            with suppress(BusyError), locks.holding(DUMP_COPY):
+            with ignoring(BusyError), locks.holding(DUMP_COPY):
                 dump_copy.copy_of(cluster).remove()
             one_database.drop_staging(cluster)

@@ -20,6 +20,7 @@ from zoneinfo import ZoneInfo
 from invoke.exceptions import Exit
 
 from citadelle.base import program, terminal
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable, warn
 from citadelle.base.signals import terminated_as_interrupted
@@ -100,7 +101,7 @@ def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[N
     if keyring.exists(home()):
         if not needs.local:
             repository.refuse_conflicts(home())
-        with contextlib.suppress(CitadelleError):  # the command reports this itself
+        with ignoring(CitadelleError):  # the command reports this itself
             identity.current()  # its passphrase is asked before anything is held
     task = command.partition(" ")[0]
     with locks.running(home(), task, needs, databases), _shared_home(local=needs.local):
@@ -124,7 +125,7 @@ def _shared_home(*, local: bool) -> Iterator[None]:
         yield
     finally:
         # Also after a failure: the new passwords of an interrupted rotation exist only here.
-        with contextlib.suppress(CitadelleError, OSError):  # a damaged folder is not to be pushed
+        with ignoring(CitadelleError, OSError):  # a damaged folder is not to be pushed
             if keyring.exists(home()) and repository.is_modified(home()):
                 _remark(encryption.commit_advice(home()))
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 
 from citadelle.base import needs
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.clients import locks
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
@@ -147,7 +147,7 @@ def finish(topology: Topology, leader: str, one: DropPlan) -> tuple[list[str], l
     sql = "".join(f"DROP ROLE {identifier(role)};\n" for role in unused)
     sql += "".join(map(declared.forget_sql, (*keys, *((ROLE, role) for role in unused))))
     run_sql(topology, leader, f"BEGIN;\n{sql}COMMIT;")
-    with suppress(BusyError), locks.holding(needs.LOADER):  # a running load does this at its end
+    with ignoring(BusyError), locks.holding(needs.LOADER):  # a running load does this at its end
         loader.clear(topology, leader)
     found = declared.observe(topology, leader)
     if one.name in found.databases or found.roles.keys() & unused:

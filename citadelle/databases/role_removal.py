@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
@@ -201,5 +201,5 @@ def drop(topology: Topology, leader: str, removal: Removal, report: Callable[[st
                 f"relancez la commande. Base « {printable(database)} » : {error}"
             ) from None
     for node in topology.pg:
-        with suppress(CitadelleError):  # a node that is stopped has no session
+        with ignoring(CitadelleError):  # a node that is stopped has no session
             run_sql(topology, node, END_SESSIONS.format(removal.oid))

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import partial
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.base.waiting import wait_until
@@ -67,7 +67,7 @@ def await_copies(topology: Topology, leader: str, candidate: str) -> None:
 
     def missing() -> str | None:
         if late := _unsynced(topology, candidate, names):
-            with suppress(CitadelleError):  # this only speeds up the copy
+            with ignoring(CitadelleError):  # this only speeds up the copy
                 run_sql(topology, leader, SNAPSHOT)
         return f"il lui manque {', '.join(late)}" if late else None
 
@@ -93,7 +93,7 @@ def drop(topology: Topology, leader: str, name: str) -> None:
     def kept() -> str | None:
         """Name a node that still has the slot: it could not restart with a lower wal_level."""
         for node in topology.pg:
-            with suppress(CitadelleError):  # a node that is down is skipped
+            with ignoring(CitadelleError):  # a node that is down is skipped
                 if run_sql(topology, node, f"{WAKE} SELECT slot_name {found};").strip():
                     return f"encore sur {node}"
         return None
@@ -107,7 +107,7 @@ def describe(topology: Topology, leader: str, name: str) -> str:
         return f"Le slot {name} n'existe plus."
     copies = []
     for node in (node for node in topology.pg if node != leader):
-        with suppress(CitadelleError):  # a node that is down has no usable copy
+        with ignoring(CitadelleError):  # a node that is down has no usable copy
             copies += [] if _unsynced(topology, node, [name]) else [node]
     return f"{output} ; copié sur : {', '.join(copies) or 'aucun réplica'}."
 

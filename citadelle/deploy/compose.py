@@ -7,7 +7,6 @@ import hashlib
 import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from string import Template
@@ -17,6 +16,7 @@ import yaml
 
 from citadelle import pki
 from citadelle.base import files, workspace
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
@@ -298,7 +298,7 @@ def _running_tags(cluster: Cluster) -> dict[str, str]:
     """Return the variables that name the running images, or this checkout's if nothing runs."""
     for machine in cluster.topology.machines:
         # An unreachable machine must not prevent work on the others.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             found = engine.containers.find(*owned(cluster, "container", [machine]))
             if running := [one.image for one in found if one.image.startswith(f"{cluster.name}/")]:
                 newest_first = engine.images.identifiers(f"{cluster.name}/*", machine)

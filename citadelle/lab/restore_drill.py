@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from uuid import UUID
 
 from citadelle.backup import backups, repository
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.pages import REPORTS, Head
@@ -113,7 +114,7 @@ def isolated_copy(cluster: Cluster) -> Iterator[Copy]:
 def _erase(cluster: Cluster, written: Written) -> None:
     """Delete the run's rows; if the primary is unreachable, they stay for a week."""
     primary = LedgerTable(cluster)
-    with contextlib.suppress(CitadelleError), contextlib.closing(primary):
+    with ignoring(CitadelleError), contextlib.closing(primary):
         primary.erase(written.run, written.sent)
 
 

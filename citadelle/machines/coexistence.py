@@ -13,6 +13,7 @@ from pathlib import Path
 
 from citadelle import pki
 from citadelle.base import files
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
@@ -46,7 +47,7 @@ def identity(home: Home) -> dict[str, str]:
     }
     every = [port for some in ports.values() for port in some]
     usual, neighbours, taken = IPv4Network(defaults["SUBNET"]), False, []
-    with suppress(CitadelleError):  # without an engine, there is no other cluster
+    with ignoring(CitadelleError):  # without an engine, there is no other cluster
         neighbours, taken = bool(engine.names("volume", cluster=None)), taken_subnets()
     used = [*subnet.routes(survey.network_facts(HERE)), *(subnet.Used(one, "") for one in taken)]
     free = [one for one in SUBNETS if not any(other.overlaps(one) for other in used)]
@@ -121,7 +122,7 @@ def refuse_namesake(cluster: Cluster) -> None:
         return  # deployed from here; checking would make every command wait for a dead machine
     found = engine.each(topology.machines, lambda one: _authorities(cluster.name, one))
     others = set().union(*found.values())
-    with suppress(CitadelleError):  # no certificates here yet
+    with ignoring(CitadelleError):  # no certificates here yet
         others.discard(pki.fingerprint(home))
     if others:
         raise CitadelleError(

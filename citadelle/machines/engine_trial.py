@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import socket
-from contextlib import suppress
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
@@ -103,5 +103,5 @@ def _silence(address: str) -> str | None:
 
 def _remove(name: str) -> None:
     for kind in ("container", "network"):
-        with suppress(CitadelleError):  # it does not exist
+        with ignoring(CitadelleError):  # it does not exist
             engine.remove(kind, name)

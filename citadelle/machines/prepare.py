@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import ROOT
@@ -57,5 +58,5 @@ def _uploaded(machine: Machine) -> Iterator[str]:
     try:
         yield f"bash {folder}/scripts/{SCRIPT} --server {machine.engine and '--'}{machine.engine}"
     finally:
-        with suppress(ssh.UnreachableError):
+        with ignoring(ssh.UnreachableError):
             ssh.run(machine, f"rm -r {folder}/scripts && rmdir {folder}")

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from itertools import chain
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
@@ -156,7 +156,7 @@ def _used(topology: Topology, machine: Machine, facts: survey.Facts) -> Iterator
 
 def _engine_networks(topology: Topology, machine: Machine) -> Iterator[Used]:
     """Yield the networks of other clusters and projects. Other checks report a silent engine."""
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         for found in engine.networks.everything(machine):
             foreign = found.labels.get("cluster") != topology.settings.cluster_name
             for text in (one for one in found.subnets if foreign and ":" not in one):
@@ -179,7 +179,7 @@ def _is_deployed(cluster: Cluster, machines: Iterable[Machine]) -> bool:
     if compose.read_env(cluster.home.compose_env).get("SUBNET_PG", wanted) != wanted:
         return False
     for machine in machines:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             if owned(cluster, "volume", [machine]):
                 return True
     return False

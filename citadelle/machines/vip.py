@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from ipaddress import IPv4Interface
 
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, ssh
 from citadelle.clients.oneoff.confined import owned
@@ -87,7 +87,7 @@ def holders(topology: Topology, states: Mapping[str, str]) -> list[str]:
     found = []
     for node in topology.vip_nodes:
         if states[name := vip.container(node)] in RUNNING:
-            with suppress(CitadelleError):  # it has just ended
+            with ignoring(CitadelleError):  # it has just ended
                 if engine.execute(topology.container(name), *address_command(topology)).strip():
                     found.append(topology.machine(node).name)
     return found

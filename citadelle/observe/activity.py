@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import secrets
 from dataclasses import dataclass
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.base.signals import uninterrupted
@@ -120,5 +120,5 @@ def follow(cluster: Cluster, node: str, database: str = "") -> int:
         return engine.interactive(beside.command(*arguments, stdin=True))
     finally:
         # Otherwise the container and its superuser session would outlive a closed terminal.
-        with uninterrupted(), contextlib.suppress(CitadelleError):
+        with uninterrupted(), ignoring(CitadelleError):
             engine.containers.remove(name)

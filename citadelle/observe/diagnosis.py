@@ -9,11 +9,11 @@ import json
 import re
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from citadelle.backup.repository import format_time
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
@@ -349,7 +349,7 @@ def startup_failures(
 def _logged_error(topology: Topology, name: str, since: str) -> str:
     lines = CRASH_LOG_LINES if name in topology.etcd else LOG_LINES
     for writer in (f"{name}-log", name) if name in topology.pg else (name,):
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             if error := last_error(engine.logs(topology.container(writer), since, lines)):
                 return error
     return ""

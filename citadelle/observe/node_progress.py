@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
@@ -91,7 +91,7 @@ def markers(topology: Topology) -> set[str]:
     """Return progress markers: a new one means progress, while a failing loop repeats its own."""
     found: set[str] = set()
     for node in topology.pg:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             container = topology.container(node)
             output = engine.execute(container, "sh", "-c", PROCESSES, seconds=ANSWER_SECONDS)
             found |= {f"{node} {mark}" for mark in parse_markers(output)}

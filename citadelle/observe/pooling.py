@@ -6,9 +6,9 @@ import json
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from typing import Any
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbouncer, postgres
 from citadelle.model.cluster import Cluster
@@ -48,7 +48,7 @@ def session_needs(cluster: Cluster) -> Iterator[Row]:
     """Yield each database, role and application that met a limit of transaction pooling."""
 
     def on(node: str) -> list[list[Any]]:
-        with suppress(CitadelleError):  # `status` names a node that does not answer
+        with ignoring(CitadelleError):  # `status` names a node that does not answer
             output = postgres.run_sql(cluster.topology, node, NEEDS, seconds=ANSWER_SECONDS)
             return list(json.loads(output))
         return []
@@ -67,7 +67,7 @@ def pool_rows(cluster: Cluster) -> Iterator[Row]:
     """Yield the pools of every pooler that answers; `status` reports those that do not."""
     shared = {one.name for one in pools.entries(cluster.topology) if one.shares_sessions}
     for pooler in cluster.topology.present(cluster.pgbouncer):
-        with suppress(CitadelleError), pgbouncer.closing_console(cluster, pooler) as console:
+        with ignoring(CitadelleError), pgbouncer.closing_console(cluster, pooler) as console:
             rates = pgbouncer.login_rates(console)
             for pool in pgbouncer.pools(console):
                 name, logins = f"{pooler}/{pool['database']}", rates.get(pool["database"], 0)

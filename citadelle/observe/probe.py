@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients import connect, postgres
@@ -40,7 +40,7 @@ class Trouble:
 def application_trouble(cluster: Cluster, leader: str) -> Trouble | None:
     """Return the application's own trouble, or None if nothing shows any."""
     topology, s = cluster.topology, cluster.settings
-    with suppress(CitadelleError):  # a primary that does not answer is the cluster's trouble
+    with ignoring(CitadelleError):  # a primary that does not answer is the cluster's trouble
         output = postgres.run_sql(topology, leader, access.query(s), seconds=QUERY_SECONDS)
         if reason := access.application_refusal(s, access.parse(s, output)):
             return Trouble(reason)

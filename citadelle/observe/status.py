@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import replace
 
 from citadelle import pki
 from citadelle.backup import backups, dump_archives, mirror, repository, vault
 from citadelle.backup import keys as backup_keys
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.workspace import SITE
@@ -50,7 +50,7 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
     leader = next((m.name for m in members if m.is_leader), None)
     starting = [m.name for m in members if m.state == PatroniState.STARTING]
     voters, state = Etcd(cluster).members(), None
-    with suppress(CitadelleError):  # etcd's problems are reported separately
+    with ignoring(CitadelleError):  # etcd's problems are reported separately
         state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None
     poolers = [pooler for pooler in cluster.pgbouncer if states[pooler] == "healthy"]
     refusals = [*_refusals(cluster, poolers, leader)]
@@ -190,7 +190,7 @@ def _failures(seen: Status) -> Iterator[Problem]:
             yield Problem(ProblemKind.LOST_SITE, advice)
     if seen.topology.several and seen.problems():
         answering = [one for one in seen.topology.machines if one.name not in seen.silent]
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             for machine, facts in engine.each(answering, survey.facts_of).items():
                 for fault in survey.network_problems(facts):
                     text = f"{machine.name} : {fault}"

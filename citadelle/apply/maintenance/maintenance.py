@@ -8,7 +8,7 @@ from __future__ import annotations
 import getpass
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -20,6 +20,7 @@ from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan import planner, rollout
 from citadelle.apply.plan.actions import Action
 from citadelle.apply.switchover import switchover
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, ssh
@@ -98,7 +99,7 @@ class Reboot:
             machine = machines.pop(0)
             if _boot_id(machine) == state.boot:
                 self._drain(machine, state)
-                with suppress(ssh.UnreachableError):  # it may hang up before it answers
+                with ignoring(ssh.UnreachableError):  # it may hang up before it answers
                     self.roots[machine].run("systemctl reboot")
             _await_reboot(self.operation, machine, state.boot, self.minutes)
             with self.alone():

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import suppress
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.patroni import PatroniRole
@@ -79,7 +79,7 @@ def _role(container: engine.Container) -> str | None:
     if container.status != "running" or not container.health_check:
         return None
     for _ in range(ATTEMPTS):
-        with suppress(CitadelleError, ValueError, KeyError, TypeError):
+        with ignoring(CitadelleError, ValueError, KeyError, TypeError):
             answer = engine.execute(container.name, *container.health_check, seconds=ANSWER_SECONDS)
             return str(json.loads(answer)["role"])
     return None

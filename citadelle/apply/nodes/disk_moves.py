@@ -9,10 +9,10 @@ points to them again, and are kept until `invoke disks.forget`.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_progressing
@@ -83,7 +83,7 @@ def move_stopped(cluster: Cluster, steps: Steps, replaced: Collection[str] = ())
 def on_full_disk(cluster: Cluster, nodes: Collection[str]) -> list[str]:
     """Return those of these nodes whose data disk is full, and which a checkpoint would crash."""
     if nodes:
-        with suppress(CitadelleError):  # etcd may not run yet
+        with ignoring(CitadelleError):  # etcd may not run yet
             keys = etcd.read_keys(cluster)
             return [node for node in nodes if disks.is_data_full(keys, node)]
     return []
@@ -133,7 +133,7 @@ def move(cluster: Cluster, node: str, report: Report) -> None:
     except BaseException:
         # Also start the gateway, which was stopped earlier, but never a server that was already
         # down.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             served = cluster.topology.container(node) in running
             engine.containers.start(*(present if served else running))
         raise

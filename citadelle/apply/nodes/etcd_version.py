@@ -7,9 +7,9 @@ version. An interrupted update can therefore be resumed or undone.
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 
 from citadelle.apply.nodes.etcd_member import DATA
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.oneoff import volume_files
@@ -65,7 +65,7 @@ def _stored(cluster: Cluster) -> Series:
     text = ""
     for node in preflight.nodes_with_data(cluster) & {*cluster.etcd}:
         image = cluster.topology.there(images.name(cluster.topology, "pod"), node)
-        with suppress(CitadelleError):  # a member without its disk must not keep the others down
+        with ignoring(CitadelleError):  # a member without its disk must not keep the others down
             text += volume_files.run(
                 cluster, f"data-{node}", STORED, user=UID[Role.ETCD], image=image
             )

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Sequence
-from contextlib import suppress
 
 from citadelle.apply import applied, bootstrap, readiness
 from citadelle.apply.nodes import election, etcd_member, gateway_names
 from citadelle.backup import backups
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine
@@ -87,9 +87,9 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
                 etcd_member.replace(cluster, node, etcd_member.root_client(cluster, before.etcd))
             except BaseException:
                 # A node with a container no longer counts as joining: remove it, so `up` retries.
-                with suppress(CitadelleError):
+                with ignoring(CitadelleError):
                     etcd_member.leave(before, node)
-                with suppress(CitadelleError):
+                with ignoring(CitadelleError):
                     engine.containers.remove(*map(cluster.topology.container, own))
                 raise
             bootstrap.start_only(cluster, [name for name in own if name.endswith("-log")])

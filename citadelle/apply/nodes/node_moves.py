@@ -8,11 +8,11 @@ The former files are renamed, and kept until `invoke disks.forget`. The plan the
 from __future__ import annotations
 
 import time
-from contextlib import suppress
 from functools import partial
 
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.nodes.disk_moves import Report
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
 from citadelle.clients import engine
@@ -69,7 +69,7 @@ def _carry(cluster: Cluster, node: str, old: Store, new: Store, report: Report) 
         for transfer in transfers:
             transfer.finish(partial(_report_on, report, transfer.volume))
     except BaseException:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             # The other containers join the pause container's network, so it starts first.
             engine.containers.start(*[name for name in running if name.endswith("-net")])
             engine.containers.start(*running)

@@ -9,7 +9,7 @@ error ("server login has been failing"). Paused clients only wait for about a se
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -25,6 +25,7 @@ from citadelle.apply.plan.rollout import serving
 from citadelle.apply.switchover import drain, pause, switchover
 from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console, warn
@@ -202,7 +203,7 @@ def _restart_replica(operation: OperationContext, action: Action) -> None:
             bootstrap.start_only(operation.cluster, (network, gateway))
     except BaseException:
         # The engine never restarts a stopped gateway: if promoted, this node would be unreachable.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             bootstrap.start_only(operation.cluster, topology.services(node))
         raise
 
@@ -259,7 +260,7 @@ def _leave_reads(operation: OperationContext, node: str, gateway: str) -> None:
             )
     except BaseException:
         # Nothing else was touched: the replica serves again.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             engine.containers.start(gateway)
         raise
     operation.note(held)

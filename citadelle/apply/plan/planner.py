@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from jinja2 import UndefinedError
@@ -17,6 +16,7 @@ from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.rollout import PENDING, Scope
 from citadelle.apply.switchover import switchover
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console, plain
@@ -129,7 +129,7 @@ def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:
     if change.name not in FIELDS:
         return
     # An old value may be a secret's digest, or be invalid in combination with the new values.
-    with suppress(ValueError, LookupError, OSError, CitadelleError, UndefinedError):
+    with ignoring(ValueError, LookupError, OSError, CitadelleError, UndefinedError):
         old = FIELDS[change.name].metadata["parse"](change.old)
         other = desired.of(
             cluster.with_settings(**{change.name.lower(): old}), found.observed.edition

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 
 from citadelle.apply.plan.observed import Observed, Server
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import engine
@@ -54,7 +54,7 @@ def _disks(cluster: Cluster, machine: Machine) -> list[tuple[Space, list[str]]]:
         places.setdefault(disk_layout.wal_disk(topology, node), []).append(node)
     found = []
     for place, nodes in places.items():
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             space = disk_space.measure(machine, place or engine.system.storage(machine))
             found += [(space, nodes)] if space.mounted or not place else []
     return found

@@ -13,12 +13,13 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent import futures
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
 from citadelle.apply.switchover import drain, resume_timer
 from citadelle.apply.switchover.drain import Drain, DrainOptions
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import pgbouncer, pgbouncer_batch
@@ -80,7 +81,7 @@ class Pause:
     def renew(self) -> None:
         """Restart the pause's countdown, unless a timer has already ended it."""
         if self.switch:
-            with suppress(CitadelleError):
+            with ignoring(CitadelleError):
                 now = time.monotonic()
                 self.switch.renew()
                 self.deadline = now + self.limit - MARGIN_SECONDS
@@ -283,7 +284,7 @@ def _longer_timeouts(consoles: Collection[Connection], seconds: int) -> Iterator
         yield
     finally:
         for connection in consoles:
-            with suppress(CitadelleError):  # a dead pooler has nothing to reload
+            with ignoring(CitadelleError):  # a dead pooler has nothing to reload
                 pgbouncer.reload(connection)
 
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 import uuid
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass
 
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
@@ -66,7 +66,7 @@ class Timers:
         def cancel(pooler: str) -> None:
             if pooler in but:
                 return
-            with suppress(CitadelleError):
+            with ignoring(CitadelleError):
                 _sh(self.topology, pooler, DISARM, PAUSE_TOKEN, self.token)
 
         _everywhere(self.topology, cancel)

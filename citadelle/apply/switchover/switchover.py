@@ -12,7 +12,6 @@ import json
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -25,6 +24,7 @@ from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import Pause
 from citadelle.base import progress, waiting
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, quantity, size
 from citadelle.base.progress import Steps, console, printable, warn
@@ -225,7 +225,7 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
     leader = patroni.require_leader()
     may_be_remote = cluster.settings.remote_replication == "secours"
     if may_be_remote and snapshot.returning_standby(cluster.topology, patroni.members()):
-        with suppress(CitadelleError):  # a damaged node never becomes synchronous
+        with ignoring(CitadelleError):  # a damaged node never becomes synchronous
             # A standby that was set aside must first be well for a while (docs/centres.md).
             is_excluded = etcd.read_keys(cluster).json(f"health/{leader}").get("excluded")
             await_preferred(cluster, leader, STANDBY_SECONDS if is_excluded else RETURN_SECONDS)
@@ -412,7 +412,7 @@ def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
     """Wait for a condition, renewing the pause; on timeout, clients resume whatever the primary."""
     advice = "La pause est levée ; voir « invoke status » : Patroni peut avoir fini depuis."
     for _ in range(RENEWALS):
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             wait_until(missing, "Bascule", held.left() / 2, poll=haproxy.POLL_SECONDS)
             return
         held.renew()

@@ -5,11 +5,11 @@ from __future__ import annotations
 import subprocess
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients.engine import api, cli, hosts, images, podman
@@ -193,7 +193,7 @@ def ensure_stopped(name: str, grace: int = 0) -> None:
 def _cancel_restart(name: str) -> bool:
     """Run `podman init`, which starts no program. Return False if refused, as after a restart."""
     with (
-        suppress(CitadelleError),
+        ignoring(CitadelleError),
         api.connection(hosts.where(name), SECONDS) as link,
         api.send(link, f"{api.LIBPOD}/containers/{name}/init", {}),
     ):
@@ -248,7 +248,7 @@ def remove(*names: str) -> None:
     # Podman would wait for a clean stop, and keeps a container whose network another has joined.
     found = find(*on_podman)
     for batch in ([one for one in found if one.joined], [one for one in found if not one.joined]):
-        with suppress(CitadelleError):  # it has just exited, or the removal reports the error
+        with ignoring(CitadelleError):  # it has just exited, or the removal reports the error
             kill(*(one.name for one in batch if one.running))
         _run_on((one.name for one in batch), *argv)
 

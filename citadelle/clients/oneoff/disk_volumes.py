@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import PurePosixPath
 
 from citadelle import pki
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.base.workspace import ROOT
@@ -186,7 +186,7 @@ class Store:
     def erase(self, volume: str, location: str) -> None:
         """Delete the folder of a volume on its disk, or warn if the disk is unavailable."""
         folder = disk_layout.folder(self.cluster, volume)
-        with suppress(CitadelleError):  # as on a disk that has turned read-only
+        with ignoring(CitadelleError):  # as on a disk that has turned read-only
             if (seen := self.survey(location)).mounted:
                 if volume in seen.folders:
                     words = ("sh", "-euc", ERASE, "sh", self.cluster, folder)

@@ -17,6 +17,7 @@ from functools import cache
 from pathlib import Path
 
 from citadelle.base import shell, unix_sockets
+from citadelle.base.call_log import ignoring
 from citadelle.clients import ssh
 from citadelle.clients.ssh import relay
 from citadelle.model.topology.inventory import Machine
@@ -134,7 +135,7 @@ def _accept(listener: socket.socket, machine: Machine, target: str) -> None:
 
 
 def _forward(client: socket.socket, machine: Machine, target: str) -> None:
-    with client, suppress(ssh.UnreachableError):
+    with client, ignoring(ssh.UnreachableError):
         if link := _link(machine):
             link.open(client, target)
 

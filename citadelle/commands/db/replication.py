@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
 from invoke.tasks import task
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.shared import (
@@ -181,7 +182,7 @@ def _begin_in_turn(found: Import, source: str, password: str) -> Import:
         answered = time.monotonic()
         if full:
             continue
-        with suppress(BusyError), cluster_lock("db.import", name):
+        with ignoring(BusyError), cluster_lock("db.import", name):
             found = _import_of(name)
             if found.known():
                 return found

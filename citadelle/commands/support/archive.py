@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import IO
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.redaction import HIDDEN, headline
 from citadelle.commands.shared import OS_ERRORS
-from citadelle.commands.support.excerpts import HIDDEN, headline
 from citadelle.commands.support.parts import Reader
 from citadelle.model.settings import Settings
 

@@ -12,28 +12,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from citadelle.base.progress import printable
+from citadelle.base.redaction import CAUSES, beginning_of, with_causes
 
-HIDDEN = "[masqué]"
-# These fixed phrases are kept from any text.
-CAUSES = re.compile(
-    r"No space left on device|Disk quota exceeded|Read-only file system|Input/output error"
-    r"|Permission denied|No such file or directory|Too many open files|File too large"
-    r"|out of (?:shared )?memory|Cannot allocate memory|Segmentation fault|Address already in use"
-    r"|was terminated by signal \d\d?|exited with exit code \d{1,3}"
-    r"|Connection (?:refused|reset)|No route to host|Network is unreachable|Broken pipe|timed out"
-    r"|deadline exceeded|database space exceeded|no leader|is paused|is not running|ne répond pas"
-    r"|certificate (?:has expired|expired|verify failed)|bad certificate|authentication failed"
-    r"|no pg_hba.conf entry|too many (?:clients|connections)|remaining connection slots"
-    r"|no more connections allowed|query_wait_timeout|server conn crashed|server login failed"
-    r"|pooler error|TLS (?:handshake|accept) error|no such (?:user|database)"
-    r"|(?:statement|lock|transaction|connect|replication) timeout|administrator command"
-    r"|the database system is (?:starting up|shutting down|in recovery mode|not yet accepting)"
-    r"|crash of another server process|conflict with recovery|read-only transaction"
-    r"|has already been removed|invalid checksum|invalid page|stop file exists|unable to connect"
-    r"|unable to acquire lock|invalid permissions|wrong ownership|Traceback|^panic|^fatal error"
-    r"|\[\d{3}\](?=: )",  # pgBackRest's error code
-    re.IGNORECASE,
-)
 # This is the time and level of Patroni, PgBouncer, pgBackRest and a starting PostgreSQL, or
 # HAProxy's level.
 STAMP = re.compile(
@@ -85,8 +65,6 @@ ENTRY_FIELDS = ("timestamp", "pid", "backend_type", "error_severity", "state_cod
 SOURCE_FIELDS = ("func_name", "file_name", "file_line_num")
 # Between quotes, only a node or a file of the data directory is kept.
 QUOTABLE = re.compile(r"pg\d+|(?:base|global|pg_[a-z]+)/[\w./]+|[0-9A-F]{24}")
-# Citadelle's own messages quote a component only after a colon, a bracket or a quotation mark.
-HEADLINE = re.compile(r"(?:(?:pg|etcd|haproxy|pgbouncer)\d+ : )?(?:[\w ,.%-]|(?<=\w)')*")
 
 
 def log(text: str) -> str:
@@ -95,23 +73,6 @@ def log(text: str) -> str:
     lines = [line for line in text.split("\n") if line]
     kept = [printable(excerpt) for excerpt in map(_line, lines) if excerpt]
     return "\n".join([*kept, f"Lignes omises : {len(lines) - len(kept)} sur {len(lines)}.\n"])
-
-
-def headline(message: str) -> str:
-    """Return one of Citadelle's messages, up to where it may quote a component."""
-    return _with_causes(_beginning(HEADLINE, message), message)
-
-
-def _beginning(pattern: re.Pattern[str], text: str) -> str:
-    found = pattern.match(text)
-    return found[0] if found else ""
-
-
-def _with_causes(beginning: str, text: str) -> str:
-    if beginning == text:
-        return text
-    causes = dict.fromkeys(CAUSES.findall(text.removeprefix(beginning)))
-    return f"{beginning.rstrip()} {HIDDEN} {', '.join(causes)}".strip()
 
 
 def _line(line: str) -> str:
@@ -123,15 +84,15 @@ def _line(line: str) -> str:
         return _postgresql(entry)
     if "caller" in entry:  # etcd puts keys, values and tokens in other fields
         text = _fields(entry, "ts", "level", "msg", "took")
-        return f"{text} {_with_causes('', str(entry.get('error', '')))}".rstrip()
-    stamp = _beginning(STAMP, line)
+        return f"{text} {with_causes('', str(entry.get('error', '')))}".rstrip()
+    stamp = beginning_of(STAMP, line)
     message = line.removeprefix(stamp)
     if stamp and DECISIONS.match(message):
         return line
-    beginning = _beginning(BEGINNINGS, message)
+    beginning = beginning_of(BEGINNINGS, message)
     is_trouble = stamp and not re.search("INFO|LOG|NOTICE", stamp)
     if beginning or is_trouble or CAUSES.search(line):
-        return stamp + _with_causes(beginning, message)
+        return stamp + with_causes(beginning, message)
     return ""
 
 
@@ -147,7 +108,7 @@ def _postgresql(entry: Mapping[str, Any]) -> str:
         beginning = message
     else:
         beginning = message.partition('"')[0]
-    text = _with_causes(beginning, message)
+    text = with_causes(beginning, message)
     return f"{_fields(entry, *ENTRY_FIELDS)}: {text} ({_fields(entry, *SOURCE_FIELDS)})"
 
 

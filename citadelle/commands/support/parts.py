@@ -12,11 +12,11 @@ from citadelle.apply import applied
 from citadelle.apply.plan import planner
 from citadelle.base import release
 from citadelle.base.errors import CitadelleError
+from citadelle.base.redaction import HIDDEN, headline
 from citadelle.clients import engine, etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.commands.support import excerpts
-from citadelle.commands.support.excerpts import HIDDEN, headline
 from citadelle.deploy import containers
 from citadelle.deploy.images import packages
 from citadelle.model.cluster import Cluster

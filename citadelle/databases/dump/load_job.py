@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS
 from citadelle.base.numbers import count, quantity
@@ -322,7 +323,7 @@ class LoadJob:
         try:
             yield
         except BaseException as error:
-            with suppress(CitadelleError):  # if the primary is lost, the next load cleans up
+            with ignoring(CitadelleError):  # if the primary is lost, the next load cleans up
                 loader.clear(self.topology, self.leader)
             if isinstance(error, UnicodeError):
                 raise CitadelleError(
@@ -390,9 +391,9 @@ class LoadJob:
                 self._require_allowed(run.failures)
         except BaseException:
             if progress.failed:  # the rows came from an earlier run, and are still worth keeping
-                with suppress(CitadelleError):
+                with ignoring(CitadelleError):
                     loader.release(self.topology, self.leader, progress.roles)
-                with suppress(CitadelleError):
+                with ignoring(CitadelleError):
                     self._keep(progress)
             raise
         progress.rows += run.rows

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, replace
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import engine
@@ -101,7 +102,7 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
     settings: dict[str, str] = {}
     theirs = survey.inventory.settings_of(comparison.EVERYBODY)
     for key, value in role_settings.portable(theirs, one.encoding).items():
-        with suppress(CitadelleError):  # the comparison reports it
+        with ignoring(CitadelleError):  # the comparison reports it
             settings |= dict(catalog_edit.entry(name, {"settings": {key: value}}).settings)
     return {key: getattr(one, key) for key in keys} | {
         "settings": protected("base", name, settings)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Generator
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import IO
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
 from citadelle.clients.postgres import OPTIONS
@@ -87,6 +87,6 @@ class Source:
             with streams.pipe_through(program, argv, feed, by_block=True) as sql:
                 yield from sql
         except BaseException:
-            with suppress(CitadelleError):  # the source may be what failed
+            with ignoring(CitadelleError):  # the source may be what failed
                 self.ask(ABANDONED.format(self.mark))
             raise

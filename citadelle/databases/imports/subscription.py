@@ -8,13 +8,13 @@ import re
 import shlex
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.clients import engine
@@ -229,7 +229,7 @@ class Import:
             f"{symptom} : {self._last_error()}. Il essaie encore, et l'ancien serveur garde son "
             "WAL : corrigez, puis relancez cette commande."
         ]
-        with suppress(CitadelleError):  # the source may be what fails
+        with ignoring(CitadelleError):  # the source may be what fails
             found = self._findings(self._there)
             lines += obstacles.abridged(found.blocking or found.risks)
         return CitadelleError("\n  ".join(lines))

@@ -8,9 +8,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from fnmatch import fnmatchcase
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.databases.masking import mask_file
@@ -59,7 +59,7 @@ def completed(mask: Mask, tables: Sequence[Table]) -> tuple[Mask, int]:
             lines[entry.line - 1] += _lines(suggestions, missing, entry.indent)
         else:
             lines.append(f"\n{additions[-1]}")
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         new = mask_file.parse(mask.path, "".join(lines))
         if new.entries == expected:
             return new, added

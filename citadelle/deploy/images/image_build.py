@@ -9,7 +9,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager, redirect_stdout, suppress
+from contextlib import contextmanager, redirect_stdout
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from graphlib import TopologicalSorter
@@ -17,6 +17,7 @@ from pathlib import Path
 
 from citadelle import pki
 from citadelle.base import files
+from citadelle.base.call_log import ignoring
 from citadelle.base.environment import proxy_advice
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, warn
@@ -242,7 +243,7 @@ def _failure_explained(
     except CitadelleError as error:
         image, cause = f"{cluster.name}/{indexes.TESTING}:diagnostic", None
         # This stage only needs Debian 13, so testing is not the cause if it fails too.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             _build(indexes.TESTING, source, arguments, image, _labels(cluster))
             cause = testing.explain(cluster.settings, image)
             engine.images.remove(image)
@@ -254,7 +255,7 @@ def _failure_explained(
 def _label_indexes(image: str) -> list[indexes.Index]:
     """Label an image with the dates of its package indexes, and return them."""
     found: list[indexes.Index] = []
-    with suppress(CitadelleError):  # built from the cache, without a mirror: the dates are unknown
+    with ignoring(CitadelleError):  # built from the cache, without a mirror: the dates are unknown
         found = indexes.read(image)
     if found:
         engine.images.derive(image, image, {images.INDEXES_LABEL: indexes.dump(found)})

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.deploy.images import indexes
 from citadelle.model.cluster import Cluster
@@ -69,7 +69,7 @@ def of(cluster: Cluster, base: str) -> PackageSource:
     s, expired = cluster.settings, False
     pgdg = (s.pgdg_mirror or PGDG_URL) if s.pg_packages == "pgdg" else ""
     key = _key(cluster) if pgdg and s.pgdg_key else b""
-    with suppress(CitadelleError):  # cached layers need no mirror, and apt explains the others
+    with ignoring(CitadelleError):  # cached layers need no mirror, and apt explains the others
         expired = any(one.expired for one in indexes.read(base))
     return PackageSource(pgdg, key, expired)
 

@@ -6,12 +6,13 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import TypeVar
 
 import psycopg
 
 from citadelle.backup import backups, repository
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import connect, engine, pgbackrest, postgres
@@ -154,7 +155,7 @@ def _filled(cluster: Cluster, megabytes: int, steps: Steps) -> Iterator[list[Mea
     except psycopg.Error as error:
         raise CitadelleError(f"Table d'essai : {str(error).strip()}") from None
     finally:
-        with suppress(psycopg.Error), connect.connection(cluster, "pooled") as connection:
+        with ignoring(psycopg.Error), connect.connection(cluster, "pooled") as connection:
             connection.execute(DROP)
 
 

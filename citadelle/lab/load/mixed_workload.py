@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
@@ -16,6 +16,7 @@ from uuid import UUID, uuid4
 
 import psycopg
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import postgres
@@ -265,7 +266,7 @@ def _spread_checkpoint(cluster: Cluster) -> None:
 def _renew_checkpoint(cluster: Cluster, workload: Workload) -> None:
     """Keep a spread checkpoint under way, whichever node is the primary."""
     if not workload.pace.over():
-        with suppress(CitadelleError):  # a fault may have killed the primary just now
+        with ignoring(CitadelleError):  # a fault may have killed the primary just now
             _spread_checkpoint(cluster)
 
 

@@ -15,7 +15,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,6 +23,7 @@ from xml.etree import ElementTree
 
 from citadelle.apply import bootstrap
 from citadelle.base import pages, progress
+from citadelle.base.call_log import ignoring
 from citadelle.base.environment import prepare as prepare_environment
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
@@ -191,7 +192,7 @@ class Verification:
         code = watchdog.run(argv, environment, silence, save_logs)
         problem = f"code {code}" if code else ""
         if code is None:
-            with suppress(CitadelleError):  # its fixtures may have been killed before they did
+            with ignoring(CitadelleError):  # its fixtures may have been killed before they did
                 for place in sandbox.made_by(mark):
                     sandbox.remove(place)
             problem = f"bloquée depuis {duration(silence)}, arrêtée"

@@ -10,11 +10,11 @@ import json
 import statistics
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from citadelle.base import progress, release
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, size
 from citadelle.base.progress import console
@@ -191,7 +191,7 @@ def raft_terms(cluster: Cluster) -> dict[str, int | None]:
     """
     found: dict[str, int | None] = dict.fromkeys(cluster.etcd)
     for node in found:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             found[node] = int(as_root(cluster).call("/maintenance/status", {}, (node,))["raftTerm"])
     return found
 

@@ -19,6 +19,7 @@ from psycopg import sql
 
 from citadelle.apply import readiness
 from citadelle.backup import backups
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
@@ -99,10 +100,10 @@ class Scenario:
         """Log in to each service with a wrong password, so that refusals are captured too."""
         for service in ("rw", "ro", "pooled", "pooled_ro"):
             for options in self._each_host(service):
-                with contextlib.suppress(psycopg.OperationalError):
+                with ignoring(psycopg.OperationalError):
                     psycopg.connect(**options | {"password": WRONG_PASSWORD}).close()
                     raise CitadelleError(f"Un mot de passe faux est entré par « {service} ».")
-        with contextlib.suppress(CitadelleError):
+        with ignoring(CitadelleError):
             Etcd(self.cluster).login(PATRONI_USER, WRONG_PASSWORD)
         patroni = Patroni(self.cluster)
         patroni.request(

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from citadelle.base import files
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
@@ -245,7 +246,7 @@ def commit_advice(home: Home) -> str:
 
 def clear_settings(home: Home) -> Iterator[str]:
     """Yield, in French, each setting that databases.yml has in clear and that may hold a key."""
-    with suppress(CitadelleError):  # the commands that use the file report its errors
+    with ignoring(CitadelleError):  # the commands that use the file report its errors
         found = catalog_file.load(home.databases)
         entries: tuple[Database | Role, ...] = (*found.databases, *found.roles)
         for one in entries:

@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, PublicFormat
 
 from citadelle.base import environment
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing import public_keys
 
@@ -247,7 +248,7 @@ def _ssh_key(source: str, content: bytes, ask: Callable[[str], str]) -> dict[Rec
 
 def _comment(source: str, content: bytes, public: Recipient) -> str:
     """Return an SSH key's comment: that of its .pub file, or else its own if it is in clear."""
-    with suppress(OSError, ValueError, CitadelleError):
+    with ignoring(OSError, ValueError, CitadelleError):
         if (beside := recipient(f"{source}.pub")) == public:
             return beside.name
     with suppress(ValueError, IndexError):

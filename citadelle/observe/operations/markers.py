@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console
 from citadelle.clients import engine
@@ -80,13 +80,13 @@ def in_progress(
         _maintenance(maintenance),
     ]
     reachable = [node for node in cluster.pg if states[node] != containers.UNKNOWN]
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         found.append(_restore(restore_state.peek(cluster, [leader] if leader else reachable)))
     if leader:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             found.extend(_loads(cluster, leader))
     if any(states[node] != containers.UNKNOWN for node in cluster.topology.backup):
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             found.append(_swap(cluster))
     ended = _judged(cluster, Verdict.ENDED)
     return [operation for operation in found if operation and operation.kind not in ended]
@@ -126,10 +126,10 @@ def _judged(cluster: Cluster, verdict: Verdict) -> list[Kind]:
     """Return the kinds of the workstation's records that get this verdict."""
     found = {}
     # A record that cannot be read or checked gets no verdict, so it still blocks.
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         if takeover := dr_state.load(cluster.home):
             found[Kind.TAKEOVER] = records.of_takeover(cluster, takeover)
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         if change := upgrade_state.load(cluster.home):
             found[Kind.UPGRADE] = records.of_upgrade(cluster, change)
     return [kind for kind in found if found[kind] is verdict]

@@ -5,9 +5,9 @@ These files travel in vaults and in git, so they may describe an operation that 
 
 from __future__ import annotations
 
-from contextlib import suppress
 from enum import Enum, auto
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni, PatroniRole, PatroniState
@@ -59,7 +59,7 @@ def of_upgrade(cluster: Cluster, change: Change) -> Verdict:
     patroni = Patroni(cluster)
     replicas = [one for one in patroni.members() if one.is_streaming]
     if len(replicas) == len(cluster.pg) - 1 and patroni.major() == cluster.settings.pg_major:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             for node in {change.kept} & {*cluster.pg}:
                 container = cluster.topology.container(node)
                 engine.execute(container, "sh", "-c", KEEPS_NOTHING, seconds=ANSWER_SECONDS)

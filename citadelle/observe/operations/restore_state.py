@@ -5,9 +5,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from typing import NamedTuple
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, etcd
 from citadelle.clients.oneoff.confined import Confined, Volume, owned
@@ -71,7 +71,7 @@ def _read_on(cluster: Cluster, nodes: Sequence[str], script: str) -> dict[str, s
         if _volume(cluster, name) in volumes:
             used = [one.image_id for one in engine.containers.find(topology.container(name))]
             image = topology.there(used[0] if used else images.name(topology, "pg"), name)
-            with suppress(engine.UnmountedDiskError):
+            with ignoring(engine.UnmountedDiskError):
                 return data_volumes.run(image, _volume(cluster, name), script)
         return ""
 
@@ -110,7 +110,7 @@ def _peek(cluster: Cluster, name: str) -> Record:
 def keeping_former(cluster: Cluster) -> Iterator[str]:
     """Yield the running nodes that keep the data from before a restore."""
     for name in cluster.pg:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             container = cluster.topology.container(name)
             engine.execute(container, "test", "-e", FORMER, seconds=PEEK_SECONDS)
             yield name

@@ -6,11 +6,11 @@ Each step can run again after an interruption.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
 from citadelle.apply import bootstrap
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients.postgres import run_sql
@@ -67,7 +67,7 @@ def run(
     first = (*_databases_sql(topology, server, change, specs), *_revocations_sql(change, specs))
     sql(f"BEGIN;\n{''.join(first)}COMMIT;")
     # The roles are applied all the same, and the start of the cluster reports the rest.
-    with suppress(declared.RefusedError):
+    with ignoring(declared.RefusedError):
         declared.ensure(_without_refused_settings(cluster, server), server, despite_conflicts=True)
     _create_extra_accounts(topology, server, change)
     _set_accounts(topology, server, change, specs)
@@ -141,10 +141,10 @@ def _create_extra_accounts(topology: Topology, server: str, change: Comparison) 
             accounts.create_second_account(topology, server, owner)
             continue
         # If its name was taken then, or a database refuses the grants, `plan` shows that account.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             accounts.create_reader_role(topology, server, owner)
             for database in change.readable_databases(name):
-                with suppress(CitadelleError):
+                with ignoring(CitadelleError):
                     accounts.create_reader_account(topology, server, database)
 
 

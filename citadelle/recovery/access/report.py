@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
 from citadelle.apply import applied
 from citadelle.backup import repository
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable
 from citadelle.databases import state
@@ -34,7 +34,7 @@ def forecast(
     """Say what can be known before the data are restored, from the history of changes."""
     s = cluster.settings
     history: History = ()
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         history = record.history if (record := applied.read(cluster)) else ()
     lines = _grouped("Bases, d'après les changements appliqués :", expected(s, history, moment))
     accounts = _expected_accounts(s, today, old_passwords=old_passwords)

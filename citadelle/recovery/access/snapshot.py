@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Volume, owned
 from citadelle.clients.postgres import run_sql
@@ -148,7 +148,7 @@ def latest(cluster: Cluster, keeper: str, since: float) -> Snapshot | None:
     """
     found = []
     for node in cluster.pg:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             found.append(read(cluster.topology, node))
             if found[-1].timeline:
                 return found[-1]

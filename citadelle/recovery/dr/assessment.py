@@ -5,12 +5,12 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
 import httpx
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, etcd, postgres, ssh
 from citadelle.clients.etcd import Etcd
@@ -85,7 +85,7 @@ def assess(cluster: Cluster, node: str) -> Assessment:
     etcd_state, problem = (None, "") if members else _rehearse_quorum(cluster)
     keys = etcd.Keys()
     # A member still reports itself healthy just after the quorum is lost.
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         keys = etcd.read_keys(cluster) if members else keys
     return Assessment(
         at=datetime.now(UTC),

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from dataclasses import dataclass
 
 import httpx
@@ -18,6 +17,7 @@ from citadelle.apply import bootstrap, dynamic_config, readiness, restart_stoppe
 from citadelle.apply.degraded import missed_restore
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.switchover import switchover
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.base.waiting import wait_until
@@ -121,7 +121,7 @@ def run(
         )
     if outdated:
         # A node that came back by itself may have expired certificates, and cannot stream yet.
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             bootstrap.reload_files(cluster)
     if recreated:
         rebuilt = _rejoin_postgres(cluster, steps, takeover, rebuild=rebuild)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -18,6 +18,7 @@ import psycopg
 
 from citadelle.apply import dynamic_config
 from citadelle.apply.nodes import election
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, warn
@@ -245,7 +246,7 @@ def _start_survivors(cluster: Cluster, but: str) -> None:
     ):
         found = containers.health(cluster)
         for name in (name for name in ours if found[name] in states):
-            with suppress(CitadelleError):  # later steps wait for the ones that they need
+            with ignoring(CitadelleError):  # later steps wait for the ones that they need
                 order(topology.container(name))
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 
 from citadelle.apply import applied, bootstrap
 from citadelle.apply.nodes import etcd_member
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
@@ -124,7 +124,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
 def _refuse_other_files(cluster: Cluster) -> None:
     """Refuse outdated files, since the reset erases the record by which `up` would refuse them."""
     record = None
-    with suppress(CitadelleError):
+    with ignoring(CitadelleError):
         record = applied.read(cluster)
     if record:
         if problem := applied.conflict(cluster, record, FORCE):
@@ -151,7 +151,7 @@ def _other_files(cluster: Cluster) -> Iterator[str]:
 def _other_declarations(cluster: Cluster) -> list[str]:
     """Return the databases and roles that differ, on the first node that answers."""
     for node in cluster.pg:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             found = state.differences(cluster.topology, declared.observe(cluster.topology, node))
             return [" ".join(one.key) for one in found]
     return []

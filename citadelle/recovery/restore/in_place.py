@@ -6,7 +6,6 @@ This also recovers from a total loss, given only the repository, ``.env`` and th
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import UTC, datetime
 
 from citadelle.apply import applied, bootstrap
@@ -15,6 +14,7 @@ from citadelle.apply.plan import planner
 from citadelle.backup import backups, export, repository
 from citadelle.backup.restore_source import Source
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
 from citadelle.clients import engine, etcd
@@ -238,7 +238,7 @@ def _finalize(copy: Copy, request: Request, steps: Steps) -> None:
         # The restored catalog does not say whom an absent pooler must refuse.
         withdrawn_access.refuse_on_absent(cluster, server, {"pgbouncer": withdrawn_access.OPEN})
         # The poolers check the clients' networks, so they need today's rules before any login.
-        with suppress(CitadelleError):  # the end of the restore reports a reload that fails
+        with ignoring(CitadelleError):  # the end of the restore reports a reload that fails
             bootstrap.reload_files(cluster)
         copy.stop()
         copy.run("sh", "-euc", FINALIZE)

@@ -11,13 +11,14 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.backup import repository
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import DECLARATIONS, LOADER
 from citadelle.base.numbers import quantity
@@ -360,7 +361,7 @@ class Swap:
             for left in reversed(range(TRIES)):
                 renaming = pool.submit(self.ask, sql)
                 while not renaming.done():
-                    with suppress(CitadelleError):  # only the transaction's result matters
+                    with ignoring(CitadelleError):  # only the transaction's result matters
                         self.ask(TERMINATE_BLOCKERS)
                     wait([renaming], POLL_SECONDS)
                 if not (left and "other session" in str(renaming.exception())):

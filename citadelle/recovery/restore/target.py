@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.backup import backups, repository
 from citadelle.backup.restore_source import Source
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.clients import postgres
@@ -51,7 +51,7 @@ def archive_pending_wal(cluster: Cluster, to: datetime | None) -> bool:
 def _warn_of_unarchived(cluster: Cluster) -> None:
     """Warn of replicas that hold unarchived WAL, which cannot be archived without a primary."""
     for node in cluster.pg:
-        with suppress(CitadelleError):
+        with ignoring(CitadelleError):
             if int(postgres.run_sql(cluster.topology, node, backups.UNARCHIVED, seconds=10)):
                 warn(
                     f"{node} a du WAL que le dépôt n'a pas, et qui manquera à cette "

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined, Mount, Tmpfs, Volume, labels
@@ -122,7 +122,7 @@ class DataDirectory:
 
     def _remove_container(self) -> None:
         """Remove the container of an interrupted run, which would keep working on the files."""
-        with suppress(CitadelleError):  # if one survives, its name blocks the next run
+        with ignoring(CitadelleError):  # if one survives, its name blocks the next run
             engine.containers.remove(self._name)
 
     def _prepare(self, version: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 
 from citadelle.apply import bootstrap
@@ -13,6 +13,7 @@ from citadelle.apply.nodes import join
 from citadelle.apply.switchover import pause
 from citadelle.apply.switchover.pause import Pause
 from citadelle.base import shell
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
@@ -124,7 +125,7 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
         return "tenu" if leader == change.node or not (leader or stopped) else None
 
     lease = old.settings.patroni_ttl + LEASE_SECONDS
-    with steps.step(f"{change.node} : fin de son bail"), suppress(CitadelleError):
+    with steps.step(f"{change.node} : fin de son bail"), ignoring(CitadelleError):
         wait_until(missing, "Bail", lease)
     if leader := etcd.lock_holder(left):
         upgrade_state.forget(old.home)
@@ -140,7 +141,7 @@ def serve_without(old: Cluster, change: Change, held: Pause, steps: Steps) -> st
             "perdu. À son retour, ou une fois remplacé (« invoke up ») : « invoke upgrade --back »."
         )
     admit_clients(left, leader, steps)
-    with suppress(CitadelleError):  # the lost machine's poolers do not answer
+    with ignoring(CitadelleError):  # the lost machine's poolers do not answer
         held.resume()
     bootstrap.start(left, *left.pg)
     return text
@@ -163,5 +164,5 @@ def wait_replica(cluster: Cluster, held: Pause, steps: Steps) -> None:
     if not held.held:
         return
     routing = Routing(cluster)
-    with suppress(CitadelleError), steps.step("Un réplica sert les lectures"):
+    with ignoring(CitadelleError), steps.step("Un réplica sert les lectures"):
         wait_until(lambda: haproxy.no_read_replica(routing.routes()), "Lectures", held.left())

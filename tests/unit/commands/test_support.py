@@ -11,6 +11,7 @@ import pytest
 from invoke import Context, Exit
 
 from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.base import redaction
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import ROOT
 from citadelle.clients.etcd import Keys
@@ -80,7 +81,7 @@ def test_configuration_has_no_free_text():
     (settings,) = (one["settings"] for one in found["databases"] if one["name"] == "dpi")
 
     assert found["env"]["PG_PORT"] == cluster.settings.pg_port
-    assert (settings["work_mem"], settings["app.pin"]) == ("32MB", excerpts.HIDDEN)
+    assert (settings["work_mem"], settings["app.pin"]) == ("32MB", redaction.HIDDEN)
 
 
 def test_status_without_a_leader_quotes_no_component(monkeypatch):
@@ -142,7 +143,7 @@ def test_failed_parts_are_listed_on_screen_and_in_a_private_archive(monkeypatch,
     with tarfile.open(path) as opened:
         summary, part = (opened.extractfile(one).read().decode() for one in opened)
 
-    assert (end.value.code, path.stat().st_mode & 0o777, part) == (1, 0o600, excerpts.HIDDEN)
+    assert (end.value.code, path.stat().st_mode & 0o777, part) == (1, 0o600, redaction.HIDDEN)
     for text in (summary, capsys.readouterr().out):
         assert "docker exec a échoué" in text
         assert "ValueError" in text

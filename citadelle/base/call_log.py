@@ -7,11 +7,13 @@ place in the code. Arguments, SQL text, input and output never are. `log_file` k
 from __future__ import annotations
 
 import logging
+import re
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+import traceback
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +21,7 @@ from types import FrameType, TracebackType
 from typing import Any, AnyStr
 
 from citadelle.base import redaction
+from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import PACKAGE
 
 logger = logging.getLogger("citadelle")
@@ -27,6 +30,11 @@ logger.propagate = False
 
 # A call is attributed to the nearest code outside these folders, which only pass it on.
 _PLUMBING = ("base/", "clients/")
+_SQL_VERB = re.compile(
+    r"\b(SELECT|INSERT|UPDATE|DELETE|TRUNCATE|COPY|CREATE|ALTER|DROP|GRANT|REVOKE|REASSIGN|DO"
+    r"|CHECKPOINT|ANALYZE|VACUUM|REINDEX|SHOW|RELOAD|RECONNECT|KILL|SHUTDOWN)\b"
+)
+_PREFIX = f"{PACKAGE}/"
 _threads = threading.local()
 
 
@@ -60,11 +68,11 @@ def call(kind: str, what: str) -> Iterator[Call]:
 class Process(subprocess.Popen[AnyStr]):
     """A process that streams data, and is logged as one call when it has been waited for."""
 
-    def __init__(self, what: str, argv: Sequence[str], **options: Any) -> None:  # noqa: ANN401  # Popen's
+    def __init__(self, argv: Sequence[str], **options: Any) -> None:  # noqa: ANN401  # Popen's
         super().__init__(argv, **options)
-        self._what = what
+        self._what = _program(argv)
         self._caller = _caller()
-        self._start = _begin("processus", what)
+        self._start = _begin("processus", self._what)
         self._is_logged = False
 
     def wait(self, timeout: float | None = None) -> int:
@@ -83,12 +91,40 @@ class ignoring(suppress):  # noqa: N801  # it is used as `suppress` is
         self,
         kind: type[BaseException] | None,
         error: BaseException | None,
-        traceback: TracebackType | None,
+        trace: TracebackType | None,
     ) -> bool:
-        is_ignored = bool(super().__exit__(kind, error, traceback))
+        is_ignored = bool(super().__exit__(kind, error, trace))
         if error and is_ignored:
             logger.warning("erreur ignorée : %s [%s]", redaction.error(error), _caller(("base/",)))
         return is_ignored
+
+
+@contextmanager
+def errors_logged() -> Iterator[None]:
+    """Log the error that ends the block, with the line that raised it."""
+    try:
+        yield
+    except (CitadelleError, OSError, KeyboardInterrupt) as error:
+        frames = reversed(list(traceback.walk_tb(error.__traceback__)))
+        logger.error("erreur : %s [%s]", redaction.error(error), _place(frames, ("base/",)))
+        raise
+
+
+def sql_verb(sql: str) -> str:
+    """Return the first verb of a script or of a console's command, and no other word of it."""
+    verb = _SQL_VERB.search(sql)
+    if verb:
+        return verb[1]
+    # SET comes last, because most scripts begin with it.
+    return "SET" if sql.startswith("SET ") else "…"
+
+
+def _program(argv: Sequence[str]) -> str:
+    """Return the name of a program, and Docker's subcommand."""
+    name = Path(argv[0]).name
+    if name != "docker":
+        return name
+    return "docker " + next((word for word in argv[1:] if not word.startswith("-")), "")
 
 
 def _begin(kind: str, what: str) -> float:
@@ -103,14 +139,17 @@ def _end(kind: str, what: str, start: float, outcome: str, caller: str) -> None:
 
 
 def _caller(skipped: tuple[str, ...] = _PLUMBING) -> str:
-    """Return the nearest line of the package outside these folders, or else its outermost one."""
+    return _place(traceback.walk_stack(sys._getframe()), skipped)
+
+
+def _place(frames: Iterable[tuple[FrameType, int]], skipped: tuple[str, ...]) -> str:
+    """Return the first line of the package outside these folders, or else its last line."""
     place = "?"
-    frame: FrameType | None = sys._getframe()
-    while frame:
-        if frame.f_code.co_filename.startswith(f"{PACKAGE}/"):
-            path = Path(frame.f_code.co_filename).relative_to(PACKAGE).as_posix()
-            place = f"{path}:{frame.f_lineno} {frame.f_code.co_name}"
+    for frame, line in frames:
+        code = frame.f_code
+        if code.co_filename.startswith(_PREFIX):
+            path = code.co_filename.removeprefix(_PREFIX)
+            place = f"{path}:{line} {code.co_name}"
             if not path.startswith(skipped):
                 break
-        frame = frame.f_back
     return place

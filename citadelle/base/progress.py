@@ -16,6 +16,7 @@ from rich.table import Table
 from rich.text import Text
 
 from citadelle.base import program
+from citadelle.base.call_log import logger
 from citadelle.base.numbers import decimal
 
 
@@ -82,13 +83,14 @@ class Steps:
         and printed every LOGGED_SECONDS otherwise.
         """
         start = time.monotonic()
+        logger.info("étape : %s", title)
         try:
             if console.is_terminal:
                 with console.status(f"{title}…") as status:
                     yield lambda text: status.update(f"{title}… {text}")
             else:
                 console.print(f"  … {title}")
-                yield _logger()
+                yield _throttled_printer()
         except BaseException:
             console.print(f"  [red]✘[/] {title} ({decimal(time.monotonic() - start)} s)")
             raise
@@ -96,7 +98,7 @@ class Steps:
         console.print(f"  [green]✔[/] {title} ({decimal(self.durations[-1][1])} s)")
 
 
-def _logger() -> Callable[[str], None]:
+def _throttled_printer() -> Callable[[str], None]:
     due = time.monotonic() + LOGGED_SECONDS
 
     def report(text: str) -> None:

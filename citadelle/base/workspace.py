@@ -101,6 +101,11 @@ class Home:
         return self.build / "commande.lock"
 
     @property
+    def command_logs(self) -> Path:
+        """The directory of the logs of the latest commands that changed something."""
+        return self.build / "commandes"
+
+    @property
     def location(self) -> Path:
         """The home's path when the installed command last used it; this reveals a copied home."""
         return self.build / "dossier"

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import select
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Self
 
 import psycopg
 from psycopg.pq import ExecStatus
 
 from citadelle import pki
+from citadelle.base import call_log
 from citadelle.base.waiting import wait_until
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import timeouts
@@ -79,7 +81,19 @@ def application_parameters(cluster: Cluster, service: str) -> dict[str, Any]:
 
 def connection(cluster: Cluster, service: str) -> psycopg.Connection[Any]:
     """Open a connection in autocommit mode, or raise psycopg.Error."""
-    return psycopg.connect(**parameters(cluster, service), autocommit=True)
+    return open_logged(parameters(cluster, service))
+
+
+def open_logged(parameters: Mapping[str, Any]) -> psycopg.Connection[Any]:
+    """Open a connection in autocommit mode, whose login and statements go to the log."""
+    with call_log.call("SQL", f"connexion à {parameters['host']} port {parameters['port']}"):
+        return psycopg.connect(**parameters, autocommit=True, cursor_factory=_LoggedCursor)
+
+
+class _LoggedCursor(psycopg.Cursor[Any]):
+    def execute(self, query: Any, *arguments: Any, **options: Any) -> Self:  # noqa: ANN401  # psycopg's
+        with call_log.call("SQL", call_log.sql_verb(str(query))):
+            return super().execute(query, *arguments, **options)
 
 
 def pooler_refusal(cluster: Cluster, pooler: str) -> str | None:
@@ -87,7 +101,7 @@ def pooler_refusal(cluster: Cluster, pooler: str) -> str | None:
     point = cluster.topology.endpoint("pooled", pooler)
     address = {"host": point.host, "port": point.port, "connect_timeout": PROBE_SECONDS}
     try:
-        psycopg.connect(**parameters(cluster, "pooled") | address).close()
+        open_logged(parameters(cluster, "pooled") | address).close()
     except psycopg.OperationalError as error:
         # A timeout is not a refusal: the pooler may be paused, or a failover may be under way.
         return str(error).partition("FATAL:")[2].strip() or None
@@ -104,7 +118,7 @@ def attempt(
     place = {"host": at.host, "port": at.port} if at else {}
     query = ("SELECT 1" if service.endswith("ro") else TRUE_WRITE) if query is None else query
     try:
-        link = psycopg.connect(**parameters(cluster, service) | place, autocommit=True)
+        link = open_logged(parameters(cluster, service) | place)
     except psycopg.Error as error:
         reason = str(error).rpartition("FATAL:")[2] if "FATAL:" in str(error) else ""
         first = (reason or str(error).rpartition("failed: ")[2]).strip().partition("\n")[0]
@@ -135,10 +149,10 @@ def monitoring_round_trip(cluster: Cluster) -> None:
     s = cluster.settings
     account = {"user": s.monitoring_user, "password": s.monitoring_password.reveal()}
     rw, ro = (parameters(cluster, one) | account | {"dbname": "postgres"} for one in ("rw", "ro"))
-    with psycopg.connect(**rw, autocommit=True) as writer:
+    with open_logged(rw) as writer:
         [(written,)] = writer.execute(WRITE).fetchall()
     if _has_replica(cluster):
-        with psycopg.connect(**ro, autocommit=True) as reader:
+        with open_logged(ro) as reader:
             _await_commit(reader, written)
 
 

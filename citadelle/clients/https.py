@@ -14,6 +14,7 @@ from typing import Any
 import httpx
 
 from citadelle import pki
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import ssh
@@ -69,16 +70,19 @@ def request(  # noqa: PLR0913  # one HTTP request
         httpx.HTTPError: when no answer comes within ``seconds``.
     """
     arguments: dict[str, Any] = {"json": body} if body is not None else {}
-    way = httpx.HTTPTransport(verify=tls, trust_env=False, uds=_tunnel_socket(address, port))
-    with httpx.Client(transport=way, timeout=seconds, trust_env=False) as client:
-        return client.request(
-            method,
-            f"https://{address}:{port}{path}",
-            headers={"Host": f"{server_name}:{port}", **(headers or {})},
-            auth=auth,
-            extensions={"sni_hostname": server_name},
-            **arguments,
-        )
+    with call_log.call("HTTP", f"{server_name} {method} {path.partition('?')[0]}") as logged:
+        way = httpx.HTTPTransport(verify=tls, trust_env=False, uds=_tunnel_socket(address, port))
+        with httpx.Client(transport=way, timeout=seconds, trust_env=False) as client:
+            response = client.request(
+                method,
+                f"https://{address}:{port}{path}",
+                headers={"Host": f"{server_name}:{port}", **(headers or {})},
+                auth=auth,
+                extensions={"sni_hostname": server_name},
+                **arguments,
+            )
+        logged.outcome = f"code {response.status_code}"
+    return response
 
 
 def connection(address: str, port: int, seconds: float) -> socket.socket:

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime
 from typing import Any
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
@@ -118,7 +119,9 @@ def archiving_held(topology: Topology) -> AbstractContextManager[None]:
 def _held(container: str, lock: str, seconds: int) -> Iterator[None]:
     words = (*program("new_stanza"), "hold", f"/tmp/{lock}", str(seconds))  # noqa: S108  # its tmpfs
     argv, pipe = engine.exec_command(container, *words, stdin=True), subprocess.PIPE
-    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL) as holder:
+    with call_log.Process[bytes](
+        argv, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL
+    ) as holder:
         if not holder.stdout or holder.stdout.readline() != b"held\n":
             raise CitadelleError(f"{container} ne répond pas : voir « invoke status ».")
         yield

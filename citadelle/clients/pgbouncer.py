@@ -17,6 +17,7 @@ import psycopg
 from psycopg import ClientCursor
 from psycopg.rows import dict_row
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, engine
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
@@ -74,9 +75,10 @@ def console(cluster: Cluster, pooler: str) -> Connection:
     }
     try:
         # The console supports only the simple query protocol, hence ClientCursor and autocommit.
-        return psycopg.connect(
-            **parameters, autocommit=True, cursor_factory=ClientCursor, row_factory=dict_row
-        )
+        with call_log.call("console", f"{pooler} connexion"):
+            return psycopg.connect(
+                **parameters, autocommit=True, cursor_factory=ClientCursor, row_factory=dict_row
+            )
     except psycopg.Error as error:
         raise CitadelleError(
             f"La console de {pooler} ne répond pas : {_first_line(error)}"
@@ -279,7 +281,8 @@ def _rows(connection: Connection, query: str) -> list[dict[str, Any]]:
 def _execute(connection: Connection, order: str) -> psycopg.Cursor[dict[str, Any]]:
     """Run a console command. Raise CitadelleError if it fails."""
     try:
-        return connection.execute(order.encode())
+        with call_log.call("console", call_log.sql_verb(order)):
+            return connection.execute(order.encode())
     except psycopg.Error as error:
         raise CitadelleError(
             f"Une console de PgBouncer ne répond plus : {_first_line(error)}"

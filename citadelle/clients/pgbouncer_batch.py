@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing
 from itertools import islice
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import https, pgbouncer
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
@@ -54,6 +55,13 @@ class BatchConsole:
         Raises:
             CitadelleError: if the console does not answer.
         """
+        with call_log.call("console", verb) as logged:
+            errors = self._run(verb, names)
+            if errors:
+                logged.outcome = f"{len(errors)} refus"
+        return errors
+
+    def _run(self, verb: str, names: Iterable[str]) -> list[str]:
         errors = []
         try:
             for batch in batches(names):
@@ -114,7 +122,7 @@ def console(cluster: Cluster, pooler: str) -> closing[BatchConsole]:
     place = pgbouncer.console_address(cluster.topology, pooler)
     address = place["hostaddr"], int(place["port"])
     try:
-        with ExitStack() as stack:
+        with call_log.call("console", f"{pooler} connexion"), ExitStack() as stack:
             raw = stack.enter_context(socket.create_connection(address, ANSWER_SECONDS))
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             raw.sendall(SSL_REQUEST)

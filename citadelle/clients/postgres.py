@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.parsing import quoting
@@ -72,7 +73,8 @@ def run_sql(
     argv = [*psql_argv(topology, database=database), "--quiet", "--tuples-only", "--no-align"]
     argv += ["--set=ON_ERROR_STOP=1", "--file=-"]
     container = topology.container(node)
-    return engine.execute(container, *argv, stdin=sql.encode(), seconds=seconds)
+    with call_log.call("SQL", f"{node}/{database} {call_log.sql_verb(sql)}"):
+        return engine.execute(container, *argv, stdin=sql.encode(), seconds=seconds)
 
 
 def replica_lag(topology: Topology, leader: str | None) -> dict[str, float]:

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import IO
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 
@@ -38,7 +39,9 @@ def command(
     """
     source = subprocess.PIPE if isinstance(stdin, bytes) else stdin or subprocess.DEVNULL
     errors = subprocess.STDOUT if both else subprocess.DEVNULL
-    with subprocess.Popen(argv, stdin=source, stdout=subprocess.PIPE, stderr=errors) as process:
+    with call_log.Process[bytes](
+        argv, stdin=source, stdout=subprocess.PIPE, stderr=errors
+    ) as process:
         if process.stdin is not None and isinstance(stdin, bytes):
             process.stdin.write(stdin)
             process.stdin.close()
@@ -72,7 +75,7 @@ def pipe_through(
         CitadelleError: with its last messages, if it fails. Errors of ``feed`` are re-raised.
     """
     pipe, last_messages = subprocess.PIPE, deque[str](maxlen=engine.ERROR_LINES)
-    process = subprocess.Popen(argv, BUFFER, stdin=pipe, stdout=pipe, stderr=pipe)
+    process = call_log.Process[bytes](argv, bufsize=BUFFER, stdin=pipe, stdout=pipe, stderr=pipe)
     entry, output, messages = process.stdin, process.stdout, process.stderr
     assert entry and output and messages  # noqa: S101, PT018  # asked for above
 

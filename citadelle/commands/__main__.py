@@ -16,9 +16,9 @@ from invoke.exceptions import Exit, ParseError
 from invoke.loader import FilesystemLoader
 from invoke.program import Program
 
-from citadelle.base import program, release, terminal
+from citadelle.base import log_file, program, release, terminal
 from citadelle.base.workspace import INSTALLED, ROOT
-from citadelle.commands import usage
+from citadelle.commands import logged, usage
 
 ADVICE = "« invoke --list » montre les commandes, « invoke --help COMMANDE » ses options."
 # These translate Invoke's errors (parser/parser.py, program.py); group 1 is what was typed.
@@ -54,6 +54,7 @@ class InvokeProgram(Program):
         uncached = sys.dont_write_bytecode
         with self._translate_errors(code=1):
             super().parse_core(argv)
+        logged.follow_debug_flag()
         # Invoke disables the bytecode cache, so every command would recompile a checkout. Keep it
         # disabled for an installed package, which pip has already compiled.
         if not INSTALLED:
@@ -102,6 +103,8 @@ class InvokeProgram(Program):
 
     def execute(self) -> None:
         """Run the tasks, and put the name that the program was called by in their exit message."""
+        if self.args.debug.value:  # Invoke itself heeds it only before the first task
+            log_file.show_live()
         try:
             super().execute()
         except Exit as end:

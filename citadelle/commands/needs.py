@@ -28,6 +28,22 @@ URGENT_CHANGE = Needs((NODES, DECLARATIONS), urgent=True)
 FAULTS = Needs((NODES, DECLARATIONS), any_version=True)
 LOAD = Needs((LOADER,), interruptible=True)
 
+# These commands change something without taking a lock, so `cluster_lock` does not keep their log.
+CHANGES_WITHOUT_LOCK = (
+    "airgap.export",
+    "backup.verify",
+    "bench",
+    "certs.timer",
+    "db.dump",
+    "db.mask",
+    "machines.prepare",
+    "prove.wire",
+    "stress",
+    "wan",
+    "watch.silence",
+    "watch.try",
+)
+
 NEEDS: dict[str, Needs | None] = {
     # These commands may end an outage.
     "start": Needs((NODES,), urgent=True, any_version=True),

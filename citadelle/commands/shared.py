@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo
 
 from invoke.exceptions import Exit
 
-from citadelle.base import program, terminal
+from citadelle.base import call_log, log_file, program, terminal
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, printable, warn
@@ -57,7 +57,7 @@ def handle_errors(resume: str = "« invoke up » reprend où il en était") -> I
     The end of the operator's session counts as Ctrl-C, so the same cleanup runs.
     """
     try:
-        with terminated_as_interrupted():
+        with terminated_as_interrupted(), call_log.errors_logged():
             yield
     except EOFError:
         raise Exit(
@@ -104,6 +104,7 @@ def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[N
         with ignoring(CitadelleError):  # the command reports this itself
             identity.current()  # its passphrase is asked before anything is held
     task = command.partition(" ")[0]
+    log_file.keep(home())
     with locks.running(home(), task, needs, databases), _shared_home(local=needs.local):
         if not needs.any_version:
             from citadelle.apply import applied

@@ -33,6 +33,7 @@ OTHERS = "Autres"
 OPTIONS = {
     "--help [COMMANDE]": "Cette aide, ou les options d'une commande.",
     "--list [GROUPE]": "Les commandes, ou celles d'un groupe.",
+    "--debug": "Montrer chaque appel de la commande, sur la sortie d'erreur.",
     "--version": "La version.",
     "--print-completion-script SHELL": "La complétion pour bash, zsh ou fish.",
 }

@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import cli, hosts
 from citadelle.model.topology.inventory import Machine
@@ -86,7 +87,12 @@ def send(
 
 def call(machine: Machine, path: str, body: Json | None = None, seconds: float = SECONDS) -> Any:  # noqa: ANN401  # JSON
     """Send one request to an engine and return its decoded JSON response."""
-    with connection(machine, seconds) as link, send(link, path, body) as response:
+    method = "GET" if body is None else "POST"
+    with (
+        call_log.call("moteur", f"{machine.name} {method} {path.partition('?')[0]}"),
+        connection(machine, seconds) as link,
+        send(link, path, body) as response,
+    ):
         return json.load(response)
 
 
@@ -94,7 +100,9 @@ def inspect(kind: str, *names: str, missing_ok: bool = False) -> list[Json]:
     """Return the JSON of objects, in order. With ``missing_ok``, a missing object gives {}."""
 
     def one(name: str) -> Json:
-        path = f"/{kind}s/{quote(name, safe='/:@')}{'/json' * (kind in ('container', 'image'))}"
+        path = f"/{kind}s/{quote(name, safe='/:@')}"
+        if kind in ("container", "image"):
+            path += "/json"
         try:
             return dict(call(hosts.where(name), path, seconds=cli.TIMEOUT_SECONDS))
         except MissingError:

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import hosts, proxies
 from citadelle.model.topology.inventory import HERE, LocatedName, Machine
@@ -25,6 +26,8 @@ UNMOUNTED = re.compile(
     r"|mounting volume .* special device (.+) does not exist"
 )
 NO_IMAGE = re.compile(r"No such image: (\S+\w)|(\S+): image not known")
+# These follow a subcommand such as `compose` or `volume`.
+VERBS = ("up", "down", "start", "stop", "create", "rm", "connect", "disconnect", "prune")
 LABEL = "fr.citadelle."
 
 
@@ -115,15 +118,24 @@ def docker(
         return "".join(hosts.each(machines, part).values())
     # Let Podman use its own builder. BuildKit would be downloaded and run as a container.
     variables = {"DOCKER_BUILDKIT": "0"} if argv[0] == "build" and hosts.is_podman(HERE) else {}
-    try:
-        result = _run_to_exit(
-            command(*argv, on=on), stdin, seconds, variables, show_stderr=show_stderr
-        )
-    except subprocess.TimeoutExpired:
-        raise too_long(argv[0], seconds) from None
-    if result.returncode:
-        raise failure(" ".join(argv[:2]), result.stdout + (result.stderr or b""))
+    with call_log.call("moteur", _summary(argv, on)):
+        try:
+            result = _run_to_exit(
+                command(*argv, on=on), stdin, seconds, variables, show_stderr=show_stderr
+            )
+        except subprocess.TimeoutExpired:
+            raise too_long(argv[0], seconds) from None
+        if result.returncode:
+            raise failure(" ".join(argv[:2]), result.stdout + (result.stderr or b""))
     return result.stdout.decode(errors="replace")
+
+
+def _summary(argv: Sequence[str], on: Machine | None) -> str:
+    """Return the machine, the subcommand and the objects of a command line, for the log."""
+    machine = on or _machines(argv)[0]
+    words = [machine.name, "docker", argv[0]]
+    words += [word for word in argv[1:] if isinstance(word, LocatedName) or word in VERBS]
+    return " ".join(words)
 
 
 def too_long(what: str, seconds: float) -> CitadelleError:

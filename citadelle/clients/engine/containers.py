@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from citadelle.base import call_log
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
@@ -266,19 +267,20 @@ def log_command(name: str, since: str = "", lines: int = 0, *, follow: bool = Fa
 
 def logs(container: str, since: str = "", lines: int = 0) -> str:
     """Return a container's stdout and stderr, optionally since an RFC 3339 time."""
-    try:
-        result = subprocess.run(
-            log_command(container, since, lines),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            timeout=cli.TIMEOUT_SECONDS,
-            check=False,  # checked below, to quote the output
-        )
-    except subprocess.TimeoutExpired:
-        raise CitadelleError(
-            f"docker logs {container} ne finit pas : voir « docker ps »."
-        ) from None
-    output = result.stdout.decode(errors="replace")
-    if result.returncode:
-        raise CitadelleError(f"docker logs {container} a échoué : {output.strip()}")
+    with call_log.call("moteur", f"logs {container}"):
+        try:
+            result = subprocess.run(
+                log_command(container, since, lines),
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                timeout=cli.TIMEOUT_SECONDS,
+                check=False,  # checked below, to quote the output
+            )
+        except subprocess.TimeoutExpired:
+            raise CitadelleError(
+                f"docker logs {container} ne finit pas : voir « docker ps »."
+            ) from None
+        output = result.stdout.decode(errors="replace")
+        if result.returncode:
+            raise CitadelleError(f"docker logs {container} a échoué : {output.strip()}")
     return output

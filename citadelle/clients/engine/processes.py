@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
+from citadelle.base import call_log
 from citadelle.clients.engine import api, cli, hosts, reuse
 from citadelle.model.topology.inventory import Machine
 
@@ -28,15 +29,16 @@ def execute(
         CitadelleError: when it fails, takes too long, or the engine is lost before its end.
     """
     runner = None if user else reuse.runners.get(container)
-    if runner and runner.lock.acquire(blocking=False):
-        try:
-            code, output, errors = runner.run(argv, stdin or b"", seconds)
-        finally:
-            runner.lock.release()
-    else:
-        code, output, errors = _execute(container, argv, stdin, seconds, user)
-    if code:
-        raise cli.failure(f"exec {container}", output + errors)
+    with call_log.call("moteur", f"exec {container} {argv[0]}"):
+        if runner and runner.lock.acquire(blocking=False):
+            try:
+                code, output, errors = runner.run(argv, stdin or b"", seconds)
+            finally:
+                runner.lock.release()
+        else:
+            code, output, errors = _execute(container, argv, stdin, seconds, user)
+        if code:
+            raise cli.failure(f"exec {container}", output + errors)
     return output.decode(errors="replace")
 
 

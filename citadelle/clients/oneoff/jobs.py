@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
+from citadelle.base import call_log
 from citadelle.base.numbers import count, duration
 from citadelle.clients import engine
 
@@ -29,7 +30,7 @@ RUN_PROGRAM = (
 @contextmanager
 def reports(command: Sequence[str]) -> Iterator[Iterator[Row]]:
     """Yield the JSON lines that a command prints. On exit, kill the command but not the job."""
-    with subprocess.Popen(
+    with call_log.Process[str](
         command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, encoding="utf-8"
     ) as client:
         try:

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients.oneoff import jobs
@@ -111,7 +112,9 @@ class Transfer:
             listed.seek(0)
             read = self._reader.command("tar", *CREATE, stdin=True)
             write = self._writer.command("tar", *EXTRACT, stdin=True)
-            with subprocess.Popen(read, stdin=listed, stdout=subprocess.PIPE, stderr=errors) as tar:
+            with call_log.Process[bytes](
+                read, stdin=listed, stdout=subprocess.PIPE, stderr=errors
+            ) as tar:
                 written = subprocess.run(write, stdin=tar.stdout, stderr=errors, check=False)
             if written.returncode or tar.returncode not in (0, FILE_CHANGED):
                 errors.seek(0)

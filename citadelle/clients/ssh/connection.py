@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from citadelle.base import files, unix_sockets
+from citadelle.base import call_log, files, unix_sockets
 from citadelle.base.errors import CitadelleError
 from citadelle.model.topology.inventory import Machine
 
@@ -107,16 +107,20 @@ def run(machine: Machine, command: str, *, stdin: bytes = b"", seconds: float = 
         UnreachableError: when the machine does not answer in time.
         CitadelleError: when the command fails, with its error output.
     """
-    argv = command_line(machine, command)
-    try:
-        done = subprocess.run(argv, input=stdin, capture_output=True, timeout=seconds, check=False)
-    except subprocess.TimeoutExpired:
-        raise UnreachableError(f"{machine.name} : pas de réponse en {seconds:.0f} s.") from None
-    output = (done.stderr or done.stdout).decode(errors="replace").strip()
-    if done.returncode == CONNECTION_FAILED:
-        raise UnreachableError(f"{machine.name} : {_advice(machine, output)}")
-    if done.returncode:
-        raise CitadelleError(f"{machine.name} : {output or f'code {done.returncode}'}")
+    with call_log.call("SSH", f"{machine.name} commande"):
+        argv = command_line(machine, command)
+        try:
+            done = subprocess.run(
+                argv, input=stdin, capture_output=True, timeout=seconds, check=False
+            )
+        except subprocess.TimeoutExpired:
+            raise UnreachableError(f"{machine.name} : pas de réponse en {seconds:.0f} s.") from None
+        output = (done.stderr or done.stdout).decode(errors="replace").strip()
+        if done.returncode == CONNECTION_FAILED:
+            raise UnreachableError(f"{machine.name} : {_advice(machine, output)}")
+        if done.returncode:
+            reason = output or f"code {done.returncode}"
+            raise CitadelleError(f"{machine.name} : {reason}")
     return done.stdout.decode(errors="replace")
 
 
@@ -168,7 +172,7 @@ def _locked(control: Path) -> AbstractContextManager[None]:
 
 def _ssh(machine: Machine, *argv: str) -> None:
     """Run ``ssh`` with stderr in a file, since a background master would keep a pipe open."""
-    with tempfile.TemporaryFile() as errors:
+    with call_log.call("SSH", f"{machine.name} connexion"), tempfile.TemporaryFile() as errors:
         try:
             code = subprocess.run(
                 [_client(), *argv],

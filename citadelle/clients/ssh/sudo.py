@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
-from citadelle.base import shell
+from citadelle.base import call_log, shell
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.ssh.connection import CONNECTION_FAILED, UnreachableError, command_line, run
 from citadelle.model.topology.inventory import Machine
@@ -45,7 +45,11 @@ class Sudo:
             UnreachableError: when the connection is lost or the command times out.
             CitadelleError: when the command fails.
         """
-        inner = f"sh -c {shlex.quote(f'exec </dev/null; umask 022; {command}')}"
+        with call_log.call("SSH", f"{self.machine.name} sudo"):
+            return self._run(command, seconds)
+
+    def _run(self, command: str, seconds: float) -> str:
+        inner = "sh -c " + shlex.quote(f"exec </dev/null; umask 022; {command}")
         argv = command_line(self.machine, f"set -- {inner}\n{SUDO_SCRIPT}", terminal=self.terminal)
         secret = base64.b64encode(f"{self.password}\n".encode()) if self.password else b""
         pipe, name, before = subprocess.PIPE, self.machine.name, b""
@@ -61,7 +65,8 @@ class Sudo:
         message = output.decode(errors="replace").replace("\r", "").replace(SUDO_READY, "").strip()
         if session.returncode:
             kind = UnreachableError if session.returncode == CONNECTION_FAILED else CitadelleError
-            raise kind(f"{name} : {message or f'code {session.returncode}'}")
+            reason = message or f"code {session.returncode}"
+            raise kind(f"{name} : {reason}")
         return message
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from citadelle.apply import applied
 from citadelle.apply.plan import planner
-from citadelle.base import release
+from citadelle.base import log_file, release
 from citadelle.base.errors import CitadelleError
 from citadelle.base.redaction import HIDDEN, headline
 from citadelle.clients import engine, etcd
@@ -27,6 +27,7 @@ from citadelle.observe import doctor, doctor_facts, status
 Reader = Callable[[], object]
 # Most lines are about connections, and are left out.
 LOG_LINES = 20_000
+COMMAND_LOGS = 10
 # These kinds of variables take no free text, unlike a mirror's URL or a pg_hba rule.
 PLAIN_KINDS = {
     *("cluster", "choice", "integer", "port", "address", "subnet", "interface", "names", "host"),
@@ -47,6 +48,7 @@ def readers(cluster: Cluster) -> dict[str, Reader]:
         "plan.json": partial(_plan, cluster),
         "changements.json": partial(_history, cluster),
         "decisions.json": partial(_decisions, cluster),
+        "commandes.log": partial(_command_logs, cluster),
     }
     if topology.watch:
         found["alertes.json"] = partial(_alerts, cluster)
@@ -151,6 +153,11 @@ def _history(cluster: Cluster) -> object:
         {"when": entry["when"], "changes": [headline(one["name"]) for one in entry["changes"]]}
         for entry in (record.history if record else ())
     ]
+
+
+def _command_logs(cluster: Cluster) -> str:
+    logs = log_file.latest(cluster.home, COMMAND_LOGS)
+    return "".join(f"=== {name}\n{text}\n" for name, text in logs.items())
 
 
 def _decisions(cluster: Cluster) -> object:

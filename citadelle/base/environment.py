@@ -29,7 +29,8 @@ def of_operator() -> dict[str, str]:
 
 def proxy_advice() -> str:
     """Return, in French, why the environment's proxy may have failed a download, if it may have."""
-    http, https = os.environ.get("http_proxy", ""), os.environ.get("https_proxy", "")
+    http = os.environ.get("http_proxy", "")
+    https = os.environ.get("https_proxy", "")
     if https and not http:
         return "Pour un miroir en http://, apt ne lit pas https_proxy : exportez aussi http_proxy."
     if _LOOPBACK_PROXY.search(http) or _LOOPBACK_PROXY.search(https):

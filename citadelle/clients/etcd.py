@@ -250,7 +250,8 @@ def forget_primary(cluster: Cluster, identifier: str = "", quarantined: Sequence
     ``identifier`` is the system identifier of the new data, if they come from another cluster.
     Only the ``quarantined`` nodes stay in quarantine.
     """
-    client, start = as_root(cluster), prefix(cluster.topology)
+    client = as_root(cluster)
+    start = prefix(cluster.topology)
     released = [QUARANTINE + node for node in possible_names("pg") if node not in quarantined]
     for name in (*LEADER_STATE_KEYS, *released):
         key = f"{start}{name}"
@@ -296,7 +297,8 @@ class Keys:
 
 def read_keys(cluster: Cluster) -> Keys:
     """Read all the cluster's keys in one request. Raise CitadelleError if etcd does not answer."""
-    client, start = Etcd(cluster), prefix(cluster.topology)
+    client = Etcd(cluster)
+    start = prefix(cluster.topology)
     client.login(PATRONI_USER, cluster.settings.etcd_patroni_password.reveal())
     found = client.call("/kv/range", range_of(start)).get("kvs", [])
     rows = {decoded(row["key"]).removeprefix(start): row for row in found}

@@ -30,7 +30,8 @@ def ensure_auth(cluster: Cluster) -> bool:
     """
     etcd = Etcd(cluster)
     settings = cluster.settings
-    root, patroni = settings.etcd_root_password.reveal(), settings.etcd_patroni_password.reveal()
+    root = settings.etcd_root_password.reveal()
+    patroni = settings.etcd_patroni_password.reveal()
     enabled = _auth_enabled(etcd)
     if enabled:
         _login_root(etcd, root)
@@ -58,7 +59,8 @@ def refuses_root(cluster: Cluster) -> bool:
 
 def change_root(cluster: Cluster, old: Secret) -> None:
     """Change root's password from ``old`` to that of .env, unless this is already done."""
-    etcd, new = Etcd(cluster), cluster.settings.etcd_root_password.reveal()
+    etcd = Etcd(cluster)
+    new = cluster.settings.etcd_root_password.reveal()
     try:
         etcd.login("root", new)
     except EtcdError:

@@ -96,7 +96,8 @@ def pipe_through(
             raise CitadelleError("\n".join((f"{what} a échoué :", *last_messages)))
 
     with output, messages, ThreadPoolExecutor(2) as pool:
-        writing, listening = pool.submit(write), pool.submit(listen)
+        writing = pool.submit(write)
+        listening = pool.submit(listen)
         try:
             yield lines()
         finally:

@@ -166,7 +166,8 @@ def certs_request(
     from citadelle.pki.site import csr, folder
 
     with handle_errors("relancez la même commande"), cluster_lock("certs.request"):
-        cluster, planes = current_cluster(), _planes(plane)
+        cluster = current_cluster()
+        planes = _planes(plane)
         target = Path(to) if to else cluster.home.build / "demandes"
         for path in csr.write(cluster, planes, target, subject, leaves=leaves):
             console.print(plain(f"  {path}"), soft_wrap=True)

@@ -91,11 +91,15 @@ def pgbadger_(_c: Context, since: str = "24h", base: str = "") -> None:
     from citadelle.observe import pgbadger, trail
 
     with handle_errors("aucun rapport n'a été écrit"):
-        start, cluster, steps = trail.parse_since(since), current_cluster(), Steps()
+        start = trail.parse_since(since)
+        cluster = current_cluster()
+        steps = Steps()
         silent = containers.unreachable(cluster, cluster.pg)
         chosen = dict(cluster.settings.pg_settings)
-        plans = ["auto_explain.log_min_duration"] * ("auto_explain" in cluster.settings.preloaded)
-        if all(chosen.get(name, "-1").startswith("-") for name in (THRESHOLD, *plans)):
+        thresholds = [THRESHOLD]
+        if "auto_explain" in cluster.settings.preloaded:
+            thresholds.append("auto_explain.log_min_duration")
+        if all(chosen.get(name, "-1").startswith("-") for name in thresholds):
             warn(NO_THRESHOLD)
         path = pages.REPORTS / "pgbadger.html"
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -244,7 +248,8 @@ def trace(
         known = (*KINDS.values(), REFUSAL, LOGIN)
         if kind and kind not in known:
             raise CitadelleError(f"« {kind} » : attendu {', '.join(known)}.")
-        cluster, start = current_cluster(), trail.parse_since(since)
+        cluster = current_cluster()
+        start = trail.parse_since(since)
         nodes, silent = _readable(cluster, cluster.topology.keepers)
         # PgBouncer names its entry, such as app_ro.
         bases = {base, *(e.name for e in pools.entries(cluster.topology) if e.database == base)}

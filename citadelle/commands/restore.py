@@ -299,7 +299,9 @@ def _report_kept(swap: Swap) -> None:
 
     _print(f"« {swap.database.name} » est en service.")
     recorded = kept_databases.read(swap.topology, swap.leader)
-    for name in [name for name in swap.kept() if name in recorded][-1:]:
+    kept = [name for name in swap.kept() if name in recorded]
+    if kept:
+        name = kept[-1]
         _print(
             f"Dernier état gardé, fermé aux applications : « {name} ».\n"
             f"  y revenir :   invoke restore.back {shlex.quote(name)}\n"

@@ -251,7 +251,8 @@ def switchover(
         handle_errors("« invoke status » dit qui est primaire"),
         cluster_lock("switchover", when=not plan),
     ):
-        cluster, asked = available_cluster(), drain_timeout(wait, terminate_after)
+        cluster = available_cluster()
+        asked = drain_timeout(wait, terminate_after)
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")

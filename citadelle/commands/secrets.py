@@ -54,7 +54,8 @@ def secrets_list(_c: Context, json: bool = False) -> None:
             return
         grid = table("Exploitants", "Nom", "Empreinte", "")
         for one in ring.recipients:
-            grid.add_row(plain(one.name), one.short, "vous" * (one == keyring.operator(home())))
+            mark = "vous" if one == keyring.operator(home()) else ""
+            grid.add_row(plain(one.name), one.short, mark)
         console.print(grid)
         console.print(f"{len(forms) - len(exposed)} secrets et clés chiffrés, tous relus.")
         if ring.pending:

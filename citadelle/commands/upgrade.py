@@ -83,7 +83,8 @@ def upgrade(
     else:
         command = "upgrade --back" if back else "upgrade --keep"
     with handle_errors("la même commande reprend où elle en était"), cluster_lock(command):
-        cluster, steps = current_cluster(), Steps()
+        cluster = current_cluster()
+        steps = Steps()
         operations.check(cluster, operations.Step.UPGRADE)
         if rehearse:
             upgrade_.show_rehearsal(upgrade_.rehearse(cluster, to, steps))

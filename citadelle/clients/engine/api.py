@@ -51,7 +51,8 @@ def _connected(machine: Machine, seconds: float) -> Iterator[socket.socket]:
             yield link
         return
     # Only the Docker client can reach a context, or a DOCKER_HOST over TCP or SSH.
-    line, (link, other) = cli.command("system", "dial-stdio", on=machine), socket.socketpair()
+    line = cli.command("system", "dial-stdio", on=machine)
+    link, other = socket.socketpair()
     with other:
         relay = subprocess.Popen(
             line, stdin=other.fileno(), stdout=other.fileno(), stderr=subprocess.DEVNULL

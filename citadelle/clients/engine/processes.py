@@ -48,10 +48,10 @@ def _execute(
     machine, deadline = hosts.where(container), time.monotonic() + seconds
     streams = {"AttachStdin": stdin is not None, "AttachStdout": True, "AttachStderr": True}
     asked = {"Cmd": argv, "User": user, **streams}
-    path = (
-        f"/exec/{api.call(machine, f'/containers/{quote(container)}/exec', asked, seconds)['Id']}"
-    )
-    output, errors = bytearray(), bytearray()
+    created = api.call(machine, f"/containers/{quote(container)}/exec", asked, seconds)
+    path = f"/exec/{created['Id']}"
+    output = bytearray()
+    errors = bytearray()
     with api.connection(machine, seconds) as link:
         try:
             for stream, chunk in _chunks(link, path, stdin, deadline):

@@ -95,8 +95,10 @@ def require() -> None:
         raise CitadelleError(
             f"Le moteur Docker ne répond pas : lancez « ./bootstrap » (ou démarrez-le).\n{error}"
         ) from None
-    for reason in refusals(found, HERE) if found.product == PODMAN else ():
-        raise CitadelleError(f"{reason}.")
+    if found.product == PODMAN:
+        reasons = list(refusals(found, HERE))
+        if reasons:
+            raise CitadelleError(f"{reasons[0]}.")
     try:
         cli.docker("compose", "version", seconds=SECONDS)
     except CitadelleError:

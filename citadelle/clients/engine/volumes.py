@@ -24,7 +24,8 @@ class Volume:
 
 
 def _parse(row: api.Json, machine: Machine) -> Volume:
-    labels, options = api.own_labels(row["Labels"]), podman.without_owner(row["Options"] or {})
+    labels = api.own_labels(row["Labels"])
+    options = podman.without_owner(row["Options"] or {})
     return Volume(
         LocatedName(row["Name"], machine), labels, row["Driver"], options, row["Mountpoint"]
     )

@@ -30,7 +30,12 @@ class Volume:
     nocopy: bool = False
 
     def __str__(self) -> str:
-        mode = ",".join(["ro"] * self.read_only + ["nocopy"] * self.nocopy)
+        flags = []
+        if self.read_only:
+            flags.append("ro")
+        if self.nocopy:
+            flags.append("nocopy")
+        mode = ",".join(flags)
         return ":".join(filter(None, (self.name, self.place, mode)))
 
 
@@ -44,7 +49,8 @@ class Bind:
 
     def __str__(self) -> str:
         fields = ["type=bind", f"source={self.source}", f"target={self.place}"]
-        fields += ["readonly"] * self.read_only
+        if self.read_only:
+            fields.append("readonly")
         return ",".join('"{}"'.format(one.replace('"', '""')) for one in fields)  # a line of CSV
 
 
@@ -191,7 +197,8 @@ class Confined:
 
         RHEL's policy lets a labelled container neither read the host's files nor request a module.
         """
-        machine, (mode, _, owner) = engine.where(self.image), self.network.partition(":")
+        machine = engine.where(self.image)
+        mode, _, owner = self.network.partition(":")
         if self._mounts(Bind) or self.loads_modules:
             yield "label=disable"
         elif mode == "container" and engine.system.has_selinux(machine):

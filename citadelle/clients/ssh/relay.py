@@ -93,7 +93,9 @@ class Link:
     def __init__(self, source: IO[bytes], sink: IO[bytes]) -> None:
         self.source, self.sink = source, sink
         self.channels: dict[int, Channel] = {}
-        self.numbers, self.lock, self.alive = count(), threading.Lock(), True
+        self.numbers = count()
+        self.lock = threading.Lock()
+        self.alive = True
 
     def send(self, kind: int, number: int, data: bytes = b"") -> None:
         """Write one frame. Errors are ignored, because `serve` detects the end of the session."""

@@ -295,7 +295,8 @@ def declare_loaded(
             raise CitadelleError(
                 f"{error}\n« {name} » est chargée : la même commande finit de l'ouvrir."
             ) from None
-        one, leader = cluster.settings.catalog.database(name), Patroni(cluster).require_leader()
+        one = cluster.settings.catalog.database(name)
+        leader = Patroni(cluster).require_leader()
         warn_secrets(cluster, one.settings if keys else ())
         console.print(plain(outcome.shown(one.name)), soft_wrap=True)
         if accounts.was_opened(cluster.topology, leader, one.owner):

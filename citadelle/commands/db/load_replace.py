@@ -32,7 +32,9 @@ def require_options(base: str, owner: str, *, script: bool) -> None:
 
 def replace_one(request: Request, base: str, source: str, *, yes: bool) -> None:
     """Replace a database with the file, or with the database ``source`` of a pg_dumpall."""
-    cluster, name, removed = request.cluster, valid_name(base), set[str]()
+    cluster = request.cluster
+    name = valid_name(base)
+    removed = set[str]()
     load = partial(from_dump.load, request.dump, request.dump.stamp)
     with Steps().step("Vérification du cluster"):
         swap = from_dump.checked_swap(cluster, name)

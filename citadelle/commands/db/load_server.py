@@ -131,8 +131,9 @@ class DumpallLoad:
         }
         if not (orders := dumpall.possible_orders(readings)):
             unread = {date for one in readings.values() for date in one if one[date] is None}
+            in_order = f" en {order}" if order else ""
             raise CitadelleError(
-                f"Date illisible{f' en {order}' * bool(order)} (VALID UNTIL) : "
+                f"Date illisible{in_order} (VALID UNTIL) : "
                 f"{', '.join(sorted(unread) or dates)}. Écrivez-la AAAA-MM-JJ dans le fichier, ou "
                 "refaites-le par « PGDATESTYLE=ISO pg_dumpall »."
             )

@@ -38,7 +38,8 @@ def db_role(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
         handle_errors("la même commande finit la suppression"),
         cluster_lock("db.role --drop", when=drop),
     ):
-        cluster, name = available_cluster(), valid_name(name.removeprefix("+"))
+        cluster = available_cluster()
+        name = valid_name(name.removeprefix("+"))
         leader = Patroni(cluster).require_leader()
         removal = role_removal.plan(cluster.topology, leader, name)
         for line in role_removal.describe(removal):

@@ -121,7 +121,9 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         cluster_lock("db.clone", valid_name(source), valid_name(name)),
         _many_queries(),
     ):
-        cluster, source, name = available_cluster(), valid_name(source), valid_name(name)
+        cluster = available_cluster()
+        source = valid_name(source)
+        name = valid_name(name)
         s, leader = cluster.settings, Patroni(cluster).require_leader()
         found = declared.observe(cluster.topology, leader)
         if source in SYSTEM_DATABASES or source not in found.databases:
@@ -206,7 +208,8 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         handle_errors("la même commande finit la suppression"),
         cluster_lock("db.drop", valid_name(name)),
     ):
-        cluster, name = available_cluster(), valid_name(name)
+        cluster = available_cluster()
+        name = valid_name(name)
         if name == cluster.settings.app_database or name in SYSTEM_DATABASES:
             raise CitadelleError(f"« {name} » ne se supprime pas : le cluster en a besoin.")
         leader = Patroni(cluster).require_leader()

@@ -101,7 +101,9 @@ def write(file: IO[bytes], report: Report, settings: Settings) -> None:
         for name, text in files:
             data = _without_secrets(text, settings).encode(errors="replace")
             member = tarfile.TarInfo(f"rapport/{name}")
-            member.size, member.mode, member.mtime = len(data), 0o600, int(now.timestamp())
+            member.size = len(data)
+            member.mode = 0o600
+            member.mtime = int(now.timestamp())
             archive.addfile(member, io.BytesIO(data))
 
 

@@ -30,9 +30,26 @@ LOG_LINES = 20_000
 COMMAND_LOGS = 10
 # These kinds of variables take no free text, unlike a mirror's URL or a pg_hba rule.
 PLAIN_KINDS = {
-    *("cluster", "choice", "integer", "port", "address", "subnet", "interface", "names", "host"),
-    *("database", "databases", "user", "locale", "packages", "libraries", "tables"),
-    *("schedule", "drill", "span", "zone"),
+    "cluster",
+    "choice",
+    "integer",
+    "port",
+    "address",
+    "subnet",
+    "interface",
+    "names",
+    "host",
+    "database",
+    "databases",
+    "user",
+    "locale",
+    "packages",
+    "libraries",
+    "tables",
+    "schedule",
+    "drill",
+    "span",
+    "zone",
 }
 PLAIN_SETTING = re.compile(r"-?[\d.]+ ?(?:[kMGT]?B|[um]?s|min|h|d)?|on|off|true|false")
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import platform
+import shlex
 import shutil
 import sys
 from pathlib import Path
@@ -19,6 +20,12 @@ nox.options.sessions = ["lint", "types", "unit"]
 # ./bootstrap has made the one environment from the hashed lock: a session adds nothing to it,
 # so that what is tested is what is used, with or without a network.
 nox.options.default_venv_backend = "none"
+
+LOCK_FILES = (
+    "requirements.lock",
+    "docker/patroni/requirements.lock",
+    "tests/applications/image/requirements.lock",
+)
 
 
 def _python(session: nox.Session, *argv: str) -> None:
@@ -222,3 +229,27 @@ def life(session: nox.Session) -> None:
 def verify(session: nox.Session) -> None:
     """Le cœur de tout ; après « -- » : --ci, --changed COMMIT ou --complet, et --resume."""
     _python(session, "citadelle.lab.verify.runner", *session.posargs)
+
+
+@nox.session(default=False)
+def coverage(session: nox.Session) -> None:
+    """Couverture des branches, sans seuil : de unit, ou de « -- -s unit backup »."""
+    _python(session, "coverage", "erase")
+    try:
+        _python(session, "coverage", "run", "-m", "nox", *(session.posargs or ("-s", "unit")))
+    finally:
+        _python(session, "coverage", "combine", "--quiet")
+        _python(session, "coverage", "report")
+        _python(session, "coverage", "html")
+
+
+@nox.session(default=False)
+def locks(session: nox.Session) -> None:
+    """Fichiers requirements.lock refaits par uv ; « -- -P NOM » ne met à jour qu'un paquet."""
+    if not shutil.which("uv"):
+        session.error("uv manque : installez-le (« pipx install uv »), puis relancez.")
+    for lock in LOCK_FILES:
+        # uv writes its own command in the second line, without the options that upgrade.
+        recorded = Path(lock).read_text(encoding="utf-8").splitlines()[1]
+        command = shlex.split(recorded.removeprefix("#"))
+        session.run(*command, "--quiet", *(session.posargs or ("--upgrade",)), external=True)

@@ -49,7 +49,9 @@ class CommandLog(logging.Handler):
         offset = len(self._content)
         self._content += f"{self.format(record)}\n".encode()
         if len(self._content) > LARGEST_BYTES:
-            offset = self._content.rfind(b"\n", 0, HEAD_BYTES) + 1
+            offset = self._content.find(OMISSION)
+            if offset < 0:
+                offset = self._content.rfind(b"\n", 0, HEAD_BYTES) + 1
             tail = self._content.find(b"\n", -TAIL_BYTES) + 1
             self._content[offset:tail] = OMISSION
         self._write_from(offset)

@@ -15,6 +15,7 @@ CAUSES = re.compile(
     r"|was terminated by signal \d\d?|exited with exit code \d{1,3}"
     r"|Connection (?:refused|reset)|No route to host|Network is unreachable|Broken pipe|timed out"
     r"|deadline exceeded|database space exceeded|no leader|is paused|is not running|ne répond pas"
+    r"|(?:pas de réponse en|n'a pas fini en|toujours pas après) \d{1,5} s"
     r"|certificate (?:has expired|expired|verify failed)|bad certificate|authentication failed"
     r"|no pg_hba.conf entry|too many (?:clients|connections)|remaining connection slots"
     r"|no more connections allowed|query_wait_timeout|server conn crashed|server login failed"

@@ -17,6 +17,7 @@ from datetime import datetime
 from enum import StrEnum
 from pathlib import Path
 
+from citadelle.base import call_log
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients import ssh
@@ -135,7 +136,9 @@ def acquire(
     # The records are in UTF-8, whatever each operator's locale.
     line, pipe = _command_line(machines, os.fsdecode(request.script().encode())), subprocess.PIPE
     # A new session ignores Ctrl-C, so an interrupted command keeps the lock while it rolls back.
-    with subprocess.Popen(line, 0, stdin=pipe, stdout=pipe, start_new_session=True) as process:
+    with call_log.Process[bytes](
+        line, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True
+    ) as process:
         holder = Holder(process, stop)
         threading.Thread(target=holder.listen, daemon=True).start()
         word, who = holder.answers.get()

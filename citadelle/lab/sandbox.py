@@ -40,8 +40,12 @@ RUN_VARIABLE, RUN_FILE = "CITADELLE_STAGE_RUN", "stage-run"
 # Set by the verification too: the folder where the logs of a stage's clusters are kept.
 LOGS_VARIABLE, LOG_LINES = "CITADELLE_STAGE_LOGS", 500
 BUILD_VARIABLES = (
-    *("BASE_IMAGE", "DEBIAN_MIRROR", "DEBIAN_TESTING_MIRROR"),
-    *("PG_PACKAGES", "PGDG_MIRROR", "PGDG_KEY"),
+    "BASE_IMAGE",
+    "DEBIAN_MIRROR",
+    "DEBIAN_TESTING_MIRROR",
+    "PG_PACKAGES",
+    "PGDG_MIRROR",
+    "PGDG_KEY",
 )
 SUBNETS = tuple(IPv4Network("10.208.0.0/16").subnets(new_prefix=22))
 
@@ -86,7 +90,8 @@ def prepare(
 
     ``variables`` override those of ``.env``, and ``places`` the keys of ``machines.yml``.
     """
-    place, inherited = home(purpose), build_settings(current_home())
+    place = home(purpose)
+    inherited = build_settings(current_home())
     remove(place)
     for file in (place.env_file, place.machines, place.databases):
         file.unlink(missing_ok=True)

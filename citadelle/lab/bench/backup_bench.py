@@ -31,8 +31,10 @@ from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import RESTORED
 
 CLUSTER_DATA = Workload("données du cluster", "Mo/s")
-BACKUP, RESTORE = Workload("sauvegarde", "Mo/s"), Workload("restauration", "Mo/s")
-MEMORY, WAL_RATE = Workload("plus gros processus", "Mio"), Workload("WAL du chargement", "Mo/s")
+BACKUP = Workload("sauvegarde", "Mo/s")
+RESTORE = Workload("restauration", "Mo/s")
+MEMORY = Workload("plus gros processus", "Mio")
+WAL_RATE = Workload("WAL du chargement", "Mo/s")
 PLAIN, OURS = "pgBackRest seul", "invoke backup"
 POSITION = "SELECT pg_current_wal_lsn() - '0/0'"
 # Autovacuum would rewrite it during one of the measures.
@@ -69,43 +71,48 @@ def run(cluster: Cluster, megabytes: int, rounds: int) -> tuple[BenchPlan, list[
     backups.require(cluster.topology)
     if min(megabytes, rounds) < 1:
         raise CitadelleError("--backup et --rounds : au moins 1.")
-    steps, replica = Steps(), _replica(cluster)
+    steps = Steps()
+    replica = _replica(cluster)
     with _filled(cluster, megabytes, steps) as measures:
         for number in range(1, rounds + 1):
             with steps.step(f"Tour {number}/{rounds}"):
                 rates = _round(cluster, replica)
-            measures += [Measure(w.name, path, number, rate, None, {}) for w, path, rate in rates]
+            for workload, path, rate in rates:
+                measures.append(Measure(workload.name, path, number, rate, None, {}))
     saved = repository.read(pgbackrest.state(cluster.topology)).backups[-1]
     paths = tuple(Path(name, "", 1) for name in (REFERENCE, OURS, RESTORE.name))
     sizes = f"{saved.size / 1e6:.0f} Mo, {saved.stored / 1e6:.0f} au dépôt"
     workloads = (CLUSTER_DATA, BACKUP, RESTORE, MEMORY, WAL_RATE)
-    measures.sort(key=lambda one: [w.name for w in workloads].index(one.workload))
+    order = [workload.name for workload in workloads]
+    measures.sort(key=lambda measure: order.index(measure.workload))
     return BenchPlan(f"Sauvegarde et restauration ({sizes})", workloads, paths, 0, rounds), measures
 
 
 def _round(cluster: Cluster, replica: str) -> list[tuple[Workload, str, float]]:
     """Return each figure; the first path of a workload is its reference."""
-    s, container = cluster.settings, cluster.topology.container(replica)
-    copy = ("sh", "-euc", BASE, "sh", str(s.pg_port), s.replicator_user)
+    settings = cluster.settings
+    container = cluster.topology.container(replica)
+    copy = ("sh", "-euc", BASE, "sh", str(settings.pg_port), settings.replicator_user)
     base, _ = _timed(lambda: engine.execute(container, *copy, seconds=BASE_SECONDS))
     with plain_pgbackrest(cluster) as plain:
         plain_saved, _ = _timed(lambda: plain(*PLAIN_BACKUP))
         plain_restored, _ = _timed(lambda: plain(*PLAIN_RESTORE))
     saved, backup = _timed(lambda: backups.take(cluster, "full", lambda _: None))
     with restore_drill.isolated_copy(cluster) as trial:
-        plan, steps = target.plan(trial.source), Steps()
+        plan = target.plan(trial.source)
+        steps = Steps()
         started, _ = _timed(lambda: trial.start(plan))
         restore = trial.wait(steps)
     # Without the replay of WAL, which the reference does not do.
     restored = started + dict(steps.durations)[RESTORED]
     seconds = (
-        *(
-            (CLUSTER_DATA, REFERENCE, base),
-            (CLUSTER_DATA, OURS, saved),
-            (CLUSTER_DATA, RESTORE.name, restored),
-        ),
-        *((BACKUP, PLAIN, plain_saved), (BACKUP, OURS, saved)),
-        *((RESTORE, PLAIN, plain_restored), (RESTORE, "invoke restore", restored)),
+        (CLUSTER_DATA, REFERENCE, base),
+        (CLUSTER_DATA, OURS, saved),
+        (CLUSTER_DATA, RESTORE.name, restored),
+        (BACKUP, PLAIN, plain_saved),
+        (BACKUP, OURS, saved),
+        (RESTORE, PLAIN, plain_restored),
+        (RESTORE, "invoke restore", restored),
     )
     return [
         *((workload, path, plan["size"] / 1e6 / took) for workload, path, took in seconds),
@@ -169,7 +176,8 @@ def plain_pgbackrest(cluster: Cluster) -> Iterator[Callable[..., str]]:
     name = topology.container(f"{leader}-bench")
     mounts = [Volume(f"{cluster.name}_data-{leader}", DATA, read_only=True), Volume("", SCRATCH)]
     mounts += [Volume(volume, WAL, read_only=True) for volume in wal(topology, leader)]
-    network = f"container:{topology.container(f'{leader}-net')}"
+    pause = topology.container(f"{leader}-net")
+    network = f"container:{pause}"
     values = {"key": secrets.token_hex(), "processes": min(max(os.cpu_count() or 2, 2), 8)}
     text = render.template("bench/pgbackrest.conf.j2", s=cluster.settings, **values)
     Confined(

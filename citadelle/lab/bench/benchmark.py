@@ -115,7 +115,8 @@ def alternated(paths: Sequence[Path], slices: int) -> Iterator[Path]:
 def _added_up(workload: Workload, path: Path, number: int, slices: Sequence[_Slice]) -> Measure:
     """Return the measure of one path over a round."""
     rates = tuple(done.rate for done, _ in slices)
-    rate, amount = fmean(rates), sum(done.amount for done, _ in slices)
+    rate = fmean(rates)
+    amount = sum(done.amount for done, _ in slices)
     latency_ms = None if workload is workloads.COPY else 1000 * path.clients / rate
     cpu_time = {part: sum(used[part] for _, used in slices) / amount for part in slices[0][1]}
     return Measure(workload.name, path.name, number, rate, latency_ms, cpu_time, rates)

@@ -147,22 +147,23 @@ def probing(cluster: Cluster) -> Iterator[SplitBrainDetector]:
     """
     _prepare(cluster)
     names = {str(cluster.topology.address(node, "pg")): node for node in cluster.pg}
-    found = probe_targets(cluster)
-    judge, stop = SplitBrainDetector(place.name for place in found), threading.Event()
+    targets = probe_targets(cluster)
+    detector = SplitBrainDetector(target.name for target in targets)
+    stop = threading.Event()
     died: list[BaseException] = []
 
-    def probe(place: ProbeTarget) -> None:
+    def probe(target: ProbeTarget) -> None:
         try:
-            repeat(Probe(place, names), judge.add, stop)
+            repeat(Probe(target, names), detector.add, stop)
         except BaseException as error:
             died.append(error)
             raise
 
-    threads = [threading.Thread(target=probe, args=(place,), daemon=True) for place in found]
+    threads = [threading.Thread(target=probe, args=(target,), daemon=True) for target in targets]
     for thread in threads:
         thread.start()
     try:
-        yield judge
+        yield detector
     finally:
         stop.set()
         for thread in threads:

@@ -288,10 +288,12 @@ def campaign(
     require(cluster.topology)
     with terminated_as_interrupted(), profile as mixed:
         cluster = mixed.cluster if mixed else cluster
-        steps, tools = Steps(), instruments(cluster, mixed)
-        tools = replace(tools, loading=loads) if loads else tools
+        steps = Steps()
+        tools = instruments(cluster, mixed)
+        if loads:
+            tools = replace(tools, loading=loads)
         total = f"/{len(turns)}" if isinstance(turns, Sized) else ""
         for number, fault in enumerate(turns, 1):
             with steps.step(f"{number}{total} {fault.title}"):
-                found = once(fault, FaultContext(cluster), tools, hold)
-            seen(found)
+                outcome = once(fault, FaultContext(cluster), tools, hold)
+            seen(outcome)

@@ -49,8 +49,15 @@ COPIED = re.compile("réparation : (restauration|copie)|replica has been created
 
 # These faults can come second, as they need neither a healthy standby nor the repository.
 SECOND_OF_PAIR = (
-    *("postgres-tue", "patroni-tue", "pod-tue", "pod-gele", "pod-arrete", "pod-isole"),
-    *("primaire-sans-etcd", "etcd-quorum-perdu", "passerelle-tuee"),
+    "postgres-tue",
+    "patroni-tue",
+    "pod-tue",
+    "pod-gele",
+    "pod-arrete",
+    "pod-isole",
+    "primaire-sans-etcd",
+    "etcd-quorum-perdu",
+    "passerelle-tuee",
 )
 SAVEPOINT = "SAVEPOINT s; SELECT pg_logical_emit_message(true, 'citadelle', '');"
 

@@ -84,14 +84,17 @@ def _show_cpu(rows: list[Row]) -> None:
 
 def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: str) -> None:
     """Print the medians, and write ``reports/<stem>.html`` and its JSON."""
-    units = {w.name: w.unit for w in plan.workloads}
-    found, pooled = result.rows(measures, units), result.pooler(measures, units)
+    units = {workload.name: workload.unit for workload in plan.workloads}
+    medians = result.rows(measures, units)
+    pooled = result.pooler(measures, units)
     sessions = result.pooler(measures, units, SESSION)
-    peers = [row for e in (POOLED, SESSION) for row in result.pooler(measures, units, e, PEERS)]
+    peers = []
+    for entry in (POOLED, SESSION):
+        peers += result.pooler(measures, units, entry, PEERS)
     both = {BALANCED: pooled + sessions, PEERS: peers}
     compared = {reference: rows for reference, rows in both.items() if rows}
-    _show(plan, found, compared)
-    precision = _precision([*found, *pooled, *sessions, *peers])
+    _show(plan, medians, compared)
+    precision = _precision([*medians, *pooled, *sessions, *peers])
     console.print(precision)
     content = {
         "title": plan.title,
@@ -100,14 +103,15 @@ def write(plan: BenchPlan, measures: list[Measure], topology: Topology, stem: st
         "pooler": [asdict(row) for row in pooled],
         "pooler_session": [asdict(row) for row in sessions],
         "peers": [asdict(row) for row in peers],
-        "medians": [asdict(row) for row in found],
+        "medians": [asdict(row) for row in medians],
         "measures": [asdict(measure) for measure in measures],
     }
-    verdict = f"{quantity(len(found), 'mesure')}, chacune rapportée à sa référence."
+    verdict = f"{quantity(len(medians), 'mesure')}, chacune rapportée à sa référence."
     head = Head(plan.title, writer.now(), None, verdict, topology.settings.cluster_name)
-    parts = {part: LABELS.get(part, part) for part in found[0].cpu}
-    values = {"plan": plan, "rows": found, "parts": parts, "compared": compared}
+    parts = {part: LABELS.get(part, part) for part in medians[0].cpu}
+    values = {"plan": plan, "rows": medians, "parts": parts, "compared": compared}
     values |= {"interval": _interval, "precision": precision}
     path = writer.write(REPORTS, stem, "bench", head, content, **values)
-    path = pages.keep(path, stem) if topology.several else path
+    if topology.several:
+        path = pages.keep(path, stem)
     console.print(f"Rapport : reports/{path.name}")

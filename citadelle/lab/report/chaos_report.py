@@ -73,25 +73,28 @@ def survived(outcomes: Sequence[Outcome]) -> bool:
 
 def write(topology: Topology, outcomes: Sequence[Outcome], folder: Path = REPORTS) -> Path:
     """Write chaos.html, with the failed faults first, and chaos.json; return the page's path."""
-    found, kept = summarise(outcomes), survived(outcomes)
-    broken = sum(bool(line.problems) for line in found)
-    verdict = f"{quantity(broken, 'panne')} sur {len(found)} demandent un regard."
-    verdict = "Chaque panne a été surmontée." if kept else verdict
-    head = Head("pannes", writer.now(), kept, verdict, topology.settings.cluster_name)
+    lines = summarise(outcomes)
+    has_survived = survived(outcomes)
+    if has_survived:
+        verdict = "Chaque panne a été surmontée."
+    else:
+        broken = [line for line in lines if line.problems]
+        verdict = f"{quantity(len(broken), 'panne')} sur {len(lines)} demandent un regard."
+    head = Head("pannes", writer.now(), has_survived, verdict, topology.settings.cluster_name)
     content = {
         "cluster": head.cluster,
         "date": head.date.isoformat(timespec="seconds"),
-        "survived": kept,
-        "faults": [line.as_json() for line in found],
+        "survived": has_survived,
+        "faults": [line.as_json() for line in lines],
         "runs": [outcome.as_json() for outcome in outcomes],
     }
-    found.sort(key=lambda line: not line.problems)
+    lines.sort(key=lambda line: not line.problems)
     values = {
-        "lines": found,
+        "lines": lines,
         "runs": outcomes,
-        "headlines": headlines(found),
+        "headlines": headlines(lines),
         "chart": chart.bars(
-            [(one.fault.name, one.gap, one.fault.max_gap_seconds) for one in found]
+            [(line.fault.name, line.gap, line.fault.max_gap_seconds) for line in lines]
         ),
         "size": chart,
         "samples": sum(outcome.watch.samples for outcome in outcomes),
@@ -189,14 +192,17 @@ def _line(runs: Sequence[Outcome]) -> FaultSummary:
     endpoints = [endpoint for run in runs for endpoint in (run.pooled, run.direct)]
     mixed = [client for run in runs if run.mixed for client in run.mixed.clients]
     gaps = [run.pooled.gap for run in runs if run.pooled.gap is not None]
-    gap, errors = _median(gaps), median(run.pooled.error_count for run in runs)
+    gap = _median(gaps)
+    errors = median(run.pooled.error_count for run in runs)
+    lost = sum(endpoint.lost for endpoint in endpoints)
+    lost += sum(client.lost or 0 for client in mixed)
     return FaultSummary(
         fault=runs[0].fault,
         runs=len(runs),
-        lost=sum(e.lost for e in endpoints) + sum(c.lost or 0 for c in mixed),
-        phantom=sum(e.phantom for e in endpoints),
+        lost=lost,
+        phantom=sum(endpoint.phantom for endpoint in endpoints),
         dual=sum(run.watch.dual for run in runs),
-        uncompared=sum(not e.compared for e in endpoints),
+        uncompared=sum(not endpoint.compared for endpoint in endpoints),
         blind=sum(bool(run.blind()) for run in runs),
         gap=gap,
         worst_gap=max(gaps, default=None),

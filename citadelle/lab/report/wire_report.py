@@ -120,7 +120,8 @@ def write(
 
     ``steps`` are the scenario's, with their durations in seconds; ``versions`` what ran, by name.
     """
-    date, versions = writer.now(), dict(versions or {})
+    date = writer.now()
+    versions = dict(versions or {})
     content = {
         "date": date.isoformat(timespec="seconds"),
         "versions": versions,
@@ -129,8 +130,10 @@ def write(
     }
     values = {
         "result": result,
-        "faulty": [v for v in result.streams if v.problems],
-        "noteworthy": [v for v in result.streams if v.alerts or v.kind in NOTEWORTHY],
+        "faulty": [stream for stream in result.streams if stream.problems],
+        "noteworthy": [
+            stream for stream in result.streams if stream.alerts or stream.kind in NOTEWORTHY
+        ],
         "pairs": pairs(result.streams),
         "panels": panels(result.streams),
         "width": WIDTH,

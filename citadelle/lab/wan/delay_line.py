@@ -23,8 +23,15 @@ from citadelle.model.topology import Topology
 # Nothing else in the cluster has rules in the namespace's mangle table.
 CLEARED = namespace.drop_table("ip mangle")
 QUEUE = (
-    *("iptables", "--wait", "--table=mangle", "--append=INPUT", "--match=mark", f"--mark={MARK}"),
-    *("--jump=NFQUEUE", "--queue-num=0", "--queue-bypass"),
+    "iptables",
+    "--wait",
+    "--table=mangle",
+    "--append=INPUT",
+    "--match=mark",
+    f"--mark={MARK}",
+    "--jump=NFQUEUE",
+    "--queue-num=0",
+    "--queue-bypass",
 )
 BOUND = "/proc/net/netfilter/nfnetlink_queue"
 # A delay line belongs to `invoke wan` or to an injected fault (citadelle/lab/faults/partitions.py).

@@ -160,13 +160,15 @@ def _on_near_nodes(cluster: Cluster, *argv: str) -> None:
 
 
 def _sample(cluster: Cluster, load: Load, exchange_at: float | None) -> Iterable[Sample]:
-    patroni, start = Patroni(cluster), time.monotonic()
+    patroni = Patroni(cluster)
+    start = time.monotonic()
     is_exchanged = False
     while not load.wait(PERIOD_SECONDS):
         console.print(stress_report.progress_line(load.snapshot()))
-        leader, members = patroni.leader(), patroni.members()
-        timeline = next((m.timeline for m in members if m.name == leader), None)
-        synchronous = tuple(m.name for m in members if m.is_sync_standby)
+        leader = patroni.leader()
+        members = patroni.members()
+        timeline = next((member.timeline for member in members if member.name == leader), None)
+        synchronous = tuple(member.name for member in members if member.is_sync_standby)
         lags = parse_lags(postgres.run_sql(cluster.topology, leader, LAG)) if leader else {}
         at = time.monotonic() - start
         remote_lags = [lag for node, (lag, _) in lags.items() if cluster.topology.is_remote(node)]

@@ -13,7 +13,9 @@ from typing import Any
 from aiosmtpd.controller import Controller  # type: ignore[import-not-found]  # the image's
 from aiosmtpd.smtp import AuthResult, Envelope, Session  # type: ignore[import-not-found]  # the image's
 
-ADDRESS, MAIL_PORT, WEBHOOK_PORT = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
+ADDRESS = sys.argv[1]
+MAIL_PORT = int(sys.argv[2])
+WEBHOOK_PORT = int(sys.argv[3])
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 TLS.minimum_version = ssl.TLSVersion.TLSv1_3
 TLS.load_cert_chain("/etc/citadelle/tls/collector.crt", "/etc/citadelle/tls/collector.key")

@@ -206,7 +206,8 @@ def _analyse_network(
 
 def locate(topology: Topology, network: str, ends: SocketPair) -> StreamLocation:
     """Identify the two endpoints of a stream, and the row of the flow table that allows it."""
-    source, target = ip_address(ends.client), ip_address(ends.server)
+    source = ip_address(ends.client)
+    target = ip_address(ends.server)
     client = flows.party(topology, network, source)
     server = flows.party(topology, network, target)
     return StreamLocation(

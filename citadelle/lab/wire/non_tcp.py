@@ -79,7 +79,8 @@ class NonTcpCounter:
         return self._resolves and known and asker in self._subnet
 
     def _address_problems(self, packet: NonTcpPacket, protocol: str) -> Iterator[str]:
-        source, target = _address(packet.source), _address(packet.target)
+        source = _address(packet.source)
+        target = _address(packet.target)
         if not (target in self._subnet or _is_local(target)):
             yield f"sort du réseau ({source} → {target})"
         elif not (source in self._subnet or _is_local(source) or source.is_unspecified):

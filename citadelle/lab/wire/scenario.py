@@ -187,7 +187,8 @@ class Scenario:
     def _each_host(self, service: str) -> Iterator[dict[str, Any]]:
         """Yield the parameters of one service, one host at a time."""
         options = connect.parameters(self.cluster, service)
-        hosts, ports = options["host"].split(","), options["port"].split(",")
+        hosts = options["host"].split(",")
+        ports = options["port"].split(",")
         for host, port in zip(hosts, ports, strict=True):
             yield options | {"host": host, "port": port}
 

@@ -28,10 +28,10 @@ DROP TABLE public.citadelle_bulk;"""
 
 def _saturate(context: FaultContext, containers: int = LOOPS, each: int = 1) -> None:
     loop = Confined(context.image, labels=confined.labels(context.cluster, chaos="loop"))
-    for _ in range(containers * (os.cpu_count() or 1)):
-        loop.spawn(
-            "timeout", str(LOOP_SECONDS), "sh", "-c", "while :; do :; done & " * each + "wait"
-        )
+    cores = os.cpu_count() or 1
+    script = "while :; do :; done & " * each + "wait"
+    for _ in range(containers * cores):
+        loop.spawn("timeout", str(LOOP_SECONDS), "sh", "-c", script)
 
 
 def stop_busy_loops(context: FaultContext) -> None:

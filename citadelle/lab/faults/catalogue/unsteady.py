@@ -76,7 +76,8 @@ def _catch_up_delay(s: Settings) -> float:
 
 
 def _stall_standby(context: FaultContext) -> None:
-    container, samples = context.container(context.standby), list[bool]()
+    container = context.container(context.standby)
+    samples: list[bool] = []
     has_substitute = _has_substitute(context)
 
     def sample() -> None:
@@ -85,8 +86,10 @@ def _stall_standby(context: FaultContext) -> None:
     def judge() -> None:
         share = samples.count(False) / max(len(samples), 1)
         figure = f"personne n'était promouvable {decimal(100 * share)} % du temps"
-        missed = has_substitute and (share >= UNPROMOTABLE_SHARE or not samples)
-        (context.missed if missed else context.notes).append(figure)
+        if has_substitute and (share >= UNPROMOTABLE_SHARE or not samples):
+            context.missed.append(figure)
+        else:
+            context.notes.append(figure)
 
     background.repeat(context, SAMPLE_SECONDS, sample)
     background.repeat(
@@ -158,7 +161,8 @@ def _drop_large_packets(context: FaultContext) -> None:
 
 def _heal_and_await_routes(context: FaultContext) -> None:
     partitions.heal(context)
-    routing, start = haproxy.Routing(context.cluster), time.monotonic()
+    routing = haproxy.Routing(context.cluster)
+    start = time.monotonic()
     try:
         wait_until(
             lambda: haproxy.writes_elsewhere(routing.routes(), context.primary),

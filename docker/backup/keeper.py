@@ -88,7 +88,8 @@ def due(known: dict[str, Any], schedule: list[str], now: datetime) -> str | None
     rows = known["backups"]
     if not rows:
         return None
-    for kind, _ in missed(known, schedule, now):
+    if late := next(missed(known, schedule, now), None):
+        kind, _ = late
         return kind
     last = rows[-1]
     if last["version"] != known["version"]:
@@ -213,7 +214,8 @@ def main() -> None:
         schedule = list(rows.values())
         verify = settings["checks"]["verify"]
         copies = settings["checks"]["copies"].split()
-        now, busy = datetime.now(zone), jobs.running("full")
+        now = datetime.now(zone)
+        busy = jobs.running("full")
         if started and not busy:
             failure = jobs.status("full").get("error", "killed")
             print(f"backup: {failure or 'done'}", flush=True)

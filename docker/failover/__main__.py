@@ -20,7 +20,8 @@ def main() -> None:
     logging.basicConfig(format="%(asctime)s %(levelname)s: %(message)s", level=logging.INFO)
     settings = yaml.safe_load(CONFIGURATION.read_text(encoding="utf-8"))
     prefix = f"{settings['namespace']}{settings['scope']}/"
-    etcd, nodes = Etcd(settings["etcd3"]), Nodes(settings)
+    etcd = Etcd(settings["etcd3"])
+    nodes = Nodes(settings)
     agent = FailoverAgent(settings["name"], prefix, etcd.call, nodes.ask)
     while True:
         try:

@@ -95,7 +95,8 @@ class Keys:
         candidate from it fails. The lock comes first: Patroni sees a transaction key by key, and
         must not learn the new revision while it still believes that it holds the lock.
         """
-        lock, sync = self.key("leader"), self.key("sync")
+        lock = self.key("leader")
+        sync = self.key("sync")
         lease = self.rows[f"members/{node}"]["lease"]
         return {
             "compare": self.unchanged("leader", "sync"),

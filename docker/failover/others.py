@@ -31,7 +31,8 @@ SILENT, UNREACHABLE = "ne répond pas", "sa machine ne répond pas"
 # The agent writes here why it takes the leader lock, for docker/monitor/promotions.py.
 TAKEOVER = Path("/run/patroni/takeover")
 # Touched by this node's monitor (docker/monitor).
-WAL_RECEIVED, PROBE_PASSED = Path("/run/patroni/wal-received"), Path("/run/patroni/probe-passed")
+WAL_RECEIVED = Path("/run/patroni/wal-received")
+PROBE_PASSED = Path("/run/patroni/probe-passed")
 
 
 def touched_within(path: Path, seconds: float) -> bool:

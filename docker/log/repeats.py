@@ -28,9 +28,15 @@ class Waits:
 
     def admit(self, line: bytes) -> bool:
         """Take the log's next line; return False if it repeats its session's previous one."""
-        if SOURCE not in line or not (found := WAIT.search(line)):
+        if SOURCE not in line:
             return True
-        session, number, lock, waited = found[1], int(found[2]), found[3], int(found[4])
+        wait = WAIT.search(line)
+        if not wait:
+            return True
+        session = wait[1]
+        number = int(wait[2])
+        lock = wait[3]
+        waited = int(wait[4])
         last_number, last_lock, last_waited = self.last.get(session, (0, b"", 0))
         if len(self.last) >= REMEMBERED_SESSIONS:
             self.last.clear()
@@ -68,7 +74,8 @@ class Repeats:
 
     def _rewrite(self, path: Path) -> None:
         """Keep the other lines under a name that sorts later, so that no reader misses one."""
-        part, kept = path.with_suffix(".part"), path.with_suffix(".once.json")
+        part = path.with_suffix(".part")
+        kept = path.with_suffix(".once.json")
         with path.open("rb") as source, part.open("wb") as target:
             waits = Waits()
             while line := next_line(source):

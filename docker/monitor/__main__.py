@@ -51,12 +51,15 @@ def _repeat(turn: Callable[[], float], ended: threading.Event) -> None:
 def main() -> None:
     """Start the jobs and wait until one fails."""
     logging.basicConfig(format="%(asctime)s %(levelname)s: moniteur : %(message)s", level="INFO")
-    node, ended = Node(), threading.Event()
-    probe, etcd = Probe(node), node.settings["etcd3"]
+    node = Node()
+    ended = threading.Event()
+    probe = Probe(node)
+    etcd = node.settings["etcd3"]
     readers = Readers(node, Locks(probe))
     repair = Repair(node.name, node.prefix, Etcd(etcd).call, Replica(probe, readers))
     health = Health(Etcd(etcd).call, probe, readers, repair)
-    archive, history = Archive(node, Etcd(etcd).call), History(node, Etcd(etcd).call)
+    archive = Archive(node, Etcd(etcd).call)
+    history = History(node, Etcd(etcd).call)
     promotions = Promotions(node.name, Etcd(etcd).call)
     incidents = Incidents(node.name, Etcd(etcd).call)
     nosync = Nosync(node.name)

@@ -75,7 +75,8 @@ class Repair:
         self.replica.repaired()
         self.doing = self.blocked = ""
         self._tried = []
-        self._marks, self._workers = set(), set()
+        self._marks = set()
+        self._workers = set()
         self._stuck_seconds = 0.0
 
     def _primary_timeline(self, keys: Keys) -> int:
@@ -112,7 +113,9 @@ class Repair:
         elif obstacle := self._copy(keys, step):
             return obstacle
         logging.info("réparation : %s", step)
-        self.doing, self._marks, self._workers = step, set(), set()
+        self.doing = step
+        self._marks = set()
+        self._workers = set()
         self._tried.append(step)
         return ""
 

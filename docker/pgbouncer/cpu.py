@@ -30,7 +30,8 @@ def used_seconds(status: str) -> float:
 def main() -> None:
     """Measure and publish for ever."""
     while True:
-        start, before = time.monotonic(), used_seconds(STATUS.read_text())
+        start = time.monotonic()
+        before = used_seconds(STATUS.read_text())
         time.sleep(PERIOD_SECONDS)
         share = (used_seconds(STATUS.read_text()) - before) / (time.monotonic() - start)
         with suppress(OSError):  # PgBouncer starts, or files are being delivered

@@ -46,19 +46,28 @@ def level(pools: Sequence[Pool], floor: int, ceiling: int, shared: int) -> int:
 
 def session_level(sides: Sequence[Sequence[Pool]], ceiling: int, shared: int) -> int:
     """Return how many connections a session entry may have; none is taken back from a client."""
-    held, wanted = Counter[str](), Counter[str]()
-    for one in (one for side in sides for one in side):
-        held[one.database] += one.held
-        wanted[one.database] += one.held + one.waiting
-    entries = [{one.database for one in side} for side in sides]
+    held: Counter[str] = Counter()
+    wanted: Counter[str] = Counter()
+    for side in sides:
+        for pool in side:
+            held[pool.database] += pool.held
+            wanted[pool.database] += pool.held + pool.waiting
+    entries = [{pool.database for pool in side} for side in sides]
+
+    def taken_by(entry: str, size: int) -> int:
+        return max(held[entry], min(wanted[entry], size))
 
     def taken(size: int) -> int:
-        return max(sum(max(held[n], min(wanted[n], size)) for n in side) for side in entries)
+        return max(sum(taken_by(entry, size) for entry in side) for side in entries)
 
     # An entry that becomes active before the next check must only take free connections.
-    asked = max([shared - taken(0), *(wanted[n] for n in wanted if wanted[n] > held[n])])
-    sizes = range(min(ceiling, asked), SESSION_FLOOR, -1)
-    return next((n for n in sizes if taken(n) <= shared), min(SESSION_FLOOR, ceiling))
+    free = shared - taken(0)
+    unmet = [wanted[entry] for entry in wanted if wanted[entry] > held[entry]]
+    asked = max([free, *unmet])
+    for size in range(min(ceiling, asked), SESSION_FLOOR, -1):
+        if taken(size) <= shared:
+            return size
+    return min(SESSION_FLOOR, ceiling)
 
 
 def orders(

@@ -74,9 +74,11 @@ class Watch:
     def follow(self, port: str) -> None:
         """Watch for as long as one session may last."""
         with connect(port) as console, ExitStack() as stack:
-            end, lookup = time.monotonic() + SESSION_SECONDS, None
+            end = time.monotonic() + SESSION_SECONDS
+            lookup = None
             while time.monotonic() < end:
-                entries, pools = console.ask("SHOW DATABASES"), console.ask("SHOW POOLS")
+                entries = console.ask("SHOW DATABASES")
+                pools = console.ask("SHOW POOLS")
                 # While the primary is away, a query of ours would fail a login, and PgBouncer would
                 # refuse the first client after its return. Unused entries start afresh instead.
                 if _primary_answers(entries, pools):

@@ -23,7 +23,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-DATA, WAL = Path("/var/lib/citadelle"), Path("/var/lib/wal")
+DATA = Path("/var/lib/citadelle")
+WAL = Path("/var/lib/wal")
 BLOCK = 1 << 20
 PROGRESS_SECONDS = 1
 # These siblings of pg_wal are the unfinished copy, the finished replacement and the former folder.
@@ -127,12 +128,13 @@ def verify(source: Path, target: Path, advance: Advance = _silent) -> None:
 
     Files that differ are removed: the next `mirror` copies them again.
     """
-    wanted, found = _described(source), _described(target)
-    wrong = {name for name, _ in wanted.items() ^ found.items()}
-    for name, s in entries(target):
-        if stat.S_ISREG(s.st_mode) or stat.S_ISDIR(s.st_mode):
+    wanted = _described(source)
+    copied = _described(target)
+    wrong = {name for name, _ in wanted.items() ^ copied.items()}
+    for name, status in entries(target):
+        if stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode):
             _flush(target / name)
-        if stat.S_ISREG(s.st_mode) and (
+        if stat.S_ISREG(status.st_mode) and (
             name in wrong or not _same(source / name, target / name, advance)
         ):
             wrong.add(name)
@@ -189,8 +191,9 @@ def _finish_replacement(directory: Path) -> None:
     if os.path.lexists(directory / NEXT) and not os.path.lexists(directory / "pg_wal"):
         (directory / NEXT).rename(directory / "pg_wal")
         _flush(directory)
-    for name in (NEXT, COPY, FORMER) if os.path.lexists(directory / "pg_wal") else ():
-        remove(directory / name)
+    if os.path.lexists(directory / "pg_wal"):
+        for name in (NEXT, COPY, FORMER):
+            remove(directory / name)
 
 
 def _replace(directory: Path) -> None:

@@ -19,9 +19,14 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
-CONF, RUN = Path("/etc/citadelle"), Path("/run/keepalived")
+CONF = Path("/etc/citadelle")
+RUN = Path("/run/keepalived")
 KEEPALIVED = (
-    *("/usr/sbin/keepalived", "--dont-fork", "--log-console", "--no-syslog", "--vrrp"),
+    "/usr/sbin/keepalived",
+    "--dont-fork",
+    "--log-console",
+    "--no-syslog",
+    "--vrrp",
     # Otherwise keepalived needs a PID file for its BFD process, in the read-only /run.
     "--no_bfd",
     # keepalived exits if its VRRP process dies, and the engine then restarts the container.

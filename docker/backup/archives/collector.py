@@ -75,7 +75,8 @@ class Pass:
         """Do the pass, then write the orders, what is missing and the metrics."""
         archives = storage.listed()
         storage.cancel_expiry(archives)
-        rules, months = self._rules(), _sound_months(archives)
+        rules = self._rules()
+        months = _sound_months(archives)
         before = stored(MISSING)
         missing, orders = {}, []
         # No archive of a database expires while the one of its current period is awaited.
@@ -110,18 +111,19 @@ class Pass:
                     row |= {"error": str(error), "failed": self.now}
                 missing[name] = row
         everywhere = [*archives, *storage.lost(self.only_in_copies)]
-        self._expire([one for one in everywhere if one.key not in awaited], rules)
+        self._expire([archive for archive in everywhere if archive.key not in awaited], rules)
         lost = storage.not_remade(storage.lost(self.only_in_copies), archives)
-        damaged = [one for one in (*archives, *lost) if one.damage]
-        replace(LOST, json.dumps({"archives": [one.folder.name for one in lost]}))
+        damaged = [archive for archive in (*archives, *lost) if archive.damage]
+        replace(LOST, json.dumps({"archives": [archive.folder.name for archive in lost]}))
         shared = {"recipients": self.recipients, "citadelle": self.citadelle}
         replace(MISSING, json.dumps(missing))
         replace(
             ordering.ORDERS, json.dumps({"orders": orders, "reserve": self._reserve(), **shared})
         )
+        overdue = [row for row in missing.values() if row["late"]]
         replace(
             MEASURES,
-            f"citadelle_dump_archives_overdue {sum(bool(r['late']) for r in missing.values())}\n"
+            f"citadelle_dump_archives_overdue {len(overdue)}\n"
             f"citadelle_dump_archives_damaged {len(damaged)}\n",
         )
 
@@ -178,15 +180,17 @@ class Pass:
 
     def _expire(self, archives: Sequence[Archive], rules: Mapping[str, Rule]) -> None:
         """Delete what has expired by this machine's clock, the primary's, and the counted time."""
-        last_backup = max((one["stop"] for one in self.backups), default=0)
+        last_backup = max((backup["stop"] for backup in self.backups), default=0)
         # A backup from before a jump of the clocks still tells the true time.
-        counted = [one["stop"] + one["age"] for one in self.backups]
+        counted = [backup["stop"] + backup["age"] for backup in self.backups]
         now = min(self.now, last_backup, *counted)
-        settled = {name: r for name, r in rules.items() if now >= r.changed + GRACE_SECONDS}
-        for one, month in _expiries(archives, settled):
+        settled = {
+            name: rule for name, rule in rules.items() if now >= rule.changed + GRACE_SECONDS
+        }
+        for archive, month in _expiries(archives, settled):
             if month is not None and month <= timetable.month_of(now, self.zone):
-                storage.expire(one)
-                print(f"archive {one.folder.name}: expired", flush=True)
+                storage.expire(archive)
+                print(f"archive {archive.folder.name}: expired", flush=True)
 
 
 def _sound_months(archives: Sequence[Archive]) -> defaultdict[str, set[int]]:

@@ -28,8 +28,11 @@ from backup.restore.replay import Restore, RestoreError, restored
 
 # The copy runs no background job that changes data, and listens only on its Unix socket.
 SERVER = (
-    *("--listen-addresses=", "--ssl=off", f"--port={SealedDump.port}"),
-    *("--autovacuum=off", "--max-logical-replication-workers=0"),
+    "--listen-addresses=",
+    "--ssl=off",
+    f"--port={SealedDump.port}",
+    "--autovacuum=off",
+    "--max-logical-replication-workers=0",
 )
 EXISTS = "SELECT 1 FROM pg_database WHERE datname = :'name';"
 FAILURES = (DumpError, OSError, ValueError, subprocess.SubprocessError)

@@ -194,7 +194,8 @@ def checksum(source: IO[bytes], write: Write) -> Checksum:
 
 def _reason(program: str, status: int, errors: bytes) -> str:
     said = " ".join(errors.decode(errors="replace").split())[:REASON_LENGTH]
-    return f"{program} a échoué : {said or f'code {status}'}"
+    reason = said or f"code {status}"
+    return f"{program} a échoué : {reason}"
 
 
 def main(part: str, fields: str, facts: str = "{}") -> None:

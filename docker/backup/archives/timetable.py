@@ -69,18 +69,19 @@ def missing(rule: Rule, archived: Collection[int], now: float, zone: tzinfo) -> 
     """Return the periods that the rule keeps and that have no archived month, oldest first."""
     if not rule.since:
         return []
-    first, last = month_of(rule.since, zone), month_of(now, zone)
+    first = month_of(rule.since, zone)
+    last = month_of(now, zone)
     years = range(max(first // YEAR, last // YEAR - rule.yearly + 1), last // YEAR + 1)
     months = range(max(first, last - rule.monthly + 1), last + 1)
     spans = {str(year): range(year * YEAR, (year + 1) * YEAR) for year in years}
     spans |= {label(month): range(month, month + 1) for month in months}
     # When a month and a year start together, the month's archive serves both.
-    found = {}
+    periods = {}
     for name, span in spans.items():
         if not any(month in archived for month in span):
             start = max(_start(span.start, zone), rule.since)
-            found[start] = Period(name, start, _start(span.stop, zone))
-    return [found[start] for start in sorted(found)]
+            periods[start] = Period(name, start, _start(span.stop, zone))
+    return [periods[start] for start in sorted(periods)]
 
 
 def expiry(rule: Rule, month: int, archived: Collection[int]) -> int:

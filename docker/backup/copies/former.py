@@ -18,14 +18,17 @@ def folder_of(name: str) -> str:
 
 def archives(own_folder: str) -> dict[str, dict[str, File]]:
     """Return, by earlier folder, the rules and the files of the archives that have not expired."""
-    own_name, expired = own_folder.removeprefix(rclone.REMOTE), storage.expired()
-    found = {}
+    own_name = own_folder.removeprefix(rclone.REMOTE)
+    expired = storage.expired()
+    by_folder = {}
     for name in rclone.dated_folders(rclone.REMOTE):
         place = rclone.REMOTE + name
         if name < own_name and not _written_since(place, own_name):
             files = rclone.listing(place, *rclone.only_below([DUMPS]))
-            found[place] = {n: file for n, file in files.items() if folder_of(n) not in expired}
-    return found
+            by_folder[place] = {
+                path: file for path, file in files.items() if folder_of(path) not in expired
+            }
+    return by_folder
 
 
 def _written_since(place: str, stamp: str) -> bool:

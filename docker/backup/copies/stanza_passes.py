@@ -89,15 +89,17 @@ class StanzaCopier:
     def copy_wal(self, target: Target) -> None:
         """Send the new WAL, with the info files that are needed to read it."""
         with self._sending_wal:
-            usable, info = usable_stanzas(), _local_info()
-            self._send_files(target, rclone.only_below([f"archive/{one}" for one in usable]))
+            usable = usable_stanzas()
+            info = _local_info()
+            folders = [f"archive/{stanza}" for stanza in usable]
+            self._send_files(target, rclone.only_below(folders))
             # A new key or major version changes archive.info, and backup.info must agree with it.
             # It may then list a backup that is still being sent, which a restore skips.
             copied = copied_info(target.folder)
             outdated = _outdated_info(info, copied)
-            changed = {one for one in usable if info_file("archive", one) in outdated}
+            changed = {stanza for stanza in usable if info_file("archive", stanza) in outdated}
             # An interruption may have left archive.info alone, and a fetch refuses such a copy.
-            changed |= {one for one in usable if info_file("backup", one) not in copied}
+            changed |= {stanza for stanza in usable if info_file("backup", stanza) not in copied}
             _send_info(target, info, [name for name in outdated if stanza_of(name) in changed])
             target.purge_incoming(*FORMER_INCOMING)
 
@@ -157,7 +159,8 @@ class StanzaCopier:
         manifests = REPOSITORY.glob(f"backup/*/*/{MANIFEST}")
         finished = {str(path.parent.relative_to(REPOSITORY)) for path in manifests}
         copied = rclone.listing(target.folder, *filters)
-        new, differing = set(), set()
+        new = set()
+        differing = set()
         for name, file in rclone.listing(REPOSITORY, *filters).items():
             backup = rules.BACKUP_FILE.fullmatch(name)
             if backup and backup["folder"] not in finished:

@@ -26,10 +26,13 @@ class FF1:
 
     def permute(self, numbers: Sequence[int], size: int) -> list[int]:
         """Permute ``range(size)``: a result outside it is encrypted again (cycle walking)."""
-        radix, length = max(math.isqrt(size - 1) + 1, MIN_RADIX), 2
+        radix = max(math.isqrt(size - 1) + 1, MIN_RADIX)
+        length = 2
         if radix > MAX_RADIX:
-            radix, length = 2, (size - 1).bit_length()
-        results, pending = list(numbers), list(range(len(numbers)))
+            radix = 2
+            length = (size - 1).bit_length()
+        results = list(numbers)
+        pending = list(range(len(numbers)))
         while pending:
             encrypted = self.encrypt([results[index] for index in pending], radix, length)
             for index, number in zip(pending, encrypted, strict=True):

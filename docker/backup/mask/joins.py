@@ -93,7 +93,8 @@ def _sampled(table: Table, reader: Reader) -> Iterator[Sampled]:
             continue
         results = {}
         for row in rows:
-            original, result = row.original[index].rstrip(), row.result(index).rstrip()
+            original = row.original[index].rstrip()
+            result = row.result(index).rstrip()
             if result and KEY_VALUE.fullmatch(original):
                 results[original] = result
         largest = max((int(value) for value in results if value.isdigit()), default=0)

@@ -63,14 +63,16 @@ def _searched_words(column: Column, value: str) -> set[str]:
 
 def _masked_words(tables: Sequence[Table], sample: Sample) -> dict[str, set[str]]:
     """Return the masked words that name, reach or identify a person, each with its columns."""
-    found: dict[str, set[str]] = {}
+    columns_by_word: dict[str, set[str]] = {}
     for table in tables:
         for index, column in enumerate(table.columns):
+            if not column.identifying:
+                continue
             name = f"{table.name}.{column.name}"
-            for row in sample(table) if column.identifying else ():
+            for row in sample(table):
                 for word in _identifying_words(column, row.original[index]):
-                    found.setdefault(word, set()).add(name)
-    return found
+                    columns_by_word.setdefault(word, set()).add(name)
+    return columns_by_word
 
 
 def _identifying_words(column: Column, value: str) -> set[str]:

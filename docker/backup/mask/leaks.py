@@ -122,24 +122,27 @@ class Comparison:
     def _repeated(self, table: Table, index: int) -> Counter[str]:
         """Count the rows whose result holds a part of a masked value of that row."""
         column = table.columns[index]
-        constants, secrets = _constants(column), _secrets(table)
+        constants = _constants(column)
+        secrets = _secrets(table)
         sources: Counter[str] = Counter()
         rows, has_hidden_word = 0, False
-        for row in (row for row in self.sample(table) if row.masked[index]):
+        for row in self.sample(table):
+            if not row.masked[index]:
+                continue
             rows += 1
             text = normalised(readable(column, row.masked[index]))
             words = words_of(column, row.masked[index])
-            for n, source in secrets:
-                found = {
+            for source_index, source in secrets:
+                repeated = {
                     word
-                    for word in words_of(source, row.original[n])
+                    for word in words_of(source, row.original[source_index])
                     if _appears(word, words, text, constants)
                     and not _is_kept_number(word, table, row)
                 }
-                if found:
+                if repeated:
                     sources[f"{table.name}.{source.name}"] += 1
                     # A date that is rounded to its year or its month is sometimes the real one.
-                    unpublished = found - self._published
+                    unpublished = repeated - self._published
                     if any(not DATE_WORD.fullmatch(word) for word in unpublished):
                         has_hidden_word = True
         # A rule that draws from a kept list of names draws the real one now and then.
@@ -153,7 +156,9 @@ class Comparison:
         constants = _constants(column)
         sources: Counter[str] = Counter()
         rows, borrowed = 0, set()
-        for row in (row for row in self.sample(table) if row.masked[index]):
+        for row in self.sample(table):
+            if not row.masked[index]:
+                continue
             rows += 1
             found = {
                 word

@@ -46,7 +46,8 @@ def _moves(column: Column, index: int, rows: Iterable[SampledRow]) -> list[Move]
         return []
     moves, days_of_month = [], set()
     for row in rows:
-        before, after = _day(row.original[index]), _day(row.result(index))
+        before = _day(row.original[index])
+        after = _day(row.result(index))
         if row.person and before and after:
             moves.append((row.person, (before - after).days))
             days_of_month.add(after.day)

@@ -32,8 +32,11 @@ class Rules:
     """The rules under one key, for a database in ``codec``; ``folder`` takes temporary files."""
 
     def __init__(self, key: bytes, codec: str, folder: Path) -> None:
-        self._key, self._codec, self._folder = key, codec, folder
-        self._dates, self._substitutes = Dates(key), Substitutes(key, codec)
+        self._key = key
+        self._codec = codec
+        self._folder = folder
+        self._dates = Dates(key)
+        self._substitutes = Substitutes(key, codec)
         self._cached: Callable[..., str] = lru_cache(CACHED_VALUES)(operator.call)
         self._french_values = cache(self._french)
         self._unique: dict[tuple[str, str], UniqueValues] = {}

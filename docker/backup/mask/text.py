@@ -16,7 +16,8 @@ ESCAPED = {
     "\v": r"\v",
 }
 UNESCAPED = {pair: character for character, pair in ESCAPED.items()}
-SPECIAL, ESCAPE = re.compile(r"[\\\b\f\n\r\t\v]"), re.compile(r"\\.")
+SPECIAL = re.compile(r"[\\\b\f\n\r\t\v]")
+ESCAPE = re.compile(r"\\.")
 ACCENTS = re.compile("[\u0300-\u036f]")
 PUNCTUATION = re.compile(r"[\W_]+")
 

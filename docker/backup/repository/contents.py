@@ -234,13 +234,14 @@ def _breaks(ours: Followed, rows: list[dict[str, Any]], seen: list[Range]) -> li
     oldest = min((row["last"] for row in usable), default=math.inf)
     expected = []
     for row in usable:
-        timeline, last = int(row["wal"][:8], 16), number(row["wal"])
+        timeline = int(row["wal"][:8], 16)
+        last = number(row["wal"])
         ended = row["taken"] + row["stop"] - row["start"]
         expected.append(Range(row["database"], timeline, last, last, ended, ended))
-    for one in seen:
-        is_followed = any(branch.clip(one) for branch in ours.branches.get(one.version, ()))
-        if is_followed and place(one.version, one.timeline, one.last, ours.returned) > oldest:
-            expected.append(one)
+    for span in seen:
+        is_followed = any(branch.clip(span) for branch in ours.branches.get(span.version, ()))
+        if is_followed and place(span.version, span.timeline, span.last, ours.returned) > oldest:
+            expected.append(span)
     segments = [*ours.segments, *lost_wal.markers(expected, ours.segments)]
     return [*gaps(segments, ours.returned), *_without_history(ours)]
 

@@ -93,9 +93,13 @@ def backup(kind: str, tell: Callable[..., None]) -> None:
 
 def _annotation() -> list[str]:
     """Tell the nodes which WAL the backups of former keys need (docker/monitor/repository.py)."""
-    known, current = info(), stanzas.current()
-    former = (one for one in known["backup"] if one["stanza"] != current)
-    starts = [b["archive"]["start"] for b in former if b["database"]["id"] == known["db"][-1]["id"]]
+    known = info()
+    current = stanzas.current()
+    starts = [
+        backup["archive"]["start"]
+        for backup in known["backup"]
+        if backup["stanza"] != current and backup["database"]["id"] == known["db"][-1]["id"]
+    ]
     return [f"--annotation=oldest-wal={min(starts)}"] if starts else []
 
 
@@ -176,7 +180,8 @@ def attempt(kind: str, source: list[str], tell: Callable[..., None]) -> str:
 
 def _supervise(work: subprocess.Popen[bytes], log: Path, tell: Callable[..., None]) -> None:
     """Wait for pgBackRest to end; raise when it stalls or the primary changes."""
-    timelines, since = _timelines(), time.monotonic()
+    timelines = _timelines()
+    since = time.monotonic()
     seen: object = None
     while True:
         with contextlib.suppress(subprocess.TimeoutExpired):

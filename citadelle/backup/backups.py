@@ -10,7 +10,7 @@ from itertools import pairwise
 
 from rich.table import Table
 
-from citadelle.backup.repository import Clock, Repository, format_time
+from citadelle.backup.repository import Backup, Clock, Repository, format_time
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.needs import NODES
@@ -142,7 +142,8 @@ def _failures(repository: Repository) -> Iterator[str]:
         yield "le dépôt est plein : agrandissez son disque, ou baissez BACKUP_KEEP (« invoke up »)"
     if repository.failure:
         yield f"la dernière sauvegarde a échoué ({reason(repository.failure)}) : « invoke backup »"
-    if repository.branches and (rivals := repository.branches.rivals):
+    if repository.branches and repository.branches.rivals:
+        rivals = repository.branches.rivals
         yield (
             f"les timelines {', '.join(map(str, rivals))} ont continué en même temps : sans "
             "primaire, « invoke restore » demandera --timeline"
@@ -165,7 +166,9 @@ def stray_timeline_warnings(
 
 def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator[Problem]:
     """Yield the nodes on which a backup has read a damaged page."""
-    for node, file in repository.damaged_nodes.items() if repository else ():
+    if repository is None:
+        return
+    for node, file in repository.damaged_nodes.items():
         if node in topology.pg:
             text = (
                 f"{node} a des pages abîmées (lues par une sauvegarde, dans {printable(file)}) : "
@@ -177,11 +180,14 @@ def damaged_nodes(topology: Topology, repository: Repository | None) -> Iterator
 def damage_warnings(repository: Repository) -> Iterator[str]:
     """Yield, in French, the backups and the segments that are known to be damaged."""
     advice = " : « invoke backup --kind complète »"
-    for one in (one for one in repository.backups if one.damage):
-        needed = advice if repository.backups[-1].damage else ""
-        yield f"la sauvegarde {one.label} est abîmée ({one.damage}){needed}"
-    if repository.backups and (last := repository.backups[-1]).error:
-        yield f"la dernière sauvegarde, {last.label}, a des pages abîmées{advice}"
+    if repository.backups:
+        last = repository.backups[-1]
+        needed = advice if last.damage else ""
+        for backup in repository.backups:
+            if backup.damage:
+                yield f"la sauvegarde {backup.label} est abîmée ({backup.damage}){needed}"
+        if last.error:
+            yield f"la dernière sauvegarde, {last.label}, a des pages abîmées{advice}"
     if wal := repository.damaged_wal:
         yield f"{quantity(len(wal), 'segment illisible')} dans les archives, à partir de {wal[0]}"
     for name in repository.damaged_histories:
@@ -219,7 +225,8 @@ def require(topology: Topology) -> None:
             "besoin de son dépôt. Relancez à son retour, ou reprenez le dépôt de sa copie sur une "
             "autre machine (docs/machines.md#perte-dune-machine)."
         )
-    if not topology.is_present(node := topology.backup[0]):
+    node = topology.backup[0]
+    if not topology.is_present(node):
         raise CitadelleError(
             f"{node} est figé, et cette commande a besoin de son dépôt. Lancez « invoke restart "
             f"{node} », puis relancez-la."
@@ -352,7 +359,8 @@ def dropped_segment_warnings(topology: Topology, segment: str) -> Iterator[str]:
 
 def flush_and_check(cluster: Cluster) -> None:
     """Run `flush`, and raise CitadelleError if its last segment was dropped instead of archived."""
-    for problem in dropped_segment_warnings(cluster.topology, flush(cluster)):
+    segment = flush(cluster)
+    if problem := next(dropped_segment_warnings(cluster.topology, segment), None):
         raise CitadelleError(f"WAL au dépôt : {problem}.")
 
 
@@ -360,24 +368,38 @@ def as_table(repository: Repository, settings: Settings) -> Table:
     """Return the backups as an 80-column table, with the restorable periods in its caption."""
     sizes = ("Données (Mio)", "Au dépôt (Mio)")
     grid = table("Sauvegardes", "Fin", "Sorte", *sizes, "État", numbers=sizes)
-    for one in repository.backups:
-        good = "[red]pages abîmées[/]" if one.error else "saine"
-        good = "[red]abîmée[/]" if one.damage else good
-        good = "hors branche" if one.abandoned else good
-        row = (format_time(one.stop, settings), NAMES[one.kind])
-        grid.add_row(*row, count(one.size / MEBI), count(one.stored / MEBI), good)
+    for backup in repository.backups:
+        grid.add_row(
+            format_time(backup.stop, settings),
+            NAMES[backup.kind],
+            count(backup.size / MEBI),
+            count(backup.stored / MEBI),
+            _condition(backup),
+        )
     lines = [
-        f"Restaurable : du {format_time(one.start, settings)} au {format_time(one.end, settings)}."
-        for one in repository.spans()
+        f"Restaurable : du {format_time(span.start, settings)} "
+        f"au {format_time(span.end, settings)}."
+        for span in repository.spans()
     ]
-    if former := [one for one in repository.backups if one.stanza < repository.stanza]:
+    if former := [backup for backup in repository.backups if backup.stanza < repository.stanza]:
         lines.append(
             f"Sous une ancienne clé : jusqu'à celle du {format_time(former[-1].stop, settings)}."
         )
     if repository.verified:
         lines.append(f"Relues (pgbackrest verify) le {format_time(repository.verified, settings)}.")
-    grid.caption, grid.caption_justify = "\n".join([*lines, f"({settings.time_zone})"]), "left"
+    grid.caption = "\n".join([*lines, f"({settings.time_zone})"])
+    grid.caption_justify = "left"
     return grid
+
+
+def _condition(backup: Backup) -> str:
+    if backup.abandoned:
+        return "hors branche"
+    if backup.damage:
+        return "[red]abîmée[/]"
+    if backup.error:
+        return "[red]pages abîmées[/]"
+    return "saine"
 
 
 def drill_summary(repository: Repository | None) -> str:
@@ -397,5 +419,7 @@ def drill_warnings(repository: Repository | None) -> Iterator[str]:
     last = drill.date if drill else repository.since
     if drill and drill.problems:
         yield f"le dernier essai de restauration a échoué ({drill.problems[0]}) : {DRILL_ADVICE}"
-    elif last and (age := datetime.now(UTC) - last) > DRILL_OVERDUE:
-        yield f"aucun essai de restauration depuis {age.days} jours : {DRILL_ADVICE}"
+    elif last:
+        age = datetime.now(UTC) - last
+        if age > DRILL_OVERDUE:
+            yield f"aucun essai de restauration depuis {age.days} jours : {DRILL_ADVICE}"

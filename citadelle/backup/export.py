@@ -134,19 +134,21 @@ def load(source: Source, path: Path, steps: Steps) -> None:
     """
     cluster = source.cluster
     backups.require(cluster.topology)
-    found = _opened(cluster, path)
+    export = _opened(cluster, path)
     load_images(cluster, path, steps)
     source.prepare(steps)
-    for part, volume in source.volumes.items() if source.temporary else ():
-        engine.volumes.create(volume, labels(cluster), owner=disk_layout.owner(part))
-    identity, writer = (found.folder / SIGNATURE).read_text().strip(), source.writer()
+    if source.temporary:
+        for part, volume in source.volumes.items():
+            engine.volumes.create(volume, labels(cluster), owner=disk_layout.owner(part))
+    identity = (export.folder / SIGNATURE).read_text().strip()
+    writer = source.writer()
     again = writer.run("sh", "-c", UNCHANGED).strip() == identity
     if again and not source.is_empty():
         console.print("Le dépôt a déjà cet export.")
         return
     fetch.refuse_filled(source)
     with steps.step("Sauvegardes et WAL de l'export") as report:
-        _load_repository(source, found, report)
+        _load_repository(source, export, report)
     writer.run("sh", "-c", f"cat > {ORIGIN}", stdin=identity.encode())
     fetch.show_restorable(source)
 
@@ -300,7 +302,8 @@ class ExportSet:
 
     def add(self, name: str, date: float, content: IO[bytes], count: Callable[[int], None]) -> None:
         """Write a file, then append its line to the manifest."""
-        path, digest = self.path(name), hashlib.sha256()
+        path = self.path(name)
+        digest = hashlib.sha256()
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("wb") as file:
             while chunk := content.read(CHUNK_BYTES):
@@ -312,13 +315,16 @@ class ExportSet:
 
     def read(self, name: str) -> Iterator[bytes]:
         """Yield a file's chunks, bypassing the cache. If it is corrupt, raise before the last."""
-        digest, left, last = hashlib.sha256(), self.files[name].size, b""
+        digest = hashlib.sha256()
+        left = self.files[name].size
+        last = b""
         with self.path(name).open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             while chunk := file.read(min(CHUNK_BYTES, left)):
                 if last:
                     yield last
-                digest.update(last := chunk)
+                last = chunk
+                digest.update(chunk)
                 left -= len(chunk)
         if digest.hexdigest() != self.files[name].sha256:
             raise CitadelleError(f"{self.path(name)} est abîmé : disque défaillant ?")

@@ -39,7 +39,8 @@ def run(
         CitadelleError: when .env names no such copy, the repository is not empty, or the fetched
             copy cannot be restored.
     """
-    kind, source = _kind(cluster, kind), Source(cluster)
+    kind = _kind(cluster, kind)
+    source = Source(cluster)
     request = _request(kind, name, typed or at)
     source.prepare(steps)
     container = cluster.topology.container(f"{source.node}-fetch")
@@ -71,7 +72,9 @@ def repair(
     Raises:
         CitadelleError: when .env names no such copy, or the copy or the repository is unreachable.
     """
-    kind, source, topology = _kind(cluster, kind), Source(cluster), cluster.topology
+    kind = _kind(cluster, kind)
+    source = Source(cluster)
+    topology = cluster.topology
     request = f"--repair {_request(kind, '', typed or at)}"
     backups.require_running(cluster)
     source.prepare(steps)
@@ -124,7 +127,8 @@ def _epoch(at: datetime | None) -> str:
 
 def _follow(container: str, request: str, steps: Steps, title: str) -> jobs.Row:
     """Show the container's progress until it ends, and return its last report."""
-    if (other := engine.containers.get(container).labels["request"]) != request:
+    other = engine.containers.get(container).labels["request"]
+    if other != request:
         raise CitadelleError(
             f"Une autre copie est commencée : « invoke backup.fetch {other} » la termine, "
             f"« docker rm --force {container} » l'arrête."
@@ -146,7 +150,7 @@ def _kind(cluster: Cluster, wanted: str) -> str:
         raise CitadelleError(
             "Aucun second dépôt de cette sorte dans .env (BACKUP_COPY_ADDRESS, BACKUP_S3_ADDRESS)."
         )
-    if known[1:]:
+    if len(known) > 1:
         raise CitadelleError("Deux copies dans .env : choisissez, --from sftp ou --from s3.")
     return known[0]
 

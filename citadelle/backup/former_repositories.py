@@ -60,14 +60,16 @@ class FormerRepository:
 
 def find(cluster: Cluster) -> list[FormerRepository]:
     """Return the former repositories of the machines that answer."""
-    found = []
-    for machine in cluster.topology.reachable if cluster.topology.several else ():
+    if not cluster.topology.several:
+        return []
+    repositories = []
+    for machine in cluster.topology.reachable:
         store = disk_volumes.store(cluster, machine)
         for match in filter(None, map(VOLUME.fullmatch, sorted(store.locations()))):
             # The files that a move has copied are also in the repository in service.
             if store.marks(match[0]).get("history") == "own":
-                found.append(FormerRepository(match["name"], match["node"], store))
-    return found
+                repositories.append(FormerRepository(match["name"], match["node"], store))
+    return repositories
 
 
 def named(cluster: Cluster, name: str) -> FormerRepository:

@@ -141,11 +141,12 @@ def _with_operator(home: Home, source: Path, data_keys: bytes) -> Keyring | None
     except ValueError:
         raise CitadelleError(f"{source} n'est pas un coffre de Citadelle ({DATA_KEYS}).") from None
     keyring.refuse_replaced(home, ring)
-    if ring.holder(own := identity.current()):
+    own = identity.current()
+    if ring.holder(own):
         return None
     new = next(iter(own.keys))
     # A replacement key often has the comment of the lost one, which must keep a name of its own.
-    if not new.name or new.name in (one.name for one in ring.recipients):
+    if not new.name or new.name in (recipient.name for recipient in ring.recipients):
         new = replace(new, name=f"{new.name or 'coffre'}-{today()}")
     return replace(ring, recipients=(*ring.recipients, new))
 
@@ -183,7 +184,8 @@ def _archive(kept: Mapping[str, bytes]) -> bytes:
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for name, data in kept.items():
             entry = tarfile.TarInfo(name)
-            entry.size, entry.mode = len(data), _mode(name)
+            entry.size = len(data)
+            entry.mode = _mode(name)
             archive.addfile(entry, io.BytesIO(data))
     return buffer.getvalue()
 

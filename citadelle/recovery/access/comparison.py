@@ -86,14 +86,16 @@ class Comparison:
 
     def wanted(self, name: str, restored: Account) -> Account:
         """Return the password, the lock and the powers that a restored role must have."""
-        role, today = self.declared.get(name), self.account_today(name)
+        role = self.declared.get(name)
+        today = self.account_today(name)
         # A role that the files name was dropped by mistake; any other one, on purpose.
         is_named = role is not None and role.name == name
         if self.today and not (is_named or today):
             return replace(restored, verifier=None, login=False)
         account = restored
         if today:
-            account = replace(today, powers=[one for one in restored.powers if one in today.powers])
+            powers = [power for power in restored.powers if power in today.powers]
+            account = replace(today, powers=powers)
         if self.old_passwords or name == self.s.app_user:
             account = replace(account, verifier=restored.verifier)
         if role is None:
@@ -118,7 +120,10 @@ class Comparison:
 
     def revoked_groups(self, name: str) -> list[str]:
         """Return the groups that a role has left since."""
-        if self.today is None or (today := self.account_today(name)) is None:
+        if self.today is None:
+            return []
+        today = self.account_today(name)
+        if today is None:
             return []
         # A role that was dropped since may own restored tables, which its members still need.
         existing = (

@@ -49,7 +49,8 @@ def run(
     # Patroni could not log in with outdated passwords, and older data may lack our tables.
     accounts.ensure_roles(topology, sql)
     accounts.ensure_schema(topology, server)
-    stored, then = snapshot.load(cluster, keeper), snapshot.read(topology, server)
+    stored = snapshot.load(cluster, keeper)
+    then = snapshot.read(topology, server)
     today = stored.today
     if today and rollback:
         today = replace(today, timeline=state.NO_TIMELINE)
@@ -59,9 +60,9 @@ def run(
     # Data that hold the same record date from after that restore, which has undone none of them.
     if today and today.undone != then.undone:
         today = uninterrupted
-    found = declared.observe(topology, server)
-    change = Comparison(cluster.settings, then, found, today, old_passwords)
-    specs = state.wanted(topology, found)
+    observed = declared.observe(topology, server)
+    change = Comparison(cluster.settings, then, observed, today, old_passwords)
+    specs = state.wanted(topology, observed)
     lines = stored.report or [*report.outcome(change), *report.withdrawn(change, specs)]
     snapshot.store(cluster, keeper, Stored(stored.today, lines))
     first = (*_databases_sql(topology, server, change, specs), *_revocations_sql(change, specs))

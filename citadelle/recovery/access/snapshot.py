@@ -111,25 +111,27 @@ def read(topology: Topology, node: str) -> Snapshot:
     """Read one server; raise CitadelleError if it does not answer."""
     sql = f"SET timezone = UTC;{QUERY}{state.QUERY}"
     first, _, rest = run_sql(topology, node, sql, seconds=ANSWER_SECONDS).partition("\n")
-    values, found = json.loads(first), State.parse(rest)
+    values = json.loads(first)
+    observed = State.parse(rest)
     values["accounts"] = {
-        name: one
-        for name, one in values["accounts"].items()
+        name: account
+        for name, account in values["accounts"].items()
         if name not in internal.roles(topology.settings) and not name.startswith(TEMPORARY)
     }
     values["closed"] = [
-        name for (kind, name), spec in found.applied.items() if kind == ROLE and is_closed(spec)
+        name for (kind, name), spec in observed.applied.items() if kind == ROLE and is_closed(spec)
     ]
-    values["returned"] = [n for n, of in kept_databases.read(topology, node).items() if n == of]
+    kept = kept_databases.read(topology, node)
+    values["returned"] = [name for name, original in kept.items() if name == original]
     values["databases"] = {
-        name: one["oid"]
-        for name, one in found.databases.items()
+        name: database["oid"]
+        for name, database in observed.databases.items()
         if name not in (*SYSTEM_DATABASES, *TEMPORARY)
     }
     values["undone"] = json.loads(run_sql(topology, node, UNDONE).strip() or "{}")
     values["vanished"] = {}
-    for (kind, name), spec in found.applied.items():
-        if kind == DATABASE and found.vanished((kind, name)):
+    for (kind, name), spec in observed.applied.items():
+        if kind == DATABASE and observed.vanished((kind, name)):
             values["vanished"][name] = state.timeline_having(topology.settings, spec)
             if spec.get("reader") in values["accounts"]:
                 values["accounts"][spec["reader"]]["databases"].append(name)

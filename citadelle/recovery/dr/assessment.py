@@ -132,7 +132,8 @@ def probe(cluster: Cluster, node: str) -> tuple[str, bool]:
 def _probe_postgres(cluster: Cluster, node: str) -> tuple[str, bool]:
     try:
         row = Patroni(cluster).request(node, "GET", "/patroni").json()
-        role, state = str(row.get("role", "?")), str(row.get("state", "?"))
+        role = str(row.get("role", "?"))
+        state = str(row.get("state", "?"))
     except (httpx.HTTPError, ValueError):
         # PostgreSQL may outlive Patroni, and nothing then proves that it refuses writes.
         is_open = _is_listening(cluster.topology, node)
@@ -159,7 +160,8 @@ def query_candidate(cluster: Cluster, node: str) -> Candidate:
     nothing = ReplicaProgress(None, None, None)
     try:
         row = Patroni(cluster).request(node, "GET", "/patroni").json()
-        role, timeline = str(row.get("role", "?")), int(row.get("timeline") or 0)
+        role = str(row.get("role", "?"))
+        timeline = int(row.get("timeline") or 0)
         recovering, *values = postgres.run_sql(cluster.topology, node, POSITIONS).strip().split("|")
     except (httpx.HTTPError, ValueError, CitadelleError) as error:
         return Candidate(

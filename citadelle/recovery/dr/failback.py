@@ -84,7 +84,8 @@ def run(
         CitadelleError: before any change, if the operator does not confirm or the remote site has
             no primary. Later errors name the failed step, and running again resumes from it.
     """
-    start, takeover = time.monotonic(), require_takeover(cluster.home)
+    start = time.monotonic()
+    takeover = require_takeover(cluster.home)
     _require_reachable(cluster)
     recreated = takeover.recreated or quorum.is_sole_member(
         cluster, assessment.remote_etcd_members(cluster.topology)[0]

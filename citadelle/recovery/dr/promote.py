@@ -296,10 +296,10 @@ def _poll_promotion(
     """Return why the node is not primary yet; request a failover unless one is pending."""
     if not (row := patroni.state(takeover.node)):
         return f"{takeover.node} muet"
-    role, state = str(row.get("role")), str(row.get("state"))
-    if (role, state) == (PatroniRole.PRIMARY, PatroniState.RUNNING) and int(
-        row.get("timeline") or 0
-    ) > takeover.timeline:
+    role = str(row.get("role"))
+    state = str(row.get("state"))
+    is_primary = role == PatroniRole.PRIMARY and state == PatroniState.RUNNING
+    if is_primary and int(row.get("timeline") or 0) > takeover.timeline:
         return None
     if not requests or requests[-1].done():
         requests.append(pool.submit(patroni.fail_over, takeover.node, REQUEST_SECONDS))

@@ -47,7 +47,8 @@ LSN = r"([0-9A-F]+)/([0-9A-F]+)"
 
 def replay_archive(cluster: Cluster, node: str) -> bool:
     """Make a standby replay all the archived WAL; False if the repository does not answer."""
-    container, reached = cluster.topology.container(node), set[Position]()
+    container = cluster.topology.container(node)
+    reached: set[Position] = set()
     position = final_position(cluster, node)
     archived = timelines.observe(cluster.topology)
     if not (timeline := _target_timeline(cluster, position, archived)):
@@ -69,8 +70,10 @@ def replay_archive(cluster: Cluster, node: str) -> bool:
                 return False
     finally:
         engine.execute(container, "rm", "-f", FETCH)
-    if archived and position.lsn and (left := archived.lsn - position.lsn) > SEGMENT_BYTES:
-        warn(f"{size(left)} de WAL archivé n'ont pas pu être rejoués.")
+    if archived and position.lsn:
+        left = archived.lsn - position.lsn
+        if left > SEGMENT_BYTES:
+            warn(f"{size(left)} de WAL archivé n'ont pas pu être rejoués.")
     return True
 
 

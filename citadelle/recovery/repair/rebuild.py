@@ -114,7 +114,8 @@ def _rebuild_replica(
 
         def missing() -> str | None:
             patroni = Patroni(cluster)
-            leader, own = patroni.require_leader(), patroni.state(node)
+            leader = patroni.require_leader()
+            own = patroni.state(node)
             if node in postgres.run_sql(cluster.topology, leader, STREAMING).split():
                 return None if own.get("replication_state") == PatroniState.STREAMING else "démarre"
             state = translate.state(own.get("state", PatroniState.STARTING))
@@ -179,17 +180,20 @@ def _wipe(cluster: Cluster, node: str) -> None:
 def _require_source(cluster: Cluster, node: str) -> None:
     """Raise CitadelleError unless another node is the primary and can be copied now."""
     patroni = Patroni(cluster)
-    leader, (_, paused) = patroni.require_leader(), patroni.view()
+    leader = patroni.require_leader()
+    _, paused = patroni.view()
     keys = etcd.read_keys(cluster)
     busy = ", ".join(other for other in cluster.pg if other != node and _is_copying(keys, other))
-    reasons = {
-        f"{node} est le primaire : « invoke switchover » d'abord": node == leader,
-        f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/reparation.md": (
-            keys.damaged(leader)
-        ),
-        f"{leader} est bloqué : « invoke status »": keys.json(f"health/{leader}").get("stalled"),
-        "Patroni est en pause : « invoke patronictl --arguments resume »": paused,
-        f"{busy} se recopie déjà : attendez qu'il réplique (« invoke status »)": busy,
-    }
-    if reason := next((text for text, present in reasons.items() if present), ""):
-        raise CitadelleError(f"{reason}. Rien n'a été effacé.")
+    if node == leader:
+        reason = f"{node} est le primaire : « invoke switchover » d'abord"
+    elif keys.damaged(leader):
+        reason = f"{leader} a des pages abîmées, peut-être intactes sur {node} : docs/reparation.md"
+    elif keys.json(f"health/{leader}").get("stalled"):
+        reason = f"{leader} est bloqué : « invoke status »"
+    elif paused:
+        reason = "Patroni est en pause : « invoke patronictl --arguments resume »"
+    elif busy:
+        reason = f"{busy} se recopie déjà : attendez qu'il réplique (« invoke status »)"
+    else:
+        return
+    raise CitadelleError(f"{reason}. Rien n'a été effacé.")

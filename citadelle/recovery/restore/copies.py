@@ -213,7 +213,8 @@ class Copy:
             rows = _announcing_additions(log)
             for title, until in ((RESTORED, "wal"), (REPLAYED, "")):
                 with steps.step(title) as report:
-                    self._refuse_failed(row := jobs.watch(rows, report, until))
+                    row = jobs.watch(rows, report, until)
+                    self._refuse_failed(row)
         return row
 
     def _refuse_failed(self, row: jobs.Row) -> None:
@@ -256,8 +257,9 @@ class Copy:
         self._remove("container", self.name)
         if not self.pod:
             self._remove("volume", self.volume)
-            for volume in self.source.volumes.values() if self.exported else ():
-                self._remove("volume", volume)
+            if self.exported:
+                for volume in self.source.volumes.values():
+                    self._remove("volume", volume)
             self._remove("network", self.network)
 
     def _remove(self, kind: str, name: str) -> None:
@@ -316,7 +318,9 @@ def undo_replayed_drop(copy: Copy, steps: Steps) -> None:
     own, and the files are removed before it (dropdb, in PostgreSQL's dbcommands.c).
     """
     for oid, gone in _half_dropped(copy):
-        if gone and "lsn" not in copy.plan() and (lsn := _lsn_before_drop(copy, oid)):
+        if not gone or "lsn" in copy.plan():
+            continue
+        if lsn := _lsn_before_drop(copy, oid):
             console.print("Le rejeu a atteint un DROP DATABASE : il reprend, jusqu'avant lui.")
             copy.start(copy.plan() | {"lsn": lsn}, copy.request() or "", fresh=False)
             copy.wait(steps)

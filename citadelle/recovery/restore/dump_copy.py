@@ -36,14 +36,15 @@ def dump(
 ) -> None:
     """Write the encrypted dump of ``request.base``. The caller holds the operator's lock."""
     s, name, steps = cluster.settings, request.base, Steps()
-    (copy := copy_of(cluster)).remove()  # a killed command leaves one, perhaps half masked
+    copy = copy_of(cluster)
+    copy.remove()  # a killed command leaves one, perhaps half masked
     warned: list[str] = []
     # A restore may take hours, and its tables will be those that the primary has now.
     if mask and not request.to and (leader := Patroni(cluster).leader()):
         plan = Plan(mask, name, tables.read(Source.node(cluster.topology, leader, name)))
         checks.require(plan)
         warned = checks.risks(plan) + checks.warnings(plan)
-        _warn(warned)
+        warn(*warned)
     key = ""
     if mask:
         key = job.site_key(cluster.home)
@@ -57,18 +58,14 @@ def dump(
         if mask:
             plan = Plan(mask, name, tables.read(source))
             checks.require(plan)
-            _warn([warning for warning in checks.warnings(plan) if warning not in warned])
+            warn(*[warning for warning in checks.warnings(plan) if warning not in warned])
             with steps.step("Pseudonymisation") as report:
                 found = job.run(source, plan, key, copies.STATE_FOLDER, report, zone=s.time_zone)
             console.print(job.COMPARED)
-            _warn(found)
+            warn(*found)
         writer = sealed_writer.SealedWriter(source, recipients, copy.plan()["moment"], bool(mask))
         with steps.step(f"Dump chiffré de « {plain(name)} »") as report:
             writer.write(path, report)
-
-
-def _warn(warnings: Sequence[str]) -> None:
-    warn(*warnings)
 
 
 @contextmanager

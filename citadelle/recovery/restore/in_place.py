@@ -57,8 +57,9 @@ def copy_of(cluster: Cluster) -> Copy:
     """Return the instance that restores the next primary's data, inside that node's pod."""
     topology = cluster.topology
     node = restore_state.node(cluster)
-    name, own = topology.container(f"{node}-restore"), f"{cluster.name}_data-{node}"
-    return Copy(cluster, name, own, f"container:{topology.container(f'{node}-net')}", node)
+    name = topology.container(f"{node}-restore")
+    pause = topology.container(f"{node}-net")
+    return Copy(cluster, name, f"{cluster.name}_data-{node}", f"container:{pause}", node)
 
 
 def _nodes(cluster: Cluster) -> tuple[str, ...]:
@@ -81,7 +82,8 @@ def run(
     if request.export:
         export.load_images(cluster, request.export, steps)
     Source(cluster).prepare(steps)
-    copy, record = copy_of(cluster), restore_state.read(cluster)
+    copy = copy_of(cluster)
+    record = restore_state.read(cluster)
     if record == (SETTLED, request.identity):
         _prepare(cluster, steps)
         return _serve(copy, steps, resumed=True)
@@ -326,7 +328,8 @@ def cancel(cluster: Cluster, steps: Steps) -> str:
             snapshot.forget(cluster, node)
     if not any(roles.values()):
         return "Le cluster reste arrêté, sans données : « invoke restore » avec un autre moment."
-    if len(primaries := [node for node, role in roles.items() if role == PatroniRole.PRIMARY]) == 1:
+    primaries = [node for node, role in roles.items() if role == PatroniRole.PRIMARY]
+    if len(primaries) == 1:
         # Start the former primary first: it stopped last, and a replica may lack its last commits.
         bootstrap.prepare(cluster, steps)
         missed_restore.release_cancelled(cluster)

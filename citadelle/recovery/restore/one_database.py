@@ -248,7 +248,8 @@ def read_properties(ask: Callable[[str], str], name: str) -> Properties:
 
 def is_kept(name: str, of: str) -> bool:
     """Tell whether ``name`` is a kept former state of the database ``of``."""
-    return bool((end := KEPT_SUFFIX.search(name)) and name == suffixed(of, end[0]))
+    suffix = KEPT_SUFFIX.search(name)
+    return suffix is not None and name == suffixed(of, suffix[0])
 
 
 @dataclass(frozen=True)
@@ -302,24 +303,29 @@ class Swap:
         sql = f"SET application_name = '{SESSION_NAME}'; BEGIN;\n"
         if current:
             now = datetime.now(ZoneInfo(self.topology.settings.time_zone))
-            kept = identifier(aside := suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}"))
+            aside = suffixed(name, f"_avant_{now:%Y%m%d_%H%M%S}")
+            kept = identifier(aside)
             sql += kept_databases.record_sql(current["oid"], aside, name, discard=discard)
             sql += f"ALTER DATABASE {identifier(name)} RENAME TO {kept};\n"
             # ALLOW_CONNECTIONS is not used: pg_upgrade refuses a database that it cannot open.
-            sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n" if accesses is current else ""
+            if accesses is current:
+                sql += f"ALTER DATABASE {kept} CONNECTION LIMIT 0;\n"
         sql += f"ALTER DATABASE {identifier(other)} RENAME TO {identifier(name)};\n"
         self._rename(sql + "".join(self._access_sql(accesses, found)) + "COMMIT;")
 
-    def prepare(self, other: str, accesses: Properties, found: state.State) -> set[str]:
+    def prepare(self, other: str, accesses: Properties, observed: state.State) -> set[str]:
         """Apply the audited tables and profiles before clients connect; return the roles served."""
-        s, one = self.topology.settings, self.database
-        there = Database(other, one.owner, audited=one.audited)
-        sql = render.template("postgresql/base.sql.j2", s=s, d=there, settings="")
-        roles = {one.group_role(profile): profile for profile in state.profiles(s, one)}
-        if any(grant[0] == suffixed(one.owner, READER_SUFFIX) for grant in accesses["grants"]):
-            roles[suffixed(one.owner, READER_SUFFIX)] = Profile.READ
-        for role in (served := roles.keys() & found.roles.keys()):
-            sql += declared.profile_grants_sql(one.owner, role, roles[role])
+        settings, database = self.topology.settings, self.database
+        there = Database(other, database.owner, audited=database.audited)
+        sql = render.template("postgresql/base.sql.j2", s=settings, d=there, settings="")
+        roles = {
+            database.group_role(profile): profile for profile in state.profiles(settings, database)
+        }
+        if any(grant[0] == suffixed(database.owner, READER_SUFFIX) for grant in accesses["grants"]):
+            roles[suffixed(database.owner, READER_SUFFIX)] = Profile.READ
+        served = roles.keys() & observed.roles.keys()
+        for role in served:
+            sql += declared.profile_grants_sql(database.owner, role, roles[role])
         self.ask(sql, other)
         return served
 
@@ -374,7 +380,11 @@ class Swap:
             raise CitadelleError(f"« {self.database.name} » n'a pas été remplacée : relancez.")
         declared.reapply(self.topology, self.leader, self.database)
         kept = self.kept().values()
-        for node in (node for node in self.topology.pg if kept and node != self.leader):
+        if not kept:
+            return
+        for node in self.topology.pg:
+            if node == self.leader:
+                continue
             try:
                 run_sql(self.topology, node, NAMES)
             except CitadelleError:

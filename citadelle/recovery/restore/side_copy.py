@@ -159,9 +159,10 @@ def _delivered(copy: Copy) -> bool:
 
 def port(cluster: Cluster) -> int:
     """Return the port on which the copy is published, on its own machine."""
-    for published in engine.containers.get(copy_of(cluster).name).ports:
-        return int(published.number)
-    raise CitadelleError("La copie restaurée est arrêtée : relancez la même commande.")
+    ports = engine.containers.get(copy_of(cluster).name).ports
+    if not ports:
+        raise CitadelleError("La copie restaurée est arrêtée : relancez la même commande.")
+    return int(ports[0].number)
 
 
 def drop(cluster: Cluster) -> None:
@@ -201,15 +202,22 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
     Raises:
         CitadelleError: with PostgreSQL's reason, such as an existing table; nothing is changed.
     """
-    s = cluster.settings
-    owner = s.databases[database := show.declared_database(s, database)]
+    settings = cluster.settings
+    database = show.declared_database(settings, database)
+    owner = settings.databases[database]
     # At the target time, the role may not have been allowed to log in yet.
     copy_of(cluster).sql(f"ALTER ROLE {identifier(owner)} LOGIN;")
-    dump = ["pg_dump", "--host=/run/postgresql", f"--port={s.pg_port}", f"--username={owner}"]
+    dump = [
+        "pg_dump",
+        "--host=/run/postgresql",
+        f"--port={settings.pg_port}",
+        f"--username={owner}",
+    ]
     dump += [f"--table={table}", f"--dbname=dbname={conninfo(database)}"]
     # Dump in UTF-8, like the table's name, except for SQL_ASCII, whose bytes must not change.
     raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
-    dump += [] if raw else ["--encoding=UTF8"]
+    if not raw:
+        dump.append("--encoding=UTF8")
     out = engine.exec_command(
         copy_of(cluster).name, "sh", "-euc", IN_TRANSACTION, "sh", *dump, stdin=True
     )

@@ -101,8 +101,9 @@ def plan(
         warn(f"{reason} : une plus ancienne sert à sa place.")
     if found["plan"]["damaged_pages"]:
         warn("Cette sauvegarde a des pages abîmées, qui reviendront avec elle.")
-    for line in () if timeline else backups.stray_timeline_warnings(known, settings):
-        warn(f"{line}.")
+    if not timeline:
+        for line in backups.stray_timeline_warnings(known, settings):
+            warn(f"{line}.")
     latest = max(found["archived"] or 0, found["plan"]["stop"])
     return {**found["plan"], "moment": to.timestamp() if to else latest}
 

@@ -87,7 +87,8 @@ def run(cluster: Cluster, version: str, steps: Steps) -> None:
     """
     interrupted = _interrupted(cluster, version)
     change = interrupted or _begin(cluster, version, steps)
-    old, new = with_version(cluster, change.before), with_version(cluster, version)
+    old = with_version(cluster, change.before)
+    new = with_version(cluster, version)
     if change.stage is Stage.FORTH:
         with relaunch.pause_clients(old, change, steps, resumed=bool(interrupted)) as held:
             _upgrade(old, new, change, held, steps)
@@ -279,7 +280,8 @@ def rehearse(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
     node = f"{cluster.topology.backup[0]}-version"
     volume = cluster.topology.there(f"{cluster.name}_{node}", node)
     name = cluster.topology.container(node)
-    copy, upgraded = Copy(cluster, name, volume), Copy(new, name, volume)
+    copy = Copy(cluster, name, volume)
+    upgraded = Copy(new, name, volume)
     image = new.topology.there(images.name(new.topology, "pg"), node)
     backups.flush_and_check(cluster)
     plan = target.plan(copy.source)

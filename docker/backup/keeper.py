@@ -21,13 +21,13 @@ import time
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 from zoneinfo import ZoneInfo
 
 from backup import jobs
 from backup.archives import collector
 from backup.repository import clocks, integrity, retention, stanzas, take
-from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, created, state
+from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, State, created, state
 from backup.repository.state_files import open_untrusted, replace, stored
 
 SCHEDULE = Path("/etc/citadelle/schedule.ini")
@@ -70,20 +70,23 @@ def due_since(day: str, at: str, last_run: float, now: datetime) -> datetime | N
     return scheduled if scheduled <= now else None
 
 
-def missed(
-    known: dict[str, Any], schedule: list[str], now: datetime
-) -> Iterator[tuple[str, datetime]]:
+def _created(known: State) -> float:
+    """Return when the repository was created, which `refresh_state` has recorded by now."""
+    return cast("float", known["since"])
+
+
+def missed(known: State, schedule: list[str], now: datetime) -> Iterator[tuple[str, datetime]]:
     """Yield each kind of backup that is late, and since when, the most complete first."""
     rows = known["backups"]
     for kind, as_good in SATISFIED_BY.items():
         dates = [row["taken"] for row in rows if row["type"] in as_good]
-        taken = dates[-1] if dates else known["since"]
+        taken = dates[-1] if dates else _created(known)
         for wanted, day, at in map(str.split, schedule):
             if wanted == kind and (scheduled := due_since(day, at, taken, now)):
                 yield kind, scheduled
 
 
-def due(known: dict[str, Any], schedule: list[str], now: datetime) -> str | None:
+def due(known: State, schedule: list[str], now: datetime) -> str | None:
     """Return the backup to take now, if any; the first one of all is the operator's (`up`)."""
     rows = known["backups"]
     if not rows:
@@ -108,7 +111,7 @@ def due(known: dict[str, Any], schedule: list[str], now: datetime) -> str | None
     return "incr" if gap_since_last or last["abandoned"] or last["set_back"] else None
 
 
-def measure(known: dict[str, Any], schedule: list[str], now: datetime, *, busy: bool) -> None:
+def measure(known: State, schedule: list[str], now: datetime, *, busy: bool) -> None:
     """Write the metrics, in Prometheus's text format, for the node's exporter.
 
     A backup that is being taken (``busy``) has a day before it is late.
@@ -133,7 +136,7 @@ def measure(known: dict[str, Any], schedule: list[str], now: datetime, *, busy: 
     replace(MEASURES, "".join(f"{line}\n" for line in (*lines, *integrity_metrics(known))))
 
 
-def _count_damage(known: dict[str, Any]) -> int:
+def _count_damage(known: State) -> int:
     """Count the damaged backups and segments, and the other signs of damage."""
     backups = known["backups"]
     damaged_backups = [backup for backup in backups if backup["damage"]]
@@ -145,7 +148,7 @@ def _count_damage(known: dict[str, Any]) -> int:
     return count
 
 
-def integrity_metrics(known: dict[str, Any]) -> Iterator[str]:
+def integrity_metrics(known: State) -> Iterator[str]:
     """Yield the metrics for WAL gaps, damage and off-site copies."""
     if known["lsn"]:
         yield f"citadelle_archive_lsn_bytes {known['lsn']}"
@@ -244,7 +247,7 @@ def reap() -> None:
             pass
 
 
-def verification_due(known: dict[str, Any], scheduled: str, now: datetime) -> bool:
+def verification_due(known: State, scheduled: str, now: datetime) -> bool:
     """Tell whether a scheduled time has passed since the last verification."""
     last = jobs.status(jobs.VERIFY)
     if not scheduled:
@@ -252,14 +255,14 @@ def verification_due(known: dict[str, Any], scheduled: str, now: datetime) -> bo
     if last.get("error") and _is_recent(last["at"], now.timestamp()):
         return False
     _, day, at = scheduled.split()
-    return due_since(day, at, known["verified"] or known["since"], now) is not None
+    return due_since(day, at, known["verified"] or _created(known), now) is not None
 
 
 def _is_recent(date: float, now: float) -> bool:
     return abs(now - date) < CHECK_SECONDS
 
 
-def refresh_state(copies: list[str]) -> dict[str, Any] | None:
+def refresh_state(copies: list[str]) -> State | None:
     """Return the repository's state with the configured copies; None before it is initialised."""
     if not stanzas.having():
         return None
@@ -278,7 +281,8 @@ def refresh_state(copies: list[str]) -> dict[str, Any] | None:
     for backup in known["backups"]:
         backup["age"] = ages[backup["label"]]
     retention.record_earlier_expiry(known)
-    known["damaged_nodes"] = [node for node in take.hosts() if node in known["damaged_nodes"]]
+    damaged = known["damaged_nodes"]
+    known["damaged_nodes"] = {node: damaged[node] for node in take.hosts() if node in damaged}
     return known | {"copies": {kind: known["copies"][kind] for kind in copies}}
 
 
@@ -293,7 +297,7 @@ if __name__ == "__main__":
         try:
             if sys.argv[1] == "check":
                 integrity.check()
-            print(json.dumps(state() | troubles() | collector.report() | {"clock": time.time()}))
+            print(json.dumps({**state(), **troubles(), **collector.report(), "clock": time.time()}))
         except OSError as error:  # an operator reads it
             sys.exit(str(error))
     elif sys.argv[1:2] == ["rebuilt"]:

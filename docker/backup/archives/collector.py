@@ -15,14 +15,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from configparser import ConfigParser
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, tzinfo
-from typing import Any
+from typing import TypedDict
 
 from backup.archives import ordering, storage, timetable
 from backup.archives.ordering import Order
 from backup.archives.sealed_dump import DumpError
 from backup.archives.storage import Archive
 from backup.archives.timetable import Period, Rule
-from backup.repository.contents import BACKUPS
+from backup.repository.contents import BACKUPS, BackupRow, State
 from backup.repository.retention import DAY_SECONDS, sound
 from backup.repository.state_files import replace, stored
 
@@ -45,7 +45,50 @@ GRACE_SECONDS = 7 * DAY_SECONDS
 WAL_SHARE, WAL_BYTES = 0.05, 2 * 2**30
 
 
-def start(settings: ConfigParser, known: dict[str, Any], now: datetime) -> None:
+class Missing(TypedDict, total=False):
+    """A missing archive, as the file MISSING records it."""
+
+    database: str
+    period: str
+    # These are the reason and the time of its last failure.
+    error: str
+    failed: float
+    # No backup has led to its period since this time; it is 0 while one does.
+    lost: float
+    late: bool
+
+
+class ArchiveRow(TypedDict):
+    """A stored archive in the repository's state. What its manifest does not give is None."""
+
+    database: str
+    period: str
+    instant: str | None
+    size: int | None
+    sha256: str | None
+    path: str
+    expires: str | None
+    damage: str
+
+
+class MissingRow(TypedDict):
+    """A missing archive in the repository's state."""
+
+    database: str
+    period: str
+    error: str
+    late: bool
+    lost: bool
+
+
+class Report(TypedDict):
+    """What the archives add to the repository's state."""
+
+    archives: list[ArchiveRow]
+    missing_archives: list[MissingRow]
+
+
+def start(settings: ConfigParser, known: State, now: datetime) -> None:
     """Start a pass unless one runs. It has a thread, so that it neither delays nor ends backups."""
     section = settings.items("archives", raw=True) if settings.has_section("archives") else []
     busy = any(thread.name == THREAD for thread in threading.enumerate())
@@ -61,7 +104,7 @@ def start(settings: ConfigParser, known: dict[str, Any], now: datetime) -> None:
 class Pass:
     """One pass over the archives."""
 
-    backups: Sequence[dict[str, Any]]
+    backups: Sequence[BackupRow]
     now: float
     zone: tzinfo
     # These three fields come from schedule.ini.
@@ -87,12 +130,7 @@ class Pass:
                 if self.now < period.end:
                     awaited.add(key)
                 name = f"{key}.{period.name}"
-                row: dict[str, Any] = {
-                    "database": database,
-                    "period": period.name,
-                    "error": "",
-                    "failed": 0,
-                }
+                row = Missing(database=database, period=period.name, error="", failed=0)
                 row |= before.get(name, {})
                 row |= self._lateness(rule, period, row.get("lost"))
                 # An earlier rule may have expired a lost archive, or never have asked for it.
@@ -148,7 +186,7 @@ class Pass:
         """Tell whether a period is over and no backup leads to it."""
         return self.now >= period.end and not self._backup_times(rule, period)
 
-    def _lateness(self, rule: Rule, period: Period, lost_since: float | None) -> dict[str, Any]:
+    def _lateness(self, rule: Rule, period: Period, lost_since: float | None) -> Missing:
         """Return since when a missing archive is ``lost``, and whether it is reported ``late``."""
         if self._is_lost(rule, period):
             lost_since = lost_since or self.now
@@ -158,9 +196,9 @@ class Pass:
             due = min(self._backup_times(rule, period), default=self.now)
         return {"lost": 0, "late": self.now > due + LATE_SECONDS}
 
-    def _order(self, name: str, rule: Rule, period: Period, row: dict[str, Any]) -> Order | None:
+    def _order(self, name: str, rule: Rule, period: Period, row: Missing) -> Order | None:
         """Return the order for a missing archive, or None if it has to wait."""
-        last = max((b["stop"] for b in self.backups if sound(b)), default=0)
+        last = max((backup["stop"] for backup in self.backups if sound(backup)), default=0)
         pitr = period.start != rule.since
         failed = row["failed"]
         ready = last >= period.start or (pitr and self.now >= period.start + SETTLE_SECONDS)
@@ -175,8 +213,8 @@ class Pass:
     def _reserve(self) -> int:
         """Return the bytes that archives leave free: one more full backup, and room for WAL."""
         disk = shutil.disk_usage(storage.STORE.parent)
-        backup: int = max((one["stored"] for one in self.backups), default=0)
-        return backup + max(int(WAL_SHARE * (disk.used + disk.free)), WAL_BYTES)
+        largest = max((backup["stored"] for backup in self.backups), default=0)
+        return largest + max(int(WAL_SHARE * (disk.used + disk.free)), WAL_BYTES)
 
     def _expire(self, archives: Sequence[Archive], rules: Mapping[str, Rule]) -> None:
         """Delete what has expired by this machine's clock, the primary's, and the counted time."""
@@ -212,26 +250,33 @@ def _expiries(
         yield one, timetable.expiry(rule, one.month, months[one.key]) if rule else None
 
 
-def report() -> dict[str, Any]:
+def report() -> Report:
     """Return the stored and the missing archives, for `invoke backup.list`."""
     rules = storage.rules()
     databases = {storage.key(name): name for name in rules}
     archives = [*storage.listed(), *storage.lost(stored(LOST).get("archives", ()))]
-    archives.sort(key=lambda one: one.folder)
-    rows = [
+    archives.sort(key=lambda archive: archive.folder)
+    rows: list[ArchiveRow] = [
         {
-            "database": one.manifest.get("database") or databases.get(one.key, one.key),
-            "period": timetable.label(one.month),
-            **{name: one.manifest.get(name) for name in ("instant", "size", "sha256")},
-            "path": str(one.folder / storage.DUMP),
+            "database": archive.manifest.get("database") or databases.get(archive.key, archive.key),
+            "period": timetable.label(archive.month),
+            "instant": archive.manifest.get("instant"),
+            "size": archive.manifest.get("size"),
+            "sha256": archive.manifest.get("sha256"),
+            "path": str(archive.folder / storage.DUMP),
             "expires": f"{timetable.label(month)}-01" if month else None,
-            "damage": one.damage,
+            "damage": archive.damage,
         }
-        for one, month in _expiries(archives, rules)
+        for archive, month in _expiries(archives, rules)
     ]
-    missing = [
-        {name: row[name] for name in ("database", "period", "error", "late")}
-        | {"lost": bool(row["lost"])}
+    missing: list[MissingRow] = [
+        {
+            "database": row["database"],
+            "period": row["period"],
+            "error": row["error"],
+            "late": row["late"],
+            "lost": bool(row["lost"]),
+        }
         for row in stored(MISSING).values()
     ]
     return {"archives": rows, "missing_archives": missing}

@@ -14,17 +14,18 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
 from backup.archives import ordering
 from backup.archives.ordering import ERROR, Order, require_room
 from backup.archives.sealed_dump import MANIFEST_SUFFIX, ROLES_SUFFIX, DumpError, SealedDump
 from backup.archives.storage import DUMP
-from backup.repository.contents import state
+from backup.repository.contents import State, state
 from backup.repository.retention import sound
 from backup.repository.state_files import stored
 from backup.restore import planner, selection
 from backup.restore.replay import Restore, RestoreError, restored
+from backup.restore.selection import Plan
 
 # The copy runs no background job that changes data, and listens only on its Unix socket.
 SERVER = (
@@ -58,7 +59,7 @@ def work(user: str) -> None:
         maker.make(together)
 
 
-def targets(known: dict[str, Any], order: Order) -> Iterator[tuple[float, dict[str, str]]]:
+def targets(known: State, order: Order) -> Iterator[tuple[float, dict[str, str]]]:
     """Yield the instants to try, each with what it adds to a restore's plan.
 
     After the period's start come its first backup, then its last one, for a database that was
@@ -66,7 +67,9 @@ def targets(known: dict[str, Any], order: Order) -> Iterator[tuple[float, dict[s
     """
     if order.pitr and order.start <= (known["archived"] or 0):
         yield order.start, {}
-    inside = [b for b in known["backups"] if sound(b) and order.start <= b["stop"] < order.end]
+    inside = [
+        row for row in known["backups"] if sound(row) and order.start <= row["stop"] < order.end
+    ]
     if len(inside) > 1:
         inside = [inside[0], inside[-1]]
     for backup in inside:
@@ -100,11 +103,15 @@ class Maker:
 
     def _try_targets(self, orders: Sequence[Order]) -> str:
         """Dump each database at the first instant that has it; return why some are left."""
-        known, reason = state(), "le dépôt n'a ni WAL ni sauvegarde de cette période"
+        known = state()
+        reason = "le dépôt n'a ni WAL ni sauvegarde de cette période"
         for instant, more in targets(known, orders[0]):
             if waiting := self._waiting(orders):
                 try:
-                    with self._copy(planner.plan(known, instant) | more, waiting):
+                    plan = planner.plan(known, instant)
+                    if "lsn" in more:
+                        plan["lsn"] = more["lsn"]
+                    with self._copy(plan, waiting):
                         for order in waiting:
                             self._dump(order, instant)
                     reason = "cette base n'est pas dans les sauvegardes de cette période"
@@ -114,7 +121,7 @@ class Maker:
         return reason
 
     @contextlib.contextmanager
-    def _copy(self, whole: dict[str, Any], orders: Sequence[Order]) -> Iterator[None]:
+    def _copy(self, whole: Plan, orders: Sequence[Order]) -> Iterator[None]:
         """Serve a restored copy of the ordered databases, then erase it."""
         plan = selection.narrow(whole, {order.database for order in orders}, self.user)
         self._require_room(plan["size"])

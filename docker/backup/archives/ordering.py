@@ -14,7 +14,7 @@ import shutil
 import stat
 from datetime import datetime, tzinfo
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple
 
 from backup.archives import storage
 from backup.archives.sealed_dump import (
@@ -22,6 +22,7 @@ from backup.archives.sealed_dump import (
     REASON_LENGTH,
     Checksum,
     DumpError,
+    Manifest,
     checksum,
 )
 from backup.archives.timetable import month_of
@@ -79,13 +80,13 @@ def collect(order: Order, reserve: int, zone: tzinfo) -> bool:
     return True
 
 
-def _manifest(order: Order) -> dict[str, Any]:
+def _manifest(order: Order) -> Manifest:
     with (
         _open(order, storage.DUMP + MANIFEST_SUFFIX) as file,
         contextlib.suppress(ValueError, RecursionError),
     ):
-        if found := storage.checked(json.loads(file.read(MANIFEST_BYTES))):
-            return found
+        if manifest := storage.checked(json.loads(file.read(MANIFEST_BYTES))):
+            return manifest
     raise DumpError("le manifeste reçu est illisible")
 
 

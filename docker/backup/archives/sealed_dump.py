@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, TypedDict
 
 FORMAT = 1
 ROLES_SUFFIX, MANIFEST_SUFFIX = ".roles.age", ".json"
@@ -79,8 +79,28 @@ SELECT line FROM (
 
 # It takes each encrypted block, and may raise to give up.
 Write = Callable[[bytes], object]
-# The ``size`` and the ``sha256`` of a file.
-Checksum = dict[str, Any]
+
+
+class Checksum(TypedDict, total=False):
+    """The size and the digest of a file. It has both keys, or none if the file is unreadable."""
+
+    size: int
+    sha256: str
+
+
+class Manifest(Checksum, total=False):
+    """What a dump holds, with its checksum. It has every key, or none if it is invalid."""
+
+    format: int
+    database: str
+    # This is the time of the data, in ISO 8601.
+    instant: str
+    # These three are the versions that made the dump.
+    postgresql: str
+    pg_dump: str
+    citadelle: str
+    roles: Checksum
+    masked: bool
 
 
 class DumpError(Exception):
@@ -113,7 +133,7 @@ class SealedDump:
 
     def manifest(
         self, instant: float, citadelle: str, dump: Checksum, roles: Checksum, masked: bool = False
-    ) -> dict[str, Any]:
+    ) -> Manifest:
         """Return the manifest, given the data's Unix time and Citadelle's version."""
         version = subprocess.check_output([self._pg_dump(), "--version"], text=True)
         return {
@@ -123,7 +143,8 @@ class SealedDump:
             "postgresql": self.ask("SHOW server_version;").split()[0],
             "pg_dump": version.split()[2],
             "citadelle": citadelle,
-            **dump,
+            "size": dump["size"],
+            "sha256": dump["sha256"],
             "roles": roles,
             "masked": masked,
         }

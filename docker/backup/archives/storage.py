@@ -20,7 +20,14 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from backup.archives.sealed_dump import FORMAT, MANIFEST_SUFFIX, ROLES_SUFFIX, Checksum, checksum
+from backup.archives.sealed_dump import (
+    FORMAT,
+    MANIFEST_SUFFIX,
+    ROLES_SUFFIX,
+    Checksum,
+    Manifest,
+    checksum,
+)
 from backup.archives.timetable import YEAR, Rule, label
 from backup.repository.contents import BACKUPS
 from backup.repository.state_files import replace, stored
@@ -44,7 +51,7 @@ class Archive:
     key: str
     month: int
     # It is empty if it cannot be read.
-    manifest: dict[str, Any]
+    manifest: Manifest
     damage: str
 
 
@@ -55,7 +62,7 @@ def key(database: str) -> str:
     return "-".join([*re.findall(r"\w+", letters[:63]), digest])
 
 
-def checked(manifest: Mapping[str, Any]) -> dict[str, Any]:
+def checked(manifest: Mapping[str, Any]) -> Manifest:
     """Return the known fields of a manifest that others wrote; empty if one is invalid."""
 
     def matching(pattern: str, value: str) -> str:
@@ -69,12 +76,16 @@ def checked(manifest: Mapping[str, Any]) -> dict[str, Any]:
 
     try:
         instant = datetime.fromisoformat(matching(r"2.+\+00:00", manifest["instant"]))
+        dump = file(manifest)
         return {
             "format": FORMAT,
             "database": matching(r"[^\x00-\x1f\ud800-\udfff]{1,63}", manifest["database"]),
             "instant": instant.isoformat(),
-            **{n: matching(VERSION, manifest[n]) for n in ("postgresql", "pg_dump", "citadelle")},
-            **file(manifest),
+            "postgresql": matching(VERSION, manifest["postgresql"]),
+            "pg_dump": matching(VERSION, manifest["pg_dump"]),
+            "citadelle": matching(VERSION, manifest["citadelle"]),
+            "size": dump["size"],
+            "sha256": dump["sha256"],
             "roles": file(manifest["roles"]),
             "masked": False,
         }
@@ -82,9 +93,9 @@ def checked(manifest: Mapping[str, Any]) -> dict[str, Any]:
         return {}
 
 
-def files(manifest: Mapping[str, Any]) -> dict[str, Checksum]:
+def files(manifest: Manifest) -> dict[str, Checksum]:
     """Return the checksum of each encrypted file, by its name."""
-    dump = {name: manifest[name] for name in ("size", "sha256")}
+    dump = Checksum(size=manifest["size"], sha256=manifest["sha256"])
     return {DUMP: dump, DUMP + ROLES_SUFFIX: manifest["roles"]}
 
 
@@ -99,7 +110,7 @@ def listed() -> list[Archive]:
     return [one for one in found if one.folder.exists()]  # one may expire meanwhile
 
 
-def _archive(name: re.Match[str], manifest: dict[str, Any], damage: str) -> Archive:
+def _archive(name: re.Match[str], manifest: Manifest, damage: str) -> Archive:
     month = int(name[2]) * YEAR + int(name[3]) - 1
     return Archive(STORE / name[0], name[1], month, manifest, damage)
 
@@ -117,7 +128,7 @@ def not_remade(lost_archives: Iterable[Archive], archives: Iterable[Archive]) ->
     return [one for one in lost_archives if (one.key, one.month) not in sound]
 
 
-def _incomplete(folder: Path, manifest: Mapping[str, Any]) -> str:
+def _incomplete(folder: Path, manifest: Manifest) -> str:
     if not manifest:
         return "son manifeste manque, ou est illisible"
     for name, expected in files(manifest).items():
@@ -188,7 +199,7 @@ def scratch() -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def add(folder: Path, manifest: Mapping[str, Any], month: int) -> None:
+def add(folder: Path, manifest: Manifest, month: int) -> None:
     """Make an archive of a scratch folder that has its encrypted files."""
     replace(folder / MANIFEST, json.dumps(manifest, indent=2) + "\n")
     sync(folder)

@@ -13,10 +13,11 @@ import time
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 from backup.archives import storage
 from backup.archives.collector import WAL_BYTES
+from backup.archives.sealed_dump import Manifest
 from backup.archives.storage import MANIFEST, RULES, Archive
 from backup.archives.timetable import Rule
 from backup.copies import archive_pass, fetch, former, rclone, rules
@@ -60,8 +61,16 @@ class Copy:
                 rclone.download(place, STAGING, option)
 
 
-def repair(kind: str, at: float | None) -> dict[str, Any]:
-    """Return how many ``files`` and ``archives`` were put back, and which archives ``failed``."""
+class Repaired(TypedDict):
+    """How many files and archives were put back, and the archives that could not be."""
+
+    files: int
+    archives: int
+    failed: list[str]
+
+
+def repair(kind: str, at: float | None) -> Repaired:
+    """Take back from a copy, optionally as of a time, what is lost or damaged."""
     if not MADE.exists():
         raise OSError("le dépôt est vide ; relancez sans --repair")
     shutil.rmtree(STAGING, ignore_errors=True)
@@ -230,7 +239,7 @@ def _repair_archive(copy: Copy, archive: Archive) -> bool:
     return True
 
 
-def _describes(manifest: Mapping[str, Any], folder: Path) -> bool:
+def _describes(manifest: Manifest, folder: Path) -> bool:
     """Tell whether a manifest has the database and the checksum that a folder is named after."""
     key, _, digest = folder.name.split(".")
     return key == storage.key(manifest["database"]) and manifest["sha256"].startswith(digest)

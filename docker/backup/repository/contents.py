@@ -14,10 +14,10 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NotRequired, TypedDict
 
 from backup.repository import commits, expiry, lost_wal, stanzas, timelines, wal_index
-from backup.repository.copy_reports import COPIES, copy_status, replayable_until
+from backup.repository.copy_reports import COPIES, CopyStatus, copy_status, replayable_until
 from backup.repository.state_files import replace, stored
 from backup.repository.timelines import HISTORY, Branch, Timeline, Tree
 from backup.repository.wal_index import Range, arrived, number
@@ -49,14 +49,106 @@ DISORDER_SECONDS = 60
 RETURN, VERSION = 1 << 48, 1 << 64
 
 
-def info() -> dict[str, Any]:
+class BackupRow(TypedDict):
+    """One backup in the repository's state. Its dates are in Unix time."""
+
+    label: str
+    stanza: str
+    type: str
+    # The primary's clock gives these two dates, and the repository's clock gives ``taken``.
+    start: float
+    stop: float
+    taken: float
+    # `_add_reach` sets these two.
+    reaches: float | None
+    set_back: bool
+    # These are the bytes of the data, and those that the backup adds to the repository.
+    size: int
+    stored: int
+    # These are the positions (see `place`) of the segments ``first_wal`` and ``wal``.
+    first: int
+    last: int
+    # This tells whether the backup has read a damaged page.
+    error: bool
+    # These are PostgreSQL's major version, and its number in the sequence of `info`.
+    version: str
+    database: int
+    # These are the labels of the backups that it depends on.
+    needs: list[str]
+    first_wal: str
+    wal: str
+    lsn: str
+    abandoned: bool
+    damage: str
+    # keeper.py adds the counted age, in seconds.
+    age: NotRequired[float]
+
+
+class Gap(TypedDict):
+    """A break in the archive, between the segments at the positions ``last`` and ``next``."""
+
+    last: int
+    next: int
+    # Those two segments arrived at these times.
+    since: float
+    until: float
+    # This is the first missing segment, or None at a change of major version.
+    segment: str | None
+
+
+class TimelineSummary(TypedDict):
+    """The cluster's branch, and the other timelines with the time of their last file."""
+
+    current: int
+    ends: list[tuple[int, int]]
+    free: int
+    strays: list[tuple[int, float]]
+    rivals: list[tuple[int, float]]
+
+
+class State(TypedDict):
+    """The repository's state. citadelle/clients/repository_records.py reads it as JSON."""
+
+    backups: list[BackupRow]
+    version: str | None
+    database: int
+    timelines: TimelineSummary
+    damaged_nodes: dict[str, str]
+    gaps: list[Gap]
+    archived: float | None
+    lsn: int | None
+    since: float | None
+    drill: dict[str, Any] | None
+    verified: float | None
+    unexplained: bool
+    damaged_wal: list[str]
+    damaged_histories: list[str]
+    stanza: str
+    stanzas: dict[str, int]
+    # This gives, for each stanza that no key opens, when it last received WAL.
+    locked: dict[str, float]
+    rotating: list[str]
+    expired: list[str]
+    copies: dict[str, CopyStatus]
+
+
+class Info(TypedDict):
+    """The rows ``backup`` and ``db`` of `pgbackrest info`, over all the stanzas."""
+
+    backup: list[dict[str, Any]]
+    db: list[dict[str, Any]]
+    stanzas: dict[str, int]
+    locked: list[str]
+
+
+def info() -> Info:
     """Return the backups, in the order of stanzas and labels, and the versions of PostgreSQL.
 
     Each stanza numbers its versions from 1: ``stanzas`` gives what is added to its numbers to make
     one sequence. ``locked`` lists the stanzas that do not open, when there are several.
     """
     current = stanzas.current()
-    found: dict[str, Any] = {"backup": [], "db": [], "stanzas": {}, "locked": []}
+    merged: Info = {"backup": [], "db": [], "stanzas": {}, "locked": []}
     names = sorted({*stanzas.present(), current})
     for name in names:
         if name > current and not stanzas.has_wal(name):
@@ -66,28 +158,28 @@ def info() -> dict[str, Any]:
         except OSError:
             if name == current:
                 raise
-            found["locked"].append(name)
+            merged["locked"].append(name)
             continue
         if own["db"]:
-            _append(found, name, own)
+            _append(merged, name, own)
         elif len(names) > 1 and stanzas.has_wal(name):
-            found["locked"].append(name)
-    return found
+            merged["locked"].append(name)
+    return merged
 
 
-def _append(found: dict[str, Any], name: str, own: dict[str, Any]) -> None:
-    """Add a stanza to ``found``, and renumber its versions to continue the sequence."""
+def _append(merged: Info, name: str, own: dict[str, Any]) -> None:
+    """Add a stanza to ``merged``, and renumber its versions to continue the sequence."""
     offset = 0
-    if found["db"]:
+    if merged["db"]:
         # A version that the previous stanza ends with keeps its number in this one.
-        last = found["db"][-1]
-        shared = (one["id"] for one in own["db"] if stanzas.same_database(one, last))
+        last = merged["db"][-1]
+        shared = (version["id"] for version in own["db"] if stanzas.same_database(version, last))
         offset = last["id"] - next(shared, 0)
     for row in (*own["db"], *(backup["database"] for backup in own["backup"])):
         row["id"] += offset
-    found["stanzas"][name] = offset
-    found["db"] += own["db"]
-    found["backup"] += [backup | {"stanza": name} for backup in own["backup"]]
+    merged["stanzas"][name] = offset
+    merged["db"] += own["db"]
+    merged["backup"] += [backup | {"stanza": name} for backup in own["backup"]]
 
 
 def trees(
@@ -203,27 +295,29 @@ def _place_of(version: int, wal: str, returned: Sequence[tuple[int, int]]) -> in
     return place(version, int(wal[:8], 16), number(wal), returned)
 
 
-def gaps(found: list[Range], returned: Sequence[tuple[int, int]]) -> Iterator[dict[str, Any]]:
+def gaps(segments: list[Range], returned: Sequence[tuple[int, int]]) -> Iterator[Gap]:
     """Yield the breaks that stop a replay: missing segments, or a change of major version."""
-    ordered = sorted((place(one.version, one.timeline, one.first, returned), one) for one in found)
+    ordered = sorted(
+        (place(span.version, span.timeline, span.first, returned), span) for span in segments
+    )
     # These are the position, the arrival time and the timeline of the furthest segment so far.
     reached, since, timeline = None, 0.0, 0
-    for start, one in ordered:
+    for start, span in ordered:
         if reached is not None:
-            gap = {"last": reached, "next": start, "since": since, "until": one.since}
+            gap = Gap(last=reached, next=start, since=since, until=span.since, segment=None)
             same_numbering = start // RETURN == reached // RETURN
             same_version = start // VERSION == reached // VERSION
             if same_numbering and start > reached + 1:
                 first_missing = wal_index.name(timeline, reached % RETURN + 1)
                 yield gap | {"segment": first_missing}
             elif not same_version:
-                yield gap | {"segment": None}
-        end = start + one.last - one.first
+                yield gap
+        end = start + span.last - span.first
         if reached is None or end >= reached:
-            reached, since, timeline = end, one.until, one.timeline
+            reached, since, timeline = end, span.until, span.timeline
 
 
-def _breaks(ours: Followed, rows: list[dict[str, Any]], seen: list[Range]) -> list[dict[str, Any]]:
+def _breaks(ours: Followed, rows: list[BackupRow], seen: list[Range]) -> list[Gap]:
     """Return the `gaps`, with those at either end of the WAL and those of lost history files."""
     record = expiry.read()
     usable = [
@@ -246,7 +340,7 @@ def _breaks(ours: Followed, rows: list[dict[str, Any]], seen: list[Range]) -> li
     return [*gaps(segments, ours.returned), *_without_history(ours)]
 
 
-def _without_history(ours: Followed) -> Iterator[dict[str, Any]]:
+def _without_history(ours: Followed) -> Iterator[Gap]:
     """Yield a gap before each timeline whose history file is lost: no replay can enter it."""
     for version, branches in ours.branches.items():
         segments = [one for one in ours.segments if one.version == version]
@@ -265,11 +359,11 @@ def _without_history(ours: Followed) -> Iterator[dict[str, Any]]:
                 }
 
 
-def _manifest(row: dict[str, Any]) -> str:
+def _manifest(row: BackupRow) -> str:
     return f"backup/{row['stanza']}/{row['label']}/backup.manifest"
 
 
-def _without_manifest(rows: list[dict[str, Any]]) -> dict[str, str]:
+def _without_manifest(rows: list[BackupRow]) -> dict[str, str]:
     """Return the backups that pgBackRest still lists although they are gone, unless they expire."""
     gone = [row for row in rows if not (stanzas.ROOT / _manifest(row)).exists()]
     record = expiry.read()
@@ -289,19 +383,19 @@ def _arrival_before(segment: Path) -> float:
     return max(arrivals, default=0)
 
 
-def state(leader: int = 0) -> dict[str, Any]:
+def state(leader: int = 0) -> State:
     """Return what `invoke status` and `invoke backup.list` show; ``leader`` as for `choose`."""
     known = info()
     offsets = known["stanzas"]
     saved = [
-        (one["database"]["id"], one["archive"]["stop"], one["timestamp"]["stop"])
-        for one in known["backup"]
+        (backup["database"]["id"], backup["archive"]["stop"], backup["timestamp"]["stop"])
+        for backup in known["backup"]
     ]
     current = known["db"][-1]["id"] if known["db"] else 0
     forest = trees(offsets, saved)
     ours = followed(forest, {current: leader})
-    branches, found, returned = ours
-    versions = {one["id"]: one["version"] for one in known["db"]}
+    branches, segments, returned = ours
+    versions = {db["id"]: db["version"] for db in known["db"]}
     rows = [_row(backup, versions, returned) for backup in known["backup"]]
     for row in rows:
         end = int(row["wal"][:8], 16), timelines.lsn(row["lsn"])
@@ -313,7 +407,7 @@ def state(leader: int = 0) -> dict[str, Any]:
     damaged |= checked.get("backups", {})
     for row in rows:
         row["damage"] = _damage(row, damaged)
-    seen = lost_wal.last_seen(offsets, found)
+    seen = lost_wal.last_seen(offsets, segments)
     holes = _breaks(ours, rows, seen)
     if any(abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS for gap in holes):
         # Look again once segments in transit have arrived. Later gaps are too recent to count.
@@ -327,11 +421,12 @@ def state(leader: int = 0) -> dict[str, Any]:
         copies[kind] = copy_status(told)
         copies[kind]["date"] = min(copies[kind]["date"], replayable_until(told, rows, holes))
     damaged_names = sorted({*verified.get("wal", ()), *checked.get("wal", ())})
-    unreadable = [found for name in damaged_names for found in arrived(offsets, name)]
+    unreadable = [file for name in damaged_names for file in arrived(offsets, name)]
     for version, path, at in unreadable:
         where = _place_of(version, path.name, returned)
-        gap = {"last": where - 1, "next": where + 1, "since": _arrival_before(path), "until": at}
-        holes.append(gap | {"segment": path.name[:24]})
+        since = _arrival_before(path)
+        segment = path.name[:24]
+        holes.append(Gap(last=where - 1, next=where + 1, since=since, until=at, segment=segment))
     holes.sort(key=lambda gap: gap["last"])
     _add_reach(rows, holes, ours, commits.Search(offsets))
     redate(rows)
@@ -343,8 +438,8 @@ def state(leader: int = 0) -> dict[str, Any]:
         "timelines": _described(forest.get(current, Tree({}, [])), leader),
         "damaged_nodes": stored(PAGES),
         "gaps": holes,
-        "archived": _archived(found),
-        "lsn": (max(found).last + 1) * wal_index.SEGMENT_BYTES if found else None,
+        "archived": _archived(segments),
+        "lsn": (max(segments).last + 1) * wal_index.SEGMENT_BYTES if segments else None,
         "since": created(),
         "drill": stored(DRILL) or None,
         "verified": verified.get("date"),
@@ -368,10 +463,10 @@ def created() -> float | None:
         return None
 
 
-def in_order(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def in_order(rows: list[BackupRow]) -> list[BackupRow]:
     """Sort the backups as the WAL does, which needs no clock. The abandoned ones stay in place."""
 
-    def end(row: dict[str, Any]) -> tuple[int, str, int]:
+    def end(row: BackupRow) -> tuple[int, str, int]:
         return row["database"], row["wal"][:8], timelines.lsn(row["lsn"])
 
     on_branch = iter(sorted((row for row in rows if not row["abandoned"]), key=end))
@@ -379,7 +474,7 @@ def in_order(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def _add_reach(
-    rows: list[dict[str, Any]], holes: list[dict[str, Any]], ours: Followed, search: commits.Search
+    rows: list[BackupRow], holes: list[Gap], ours: Followed, search: commits.Search
 ) -> None:
     """Give to the last usable backup before each gap the date of the last commit that it reaches.
 
@@ -397,12 +492,13 @@ def _add_reach(
         for numbering, ranges in _replayed(ours, row, limit).items():
             if commit := search.last(row["version"], row["database"], _newest_first(ranges)):
                 dates[numbering] = commit
-        row["reaches"] = max(dates.values())
-        row["set_back"] = row["reaches"] < row["stop"] - DISORDER_SECONDS
+        reaches = max(dates.values())
+        row["reaches"] = reaches
+        row["set_back"] = reaches < row["stop"] - DISORDER_SECONDS
     search.save()
 
 
-def _replayed(ours: Followed, row: dict[str, Any], limit: float) -> dict[int, list[Range]]:
+def _replayed(ours: Followed, row: BackupRow, limit: float) -> dict[int, list[Range]]:
     """Return the segments after a backup and up to a position, grouped between the PITRs."""
     found = defaultdict(list)
     for one in ours.segments:
@@ -420,7 +516,7 @@ def _newest_first(ranges: list[Range]) -> Iterator[str]:
             yield wal_index.name(one.timeline, segment)
 
 
-def redate(rows: list[dict[str, Any]]) -> None:
+def redate(rows: list[BackupRow]) -> None:
     """Date by the repository's clock the backups that a late primary has dated too early.
 
     A PITR would otherwise start from a backup that was taken after its target.
@@ -447,7 +543,7 @@ def _last_arrival(name: str) -> float:
     return max((one.until for one in wal_index.ranges({stanzas.archive(name): 0})), default=0)
 
 
-def _described(tree: Tree, leader: int) -> dict[str, Any]:
+def _described(tree: Tree, leader: int) -> TimelineSummary:
     """Return the choice of a branch, with when each other timeline's last file arrived."""
     choice = timelines.choose(tree, leader)
     return {
@@ -459,7 +555,7 @@ def _described(tree: Tree, leader: int) -> dict[str, Any]:
     }
 
 
-def _damage(row: dict[str, Any], damaged: dict[str, str]) -> str:
+def _damage(row: BackupRow, damaged: dict[str, str]) -> str:
     """Return, in French, why a backup cannot be restored."""
     inherited = (f"elle dépend de {label}" for label in row["needs"] if label in damaged)
     return damaged.get(row["label"]) or next(inherited, "")
@@ -467,7 +563,7 @@ def _damage(row: dict[str, Any], damaged: dict[str, str]) -> str:
 
 def _row(
     backup: dict[str, Any], versions: dict[int, str], returned: Sequence[tuple[int, int]]
-) -> dict[str, Any]:
+) -> BackupRow:
     """Return the state's row for one backup; ``start`` and ``stop`` are by the primary's clock."""
     start, wal = backup["timestamp"]["start"], backup["archive"]
     database = backup["database"]["id"]
@@ -493,4 +589,7 @@ def _row(
         "first_wal": wal["start"],
         "wal": wal["stop"],
         "lsn": backup["lsn"]["stop"],
+        # `state` sets these two.
+        "abandoned": False,
+        "damage": "",
     }

@@ -7,9 +7,12 @@ import math
 import re
 import time
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from backup.repository import expiry, stanzas
+
+if TYPE_CHECKING:  # contents.py imports this module
+    from backup.repository.contents import BackupRow, Gap
 
 # mirror.py writes the status of the off-site copies here.
 COPIES = Path("/var/lib/copies")
@@ -18,28 +21,53 @@ COPIED_NAME = re.compile(r"\w[\w.-]{0,200}(/\w[\w.-]{0,200}){0,9}", re.ASCII)
 SHOWN_FILES = 10
 
 
-def copy_status(told: dict[str, Any]) -> dict[str, Any]:
+class CopyStatus(TypedDict):
+    """An off-site copy in the repository's state. A number that is unknown is 0."""
+
+    # This is the mode of the bucket's object lock, which lasts ``days``.
+    lock: str
+    error: str
+    # The copy has the WAL up to ``date``, and all the files up to ``complete``.
+    date: float
+    complete: float
+    days: float
+    # Only the copy has these files.
+    lost: list[str]
+    lost_count: int
+    # These files differ from their copy.
+    suspects: list[str]
+    damaged_info: list[str]
+    lost_archives: list[str]
+
+
+def copy_status(told: dict[str, Any]) -> CopyStatus:
     """Sanitise the status written by a mirror container, which talks to an outside server."""
 
     def bounded(name: str) -> float:
         value = told.get(name)
         return value if isinstance(value, int | float) and 0 < value <= time.time() else 0
 
-    texts = {name: ascii(told.get(name, "")).strip("'\"")[:400] for name in ("lock", "error")}
-    numbers = {name: bounded(name) for name in ("date", "complete", "days")}
+    def text(name: str) -> str:
+        return ascii(told.get(name, "")).strip("'\"")[:400]
+
     # The next pass may be minutes away, so what has been repaired since the last one is left out.
     record = expiry.read()
     absent = (name for name in _reported(told, "lost") if not _changed_at(name))
     lost = [name for name in absent if not record.covers(name)]
-    suspects = [n for n, at in _reported(told, "suspects").items() if 0 < _changed_at(n) < at]
+    suspects = [
+        name for name, at in _reported(told, "suspects").items() if 0 < _changed_at(name) < at
+    ]
     damaged_info = [
         name
         for name, at in _reported(told, "damaged_info").items()
         if max(_changed_at(name), _changed_at(f"{name}.copy")) < at
     ]
     return {
-        **texts,
-        **numbers,
+        "lock": text("lock"),
+        "error": text("error"),
+        "date": bounded("date"),
+        "complete": bounded("complete"),
+        "days": bounded("days"),
         "lost": lost[:SHOWN_FILES],
         "lost_count": len(lost),
         "suspects": suspects[:SHOWN_FILES],
@@ -48,18 +76,16 @@ def copy_status(told: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def replayable_until(
-    told: dict[str, Any], backups: list[dict[str, Any]], holes: list[dict[str, Any]]
-) -> float:
+def replayable_until(told: dict[str, Any], backups: list[BackupRow], holes: list[Gap]) -> float:
     """Return when the gap began that a copy cannot cross, or infinity if there is none.
 
     The WAL that follows a gap or a major upgrade is of no use until the next backup has arrived.
     """
     arrived_labels = _reported(told, "arrived")
-    copied = [one["last"] for one in backups if one["label"] in arrived_labels]
+    copied = [backup["last"] for backup in backups if backup["label"] in arrived_labels]
     if not copied:
         return math.inf
-    newest = max(one["last"] for one in backups)
+    newest = max(backup["last"] for backup in backups)
     starts = (gap["since"] for gap in holes if max(copied) < gap["next"] <= newest)
     return min(starts, default=math.inf)
 

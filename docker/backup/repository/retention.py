@@ -12,10 +12,9 @@ import subprocess
 import time
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from typing import Any
 
 from backup.repository import clocks, expiry, file_list, stanzas
-from backup.repository.contents import state
+from backup.repository.contents import BackupRow, State, state
 
 DAY_SECONDS = 86400
 FULL_BYTES = 256 * 2**20
@@ -23,18 +22,18 @@ FULL_BYTES = 256 * 2**20
 KEEP_ALL = 9_999_999
 
 
-def sound(backup: dict[str, Any]) -> bool:
+def sound(backup: BackupRow) -> bool:
     """Tell whether a row of `contents.state` restores to good data of this cluster."""
     return not (backup["damage"] or backup["error"] or backup["abandoned"])
 
 
-def ages(backups: Sequence[dict[str, Any]]) -> dict[str, float]:
+def ages(backups: Sequence[BackupRow]) -> dict[str, float]:
     """Return the counted age of each backup, by label. keeper.py keeps the count going."""
     dates = {backup["label"]: backup["stop"] for backup in backups}
     return clocks.ages(stanzas.backups(stanzas.FIRST) / "ages.json", dates)
 
 
-def _older_than_retention(backups: Sequence[dict[str, Any]]) -> set[str]:
+def _older_than_retention(backups: Sequence[BackupRow]) -> set[str]:
     """Return the labels of the backups that ended more than BACKUP_KEEP ago."""
     settings = configparser.ConfigParser(interpolation=None)
     settings.read(stanzas.CONFIGURATION)
@@ -45,7 +44,7 @@ def _older_than_retention(backups: Sequence[dict[str, Any]]) -> set[str]:
     return {label for label in dated_before if counted[label] >= seconds}
 
 
-def _covers(backups: Sequence[dict[str, Any]], old_labels: Collection[str]) -> bool:
+def _covers(backups: Sequence[BackupRow], old_labels: Collection[str]) -> bool:
     """Tell whether the first of these backups makes all the earlier ones unnecessary."""
     if not backups:
         return False
@@ -56,7 +55,7 @@ def _covers(backups: Sequence[dict[str, Any]], old_labels: Collection[str]) -> b
     return is_old_full and sound(first) and first["label"] == min(labels)
 
 
-def expired(backups: Sequence[dict[str, Any]], old_labels: Collection[str]) -> int:
+def expired(backups: Sequence[BackupRow], old_labels: Collection[str]) -> int:
     """Return how many of the oldest backups no restore within the retention needs."""
     count = 0
     for index, backup in enumerate(backups):
@@ -92,14 +91,14 @@ def expire() -> None:
     _record(known, kept)
     # Only the stanza that has both old and kept backups is left to pgBackRest. In any other, it
     # would delete the WAL that precedes the first backup.
-    if any(one["stanza"] == oldest["stanza"] for one in old):
+    if any(backup["stanza"] == oldest["stanza"] for backup in old):
         # pgBackRest counts the folders, which a loss or a repair may have changed since its list.
         labels = stanzas.finished_backups(oldest["stanza"])
         kept_full = [label for label in labels if label >= oldest["label"] and label.endswith("F")]
         run_expire(oldest["stanza"], len(kept_full))
 
 
-def record_earlier_expiry(known: dict[str, Any]) -> None:
+def record_earlier_expiry(known: State) -> None:
     """Record what a release up to 1.4.0 has expired, which the copies would take for lost."""
     if full() or expiry.read().label:
         return
@@ -108,10 +107,10 @@ def record_earlier_expiry(known: dict[str, Any]) -> None:
         _record(known, backups)
 
 
-def _free_space(listed: Sequence[dict[str, Any]], old: Sequence[dict[str, Any]]) -> None:
+def _free_space(listed: Sequence[BackupRow], old: Sequence[BackupRow]) -> None:
     """Delete the unfinished and the old backups: pgBackRest needs space before it deletes any."""
 
-    def folder(backup: dict[str, Any]) -> str:
+    def folder(backup: BackupRow) -> str:
         return f"backup/{backup['stanza']}/{backup['label']}"
 
     unfinished = set(file_list.unfinished()) - {folder(backup) for backup in listed}
@@ -121,7 +120,7 @@ def _free_space(listed: Sequence[dict[str, Any]], old: Sequence[dict[str, Any]])
         shutil.rmtree(stanzas.ROOT / name, ignore_errors=True)
 
 
-def _record(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> None:
+def _record(known: State, kept: Sequence[BackupRow]) -> None:
     """Record that the backups before these have expired, with the WAL that pgBackRest removes.
 
     For each version of PostgreSQL, that is the WAL before its first kept backup, or all of it if
@@ -137,7 +136,7 @@ def _record(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> None:
     for earlier in range(1, version):
         first_segments.setdefault(str(earlier), expiry.AFTER_ALL_WAL)
     before = expiry.read()
-    forgotten = [one for one in before.forgotten if one > label]
+    forgotten = [later for later in before.forgotten if later > label]
     expiry.write(expiry.Record(stanza, label, first_segments, forgotten, before.removed_stanzas))
 
 
@@ -148,10 +147,10 @@ def _mark_expired(name: str) -> None:
     marker.touch()
 
 
-def _unneeded(known: dict[str, Any], kept: Sequence[dict[str, Any]]) -> set[str]:
+def _unneeded(known: State, kept: Sequence[BackupRow]) -> set[str]:
     """Return the stanzas that hold nothing from the oldest kept backup on."""
     # A stanza after that backup's holds its WAL, even without a backup of its own.
-    first_needed = min([known["stanza"], *(one["stanza"] for one in kept)])
+    first_needed = min([known["stanza"], *(backup["stanza"] for backup in kept)])
     unneeded = {name for name in known["stanzas"] if name < first_needed}
     # Of a stanza that no key opens, only the arrival of its last segment is known, if it has one.
     for name, last_arrival in known["locked"].items():
@@ -172,7 +171,7 @@ def _erase(name: str) -> None:
 
 def forget(label: str) -> None:
     """Delete one backup, and those that depend on it."""
-    dependents = [one["label"] for one in state()["backups"] if label in one["needs"]]
+    dependents = [backup["label"] for backup in state()["backups"] if label in backup["needs"]]
     before = expiry.read()
     expiry.write(replace(before, forgotten=[*before.forgotten, label, *dependents]))
     run_expire(stanzas.of_backup(label), KEEP_ALL, f"--set={label}")

@@ -11,7 +11,10 @@ import json
 import re
 import subprocess
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:  # the image of the off-site copies lacks this module
+    from backup.restore.selection import Plan
 
 ROOT = Path("/var/lib/pgbackrest")
 CONFIGURATION = Path("/etc/citadelle/pgbackrest.conf")
@@ -116,7 +119,7 @@ def restore_access(name: str) -> tuple[list[str], str]:
     return ["pgbackrest", *options, f"--stanza={FIRST}"], FIRST
 
 
-def of_plan(plan: dict[str, Any]) -> list[str]:
+def of_plan(plan: Plan) -> list[str]:
     """Return the stanzas that a restore reads, its backup's first; release 1.2.0 named none."""
     return [*plan.get("stanzas", [FIRST])]
 

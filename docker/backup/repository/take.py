@@ -13,10 +13,9 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 from backup.repository import integrity, labels, retention, stanzas, wal_index
-from backup.repository.contents import PAGES, TAKEN, info, state
+from backup.repository.contents import PAGES, TAKEN, BackupRow, info, state
 from backup.repository.processes import copied, processes, transferred
 from backup.repository.state_files import replace, stored
 
@@ -103,9 +102,9 @@ def _annotation() -> list[str]:
     return [f"--annotation=oldest-wal={min(starts)}"] if starts else []
 
 
-def _check_new_backup(log: str) -> dict[str, Any]:
+def _check_new_backup(log: str) -> BackupRow:
     """Return the backup just taken, and record the nodes on which it found damaged pages."""
-    taken: dict[str, Any] = state()["backups"][-1]
+    taken = state()["backups"][-1]
     if reason := taken["damage"] or integrity.missing(taken["label"]):
         raise OSError(f"{taken['label']} : {reason}")
     if damaged := dict(BAD_PAGE.findall(log)):
@@ -119,7 +118,7 @@ def _sound_nodes() -> set[str]:
     return {*hosts()} - stored(PAGES).keys()
 
 
-def _can_avoid_damage(taken: dict[str, Any]) -> bool:
+def _can_avoid_damage(taken: BackupRow) -> bool:
     """Tell whether a backup has damaged pages while some node is not known to have any."""
     return bool(taken["error"] and _sound_nodes())
 

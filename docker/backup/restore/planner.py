@@ -15,9 +15,11 @@ from functools import partial
 from typing import Any
 
 from backup.repository import commits, contents, integrity, stanzas, timelines, wal_index
+from backup.repository.contents import BackupRow, State
 from backup.repository.timelines import Branch, Choice, Tree
 from backup.restore import selection
 from backup.restore.replay import RestoreError
+from backup.restore.selection import Plan
 
 # The search for the last commit before a gap reads at most this many segments.
 SOUGHT_SEGMENTS = 64
@@ -30,24 +32,24 @@ NO_KEY = (
 
 
 def plan(
-    known: dict[str, Any],
+    known: State,
     target: float | None,
     *,
     fallback: bool = True,
     leader: int = 0,
     timeline: int = 0,
-) -> dict[str, Any]:
+) -> Plan:
     """Return the plan for a moment, or for all that is archived by now.
 
     With ``fallback``, an older backup replaces a damaged one. RestoreError without any.
     ``leader`` is the living primary's timeline; ``timeline``, the one that the operator chose.
     """
-    before = [b for b in known["backups"] if target is None or b["stop"] <= target]
+    before = [backup for backup in known["backups"] if target is None or backup["stop"] <= target]
     if not before:
         empty = "aucune sauvegarde : « invoke backup » en prend une"
         raise RestoreError(NO_KEY.format(max(known["locked"])) if known["locked"] else empty)
     version = before[-1]["database"]
-    saved = ((b["database"], b["wal"], b["stop"]) for b in known["backups"])
+    saved = ((backup["database"], backup["wal"], backup["stop"]) for backup in known["backups"])
     tree = contents.trees(known["stanzas"], saved)[version]
     choice = _choice(tree, target, leader if version == known.get("database") else 0, timeline)
     branch = choice.branch
@@ -63,17 +65,21 @@ def plan(
     if target is not None and len(usable) > 1 and 0 < target - usable[-1]["stop"] < 1:
         usable.pop()
     candidates = usable if fallback else usable[-1:]
-    found = _best_plan(candidates, partial(_plan_from, known, tree, branch, target))
-    if not found:
+    chosen = _best_plan(candidates, partial(_plan_from, known, tree, branch, target))
+    if not chosen:
         raise RestoreError(f"aucune sauvegarde ne mène à la timeline {branch.tip}")
     # The timelines of a stanza that does not open keep their numbers.
-    locked = wal_index.arrived(dict.fromkeys(known["locked"], 0), f"{found['version']}-*/*.history")
+    locked = wal_index.arrived(
+        dict.fromkeys(known["locked"], 0), f"{chosen['version']}-*/*.history"
+    )
     taken = (int(path.stem, 16) for _, path, _ in locked if timelines.HISTORY.fullmatch(path.name))
-    found |= {"target": target, "free": max(choice.free, 1 + max(taken, default=0))}
+    chosen |= {"target": target, "free": max(choice.free, 1 + max(taken, default=0))}
     if damaged := contents.damaged_histories(known["stanzas"]):
-        of_version = (p for p in damaged if p.parent.name.startswith(f"{found['version']}-"))
-        found["damaged"] = [f"{path.parents[1].name}/{path.name}" for path in of_version]
-    return found
+        of_version = (
+            file for file in damaged if file.parent.name.startswith(f"{chosen['version']}-")
+        )
+        chosen["damaged"] = [f"{path.parents[1].name}/{path.name}" for path in of_version]
+    return chosen
 
 
 def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Choice:
@@ -97,7 +103,7 @@ def _choice(tree: Tree, target: float | None, leader: int, timeline: int) -> Cho
     return found
 
 
-def _backups_on(branch: Branch, backups: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def _backups_on(branch: Branch, backups: list[BackupRow]) -> list[BackupRow]:
     """Return the backups of the last one's version that lie on a branch."""
     return [
         backup
@@ -107,12 +113,10 @@ def _backups_on(branch: Branch, backups: list[dict[str, Any]]) -> list[dict[str,
     ]
 
 
-def _best_plan(
-    backups: list[dict[str, Any]], start: Callable[[dict[str, Any]], dict[str, Any]]
-) -> dict[str, Any]:
+def _best_plan(backups: list[BackupRow], start: Callable[[BackupRow], Plan]) -> Plan | None:
     """Return the plan from the latest sound backup; else from one with damaged pages."""
     skipped: list[str] = []
-    last_resort: dict[str, Any] = {}
+    last_resort: Plan | None = None
     for backup in reversed(backups):
         lacking = filter(None, map(integrity.missing, [*backup["needs"], backup["label"]]))
         if reason := backup["damage"] or next(lacking, None):
@@ -134,12 +138,12 @@ def _best_plan(
 
 
 def _plan_from(
-    known: dict[str, Any], tree: Tree, branch: Branch, target: float | None, backup: dict[str, Any]
-) -> dict[str, Any]:
+    known: State, tree: Tree, branch: Branch, target: float | None, backup: BackupRow
+) -> Plan:
     """Return the replay from one backup; RestoreError when it would not reach the target."""
     own = int(backup["wal"][:8], 16)
     consistent = wal_index.number(backup["wal"])
-    archived = ((one.last, one.timeline) for one in map(branch.clip, tree.segments) if one)
+    archived = ((span.last, span.timeline) for span in map(branch.clip, tree.segments) if span)
     last, timeline = max([(consistent, own), *archived])
     restored = timelines.restores(tree, branch.tip)
     # After a PITR, a gap may lie in the abandoned WAL, so only the replay can tell if it matters.
@@ -158,7 +162,10 @@ def _plan_from(
     holders = (path.parent.name for version, path, _ in folders if version == backup["database"])
     return {
         "stanzas": [*dict.fromkeys((stanzas.of_backup(backup["label"]), *holders))],
-        **{name: backup[name] for name in ("label", "stop", "size", "version")},
+        "label": backup["label"],
+        "stop": backup["stop"],
+        "size": backup["size"],
+        "version": backup["version"],
         "damaged_pages": backup["error"],
         "timeline": "current" if own == timeline else str(timeline),
         "last_timeline": timeline,
@@ -167,24 +174,23 @@ def _plan_from(
     }
 
 
-def _refuse_gap(
-    known: dict[str, Any], backup: dict[str, Any], branch: Branch, target: float | None
-) -> None:
+def _refuse_gap(known: State, backup: BackupRow, branch: Branch, target: float | None) -> None:
     """Raise RestoreError, before hours of work, for a gap between a backup and the target."""
     epoch = backup["last"] // contents.RETURN
-    ahead = (g for g in known["gaps"] if g["segment"] and g["next"] > backup["last"] + 1)
-    gap = next((g for g in ahead if g["last"] // contents.RETURN == epoch), None)
-    if gap is None or int(gap["segment"][:8], 16) > branch.tip:
+    ahead = (gap for gap in known["gaps"] if gap["segment"] and gap["next"] > backup["last"] + 1)
+    gap = next((gap for gap in ahead if gap["last"] // contents.RETURN == epoch), None)
+    segment = gap["segment"] if gap else None
+    if gap is None or segment is None or int(segment[:8], 16) > branch.tip:
         return
     if abs(time.time() - gap["until"]) < IN_FLIGHT_SECONDS:
         return
-    reason = f"le segment de WAL {gap['segment']} manque au dépôt, ou est illisible"
+    reason = f"le segment de WAL {segment} manque au dépôt, ou est illisible"
     _refuse_past(known, backup, branch, gap["last"] % contents.RETURN, target, reason)
 
 
 def _refuse_past(
-    known: dict[str, Any],
-    backup: dict[str, Any],
+    known: State,
+    backup: BackupRow,
     branch: Branch,
     last: int,
     target: float | None,
@@ -201,9 +207,7 @@ def _refuse_past(
         raise RestoreError(reason, reached)
 
 
-def _last_commit(
-    known: dict[str, Any], backup: dict[str, Any], branch: Branch, segment: int
-) -> float | None:
+def _last_commit(known: State, backup: BackupRow, branch: Branch, segment: int) -> float | None:
     """Return when the last transaction of a segment was committed."""
     name = wal_index.name(branch.timeline_of(segment), segment)
     return commits.last_in(known["stanzas"], backup["version"], backup["database"], name)
@@ -219,12 +223,13 @@ def main(options: dict[str, Any]) -> None:
     except OSError as error:
         sys.exit(str(error))
     only = options.pop("only", None)
+    outcome: dict[str, object]
     try:
         whole = plan(known, **options)
-        known["plan"] = selection.narrow(whole, **only) if only else whole
+        outcome = {"plan": selection.narrow(whole, **only) if only else whole}
     except RestoreError as error:
-        known |= {"refusal": str(error), "reached": error.reached}
-    print(json.dumps(known))
+        outcome = {"refusal": str(error), "reached": error.reached}
+    print(json.dumps({**known, **outcome}))
 
 
 if __name__ == "__main__":

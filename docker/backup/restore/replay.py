@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 
 from backup.archives.sealed_dump import DumpError
 from backup.repository import stanzas
@@ -30,6 +29,7 @@ from backup.repository.wal_index import SEGMENT_BYTES, number
 from backup.restore import restore_command, selection
 from backup.restore.restore_command import END, FAILED, OUTAGE, PLAN, OutageError
 from backup.restore.restored_server import Server
+from backup.restore.selection import Plan
 
 DATA = Path("/var/lib/citadelle/pgdata")
 FOLDER = Path("/var/lib/citadelle/restauration")
@@ -65,7 +65,7 @@ class NoRoomError(RestoreError):
 class Restore:
     """One plan (planner.py), where its data go, and the folder that records how far it is."""
 
-    plan: dict[str, Any]
+    plan: Plan
     data: Path
     folder: Path
     # This is called every second with the progress, and may raise to abandon the restore.
@@ -259,7 +259,7 @@ def _print(**progress: object) -> None:
     print(json.dumps({"at": time.time(), **progress}), flush=True)
 
 
-def main(plan: dict[str, Any], options: list[str]) -> None:
+def main(plan: Plan, options: list[str]) -> None:
     """Restore, then serve until the container is stopped."""
 
     def require_room(size: int) -> None:

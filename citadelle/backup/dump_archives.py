@@ -5,27 +5,29 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import PurePosixPath
-from typing import Any
 
 from rich.table import Table
 
 from citadelle.backup.repository import Repository, format_time
 from citadelle.base.numbers import size
 from citadelle.base.progress import plain, printable, table
+from citadelle.clients.repository_records import ArchiveRow, MissingRow
 from citadelle.model.settings import Settings
 
 
 def as_table(repository: Repository, settings: Settings) -> Table:
     """Return the stored archives as an 80-column table."""
     grid = table("Archives", "Base", "Instant", "Taille", "Expire le", "État", numbers=("Taille",))
-    for one in repository.archives:
-        instant, expires = one["instant"], one["expires"]
+    for archive in repository.archives:
+        instant, expires = archive["instant"], archive["expires"]
         grid.add_row(
-            plain(one["database"]),
-            format_time(datetime.fromisoformat(instant), settings) if instant else one["period"],
-            size(one["size"]) if one["size"] else "",
+            plain(archive["database"]),
+            format_time(datetime.fromisoformat(instant), settings)
+            if instant
+            else archive["period"],
+            size(archive["size"]) if archive["size"] else "",
             "/".join(reversed(expires.split("-"))) if expires else "sans règle",
-            "[red]abîmée[/]" if one["damage"] else "saine",
+            "[red]abîmée[/]" if archive["damage"] else "saine",
         )
     grid.caption, grid.caption_justify = "--json donne le chemin de chaque fichier.", "left"
     return grid
@@ -33,9 +35,9 @@ def as_table(repository: Repository, settings: Settings) -> Table:
 
 def notes(repository: Repository) -> Iterator[str]:
     """Yield, in French, the missing archives that call for no action."""
-    for one in repository.missing_archives:
-        if not one["late"]:
-            yield f"L'{_missing(one)}."
+    for archive in repository.missing_archives:
+        if not archive["late"]:
+            yield f"L'{_missing(archive)}."
 
 
 def warnings(repository: Repository | None) -> Iterator[str]:
@@ -43,30 +45,30 @@ def warnings(repository: Repository | None) -> Iterator[str]:
     if repository is None:
         return
     yield from damage_warnings(repository)
-    for one in repository.missing_archives:
-        if one["late"]:
-            yield f"l'{_missing(one)} : voir docs/alertes.md, ArchiveManquante"
+    for archive in repository.missing_archives:
+        if archive["late"]:
+            yield f"l'{_missing(archive)} : voir docs/alertes.md, ArchiveManquante"
 
 
 def damage_warnings(repository: Repository) -> Iterator[str]:
     """Yield, in French, the archives that are known to be damaged."""
-    for one in repository.archives:
-        if one["damage"]:
-            folder = PurePosixPath(one["path"]).parent.name
+    for archive in repository.archives:
+        if archive["damage"]:
+            folder = PurePosixPath(archive["path"]).parent.name
             yield (
-                f"l'{_named(one)} est abîmée ({one['damage']}) : "
+                f"l'{_named(archive)} est abîmée ({archive['damage']}) : "
                 f"« invoke backup.fetch --repair » reprend {folder} "
                 "d'une copie SFTP ou S3 ; sans copie, voir docs/archives.md"
             )
 
 
-def _named(one: dict[str, Any]) -> str:
-    return f"archive {one['period']} de « {printable(one['database'])} »"
+def _named(archive: ArchiveRow | MissingRow) -> str:
+    return f"archive {archive['period']} de « {printable(archive['database'])} »"
 
 
-def _missing(one: dict[str, Any]) -> str:
-    if one["lost"]:
-        return f"{_named(one)} manque, et cette période ne se restaure plus"
-    if one["error"]:
-        return f"{_named(one)} a échoué ({printable(one['error'])}), et sera réessayée"
-    return f"{_named(one)} {'est en retard' if one['late'] else 'est à venir'}"
+def _missing(archive: MissingRow) -> str:
+    if archive["lost"]:
+        return f"{_named(archive)} manque, et cette période ne se restaure plus"
+    if archive["error"]:
+        return f"{_named(archive)} a échoué ({printable(archive['error'])}), et sera réessayée"
+    return f"{_named(archive)} {'est en retard' if archive['late'] else 'est à venir'}"

@@ -71,10 +71,10 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
             backups.verify(cluster, report)
     else:
         warn("Le dépôt est arrêté : exporté sans « invoke backup.verify ».")
-    found = source.survey(fallback=False)
-    if refusal := found.get("refusal"):
+    survey = source.survey(fallback=False)
+    if refusal := survey.get("refusal"):
         raise CitadelleError(f"Rien n'est exporté : {refusal}. Voir « invoke backup.check ».")
-    known = repository.read(found)
+    known = repository.read(survey)
     for problem in (
         *backups.damage_warnings(known),
         *backups.gap_warnings(known, cluster.settings),
@@ -82,9 +82,9 @@ def write(cluster: Cluster, path: Path, steps: Steps) -> Path:
         warn(problem)
     path.mkdir(exist_ok=True)
     # Only the same repository may resume an export, because another one has different keys.
-    work = ExportSet.resumed(path / f"{cluster.name}-{found['since'] or 0:.0f}{PARTIAL}")
+    work = ExportSet.resumed(path / f"{cluster.name}-{survey['since'] or 0:.0f}{PARTIAL}")
     with steps.step("Sauvegardes et WAL") as report:
-        _write_repository(source, work, (found["plan"]["last"], found["archived"] or 0), report)
+        _write_repository(source, work, (survey["plan"]["last"], survey["archived"] or 0), report)
     names = [*images.available(cluster.topology).values()]
     with steps.step("Images du cluster"), _piped(*engine.images.save_command(*names)) as (_, saved):
         work.add(IMAGES, time.time(), saved, lambda _: None)

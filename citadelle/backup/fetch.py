@@ -188,11 +188,13 @@ def refuse_filled(source: Source) -> None:
 
 def show_restorable(source: Source) -> None:
     """Print what can be restored, or raise CitadelleError if nothing can."""
-    found = source.survey()
-    if "refusal" in found and not found.get("reached"):
-        raise UnusableError(f"Rien ne se restaure de cette copie : {found['refusal']}.")
-    console.print(backups.as_table(repository.read(found), source.cluster.settings))
-    if found["stanza"] not in found["stanzas"]:
+    survey = source.survey()
+    if "refusal" in survey and not survey.get("reached"):
+        raise UnusableError(f"Rien ne se restaure de cette copie : {survey['refusal']}.")
+    console.print(backups.as_table(repository.read(survey), source.cluster.settings))
+    if survey["stanza"] not in survey["stanzas"]:
         warn("Cette copie date d'avant la dernière clé des sauvegardes.")
-    for problem in found["plan"]["skipped"] if "plan" in found else [found["refusal"]]:
-        warn(problem)
+    if "plan" in survey:
+        warn(*survey["plan"]["skipped"])
+    else:
+        warn(survey["refusal"])

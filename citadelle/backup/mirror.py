@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from citadelle.backup.repository import Repository
 from citadelle.base.numbers import duration
+from citadelle.clients.repository_records import CopyStatus
 from citadelle.model.topology import Topology
 
 # This is the threshold of the CopieEnRetard alert.
@@ -19,7 +19,8 @@ def warnings(topology: Topology, repository: Repository | None) -> Iterator[str]
     if repository is None:
         return
     for kind in topology.settings.backup_copies.keys() & repository.copies.keys():
-        (name, container), copy = NAMES[kind], repository.copies[kind]
+        name, container = NAMES[kind]
+        copy = repository.copies[kind]
         advice = f"« invoke logs --node {topology.backup[0]}-{container} »"
         if copy["error"]:
             yield f"la dernière copie vers {name} a échoué ({copy['error']}) : {advice}"
@@ -33,7 +34,7 @@ def warnings(topology: Topology, repository: Repository | None) -> Iterator[str]
     yield from repair_advice(topology, repository)
 
 
-def _age(repository: Repository, copy: dict[str, Any]) -> float:
+def _age(repository: Repository, copy: CopyStatus) -> float:
     return max(repository.clock.now().timestamp() - float(copy["date"]), 0)
 
 
@@ -48,7 +49,7 @@ def _repair_command(kind: str) -> str:
     return f"« invoke backup.fetch --repair --from {kind} »"
 
 
-def _differences(kind: str, copy: dict[str, Any]) -> Iterator[str]:
+def _differences(kind: str, copy: CopyStatus) -> Iterator[str]:
     """Yield the files that a copy keeps unchanged; release 1.3.0 reports none."""
     name, repair = NAMES[kind][0], _repair_command(kind)
     if lost := copy.get("lost"):
@@ -64,10 +65,11 @@ def _differences(kind: str, copy: dict[str, Any]) -> Iterator[str]:
 def info_warnings(topology: Topology, repository: Repository) -> Iterator[str]:
     """Yield, in French, the repository's info files that a copy has found damaged."""
     for kind in topology.settings.backup_copies:
-        yield from _damaged_info(kind, repository.copies.get(kind, {}))
+        if kind in repository.copies:
+            yield from _damaged_info(kind, repository.copies[kind])
 
 
-def _damaged_info(kind: str, copy: dict[str, Any]) -> Iterator[str]:
+def _damaged_info(kind: str, copy: CopyStatus) -> Iterator[str]:
     name, repair = NAMES[kind][0], _repair_command(kind)
     for file in copy.get("damaged_info", ()):
         rewrite = ", ou à défaut « invoke backup »" if file.endswith("backup.info") else ""
@@ -91,7 +93,7 @@ def summary(topology: Topology, repository: Repository | None) -> Iterator[str]:
                 yield "Cette date est celle de son WAL : le reste de la copie est encore en cours."
 
 
-def _unlocked(copy: dict[str, Any]) -> Iterator[str]:
+def _unlocked(copy: CopyStatus) -> Iterator[str]:
     advice = "donnez-lui une rétention par défaut en mode COMPLIANCE (docs/sauvegardes.md)"
     if not copy["days"]:
         yield f"le bucket S3 ne montre aucun verrou (object lock) sur ce qu'il reçoit : {advice}"

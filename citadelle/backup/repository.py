@@ -11,6 +11,15 @@ from zoneinfo import ZoneInfo
 from citadelle.backup import timelines
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbackrest, postgres
+from citadelle.clients.repository_records import (
+    ArchiveRow,
+    BackupRow,
+    CopyStatus,
+    DrillRow,
+    Gap,
+    MissingRow,
+    State,
+)
 from citadelle.model.parsing.backup_keys import FIRST
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -22,7 +31,6 @@ SET statement_timeout = '2s';
 SELECT concat_ws(' ', extract(epoch FROM clock_timestamp()), extract(epoch FROM last_failed_time))
 FROM pg_stat_archiver;
 """
-FIELDS = ("size", "stored", "first", "last", "error", "version", "damage", "abandoned", "stanza")
 
 
 @dataclass(frozen=True)
@@ -88,7 +96,7 @@ class Repository:
     """The state of the repository: its backups, oldest first, and the gaps in its WAL archive."""
 
     backups: tuple[Backup, ...]
-    gaps: tuple[dict[str, float], ...]
+    gaps: tuple[Gap, ...]
     # The last WAL segment arrived at this time.
     archived: datetime | None
     # The primary has been failing to archive for this many seconds.
@@ -101,7 +109,7 @@ class Repository:
     damaged_wal: tuple[str, ...] = ()
     unexplained: bool = False
     # docker/backup/mirror.py reports this state for each copy.
-    copies: dict[str, dict[str, Any]] = field(default_factory=dict)
+    copies: dict[str, CopyStatus] = field(default_factory=dict)
     branches: timelines.Timelines | None = None
     # This maps a node to a file in which a backup has read a damaged page.
     damaged_nodes: dict[str, str] = field(default_factory=dict)
@@ -115,8 +123,8 @@ class Repository:
     rotating: tuple[str, ...] = ()
     expired: tuple[str, ...] = ()
     # docker/backup/archives/collector.py reports the monthly and yearly archives.
-    archives: tuple[dict[str, Any], ...] = ()
-    missing_archives: tuple[dict[str, Any], ...] = ()
+    archives: tuple[ArchiveRow, ...] = ()
+    missing_archives: tuple[MissingRow, ...] = ()
     # These history files of timelines cannot be read.
     damaged_histories: tuple[str, ...] = ()
     # The primary's clock dates the backups and the commits, and the repository's all the rest.
@@ -157,7 +165,7 @@ class Repository:
                 chains.append([backup])
         return chains
 
-    def _gap_after(self, backup: Backup) -> dict[str, float] | None:
+    def _gap_after(self, backup: Backup) -> Gap | None:
         """Return the gap at which a replay from a backup stops, if any."""
         return next((gap for gap in self.gaps if gap["next"] > backup.last + 1), None)
 
@@ -174,6 +182,10 @@ def _moment(seconds: float) -> datetime:
     return datetime.fromtimestamp(seconds, UTC)
 
 
+def _optional_moment(seconds: float | None) -> datetime | None:
+    return _moment(seconds) if seconds else None
+
+
 def observe(
     topology: Topology, leader: str | None = None, seconds: float = pgbackrest.PROBE_SECONDS
 ) -> Repository | None:
@@ -182,15 +194,15 @@ def observe(
         return None
     asked_at = time.time()
     try:
-        found = pgbackrest.state(topology, seconds)
+        state = pgbackrest.state(topology, seconds)
     except CitadelleError:
         return None
     # Up to release 1.5.0, the repository does not report its time.
-    clock = _clock(topology.backup[0], found.get("clock", asked_at), asked_at)
+    clock = _clock(topology.backup[0], state.get("clock", asked_at), asked_at)
     primary_clock, failed_at = _archiver(topology, leader)
     if failed_at is not None:
         failed_at += clock.ahead - primary_clock.ahead
-    return replace(read(found, failed_at, clock), primary_clock=primary_clock)
+    return replace(read(state, failed_at, clock), primary_clock=primary_clock)
 
 
 def _clock(node: str, shown: float, asked_at: float) -> Clock:
@@ -201,57 +213,62 @@ def _clock(node: str, shown: float, asked_at: float) -> Clock:
     return Clock(node, min(shown - asked_at, 0))
 
 
-def read(
-    found: dict[str, Any], failed_at: float | None = None, clock: Clock | None = None
-) -> Repository:
+def read(state: State, failed_at: float | None = None, clock: Clock | None = None) -> Repository:
     """Parse the output of `keeper.py state`. ``failed_at`` is the last archiving failure."""
     clock = clock or Clock()
-    backups = tuple(
-        Backup(
-            row["label"],
-            row["type"],
-            _moment(row["start"]),
-            _moment(row["stop"]),
-            **{name: row[name] for name in FIELDS},
-            reaches=_moment(row["reaches"]) if row.get("reaches") else None,
-        )
-        for row in (
-            {"version": "", "damage": "", "abandoned": False, "stanza": FIRST} | one
-            for one in found["backups"]
-        )
-    )
-    archived = _moment(found["archived"]) if found["archived"] else None
-    silent = failed_at is not None and archived is not None and failed_at > archived.timestamp()
-    late = int((clock.now() - archived).total_seconds()) if silent and archived else None
-    since = _moment(found["since"]) if found.get("since") else None
-    last = found.get("drill")  # an earlier release reports neither field
+    backups = tuple(_backup(row) for row in state["backups"])
+    archived = _optional_moment(state["archived"])
+    late = None
+    if failed_at is not None and archived is not None and failed_at > archived.timestamp():
+        late = int((clock.now() - archived).total_seconds())
+    since = _optional_moment(state.get("since"))
+    last = state.get("drill")  # an earlier release reports neither field
     return Repository(
         backups,
-        tuple(found["gaps"]),
+        tuple(state["gaps"]),
         archived,
         late,
         since,
         _drill(last) if last else None,
-        verified=_moment(found["verified"]) if found.get("verified") else None,
-        damaged_wal=tuple(found.get("damaged_wal", ())),
-        unexplained=found.get("unexplained", False),
-        copies=found.get("copies", {}),
-        branches=timelines.read(found),
-        damaged_nodes=found.get("damaged_nodes", {}),
-        failure=found.get("failure", ""),
-        full=found.get("full", False),
-        stanza=found.get("stanza", FIRST),
-        locked=tuple(found.get("locked", ())),
-        rotating=tuple(found.get("rotating", ())),
-        expired=tuple(found.get("expired", ())),
-        archives=tuple(found.get("archives", ())),
-        missing_archives=tuple(found.get("missing_archives", ())),
-        damaged_histories=tuple(found.get("damaged_histories", ())),
+        verified=_optional_moment(state.get("verified")),
+        damaged_wal=tuple(state.get("damaged_wal", ())),
+        unexplained=state.get("unexplained", False),
+        copies=state.get("copies", {}),
+        branches=timelines.read(state),
+        damaged_nodes=state.get("damaged_nodes", {}),
+        failure=state.get("failure", ""),
+        full=state.get("full", False),
+        stanza=state.get("stanza", FIRST),
+        locked=tuple(state.get("locked", ())),
+        rotating=tuple(state.get("rotating", ())),
+        expired=tuple(state.get("expired", ())),
+        archives=tuple(state.get("archives", ())),
+        missing_archives=tuple(state.get("missing_archives", ())),
+        damaged_histories=tuple(state.get("damaged_histories", ())),
         clock=clock,
     )
 
 
-def _drill(last: dict[str, Any]) -> Drill:
+def _backup(row: BackupRow) -> Backup:
+    return Backup(
+        label=row["label"],
+        kind=row["type"],
+        start=_moment(row["start"]),
+        stop=_moment(row["stop"]),
+        size=row["size"],
+        stored=row["stored"],
+        first=row["first"],
+        last=row["last"],
+        error=row["error"],
+        version=row.get("version", ""),
+        damage=row.get("damage", ""),
+        abandoned=row.get("abandoned", False),
+        stanza=row.get("stanza", FIRST),
+        reaches=_optional_moment(row.get("reaches")),
+    )
+
+
+def _drill(last: DrillRow) -> Drill:
     return Drill(_moment(last["date"]), tuple(last["problems"]), last.get("seconds") or None)
 
 

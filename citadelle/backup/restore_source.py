@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import cast
 
 from citadelle import pki
 from citadelle.backup import backups
@@ -14,6 +14,7 @@ from citadelle.base.progress import Steps
 from citadelle.clients import pgbackrest
 from citadelle.clients.oneoff.confined import Confined, Mount, Tmpfs, Volume
 from citadelle.clients.patroni import Patroni
+from citadelle.clients.repository_records import Survey
 from citadelle.deploy import delivery, images
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
@@ -93,17 +94,21 @@ class Source:
         fallback: bool = True,
         timeline: int = 0,
         only: str = "",
-    ) -> dict[str, Any]:
+    ) -> Survey:
         """Return the state, with a ``plan`` or a ``refusal`` (docker/backup/restore/planner.py)."""
-        wanted: dict[str, Any] = {"target": to.timestamp() if to else None, "fallback": fallback}
-        wanted |= {"timeline": timeline, "leader": self.leader()}
+        wanted: dict[str, object] = {
+            "target": to.timestamp() if to else None,
+            "fallback": fallback,
+            "timeline": timeline,
+            "leader": self.leader(),
+        }
         if only:
             wanted["only"] = {"databases": [only], "superuser": self.cluster.settings.postgres_user}
         argv = (*pgbackrest.program("restore/planner"), json.dumps(wanted))
-        found = dict(json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS)))
-        if "other_key" in found:
-            raise UnusableError(found["other_key"])
-        return found
+        answer = json.loads(self.reader().run(*argv, seconds=pgbackrest.READ_SECONDS))
+        if "other_key" in answer:
+            raise UnusableError(answer["other_key"])
+        return cast("Survey", answer)
 
     def leader(self) -> int:
         """Return the timeline of the leader that archives to this repository, or 0 if none does."""

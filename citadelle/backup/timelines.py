@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbackrest
+from citadelle.clients.repository_records import State
 from citadelle.model.topology import Topology
 
 
@@ -28,26 +28,30 @@ class Timelines:
     rivals: dict[int, datetime]
 
 
-def read(state: dict[str, Any]) -> Timelines | None:
+def read(state: State) -> Timelines | None:
     """Parse the timelines of `keeper.py state`. Return None if an earlier release omits them."""
-    if not (found := state.get("timelines")):
+    summary = state.get("timelines")
+    if not summary:
         return None
-    strays, rivals = (
-        {number: datetime.fromtimestamp(at, UTC) for number, at in found[name]}
-        for name in ("strays", "rivals")
-    )
     return Timelines(
-        found["current"], dict(found["ends"]), state["lsn"] or 0, found["free"], strays, rivals
+        current=summary["current"],
+        ends=dict(summary["ends"]),
+        lsn=state["lsn"] or 0,
+        free=summary["free"],
+        strays=_dated(summary["strays"]),
+        rivals=_dated(summary["rivals"]),
     )
+
+
+def _dated(timelines: list[tuple[int, float]]) -> dict[int, datetime]:
+    return {number: datetime.fromtimestamp(at, UTC) for number, at in timelines}
 
 
 def observe(topology: Topology) -> Timelines | None:
     """Return the timelines, or None if there is no repository or it does not answer."""
+    if not topology.backup:
+        return None
     try:
-        return (
-            read(pgbackrest.state(topology, 6 * pgbackrest.PROBE_SECONDS))
-            if topology.backup
-            else None
-        )
+        return read(pgbackrest.state(topology, 6 * pgbackrest.PROBE_SECONDS))
     except CitadelleError:
         return None

@@ -13,6 +13,7 @@ from typing import Any
 from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
+from citadelle.clients.repository_records import State
 from citadelle.model.topology import Topology
 
 STANZA = "main"
@@ -33,10 +34,10 @@ def jobs_container(topology: Topology) -> str:
     return topology.container(f"{topology.backup[0]}-jobs")
 
 
-def state(topology: Topology, seconds: float = READ_SECONDS) -> dict[str, Any]:
+def state(topology: Topology, seconds: float = READ_SECONDS) -> State:
     """Return the repository's state from docker/backup/keeper.py, or raise CitadelleError."""
     output = engine.execute(jobs_container(topology), *KEEPER, "state", seconds=seconds)
-    found: dict[str, Any] = json.loads(output)
+    found: State = json.loads(output)
     return found
 
 

@@ -16,6 +16,7 @@ from citadelle.base.numbers import size
 from citadelle.base.waiting import wait_advancing, wait_until
 from citadelle.clients import pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.clients.repository_records import Gap
 from citadelle.lab.load.ledger_table import READ_SECONDS
 from citadelle.lab.load.mixed_databases import BATCHES, Databases
 from citadelle.lab.load.session import TimeoutConnection
@@ -74,7 +75,7 @@ def replication_problems(cluster: Cluster) -> list[str]:
     return []
 
 
-def archive_gaps(cluster: Cluster) -> list[dict[str, float]]:
+def archive_gaps(cluster: Cluster) -> list[Gap]:
     """Flush the current WAL to the archive, then return the archive's gaps."""
     backups.flush(cluster)
     # PostgreSQL counts a dropped segment as archived: the gap only shows once another follows it.
@@ -82,27 +83,27 @@ def archive_gaps(cluster: Cluster) -> list[dict[str, float]]:
     return [*pgbackrest.state(cluster.topology)["gaps"]]
 
 
-def archive_problems(cluster: Cluster, known: Collection[dict[str, float]]) -> list[str]:
+def archive_problems(cluster: Cluster, known: Collection[Gap]) -> list[str]:
     """Describe the archive's gaps that are not among the ``known`` ones, or why that failed."""
 
     def shown(seconds: float) -> str:
         return repository.format_time(datetime.fromtimestamp(seconds, UTC), cluster.settings)
 
-    found: list[dict[str, float]] = []
+    new_gaps: list[Gap] = []
 
     def open_gaps() -> str | None:
         old = {gap["next"] for gap in known}
-        now = pgbackrest.state(cluster.topology)["gaps"] if found else archive_gaps(cluster)
-        found[:] = [gap for gap in now if gap["next"] not in old]
-        return str([gap["last"] for gap in found]) if found else None
+        now = pgbackrest.state(cluster.topology)["gaps"] if new_gaps else archive_gaps(cluster)
+        new_gaps[:] = [gap for gap in now if gap["next"] not in old]
+        return str([gap["last"] for gap in new_gaps]) if new_gaps else None
 
     try:
         # A standby may still have to send what it kept.
         wait_advancing(open_gaps, "Archive", STALLED_SECONDS, "")
     except CitadelleError as error:
-        if not found:
+        if not new_gaps:
             return [str(error)]
     return [
         f"trou dans l'archive du WAL entre le {shown(gap['since'])} et le {shown(gap['until'])}"
-        for gap in found
+        for gap in new_gaps
     ]

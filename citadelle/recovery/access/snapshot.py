@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, TypedDict
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -67,6 +67,17 @@ class Account:
     databases: Sequence[str]
 
 
+class Undone(TypedDict, total=False):
+    """What a restore has undone. It has every key, or none if there was no restore."""
+
+    at: float
+    # These give the fields of each `Account` that the restore has changed, before and after it.
+    before: dict[str, dict[str, Any]]
+    after: dict[str, dict[str, Any]]
+    # The restore has lost these undeclared databases.
+    databases: list[str]
+
+
 @dataclass(frozen=True)
 class Snapshot:
     """The applications' accounts and databases at the time ``at``, in seconds since 1970."""
@@ -85,7 +96,7 @@ class Snapshot:
     # These are the dropped databases that an earlier restore has brought back.
     returned: Sequence[str] = ()
     # This is what the last restore has undone, as undone.py records it.
-    undone: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    undone: Undone = field(default_factory=Undone, repr=False)
 
     @property
     def in_use(self) -> set[str]:

@@ -9,9 +9,10 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Sequence
 from dataclasses import asdict, replace
+from typing import Any
 
 from citadelle.model.parsing.quoting import literal
-from citadelle.recovery.access.snapshot import Account, Snapshot
+from citadelle.recovery.access.snapshot import Account, Snapshot, Undone
 
 TABLE = """
 SET LOCAL client_min_messages = warning;
@@ -20,11 +21,11 @@ DELETE FROM citadelle.undone;
 """
 
 
-def record(before: Snapshot, after: Snapshot, declared: Collection[str]) -> dict[str, object]:
+def record(before: Snapshot, after: Snapshot, declared: Collection[str]) -> Undone:
     """Return the accounts that a restore has changed, and the undeclared databases that it lost."""
 
-    def differing(one: Snapshot, other: Snapshot) -> dict[str, object]:
-        accounts = one.accounts.items()
+    def differing(snapshot: Snapshot, other: Snapshot) -> dict[str, dict[str, Any]]:
+        accounts = snapshot.accounts.items()
         return {name: asdict(own) for name, own in accounts if own != other.accounts.get(name)}
 
     lost = before.in_use - after.databases.keys() - {*declared}
@@ -36,7 +37,7 @@ def record(before: Snapshot, after: Snapshot, declared: Collection[str]) -> dict
     }
 
 
-def record_sql(content: dict[str, object]) -> str:
+def record_sql(content: Undone) -> str:
     """Return the SQL that replaces the record, for one transaction."""
     row = literal(json.dumps(content))
     return f"{TABLE}INSERT INTO citadelle.undone VALUES ({row});\n"  # noqa: S608  # a literal

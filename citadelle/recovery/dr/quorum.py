@@ -14,7 +14,7 @@ from __future__ import annotations
 import base64
 import json
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 import yaml
 
@@ -40,6 +40,29 @@ SINGLE_SECONDS = 60
 COPY_SIZE = "1g"
 
 SCRIPT = shell.load(__file__, "query_member.sh")
+
+
+class Answer(TypedDict, total=False):
+    """One of etcd's responses to SCRIPT. It only has the key of its request, if that succeeded."""
+
+    token: str
+    members: list[MemberRow]
+    users: list[str]
+    roles: list[str]
+    kvs: list[KeyRow]
+
+
+class MemberRow(TypedDict):
+    """A member of the recreated quorum."""
+
+    name: str
+
+
+class KeyRow(TypedDict):
+    """A key and its value, both in base64. etcd omits an empty value."""
+
+    key: str
+    value: NotRequired[str]
 
 
 @dataclass(frozen=True)
@@ -161,7 +184,7 @@ def configuration(cluster: Cluster, node: str, *, copy: bool) -> dict[str, Any]:
 
 def _force_new_cluster(
     cluster: Cluster, node: str, *, copy: bool, put: dict[str, object] | None = None
-) -> list[dict[str, Any]]:
+) -> list[Answer]:
     """Run SCRIPT on the member's data or on a copy, and return its responses in order."""
     s = cluster.settings
     name = cluster.topology.container(f"{node}-{'copie' if copy else 'reprise'}")
@@ -192,19 +215,17 @@ def _container(cluster: Cluster, node: str, name: str, *, copy: bool) -> Confine
     return Confined(image, user=f"{uid}:{uid}", name=name, mounts=mounts, labels=labels(cluster))
 
 
-def _parse_state(topology: Topology, answers: list[dict[str, Any]]) -> MemberState:
+def _parse_state(topology: Topology, answers: list[Answer]) -> MemberState:
     anonymous, login, members, users, roles, keys = answers
     if "users" not in anonymous and "token" not in login:
         raise CitadelleError(
             "etcd refuse ETCD_ROOT_PASSWORD de .env, changé depuis (« invoke rotate ») : prenez le "
             ".env du dernier coffre. Rien n'a été touché."
         )
-    values = {
-        base64.b64decode(row["key"]).decode().removeprefix(prefix(topology)): base64.b64decode(
-            row.get("value", "")
-        ).decode()
-        for row in keys.get("kvs", [])
-    }
+    values = {}
+    for row in keys.get("kvs", []):
+        key = base64.b64decode(row["key"]).decode().removeprefix(prefix(topology))
+        values[key] = base64.b64decode(row.get("value", "")).decode()
     timeline_key = f"timelines/{values.get('initialize')}"
     return MemberState(
         members=tuple(sorted(member["name"] for member in members["members"])),

@@ -182,7 +182,8 @@ class Copy:
 
     def plan(self) -> Plan:
         """Return the restore plan stored in the container's label."""
-        return dict(json.loads(self._label("plan")))
+        plan: Plan = json.loads(self._label("plan"))
+        return plan
 
     def running(self) -> bool:
         """Tell whether its container runs."""

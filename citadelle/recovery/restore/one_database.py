@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any
+from typing import TypedDict
 from zoneinfo import ZoneInfo
 
 from citadelle.backup import repository
@@ -71,7 +71,6 @@ SELECT jsonb_build_object('oid', d.oid::int8, 'limit', datconnlimit,
   'follows', EXISTS (SELECT FROM pg_subscription WHERE subdbid = d.oid AND subenabled))
 FROM pg_database d WHERE datname = {};
 """
-Properties = dict[str, Any]
 SESSION_NAME = "citadelle swap"
 # RENAME blocks new sessions, then waits five seconds for the others to end. The database thus never
 # has to be closed first, and an interrupted command leaves nothing to reopen.
@@ -88,6 +87,24 @@ NAMES = "SELECT jsonb_object_agg(datname, oid::int8) FROM pg_database;"
 TERMINATE_SESSIONS = (
     "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datid = {};"
 )
+
+
+class Properties(TypedDict, total=False):
+    """The row of PROPERTIES. It has every key, or none if the database does not exist."""
+
+    oid: int
+    # This is the connection limit.
+    limit: int
+    comment: str | None
+    # Each of these is a role, a privilege, and whether the role may grant it.
+    grants: list[tuple[str | None, str, bool]]
+    # Each of these is a role and a text of the form ``name=value``.
+    settings: list[tuple[str | None, str]]
+    slots: list[str]
+    # This counts the prepared transactions.
+    prepared: int
+    # This tells whether a subscription is enabled.
+    follows: bool
 
 
 def swap_of(cluster: Cluster, name: str) -> Swap:
@@ -243,7 +260,9 @@ def _write(copy: Copy, file: str, text: str) -> None:
 
 def read_properties(ask: Callable[[str], str], name: str) -> Properties:
     """Return a database's cluster-level properties, or an empty dict if it does not exist."""
-    return dict(json.loads(ask(PROPERTIES.format(literal(name))).strip() or "{}"))
+    row = ask(PROPERTIES.format(literal(name))).strip()
+    properties: Properties = json.loads(row or "{}")
+    return properties
 
 
 def is_kept(name: str, of: str) -> bool:
@@ -267,17 +286,18 @@ class Swap:
 
     def current(self) -> Properties:
         """Return the live database's properties; raise CitadelleError if it cannot be renamed."""
-        found, name = read_properties(self.ask, self.database.name), self.database.name
-        if found.get("prepared"):
+        name = self.database.name
+        properties = read_properties(self.ask, name)
+        if properties.get("prepared"):
             raise CitadelleError(
                 f"« {name} » a des transactions préparées (pg_prepared_xacts) : terminez-les, par "
                 "COMMIT PREPARED ou ROLLBACK PREPARED, puis relancez."
             )
-        if found.get("follows"):
+        if properties.get("follows"):
             raise CitadelleError(
                 f"« {name} » suit un autre serveur : terminez d'abord « invoke db.import »."
             )
-        return found
+        return properties
 
     def kept(self) -> dict[str, int]:
         """Return the OID of each kept former state by name, oldest first."""
@@ -298,7 +318,7 @@ class Swap:
         found = declared.observe(self.topology, self.leader)
         # A restore of the cluster has recorded the read-only account of a database that it removed.
         if reader := found.applied.get((DATABASE, name), {}).get("reader"):
-            accesses["grants"].append([reader, "CONNECT", False])
+            accesses["grants"].append((reader, "CONNECT", False))
         self.prepare(other, accesses, found)
         sql = f"SET application_name = '{SESSION_NAME}'; BEGIN;\n"
         if current:
@@ -344,7 +364,7 @@ class Swap:
             f"COMMENT ON DATABASE {name} IS {literal(wanted['comment'] or '')};\n"
         )
         for role, right, grantable in wanted["grants"]:
-            if role in found.roles:
+            if role is not None and role in found.roles:
                 option = " WITH GRANT OPTION" if grantable else ""
                 yield f"GRANT {right} ON DATABASE {name} TO {identifier(role)}{option};\n"
         # Include the roles that were declared after the database was dropped.

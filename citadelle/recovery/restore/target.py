@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from datetime import UTC, datetime, timedelta
-from typing import Any
 from zoneinfo import ZoneInfo
 
 from citadelle.backup import backups, repository
@@ -14,17 +13,23 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.clients.repository_records import ReplayPlan
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 
-# docker/backup/restore/planner.py builds the plan, and docker/backup/restore/replay.py runs it.
-Plan = dict[str, Any]
 # Returns when the oldest segment still waiting to be archived was completed.
 WAITING = """
 SELECT extract(epoch FROM min(modification)) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$';
 """
 # This tolerates the gap between a commit's time and its segment's file date; the replay decides.
 SLACK = timedelta(seconds=2)
+
+
+class Plan(ReplayPlan):
+    """A restore, which docker/backup/restore/planner.py plans and replay.py runs."""
+
+    # This is the Unix time that the operator is shown: the target, or else the end of the archive.
+    moment: float
 
 
 def archive_pending_wal(cluster: Cluster, to: datetime | None) -> bool:
@@ -87,37 +92,40 @@ def plan(
     Raises:
         CitadelleError: naming the missing segment or backup, or the nearest restorable times.
     """
-    found = source.survey(to, fallback=fallback, timeline=timeline, only=only)
+    survey = source.survey(to, fallback=fallback, timeline=timeline, only=only)
     settings = source.cluster.settings
-    known = repository.read(found)
-    if "refusal" in found and (not to or any(one.stop <= to for one in known.backups)):
-        raise CitadelleError(failure_message(found["refusal"], found.get("reached"), settings))
+    known = repository.read(survey)
+    if "refusal" in survey and (not to or any(backup.stop <= to for backup in known.backups)):
+        raise CitadelleError(failure_message(survey["refusal"], survey.get("reached"), settings))
     for line in backups.locked_warnings(known):
         warn(f"{line}.")
     bounds = [(span.start, max(span.end, span.arrived + SLACK)) for span in known.spans()]
     if to and not any(start <= to <= end for start, end in bounds):
         repository.refuse_unreachable(known, to, settings)
-    for reason in found["plan"]["skipped"]:
+    for reason in survey["plan"]["skipped"]:
         warn(f"{reason} : une plus ancienne sert à sa place.")
-    if found["plan"]["damaged_pages"]:
+    if survey["plan"]["damaged_pages"]:
         warn("Cette sauvegarde a des pages abîmées, qui reviendront avec elle.")
     if not timeline:
         for line in backups.stray_timeline_warnings(known, settings):
             warn(f"{line}.")
-    latest = max(found["archived"] or 0, found["plan"]["stop"])
-    return {**found["plan"], "moment": to.timestamp() if to else latest}
+    latest = max(survey["archived"] or 0, survey["plan"]["stop"])
+    return {**survey["plan"], "moment": to.timestamp() if to else latest}
 
 
 def including(plan: Plan, database: str) -> Plan:
     """Return a plan of the same moment that also has this database, or all of them for ""."""
     if not plan.get("excluded") or database in plan["databases"]:
         return plan
-    databases, excluded = [], {}
-    if database:
-        databases = [*plan["databases"], database]
-        excluded = {oid: one for oid, one in plan["excluded"].items() if one["name"] != database}
-    added_size = sum(one["size"] for oid, one in plan["excluded"].items() if oid not in excluded)
-    return plan | {"databases": databases, "excluded": excluded, "size": plan["size"] + added_size}
+    databases = [*plan["databases"], database] if database else []
+    excluded = {}
+    size = plan["size"]
+    for oid, other in plan["excluded"].items():
+        if database and other["name"] != database:
+            excluded[oid] = other
+        else:
+            size += other["size"]
+    return plan | {"databases": databases, "excluded": excluded, "size": size}
 
 
 def refuse_version(plan: Plan, versions: Collection[str], advice: str) -> None:

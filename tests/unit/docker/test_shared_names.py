@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 
 import pytest
 from backup import keeper
-from backup.archives import ordering, sealed_dump, storage
-from backup.repository import contents, processes, stanzas, timelines, wal_index
-from backup.restore import replay
+from backup.archives import collector, ordering, sealed_dump, storage
+from backup.repository import contents, copy_reports, processes, stanzas, timelines, wal_index
+from backup.restore import replay, selection
 from log import journal, log_files, spool
 from monitor import archive, counters, node, readers, replica
 from pod import resolver
@@ -19,7 +19,7 @@ from citadelle.apply.switchover import switchover
 from citadelle.audit.inspection import privileges
 from citadelle.backup import export, restore_source
 from citadelle.base.workspace import ROOT
-from citadelle.clients import etcd, pgbackrest, pgbouncer
+from citadelle.clients import etcd, pgbackrest, pgbouncer, repository_records
 from citadelle.clients.oneoff import jobs
 from citadelle.databases import sealed_writer
 from citadelle.databases.dump import encrypted, loader
@@ -134,6 +134,23 @@ def test_programs_that_citadelle_starts_exist(call, file):
     assert names
     for name in names:
         assert (ROOT / "docker" / file.format(name)).is_file()
+
+
+@pytest.mark.parametrize(
+    ("read", "written"),
+    [
+        (repository_records.BackupRow, contents.BackupRow),
+        (repository_records.Gap, contents.Gap),
+        (repository_records.TimelineSummary, contents.TimelineSummary),
+        (repository_records.CopyStatus, copy_reports.CopyStatus),
+        (repository_records.ArchiveRow, collector.ArchiveRow),
+        (repository_records.MissingRow, collector.MissingRow),
+        (repository_records.ExcludedDatabase, selection.Database),
+        (repository_records.ReplayPlan, selection.Plan),
+    ],
+)
+def test_workstation_reads_only_keys_that_the_repository_writes(read, written):
+    assert read.__annotations__.keys() <= written.__annotations__.keys()
 
 
 def test_repository_recognises_the_stanza_of_a_rotated_key():

@@ -12,6 +12,7 @@ import httpx
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import warn
 from citadelle.clients import engine, etcd, postgres, ssh
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni, PatroniRole
@@ -83,10 +84,7 @@ def assess(cluster: Cluster, node: str) -> Assessment:
     """
     members = [member.name for member in Etcd(cluster).members() if member.healthy]
     etcd_state, problem = (None, "") if members else _rehearse_quorum(cluster)
-    keys = etcd.Keys()
-    # A member still reports itself healthy just after the quorum is lost.
-    with ignoring(CitadelleError):
-        keys = etcd.read_keys(cluster) if members else keys
+    keys = _read_keys(cluster) if members else etcd.Keys()
     return Assessment(
         at=datetime.now(UTC),
         lost=probe_lost_site(cluster),
@@ -97,6 +95,18 @@ def assess(cluster: Cluster, node: str) -> Assessment:
         stopped=stop_time(cluster.topology, lost_site(cluster.topology, cluster.pg)),
         unpromoted=diagnosis.nobody_promoted(cluster.topology, keys),
     )
+
+
+def _read_keys(cluster: Cluster) -> etcd.Keys:
+    """Return etcd's keys, or none with a warning if they cannot be read."""
+    # A member still reports itself healthy just after the quorum is lost.
+    with ignoring(CitadelleError):
+        return etcd.read_keys(cluster)
+    warn(
+        "etcd ne rend pas ses clés : il n'a pas été possible de vérifier que Patroni peut basculer "
+        "de lui-même (« invoke status »)."
+    )
+    return etcd.Keys()
 
 
 def lost_site(topology: Topology, nodes: Iterable[str] = ()) -> tuple[str, ...]:

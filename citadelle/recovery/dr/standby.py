@@ -70,7 +70,12 @@ def replay_archive(cluster: Cluster, node: str) -> bool:
                 return False
     finally:
         engine.execute(container, "rm", "-f", FETCH)
-    if archived and position.lsn:
+    if archived is None:
+        warn(
+            "Le dépôt n'a pas dit où finit son WAL : il n'a pas été possible de vérifier que "
+            f"{node} l'a rejoué en entier."
+        )
+    elif position.lsn:
         left = archived.lsn - position.lsn
         if left > SEGMENT_BYTES:
             warn(f"{size(left)} de WAL archivé n'ont pas pu être rejoués.")

@@ -9,7 +9,7 @@ from citadelle.apply import applied, bootstrap
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
-from citadelle.base.progress import Steps
+from citadelle.base.progress import Steps, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import etcd
 from citadelle.clients.etcd import Etcd, EtcdError
@@ -98,14 +98,7 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
     found, silent = containers.observe(cluster)
     if silent:
         raise CitadelleError(f"{', '.join(silent)} ne répond pas : voir « invoke status ».")
-    try:
-        quarantined = [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]
-    except CitadelleError:  # an unreadable etcd may be the reason for the reset
-        quarantined = []
-    if quarantined:
-        raise CitadelleError(
-            f"{quarantined[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord."
-        )
+    _refuse_quarantined(cluster)
     if not force:
         _refuse_other_files(cluster)
     confirmed()
@@ -119,6 +112,23 @@ def reset(cluster: Cluster, confirmed: Callable[[], None], *, force: bool = Fals
             etcd_member.wipe(cluster, node, image)
             etcd_member.set_initial_cluster(cluster, node, "new", cluster.etcd, image)
     return bootstrap.up(cluster)
+
+
+def _refuse_quarantined(cluster: Cluster) -> None:
+    """Refuse a reset while a node is in quarantine, which only etcd records."""
+    try:
+        quarantined = [*diagnosis.quarantined(cluster.topology, etcd.read_keys(cluster))]
+    except CitadelleError:  # an unreadable etcd may be the reason for the reset
+        warn(
+            "etcd est illisible : il n'a pas été possible de vérifier qu'aucun nœud n'est en "
+            "quarantaine. Un tel nœud subirait pg_rewind, et perdrait les écritures qu'il est seul "
+            "à avoir."
+        )
+        return
+    if quarantined:
+        raise CitadelleError(
+            f"{quarantined[0]}. Sans etcd, il subirait pg_rewind : décidez d'abord."
+        )
 
 
 def _refuse_other_files(cluster: Cluster) -> None:
@@ -152,6 +162,12 @@ def _other_declarations(cluster: Cluster) -> list[str]:
     """Return the databases and roles that differ, on the first node that answers."""
     for node in cluster.pg:
         with ignoring(CitadelleError):
-            found = state.differences(cluster.topology, declared.observe(cluster.topology, node))
-            return [" ".join(one.key) for one in found]
+            differences = state.differences(
+                cluster.topology, declared.observe(cluster.topology, node)
+            )
+            return [" ".join(difference.key) for difference in differences]
+    warn(
+        "Aucun PostgreSQL ne répond : il n'a pas été possible de vérifier que les bases et les "
+        "rôles du cluster sont ceux du databases.yml de ce poste, qui va être appliqué."
+    )
     return []

@@ -55,13 +55,28 @@ def archive_pending_wal(cluster: Cluster, to: datetime | None) -> bool:
 
 def _warn_of_unarchived(cluster: Cluster) -> None:
     """Warn of replicas that hold unarchived WAL, which cannot be archived without a primary."""
+    unchecked = []
     for node in cluster.pg:
-        with ignoring(CitadelleError):
-            if int(postgres.run_sql(cluster.topology, node, backups.UNARCHIVED, seconds=10)):
-                warn(
-                    f"{node} a du WAL que le dépôt n'a pas, et qui manquera à cette "
-                    "restauration : le promouvoir perdrait moins (« invoke status »)."
-                )
+        segments = _unarchived_segments(cluster, node)
+        if segments is None:
+            unchecked.append(node)
+        elif segments:
+            warn(
+                f"{node} a du WAL que le dépôt n'a pas, et qui manquera à cette "
+                "restauration : le promouvoir perdrait moins (« invoke status »)."
+            )
+    if unchecked:
+        warn(
+            f"Sans réponse de {', '.join(unchecked)}, il n'a pas été possible de vérifier s'il y "
+            "reste du WAL que le dépôt n'a pas. Ce WAL manquerait à cette restauration."
+        )
+
+
+def _unarchived_segments(cluster: Cluster, node: str) -> int | None:
+    """Return how many segments a node has yet to archive, or None if it does not answer."""
+    with ignoring(CitadelleError):
+        return int(postgres.run_sql(cluster.topology, node, backups.UNARCHIVED, seconds=10))
+    return None
 
 
 def _lacking_since(cluster: Cluster, leader: str) -> datetime | None:

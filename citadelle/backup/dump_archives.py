@@ -19,17 +19,20 @@ def as_table(repository: Repository, settings: Settings) -> Table:
     """Return the stored archives as an 80-column table."""
     grid = table("Archives", "Base", "Instant", "Taille", "Expire le", "État", numbers=("Taille",))
     for archive in repository.archives:
-        instant, expires = archive["instant"], archive["expires"]
+        if instant := archive["instant"]:
+            moment = format_time(datetime.fromisoformat(instant), settings)
+        else:
+            moment = archive["period"]
+        expires = archive["expires"]
         grid.add_row(
             plain(archive["database"]),
-            format_time(datetime.fromisoformat(instant), settings)
-            if instant
-            else archive["period"],
+            moment,
             size(archive["size"]) if archive["size"] else "",
             "/".join(reversed(expires.split("-"))) if expires else "sans règle",
             "[red]abîmée[/]" if archive["damage"] else "saine",
         )
-    grid.caption, grid.caption_justify = "--json donne le chemin de chaque fichier.", "left"
+    grid.caption = "--json donne le chemin de chaque fichier."
+    grid.caption_justify = "left"
     return grid
 
 

@@ -21,6 +21,7 @@ from typing import IO, NamedTuple, cast
 
 from citadelle.backup import backups, fetch, repository
 from citadelle.backup.restore_source import REPOSITORY_PATH, Source
+from citadelle.base import call_log
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, warn
@@ -222,7 +223,7 @@ def _piped(*argv: str) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         with (
             suppress(BrokenPipeError, tarfile.TarError),
-            subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=errors) as work,
+            call_log.Process[bytes](argv, stdin=pipe, stdout=pipe, stderr=errors) as work,
         ):
             yield cast("IO[bytes]", work.stdin), cast("IO[bytes]", work.stdout)
             whole = True

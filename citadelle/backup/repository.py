@@ -130,6 +130,8 @@ class Repository:
     # The primary's clock dates the backups and the commits, and the repository's all the rest.
     clock: Clock = Clock()
     primary_clock: Clock = Clock()
+    # This primary did not answer, so its clock and `failing` are unknown.
+    silent_primary: str | None = None
 
     def has_damaged_files(self) -> bool:
         """Tell whether a backup, a WAL segment or a history file is known to be damaged."""
@@ -199,7 +201,10 @@ def observe(
         return None
     # Up to release 1.5.0, the repository does not report its time.
     clock = _clock(topology.backup[0], state.get("clock", asked_at), asked_at)
-    primary_clock, failed_at = _archiver(topology, leader)
+    archiver = _archiver(topology, leader) if leader else (Clock(), None)
+    if archiver is None:
+        return replace(read(state, None, clock), silent_primary=leader)
+    primary_clock, failed_at = archiver
     if failed_at is not None:
         failed_at += clock.ahead - primary_clock.ahead
     return replace(read(state, failed_at, clock), primary_clock=primary_clock)
@@ -297,15 +302,13 @@ def as_json(repository: Repository | None) -> dict[str, Any] | None:
     }
 
 
-def _archiver(topology: Topology, leader: str | None) -> tuple[Clock, float | None]:
-    """Return the primary's clock and when it last failed to archive, as far as it answers."""
-    if leader is None:
-        return Clock(), None
+def _archiver(topology: Topology, leader: str) -> tuple[Clock, float | None] | None:
+    """Return the primary's clock and when it last failed to archive; None if it does not answer."""
     asked_at = time.time()
     try:
         shown, *failures = postgres.run_sql(topology, leader, ARCHIVER, seconds=6).split()
     except CitadelleError:
-        return Clock(), None
+        return None
     return _clock(leader, float(shown), asked_at), float(failures[0]) if failures else None
 
 

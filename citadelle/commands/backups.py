@@ -31,6 +31,7 @@ from citadelle.model.parsing.spelling import folded
 
 if TYPE_CHECKING:
     from citadelle.backup import repository
+    from citadelle.backup.repository import Repository
     from citadelle.model.cluster import Cluster
 
 LISTED = (
@@ -87,7 +88,8 @@ def backup_list(_c: Context, json: bool = False) -> None:
         leader = Patroni(cluster).leader()
         with ignoring(CitadelleError):  # the state that follows says what is wrong
             pgbackrest.check(cluster.topology)
-        found = repository.observe(cluster.topology, leader, pgbackrest.READ_SECONDS)
+        with messages_to_stderr(when=json):
+            found = _observe(cluster, leader)
         formers = former_repositories.find(cluster)
         if json:
             if found is None:
@@ -204,9 +206,23 @@ def backup_check(_c: Context, json: bool = False) -> None:
             raise Exit("", code=1)
 
 
+def _observe(cluster: Cluster, leader: str | None) -> Repository | None:
+    """Return the repository's state, and warn if the primary's part of it could not be read."""
+    from citadelle.backup import repository
+    from citadelle.clients import pgbackrest
+
+    state = repository.observe(cluster.topology, leader, pgbackrest.READ_SECONDS)
+    if state and state.silent_primary:
+        warn(
+            f"Sans réponse de {state.silent_primary}, il n'a pas été possible de vérifier son "
+            "horloge, ni que son archivage réussit (« invoke status »)."
+        )
+    return state
+
+
 def _check(cluster: Cluster, steps: Steps) -> list[str]:
     """Archive a segment, look for the files of each backup, and return the problems."""
-    from citadelle.backup import backups, mirror, repository
+    from citadelle.backup import backups, mirror
     from citadelle.clients import pgbackrest
     from citadelle.clients.patroni import Patroni
 
@@ -221,7 +237,7 @@ def _check(cluster: Cluster, steps: Steps) -> list[str]:
             pgbackrest.check(topology)
     except CitadelleError as error:
         problems.append(str(error))
-    found = repository.observe(topology, Patroni(cluster).leader(), pgbackrest.READ_SECONDS)
+    found = _observe(cluster, Patroni(cluster).leader())
     return [*problems, *_problems(cluster, found), *mirror.warnings(topology, found)]
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 
 from citadelle.backup import backups, export, former_repositories
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, locks, postgres
@@ -224,7 +225,7 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
     pipe = subprocess.PIPE
     with (
         _owner_psql(cluster, database, password) as (into, secret),
-        subprocess.Popen(out, stdin=pipe, stdout=pipe, stderr=pipe) as source,
+        call_log.Process[bytes](out, stdin=pipe, stdout=pipe, stderr=pipe) as source,
     ):
         if source.stdin:
             source.stdin.write(f"{secret}\n".encode())

@@ -4,10 +4,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from citadelle.backup import timelines
+from citadelle.backup import repository, timelines
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, etcd, postgres
+from citadelle.clients import engine, etcd, pgbackrest, postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.commands import backups
 from citadelle.databases import declared, state
 from citadelle.recovery.dr import assessment, standby
 from citadelle.recovery.repair import etcd_repair
@@ -94,3 +95,15 @@ def test_replay_warns_only_if_the_end_of_the_archive_is_unknown(
 
     assert standby.replay_archive(certified_cluster, "pg2")
     assert (UNCHECKED in capsys.readouterr().out) != answers
+
+
+def test_backup_list_says_that_a_silent_primary_was_not_checked(
+    certified_cluster, monkeypatch, capsys
+):
+    monkeypatch.setattr(pgbackrest, "state", lambda *_: {})
+    monkeypatch.setattr(repository, "read", lambda *_: repository.Repository((), (), None))
+    monkeypatch.setattr(postgres, "run_sql", silent)
+
+    assert backups._observe(certified_cluster, "pg2").failing is None
+
+    assert f"Sans réponse de pg2, {UNCHECKED} son horloge" in capsys.readouterr().out

@@ -124,13 +124,17 @@ def _rekeyed(cluster: Cluster, before: Mapping[str, str]) -> dict[str, str]:
 
 def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[Change]:
     """Return the inputs that differ, with the values of secrets hidden."""
-    found = []
+    differences = []
     for name in sorted(before.keys() | after.keys()):
-        old, new = before.get(name, ""), after.get(name, "")
-        if old != new:
-            hidden = old.startswith(HIDDEN) or new.startswith(HIDDEN)
-            found.append(Change(name, *(("(secret)", "(autre secret)") if hidden else (old, new))))
-    return found
+        old = before.get(name, "")
+        new = after.get(name, "")
+        if old == new:
+            continue
+        if old.startswith(HIDDEN) or new.startswith(HIDDEN):
+            differences.append(Change(name, "(secret)", "(autre secret)"))
+        else:
+            differences.append(Change(name, old, new))
+    return differences
 
 
 def read(cluster: Cluster, through: Sequence[str] = ()) -> Record | None:
@@ -157,33 +161,38 @@ def record(cluster: Cluster, only: str = "") -> None:
     Raises:
         CitadelleError: if the local inputs are themselves older than the cluster's.
     """
-    before, now = read(cluster), inputs(cluster)
+    before = read(cluster)
+    now = inputs(cluster)
     if problem := conflict(cluster, before):
         raise CitadelleError(problem)
     if before and not only:
         refuse_doubtful(cluster, before)
-    environment, version = compose.wanted(cluster), release.current().version
+    environment = compose.wanted(cluster)
+    version = release.current().version
     if only and before:
-        now, environment = {**before.inputs, only: now[only]}, dict(before.environment)
+        now = {**before.inputs, only: now[only]}
+        environment = dict(before.environment)
         version = before.version
     _record(cluster, before, now, environment, version)
 
 
 def record_backup_keys(cluster: Cluster) -> None:
     """Record the backup keys alone, here and in etcd: any other change stays pending."""
-    s, before, now = cluster.settings, read(cluster), inputs(cluster)
+    settings = cluster.settings
+    before = read(cluster)
+    now = inputs(cluster)
     if before is None:
         record(cluster)
     elif problem := conflict(cluster, before):
         raise CitadelleError(problem)
     else:
         own = {name: now[name] for name in (backup_keys.CURRENT, backup_keys.OTHERS)}
-        environment = compose.with_backup_key(s, before.environment)
+        environment = compose.with_backup_key(settings, before.environment)
         _record(
             cluster, before, _rekeyed(cluster, before.inputs) | own, environment, before.version
         )
     if local := compose.read_env(cluster.home.compose_env):
-        text = compose.env_file(compose.with_backup_key(s, local))
+        text = compose.env_file(compose.with_backup_key(settings, local))
         files.replace(cluster.home.compose_env, text.encode())
 
 
@@ -364,13 +373,18 @@ def conflict(
         return None
     if _identity(known.inputs) in _remembered(cluster.home):
         return None
-    different = changes(known.inputs, inputs(cluster))
     # Certificates that expire later undo nothing.
-    if not (different := [c for c in different if c.name != CERTIFICATES or c.new < c.old]):
+    different = [
+        change
+        for change in changes(known.inputs, inputs(cluster))
+        if change.name != CERTIFICATES or change.new < change.old
+    ]
+    if not different:
         return None
-    last, leaves = known.history[-1], [one.name for one in different] == [CERTIFICATES]
+    last = known.history[-1]
+    only_certificates = [change.name for change in different] == [CERTIFICATES]
     advice = _catch_up(cluster.home)
-    if leaves and advice != PULL:
+    if only_certificates and advice != PULL:
         advice = "« invoke certs » renouvelle ceux d'ici, s'ils sont en fin de vie."
     return "\n".join(
         [

@@ -68,15 +68,17 @@ def deliver_files(
 def act(operation: OperationContext, batch: Sequence[Action]) -> None:
     """Carry out one action, or one batch of actions that run together."""
     cluster, action = operation.cluster, batch[0]
-    if action.kind in (*RESTARTS, *node_maintenance.KINDS):
-        (_restart if action.kind in RESTARTS else node_maintenance.act)(operation, action)
+    if action.kind in RESTARTS:
+        _restart(operation, action)
         return
-    with operation.steps.step(
-        f"{planner.TITLES[action.kind]} : {planner.targets(batch)}"
-    ) as report:
+    if action.kind in node_maintenance.KINDS:
+        node_maintenance.act(operation, action)
+        return
+    title = f"{planner.TITLES[action.kind]} : {planner.targets(batch)}"
+    with operation.steps.step(title) as report:
         if action.kind is Kind.RELOAD:
             reload.run(cluster, batch)
-            if any(reloadable.PARAMETERS in one.files for one in batch):
+            if any(reloadable.PARAMETERS in reloaded.files for reloaded in batch):
                 reload.reconnect(cluster)
         elif action.kind is Kind.SQL:
             leader = Patroni(cluster).require_leader()

@@ -29,7 +29,8 @@ def _last_environment(cluster: Cluster) -> dict[str, str]:
 def with_old_etcd_ports(cluster: Cluster) -> Cluster | None:
     """Return the cluster with etcd's previous ports, or None if the peer port has not changed."""
     values = _last_environment(cluster)
-    peer, client = values.get("ETCD_PEER_PORT"), values.get("ETCD_CLIENT_PORT")
+    peer = values.get("ETCD_PEER_PORT")
+    client = values.get("ETCD_CLIENT_PORT")
     if not (peer and client) or int(peer) == cluster.settings.etcd_peer_port:
         return None
     return cluster.with_settings(etcd_client_port=int(client), etcd_peer_port=int(peer))

@@ -106,11 +106,15 @@ def wait_endpoints(cluster: Cluster, trouble: str = "") -> None:
     def missing() -> str | None:
         nonlocal trouble
         try:
-            (connect.monitoring_round_trip if trouble else connect.round_trip)(cluster)
+            if trouble:
+                connect.monitoring_round_trip(cluster)
+            else:
+                connect.round_trip(cluster)
         except (psycopg.Error, CitadelleError) as error:
             if leader := Patroni(cluster).leader():
                 closed.extend(routes.closed_to(cluster.topology, leader))
-                if not trouble and (own := probe.application_trouble(cluster, leader)):
+                own = None if trouble else probe.application_trouble(cluster, leader)
+                if own:
                     trouble = own.reason
                     return missing()
             return None if closed else str(error).strip().splitlines()[0]

@@ -88,10 +88,13 @@ def run(cluster: Cluster, actions: Sequence[Action]) -> None:
 
 def wait_dynamic_configuration(cluster: Cluster) -> None:
     """Wait until each Patroni has applied the dynamic parameters that need no restart."""
-    wanted, nodes = desired.of(cluster), cluster.topology.present(cluster.pg)
+    wanted = desired.of(cluster)
+    nodes = cluster.topology.present(cluster.pg)
 
     def missing() -> str | None:
-        late = (n for n in nodes if parameters.awaited(wanted, observed.server(cluster, n)))
+        late = (
+            node for node in nodes if parameters.awaited(wanted, observed.server(cluster, node))
+        )
         return ", ".join(late) or None
 
     wait_until(missing, "Paramètres partagés", SECONDS)
@@ -175,10 +178,8 @@ def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) 
     rules = [f"{CONFIG_DIRECTORY}/{path}" for path in reloadable.FILES[Role.WATCH] if path in files]
     if not rules:
         return
-    name, prometheus = (
-        cluster.topology.container(container.name),
-        Prometheus(cluster, node=container.node),
-    )
+    name = cluster.topology.container(container.name)
+    prometheus = Prometheus(cluster, node=container.node)
     written = max(map(int, engine.execute(name, "stat", "--format=%Z", *rules).split()))
 
     def state() -> dict[str, str] | None:
@@ -187,8 +188,11 @@ def _prometheus(cluster: Cluster, container: Container, files: Collection[str]) 
 
     def missing() -> str | None:
         output = state()
-        loaded = output and datetime.fromisoformat(output["lastConfigTime"]).timestamp() >= written
-        return None if output and loaded and output["reloadConfigSuccess"] else "anciennes règles"
+        if output:
+            loaded_at = datetime.fromisoformat(output["lastConfigTime"]).timestamp()
+            if loaded_at >= written and output["reloadConfigSuccess"]:
+                return None
+        return "anciennes règles"
 
     # A Prometheus that is still starting would be killed by the signal.
     wait_until(lambda: None if state() else "démarre", container.name, SECONDS, poll=POLL_SECONDS)

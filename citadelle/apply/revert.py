@@ -29,15 +29,23 @@ def run(cluster: Cluster, steps: Steps) -> bool:
 
 def _runtime(cluster: Cluster) -> list[Drift]:
     def revertible() -> list[Drift]:
-        return [d for d in drift.runtime(cluster.topology).drift if d.repair is Repair.ON_REQUEST]
+        changes = drift.runtime(cluster.topology).drift
+        return [change for change in changes if change.repair is Repair.ON_REQUEST]
 
-    found = revertible()
-    for one in {(one.name, one.undo): one for one in found}.values():
-        (proxies.undo if one.kind == "haproxy" else poolers.undo)(cluster.topology, one)
-    if found and (left := revertible()):
-        nodes = sorted({one.name.removesuffix("-gw") for one in left})
+    changes = revertible()
+    if not changes:
+        return []
+    # One command may undo several changes, and is sent only once.
+    by_command = {(change.name, change.undo): change for change in changes}
+    for change in by_command.values():
+        if change.kind == "haproxy":
+            proxies.undo(cluster.topology, change)
+        else:
+            poolers.undo(cluster.topology, change)
+    if left := revertible():
+        nodes = sorted({change.name.removesuffix("-gw") for change in left})
         raise CitadelleError(
             f"Toujours en place : {' ; '.join(map(str, left))}. « invoke restart {nodes[0]} » "
             "rend à ce nœud sa configuration."
         )
-    return found
+    return changes

@@ -129,10 +129,13 @@ def change_passwords(cluster: Cluster, operation: OperationContext) -> None:
     From the etcd step on, .env has the new passwords, so `up` could also finish, with an outage.
     """
     old, new = _renewed(cluster, operation)
-    steps, image = Steps(), images.name(new.topology, "pod")
-    poolers = [c for c in new.topology.consumers if c.role is Role.PGBOUNCER]
+    steps = Steps()
+    image = images.name(new.topology, "pod")
+    poolers = [consumer for consumer in new.topology.consumers if consumer.role is Role.PGBOUNCER]
     with steps.step("etcd"):
-        delivery.deliver(new, image, [c for c in new.topology.consumers if c not in poolers])
+        delivery.deliver(
+            new, image, [consumer for consumer in new.topology.consumers if consumer not in poolers]
+        )
         # Patroni then finds the password in what was delivered (docker/overrides/etcd3.py).
         etcd_users.change_root(new, old.settings.etcd_root_password)
         etcd_users.ensure_auth(new)
@@ -170,7 +173,8 @@ def _renewed(cluster: Cluster, operation: OperationContext) -> tuple[Cluster, Cl
         _apply(cluster, operation)
         known = {name: cluster.settings.secrets()[name].reveal() for name in PASSWORDS}
         private_files.write(cluster.home, kept, compose.env_file(known).encode())
-    before, cluster = private_files.old_passwords(cluster.home), Cluster.load(cluster.home)
+    before = private_files.old_passwords(cluster.home)
+    cluster = Cluster.load(cluster.home)
     if before["ETCD_ROOT_PASSWORD"] == cluster.settings.etcd_root_password.reveal():
         env.change(cluster.home, {name: env.generate_secret() for name in PASSWORDS})
     secrets = {name.lower(): Secret(value) for name, value in before.items()}

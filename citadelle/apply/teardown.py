@@ -123,11 +123,14 @@ def destroy(cluster: str, ca: str, machines: Iterable[Machine] = (HERE,)) -> lis
             else:
                 removed.append(f"{kind} {name}")
     if left:
-        raise (NetworksLeftError if kinds_left == {"network"} else CitadelleError)(
+        message = (
             f"{quantity(len(removed), 'objet supprimé')} ; restent : {', '.join(left)}.\n"
             "Docker garde parfois l'attache d'un conteneur disparu : redémarrez le moteur, puis "
             "relancez « invoke destroy »."
         )
+        if kinds_left == {"network"}:
+            raise NetworksLeftError(message)
+        raise CitadelleError(message)
     return removed
 
 

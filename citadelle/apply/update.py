@@ -63,7 +63,8 @@ def find_updates(cluster: Cluster, steps: Steps) -> AvailableUpdates:
         CitadelleError: if Debian does not answer and no bundle has brought other images.
     """
     image_build.fetch_running(cluster, steps)
-    running, ready = _running(cluster), images.ready(cluster.topology)
+    running = _running(cluster)
+    ready = images.ready(cluster.topology)
     behind = bool(ready) and not _tags(running) <= _tags(ready.values())
     best = ready or {images.stage_of(image): image for image in sorted(running)}
     with steps.step("Paquets des images"):
@@ -75,8 +76,10 @@ def find_updates(cluster: Cluster, steps: Steps) -> AvailableUpdates:
         # Ask every machine: each image store has its own identifier for the same image.
         used = containers.images(cluster.topology, containers.inspected(cluster))
         freshness.confirm_up_to_date(cluster.home, used, offer.indexes)
-    found = changes(running if behind else best.values(), best, held, newer)
-    return AvailableUpdates(found, bool(newer) or not ready, behind, offer.indexes, len(best))
+    package_changes = changes(running if behind else best.values(), best, held, newer)
+    return AvailableUpdates(
+        package_changes, bool(newer) or not ready, behind, offer.indexes, len(best)
+    )
 
 
 def _running(cluster: Cluster) -> set[str]:

@@ -14,13 +14,15 @@ from citadelle.observe.operations import upgrade_state
 
 def missing_fixes(cluster: Cluster) -> str | None:
     """Say, in French, which fixes the image's PostgreSQL lacks, why, and what to do; or None."""
-    s, image = cluster.settings, images.name(cluster.topology, "pg")
+    settings = cluster.settings
+    image = images.name(cluster.topology, "pg")
     # It prints « postgres (PostgreSQL) 18.7 (Debian 18.7-1) ».
-    text = Confined(image).run(f"{s.pg_bin}/postgres", "--version")
+    text = Confined(image).run(f"{settings.pg_bin}/postgres", "--version")
     if not (reason := upgrade_state.flawed(text.partition(") ")[2])):
         return None
-    suite, known = _suite(s), freshness.built_from(engine.images.get(image).id)
-    index = next((one for one in known if one.suite == suite), None)
+    suite = _suite(settings)
+    known = freshness.built_from(engine.images.get(image).id)
+    index = next((candidate for candidate in known if candidate.suite == suite), None)
     if index is None:
         origin = f"{suite}, de date inconnue (« invoke update --check » la donne)"
         way = "Vérifiez que votre miroir est à jour"
@@ -31,7 +33,7 @@ def missing_fixes(cluster: Cluster) -> str | None:
         way += (
             ", ou donnez une copie datée de testing qui a ces corrections (DEBIAN_TESTING_MIRROR)"
         )
-    if s.pg_packages == "debian":
+    if settings.pg_packages == "debian":
         way += ", ou prenez le dépôt de PostgreSQL (PG_PACKAGES=pgdg, puis « invoke up »)"
     return f"{reason}. Cette version vient de l'index {origin}. {way}"
 

@@ -10,7 +10,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
-FIELD, NAME = re.compile(r'(?:"[^"]*"|[^\s"])+'), re.compile(r'(?:"[^"]*"|[^,"])+')
+FIELD = re.compile(r'(?:"[^"]*"|[^\s"])+')
+NAME = re.compile(r'(?:"[^"]*"|[^,"])+')
 ALL, REJECT, ANYWHERE = "all", "reject", "0.0.0.0/0"
 
 

@@ -165,18 +165,24 @@ def _warn(warning: str) -> None:
 
 
 def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[str]:
-    topology, s = cluster.topology, cluster.settings
-    container = next(one for one in topology.containers if one.name == node)
+    topology, settings = cluster.topology, cluster.settings
+    container = next(candidate for candidate in topology.containers if candidate.name == node)
     wanted = delivery.files(cluster, container)[FILES[kind_of(node)]].decode()
-    old, new = _for_clients(topology, former), _for_clients(topology, wanted)
+    old = _for_clients(topology, former)
+    new = _for_clients(topology, wanted)
     if node in topology.pg:
         databases = hba_rules.databases([*old, *new])
     else:  # PostgreSQL refuses a database that is no longer declared, whatever a pooler lets by
         databases = {
-            entry.name for entry in pools.entries(topology) if entry.database in s.databases
+            entry.name for entry in pools.entries(topology) if entry.database in settings.databases
         }
     accounts = json.loads(run_sql(topology, primary, ACCOUNTS))
-    for internal in (s.replicator_user, s.rewind_user, s.pgbouncer_auth_user, s.monitoring_user):
+    for internal in (
+        settings.replicator_user,
+        settings.rewind_user,
+        settings.pgbouncer_auth_user,
+        settings.monitoring_user,
+    ):
         accounts.pop(internal, None)
     return hba_rules.restricted(old, new, accounts, databases)
 

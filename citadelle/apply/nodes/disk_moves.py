@@ -230,8 +230,11 @@ def _begin(cluster: Cluster, store: Store, one: Move) -> None:
 
 def _finish(cluster: Cluster, store: Store, volume: str) -> None:
     """Complete a recorded move; each step may already have been done."""
-    record, locations, copy = store.marks(SWITCH + volume), store.locations(), COPY + volume
-    if (target := record.get("target")) and not store.survey(target).mounted:
+    record = store.marks(SWITCH + volume)
+    locations = store.locations()
+    copy = COPY + volume
+    target = record.get("target")
+    if target and not store.survey(target).mounted:
         raise CitadelleError(f"{volume} va sur {target}, qui n'est plus monté : montez-le.")
     if volume not in locations or store.marks(volume).get("move") != record["move"]:
         former = record["former"]
@@ -282,14 +285,15 @@ def leftovers(store: Store) -> dict[str, str]:
 def forget(cluster: Cluster) -> None:
     """Delete the volumes left by moves; raise CitadelleError while a node may still need them."""
     disk_checks.refuse_unfinished(cluster, cluster.topology.nodes)
-    for problem in disk_checks.absent(cluster).values():
-        raise CitadelleError(f"{problem} Rien n'a été supprimé.")
+    problems = list(disk_checks.absent(cluster).values())
+    if problems:
+        raise CitadelleError(f"{problems[0]} Rien n'a été supprimé.")
     for machine in cluster.topology.reachable:
         store = disk_volumes.store(cluster, machine)
-        found = leftovers(store)
-        for node in {*map(node_of, found)}:
+        volumes = leftovers(store)
+        for node in {*map(node_of, volumes)}:
             engine.containers.remove(store.worker(node))
-        disk_volumes.delete(cluster, machine, found)
+        disk_volumes.delete(cluster, machine, volumes)
 
 
 def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) -> None:

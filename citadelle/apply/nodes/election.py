@@ -56,12 +56,18 @@ def suspend(cluster: Cluster) -> None:
     """
     client = etcd.Etcd(cluster)
     done = client.call("/kv/range", etcd.key_of(f"{etcd.prefix(cluster.topology)}sync")).get("kvs")
-    if not done and (found := identifiers(cluster)):
-        shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
-        values = {"config": json.dumps(shared), "sync": json.dumps({"leader": NOBODY})}
-        etcd.write_keys(
-            client, etcd.Keys(), values | {"initialize": statistics.mode(found.values())}
-        )
+    if done:
+        return
+    system_identifiers = identifiers(cluster)
+    if not system_identifiers:
+        return
+    shared = yaml.safe_load(render.dynamic_configuration(cluster.topology))
+    values = {
+        "config": json.dumps(shared),
+        "sync": json.dumps({"leader": NOBODY}),
+        "initialize": statistics.mode(system_identifiers.values()),
+    }
+    etcd.write_keys(client, etcd.Keys(), values)
 
 
 def suspended(cluster: Cluster) -> bool:
@@ -84,28 +90,33 @@ def elect(cluster: Cluster) -> None:
 
 def positions(cluster: Cluster, nodes: Iterable[str], advice: str) -> dict[str, Position]:
     """Return each node's final position, once it has replayed all the WAL that it has."""
-    patroni, found = Patroni(cluster), dict[str, Position]()
+    patroni = Patroni(cluster)
+    final: dict[str, Position] = {}
 
     def replaying(node: str) -> str:
         try:
             output = postgres.run_sql(cluster.topology, node, REPLAY, seconds=ANSWER_SECONDS)
         except CitadelleError:
             return f"{node} démarre"
-        if not output.strip() and (own := patroni.state(node)).get("role") == PatroniRole.PRIMARY:
-            # Patroni promotes a synchronous standby by itself.
-            found[node] = Position(int(own.get("timeline") or 0), 0)
-            return ""
+        if not output.strip():
+            state = patroni.state(node)
+            if state.get("role") == PatroniRole.PRIMARY:
+                # Patroni promotes a synchronous standby by itself.
+                final[node] = Position(int(state.get("timeline") or 0), 0)
+                return ""
         lsn, _, ended = output.strip().partition("|")
-        if ended != "t" or not (timeline := patroni.state(node).get("timeline")):
+        timeline = patroni.state(node).get("timeline") if ended == "t" else None
+        if not timeline:
             return f"{node} rejoue son WAL ({lsn})"
-        found[node] = Position(int(timeline), int(lsn))
+        final[node] = Position(int(timeline), int(lsn))
         return ""
 
     def missing() -> str | None:
-        return ", ".join(filter(None, (replaying(n) for n in nodes if n not in found))) or None
+        reasons = [replaying(node) for node in nodes if node not in final]
+        return ", ".join(filter(None, reasons)) or None
 
     wait_advancing(missing, "Rejeu du WAL", STALLED_SECONDS, advice)
-    return found
+    return final
 
 
 def without_stray_timelines(cluster: Cluster, found: dict[str, Position]) -> dict[str, Position]:

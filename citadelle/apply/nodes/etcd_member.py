@@ -48,7 +48,8 @@ TRANSFER_SECONDS = 10.0
 
 def root_client(cluster: Cluster, through: Sequence[str]) -> Etcd:
     """Return a client logged in as root through these members; retry, as a busy etcd is slow."""
-    client, password = Etcd(cluster, through), cluster.settings.etcd_root_password.reveal()
+    client = Etcd(cluster, through)
+    password = cluster.settings.etcd_root_password.reveal()
 
     def refused() -> str | None:
         try:
@@ -208,9 +209,10 @@ def place_leader(cluster: Cluster, steps: Steps) -> None:
 
 def _place_leader(cluster: Cluster) -> None:
     primary = Patroni(cluster).leader()
-    if primary and (
-        target := better_etcd_leader(cluster.topology, primary, Etcd(cluster).members())
-    ):
+    if not primary:
+        return
+    target = better_etcd_leader(cluster.topology, primary, Etcd(cluster).members())
+    if target:
         transfer_leadership(cluster, target)
 
 

@@ -43,7 +43,8 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
         CitadelleError: before anything is touched, with each reason to keep the node.
     """
     operations.check(cluster, operations.Step.REMOVE_NODE, node)
-    steps, whole = Steps(), _with_node(cluster, node)
+    steps = Steps()
+    whole = _with_node(cluster, node)
     if kind_of(node) == "etcd":
         etcd_member.ensure_listed_leader(cluster)
     # Certificates name the HAProxy nodes and their machines, and a log keeper may change nodes.
@@ -85,7 +86,9 @@ def _reasons(whole: Cluster, node: str) -> Iterator[str]:
         and not _counted(whole, node)
     ):
         yield "n'a ni conteneur ni données : rien à retirer"
-    elif (change := upgrade_state.load(whole.home)) and change.kept == node:
+        return
+    change = upgrade_state.load(whole.home)
+    if change and change.kept == node:
         yield f"garde les données de PostgreSQL {change.before} : « invoke upgrade --keep » d'abord"
     elif kind_of(node) == "pg" and containers.health(whole)[node] in containers.RUNNING:
         yield from _dependents(whole, node)

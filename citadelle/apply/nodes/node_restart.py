@@ -154,11 +154,9 @@ def _stop_joined(cluster: Cluster, names: Sequence[str]) -> None:
 
 def restart_primary(operation: OperationContext, node: str) -> None:
     """Restart the primary's PostgreSQL in place, while pooled clients wait; it keeps its lock."""
-    cluster, patroni, balancers = (
-        operation.cluster,
-        Patroni(operation.cluster),
-        Routing(operation.cluster),
-    )
+    cluster = operation.cluster
+    patroni = Patroni(cluster)
+    balancers = Routing(cluster)
 
     def pending() -> str | None:
         return None if patroni.state(node).get("pending_restart") else "pas encore lus par Patroni"
@@ -240,11 +238,12 @@ def _wait_other_reader(operation: OperationContext, node: str) -> None:
 
 def _leave_reads(operation: OperationContext, node: str, gateway: str) -> None:
     """Stop the gateway, and pause the read-only pools until every load balancer has noticed."""
-    balancers, wait = Routing(operation.cluster), DrainOptions(operation.drain_timeout)
+    balancers = Routing(operation.cluster)
+    wait = DrainOptions(operation.drain_timeout)
     try:
         with (
             pause.paused(
-                operation.cluster, operation.steps, lambda d: d.read_only, wait=wait
+                operation.cluster, operation.steps, lambda database: database.read_only, wait=wait
             ) as held,
             operation.steps.step(f"{node} : plus de lectures"),
         ):

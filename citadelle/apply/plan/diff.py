@@ -19,9 +19,16 @@ from citadelle.model.topology.roles import Container, Role
 
 # The variables of build/compose.env that may differ between nodes during a rolling change.
 ROLLING = (
-    *(compose.SET_TAG, *compose.TAG_VARIABLES.values()),
-    *("PG_SUFFIX", "PG_MEMORY_MB", "PG_PROCESSES", "ORIGIN"),
-    *("SYSLOG_ADDRESS", "SYSLOG_PORT", "BACKUP_S3_PORT", compose.NAMES),
+    compose.SET_TAG,
+    *compose.TAG_VARIABLES.values(),
+    "PG_SUFFIX",
+    "PG_MEMORY_MB",
+    "PG_PROCESSES",
+    "ORIGIN",
+    "SYSLOG_ADDRESS",
+    "SYSLOG_PORT",
+    "BACKUP_S3_PORT",
+    compose.NAMES,
     "ALERTS_PORT",
     "ALERTS_PEER_PORT",
 )
@@ -240,17 +247,27 @@ def reloads(desired: Desired, observed: Observed, *, replacing: bool = True) -> 
 
 def _unloaded(desired: Desired, observed: Observed, container: Container) -> list[str]:
     """Return the files to reload, including certificates read at each use, to verify them."""
-    name, instance = container.name, observed.containers.get(container.name)
+    name = container.name
+    instance = observed.containers.get(name)
     if instance is None or instance.started is None:
         return []
-    there, waiting = observed.files.get(name, {}), _undelivered(desired, observed, name)
-    seen = observed.record.reloaded if observed.record else {}
-    return [
-        path
-        for path in sorted(desired.files[name])
-        if reloadable.is_leaf(path) or reloadable.effect(container.role, path) is Effect.RELOAD
-        if path in waiting or instance.started < there[path].ctime != seen.get(f"{name}/{path}")
-    ]
+    delivered = observed.files.get(name, {})
+    undelivered = _undelivered(desired, observed, name)
+    reloaded = observed.record.reloaded if observed.record else {}
+    unloaded = []
+    for path in sorted(desired.files[name]):
+        needs_reload = (
+            reloadable.is_leaf(path) or reloadable.effect(container.role, path) is Effect.RELOAD
+        )
+        if not needs_reload:
+            continue
+        if path in undelivered:
+            unloaded.append(path)
+            continue
+        delivered_at = delivered[path].ctime
+        if instance.started < delivered_at and reloaded.get(f"{name}/{path}") != delivered_at:
+            unloaded.append(path)
+    return unloaded
 
 
 def _named(paths: tuple[str, ...] | list[str]) -> str:

@@ -22,13 +22,14 @@ def check(desired: Desired, observed: Observed) -> None:
     topology = desired.topology
     limits = open_files.limits(topology)
     asked: dict[Machine, dict[Container, int]] = {}
-    for one in topology.containers:
-        machine, there = topology.machine(one.node), observed.containers.get(one.name)
-        changes = not there or there.definition != desired.definitions[one.name]
-        if changes and one.role in limits and machine.name not in observed.health.silent:
-            asked.setdefault(machine, {})[one] = limits[one.role]
-    found = engine.each(asked, lambda machine: [*_refusals(topology, machine, asked[machine])])
-    if refusals := [line for lines in found.values() for line in lines]:
+    for container in topology.containers:
+        machine = topology.machine(container.node)
+        instance = observed.containers.get(container.name)
+        changes = not instance or instance.definition != desired.definitions[container.name]
+        if changes and container.role in limits and machine.name not in observed.health.silent:
+            asked.setdefault(machine, {})[container] = limits[container.role]
+    by_machine = engine.each(asked, lambda machine: [*_refusals(topology, machine, asked[machine])])
+    if refusals := [line for lines in by_machine.values() for line in lines]:
         raise CitadelleError("\n".join([*refusals, "Rien n'a été arrêté."]))
 
 

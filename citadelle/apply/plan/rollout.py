@@ -111,11 +111,13 @@ def _may_move_vip(topology: Topology, node: str, names: tuple[str, ...]) -> bool
 
 def outdated(desired: Desired, observed: Observed) -> dict[str, str]:
     """Map each container that must be replaced or restarted to the reason, in French."""
-    return {
-        container.name: reason
-        for container in desired.topology.containers
-        if container.name in observed.containers and (reason := _why(desired, observed, container))
-    }
+    reasons = {}
+    for container in desired.topology.containers:
+        if container.name not in observed.containers:
+            continue
+        if reason := _why(desired, observed, container):
+            reasons[container.name] = reason
+    return reasons
 
 
 def new_image(desired: Desired, observed: Observed, name: str) -> Change | None:
@@ -123,7 +125,8 @@ def new_image(desired: Desired, observed: Observed, name: str) -> Change | None:
     if name not in observed.containers:
         return None
     image = observed.containers[name].image
-    stage, tag = stage_of(image), tag_of(image)
+    stage = stage_of(image)
+    tag = tag_of(image)
     suffix = desired.environment["PG_SUFFIX"] if stage == "pg" else ""
     wanted = desired.environment[compose.TAG_VARIABLES.get(stage, compose.SET_TAG)] + suffix
     return Change("image", tag, wanted) if tag != wanted else None

@@ -103,8 +103,9 @@ def _asks_for_more(cluster: Cluster, observed: Observed, wanted: WalLimits, node
 def _in_force(wanted: WalLimits, servers: Iterable[Server]) -> Iterator[int]:
     """Yield the most WAL that each running node may now keep, in MiB."""
     for server in servers:
-        raw = {name: one.raw for name, one in server.settings.items()}
-        queue, slot = QUEUE.search(raw["archive_command"]), int(raw["max_slot_wal_keep_size"])
+        raw = {name: setting.raw for name, setting in server.settings.items()}
+        queue = QUEUE.search(raw["archive_command"])
+        slot = int(raw["max_slot_wal_keep_size"])
         yield WalLimits(
             int(raw["max_wal_size"]),
             slot if slot >= 0 else wanted.max_slot_wal_keep_size,  # -1 means no limit

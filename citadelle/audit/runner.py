@@ -95,11 +95,12 @@ def run(cluster: Cluster) -> Report:
     containers.require_running(cluster)
     exemptions = reviewed.exemptions(cluster.home.path, several=cluster.topology.several)
     now = datetime.now(UTC)
-    cluster, steps = fresh(cluster), Steps()
+    cluster = fresh(cluster)
+    steps = Steps()
     verdicts = _verdicts(cluster, exemptions, now.date(), steps)
     with steps.step("Versions"):
-        found = versions.all_reported(cluster)
-    return report(cluster.topology, verdicts, found, exemptions, now)
+        reported = versions.all_reported(cluster)
+    return report(cluster.topology, verdicts, reported, exemptions, now)
 
 
 def _verdicts(cluster: Cluster, exemptions: Exemptions, today: date, steps: Steps) -> list[Verdict]:
@@ -111,17 +112,18 @@ def _verdicts(cluster: Cluster, exemptions: Exemptions, today: date, steps: Step
     def area(name: str, controls: Sequence[Control]) -> list[Verdict]:
         return [run_control(name, control, cluster, exemptions, today) for control in controls]
 
-    pool, found = ThreadPoolExecutor(AT_ONCE), list[Verdict]()
+    pool = ThreadPoolExecutor(AT_ONCE)
+    verdicts: list[Verdict] = []
     try:
         # Start from the end, because the search for secrets is there and takes longest.
         pending = {name: pool.submit(area, name, rows) for name, rows in reversed(AREAS)}
         count = sum(len(controls) for _, controls in AREAS)
         with steps.step(f"{count} contrôles en {len(AREAS)} domaines, plusieurs à la fois"):
             for name, _ in AREAS:
-                found += pending[name].result()
+                verdicts += pending[name].result()
     finally:
         pool.shutdown(cancel_futures=True)
-    return found
+    return verdicts
 
 
 def report(
@@ -165,9 +167,15 @@ def run_control(
 def _verdict(
     area: str, control: Control, cluster: Cluster, state: State, finding: Finding
 ) -> Verdict:
-    seen, command = masked(cluster, finding.seen), masked(cluster, finding.command)
-    row = (area, control.identifier, control.title, control.references)
-    return Verdict(*row, state, seen, command)
+    return Verdict(
+        area=area,
+        identifier=control.identifier,
+        title=control.title,
+        references=control.references,
+        state=state,
+        seen=masked(cluster, finding.seen),
+        command=masked(cluster, finding.command),
+    )
 
 
 def masked(cluster: Cluster, text: str) -> str:

@@ -234,9 +234,10 @@ def _put_aside(facts: Facts) -> Iterator[Advice]:
 
 def _drift(facts: Facts) -> Iterator[Advice]:
     for row in facts["drift"]:
-        if (one := row["drift"]).effect is not Effect.NONE or one.repair is Repair.UP:
-            urgency = Urgency.NOW if one.effect is Effect.CLOSES else Urgency.SOON
-            yield Advice(urgency, str(one), "Cela a été changé à la main.", one.remedy)
+        change = row["drift"]
+        if change.effect is not Effect.NONE or change.repair is Repair.UP:
+            urgency = Urgency.NOW if change.effect is Effect.CLOSES else Urgency.SOON
+            yield Advice(urgency, str(change), "Cela a été changé à la main.", change.remedy)
 
 
 def _stopped_archiving(facts: Facts) -> Iterator[Advice]:
@@ -508,9 +509,11 @@ def _session_needs(facts: Facts) -> Iterator[Advice]:
 def _serializable(facts: Facts) -> Iterator[Advice]:
     for row in facts["serializable"]:
         role, base = row["role"], row["base"]
-        who = (f"Rôle {role}" if role else "Tous les rôles") + f", base {base}" * bool(base)
-        target = f"ROLE {identifier(role) if role else 'ALL'}"
-        target += f" IN DATABASE {identifier(base)}" if base else ""
+        who = f"Rôle {role}" if role else "Tous les rôles"
+        target = f"ROLE {identifier(role)}" if role else "ROLE ALL"
+        if base:
+            who += f", base {base}"
+            target += f" IN DATABASE {identifier(base)}"
         yield Advice(
             Urgency.SOON,
             f"{who} : default_transaction_isolation vaut serializable",

@@ -42,7 +42,11 @@ CLIENT_PORT = re.compile(r"( - \S+):\d+$")
 SLOW = re.compile(r"duration: [\d.]+ ms  (?:statement|execute|plan)")
 AUDITED = f'"file_name":"{trail.SOURCE}"'.encode()
 OPTIONS = (
-    *("--format=jsonlog", "--extension=html", "--outfile=-", "--quiet", "--title=Citadelle (UTC)"),
+    "--format=jsonlog",
+    "--extension=html",
+    "--outfile=-",
+    "--quiet",
+    "--title=Citadelle (UTC)",
     # The SQL formatter would split the HTML entities.
     "--no-prettify",
 )

@@ -6,7 +6,6 @@ import re
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import partial
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -64,13 +63,18 @@ def closed_entries(cluster: Cluster, leader: str, paused: Collection[str]) -> li
 
     A refusal that concerns APP_USER alone does not count. The ``paused`` poolers get no query.
     """
-    points = [one for one in cluster.topology.endpoints if one.service in ("rw", "ro", "pooled")]
+    points = [
+        point for point in cluster.topology.endpoints if point.service in ("rw", "ro", "pooled")
+    ]
 
     def attempt(point: Endpoint) -> connect.Failure | None:
         # Only a query shows that a pooler still reaches PostgreSQL.
-        query = "SELECT 1" * (point.service == "pooled" and point.node not in paused)
-        once = partial(connect.attempt, cluster, point.service, at=point, query=query)
-        return once() and once()
+        query = "SELECT 1" if point.service == "pooled" and point.node not in paused else ""
+        failure = connect.attempt(cluster, point.service, at=point, query=query)
+        if failure:
+            # A single failure may be transient, so an endpoint is closed only if it fails twice.
+            failure = connect.attempt(cluster, point.service, at=point, query=query)
+        return failure
 
     with ThreadPoolExecutor(len(points)) as pool:
         failed = {at: why for at, why in zip(points, pool.map(attempt, points), strict=True) if why}
@@ -89,17 +93,17 @@ def closed_entries(cluster: Cluster, leader: str, paused: Collection[str]) -> li
 
 def what_clients_get(cluster: Cluster) -> str:
     """Try a write and a read as the application, and return the results in French."""
-    s = cluster.settings
+    settings = cluster.settings
     ways = {"pooled": "écriture par PgBouncer", "pooled_ro": "lecture par PgBouncer"}
-    if s.pooling != "strict":
+    if settings.pooling != "strict":
         ways |= {
-            "rw": f"écriture par {s.haproxy_rw_port}",
-            "ro": f"lecture par {s.haproxy_ro_port}",
+            "rw": f"écriture par {settings.haproxy_rw_port}",
+            "ro": f"lecture par {settings.haproxy_ro_port}",
         }
     with ThreadPoolExecutor(len(ways)) as pool:
         errors = pool.map(lambda service: connect.attempt(cluster, service), ways)
     results = (
-        f"{label} : {f'échec ({error})' if error else 'passe'}"
+        f"{label} : échec ({error})" if error else f"{label} : passe"
         for label, error in zip(ways.values(), errors, strict=True)
     )
-    return printable(f"Essai à l'instant, comme {s.app_user} : {' ; '.join(results)}.")
+    return printable(f"Essai à l'instant, comme {settings.app_user} : {' ; '.join(results)}.")

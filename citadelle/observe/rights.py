@@ -111,8 +111,18 @@ FIELD = re.compile(rf"(?:{NAME})(?:,(?:{NAME}))*")
 
 STEM = "droits"
 COLUMNS = (
-    *("compte", "attributs", "groupes", "fin du mot de passe (UTC)"),
-    *("base", "depuis", "objet", "schéma", "nom", "droits"),
+    # These describe the account.
+    "compte",
+    "attributs",
+    "groupes",
+    "fin du mot de passe (UTC)",
+    # These describe one of its privileges in a database.
+    "base",
+    "depuis",
+    "objet",
+    "schéma",
+    "nom",
+    "droits",
 )
 # A spreadsheet would convert these values: formulas, numbers, dates and booleans.
 CONVERTED = re.compile(
@@ -160,26 +170,26 @@ def review(
 
     ``on_database`` is called before each database.
     """
-    found = json.loads(run_sql(cluster.topology, leader, CLUSTER))
-    sources = _Sources(cluster, parse_hba(found["hba"]), _pooler_lines(cluster))
+    catalog = json.loads(run_sql(cluster.topology, leader, CLUSTER))
+    sources = _Sources(cluster, parse_hba(catalog["hba"]), _pooler_lines(cluster))
     run = every_database.on_node(cluster.topology, leader, CHECKPOINT_SECONDS)
     held: dict[str, dict[int, list[Right]]] = {}
     unread = []
-    for database in found["databases"]:
+    for database in catalog["databases"]:
         on_database(database)
         answers = every_database.read(run, DATABASE, [database])
         held |= {name: _rights(output) for name, output in answers.outputs.items()}
         unread += answers.unread
     accounts = []
-    for one in found["accounts"]:
-        everything = [Right(KINDS[0], "", "", EVERYTHING)] if "SUPERUSER" in one["powers"] else []
-        accesses = [
-            Access(database, [*dict.fromkeys(sources.of(one, database))], rights)
-            for database, own in held.items()
-            if (rights := everything or own.get(one["oid"]))
-        ]
-        until = one["until"] or ""
-        accounts.append(Account(one["name"], one["powers"], one["groups"], until, accesses))
+    for row in catalog["accounts"]:
+        everything = [Right(KINDS[0], "", "", EVERYTHING)] if "SUPERUSER" in row["powers"] else []
+        accesses = []
+        for database, by_account in held.items():
+            if rights := everything or by_account.get(row["oid"]):
+                origins = [*dict.fromkeys(sources.of(row, database))]
+                accesses.append(Access(database, origins, rights))
+        until = row["until"] or ""
+        accounts.append(Account(row["name"], row["powers"], row["groups"], until, accesses))
     return accounts, unread
 
 
@@ -320,12 +330,13 @@ def write(
     unread: Sequence[Unread] = (),
 ) -> list[Path]:
     """Write the review as HTML, JSON and CSV, and return the paths of the page and the CSV."""
-    bases = {access.database for one in accounts for access in one.accesses}
+    bases = {access.database for account in accounts for access in account.accesses}
     summary = f"{quantity(len(accounts), 'compte')}, {quantity(len(bases), 'base')}."
     summary = " ".join([summary, *map(str, unread)])
     head = pages.Head("revue des droits", datetime.now(UTC), None, summary, cluster)
     page = pages.render("observe/rights.html.j2", head, node=node, accounts=accounts)
-    files.replace(sheet := folder / f"{STEM}.csv", as_csv(accounts))
+    sheet = folder / f"{STEM}.csv"
+    files.replace(sheet, as_csv(accounts))
     return [pages.write(folder, STEM, page, [*map(asdict, accounts)]), sheet]
 
 

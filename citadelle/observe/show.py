@@ -36,14 +36,15 @@ from citadelle.observe.snapshot import Status
 POSTGRESQL = re.compile(r'(?P<name>(\S+ +\| )?)(?P<entry>\{"timestamp":.*\})', re.DOTALL)
 
 
-def issued(found: Sequence[pki.Issued], *, detail: bool) -> Iterator[str]:
+def issued(certificates: Sequence[pki.Issued], *, detail: bool) -> Iterator[str]:
     """Yield which certificates were issued and why, by plane or, with ``detail``, one by one."""
     if detail:
-        yield from (f"{certificate.file} ({certificate.reason})" for certificate in found)
+        yield from (f"{certificate.file} ({certificate.reason})" for certificate in certificates)
         return
-    for plane, group in groupby(found, lambda certificate: certificate.plane):
+    for plane, group in groupby(certificates, lambda certificate: certificate.plane):
         reasons = Counter(certificate.reason for certificate in group)
-        yield f"autorité {plane} : {', '.join(f'{n} × {reason}' for reason, n in reasons.items())}"
+        counts = ", ".join(f"{number} × {reason}" for reason, number in reasons.items())
+        yield f"autorité {plane} : {counts}"
 
 
 def certificates(rows: Sequence[pki.Row], *, detail: bool) -> Table:
@@ -72,20 +73,20 @@ def psql_arguments(topology: Topology, path: str, database: str = "", user: str 
 
     The database defaults to APP_DATABASE, and the user to the database's owner.
     """
-    s = topology.settings
-    owner = s.databases[database := declared_database(s, database)]
-    ports = {"rw": s.haproxy_rw_port, "ro": s.haproxy_ro_port}
+    settings = topology.settings
+    database = declared_database(settings, database)
+    owner = settings.databases[database]
+    ports = {"rw": settings.haproxy_rw_port, "ro": settings.haproxy_ro_port}
     pooled = {f"pooled{suffix}": quoting.entry(database, suffix) for suffix in quoting.ENTRIES}
     if path not in (*ports, *pooled):
         known = ", ".join((*pooled, *ports))
         raise CitadelleError(f"Chemin inconnu : {path} ({known} ou superuser).")
-    hosts, port = (
-        (topology.pgbouncer, s.pgbouncer_port)
-        if path in pooled
-        else (topology.haproxy, ports[path])
-    )
+    if path in pooled:
+        hosts, port = topology.pgbouncer, settings.pgbouncer_port
+    else:
+        hosts, port = topology.haproxy, ports[path]
     database = quoting.conninfo(pooled.get(path, database))
-    limits = timeouts.of_clients(s, bulk=True).libpq  # a script may hold a long COPY
+    limits = timeouts.of_clients(settings, bulk=True).libpq  # a script may hold a long COPY
     options = " ".join(f"{name}={value}" for name, value in limits.items())
     return [
         f"--host={','.join(topology.present(hosts) or hosts)}",
@@ -173,31 +174,31 @@ def _address(topology: Topology, node: str, network: str) -> str:
 
 
 def _remarks(status: Status) -> list[str]:
-    found = [_promotable(status), _fast_failover(status), *_last_failover(status)]
+    remarks = [_promotable(status), _fast_failover(status), *_last_failover(status)]
     if address := status.topology.vip:
         holders = ", ".join(status.vip_holders) or "aucune machine joignable"
-        found.append(f"Adresse virtuelle {address} : portée par {holders}.")
+        remarks.append(f"Adresse virtuelle {address} : portée par {holders}.")
     if target := status.better_etcd_leader:
-        found.append(f"Leader etcd mal placé, {target} conviendrait mieux : « invoke up ».")
+        remarks.append(f"Leader etcd mal placé, {target} conviendrait mieux : « invoke up ».")
     if left := status.unstarted:
-        found.append(f"Docker n'a pas su relancer {', '.join(left)} : « invoke start ».")
+        remarks.append(f"Docker n'a pas su relancer {', '.join(left)} : « invoke start ».")
     if day := status.packages:
         days = (freshness.today() - day).days
-        found.append(f"Images : corrections de Debian jusqu'au {day:%d/%m/%Y} ({days} j).")
+        remarks.append(f"Images : corrections de Debian jusqu'au {day:%d/%m/%Y} ({days} j).")
         if status.testing and status.testing < day:
-            found.append(
+            remarks.append(
                 "Debian testing (etcd, PgBouncer, pgBackRest) : jusqu'au "
                 f"{status.testing:%d/%m/%Y} seulement, car son index avait expiré."
             )
     if status.saved and status.saved.backups:
-        found.append(backups.summary(status.saved))
-    if status.saved and status.saved.branches and (strays := status.saved.branches.strays):
-        found.append(
-            f"Branche étrangère au dépôt, ignorée : timeline {', '.join(map(str, strays))}."
-        )
-    pages = (e for e in status.topology.endpoints if e.service == "watch")
-    found += (f"En direct : {e.page} (docs/supervision.md)." for e in pages)
-    return found
+        remarks.append(backups.summary(status.saved))
+    if status.saved and status.saved.branches and status.saved.branches.strays:
+        timelines = ", ".join(map(str, status.saved.branches.strays))
+        remarks.append(f"Branche étrangère au dépôt, ignorée : timeline {timelines}.")
+    for endpoint in status.topology.endpoints:
+        if endpoint.service == "watch":
+            remarks.append(f"En direct : {endpoint.page} (docs/supervision.md).")
+    return remarks
 
 
 def _promotable(status: Status) -> str:

@@ -88,7 +88,7 @@ def observe(
 ) -> Status:
     """Collect the full status; the caller may have run `health`, and started `drift.of_running`."""
     seen = seen or health(cluster)
-    balancers = [b for b in cluster.haproxy if seen.containers[b] == "healthy"]
+    balancers = [balancer for balancer in cluster.haproxy if seen.containers[balancer] == "healthy"]
     running = [name for name, word in seen.containers.items() if word == "healthy"]
     with ThreadPoolExecutor(READERS) as pool:
         kept = pool.submit(repository.observe, cluster.topology, seen.leader)
@@ -102,7 +102,9 @@ def observe(
         imports = pool.submit(_stalled_imports, cluster, seen.leader)
         crowded = list(_refused_connections(cluster, balancers))
         holders = vip.holders(cluster.topology, seen.containers)
-    saved, runtime, (refused, expiring) = kept.result(), changed.result(), accounts.result()
+    saved = kept.result()
+    runtime = changed.result()
+    refused, expiring = accounts.result()
     try:
         keys = etcd.read_keys(cluster)
         causes = [*diagnosis.causes(cluster.topology, keys)]
@@ -117,7 +119,7 @@ def observe(
         address_problems = [Problem(ProblemKind.VIRTUAL_ADDRESS, text)]
     else:
         address_problems = []
-    found = replace(
+    status = replace(
         seen,
         seconds=seconds.result(),
         crowded=crowded,
@@ -166,12 +168,13 @@ def observe(
             *site_authorities.problems(cluster).values(),
         ],
     )
-    if seen.leader and (cut := [*_cut_from_primary(runtime, seen.leader)]):
-        return replace(found, closed_entries=cut)
-    if found.problems() or not seen.leader:  # a closed endpoint would only be their symptom
-        return found
+    cut = [*_cut_from_primary(runtime, seen.leader)] if seen.leader else []
+    if cut:
+        return replace(status, closed_entries=cut)
+    if status.problems() or not seen.leader:  # a closed endpoint would only be their symptom
+        return status
     paused = [pooler.name for pooler in runtime.poolers if pooler.paused]
-    return replace(found, closed_entries=probe.closed_entries(cluster, seen.leader, paused))
+    return replace(status, closed_entries=probe.closed_entries(cluster, seen.leader, paused))
 
 
 def _stalled_imports(cluster: Cluster, leader: str | None) -> list[str]:
@@ -204,7 +207,9 @@ def _refusals(cluster: Cluster, poolers: Iterable[str], leader: str | None) -> I
         if not pgbouncer.listens(cluster.topology, pooler):
             text = f"{pooler} : son port est fermé (« invoke restart {pooler} »)"
             yield Problem(ProblemKind.POOLER_CLOSED, text, pooler)
-        elif leader and (reason := connect.pooler_refusal(cluster, pooler)):
+            continue
+        reason = connect.pooler_refusal(cluster, pooler) if leader else None
+        if reason:
             text = f"{pooler} : l'application n'entre pas ({reason})"
             yield Problem(ProblemKind.POOLER_REFUSES_LOGIN, text, pooler)
 
@@ -212,7 +217,8 @@ def _refusals(cluster: Cluster, poolers: Iterable[str], leader: str | None) -> I
 def _cut_from_primary(runtime: drift.Runtime, leader: str) -> Iterator[str]:
     """Yield the load balancers that have given up connecting to the primary."""
     for proxy in runtime.proxies:
-        if (result := proxy.unreached(leader)) and proxy.is_down(leader):
+        result = proxy.unreached(leader)
+        if result and proxy.is_down(leader):
             yield (
                 f"{proxy.name} ne joint pas le primaire {leader} (contrôle de santé : {result}) : "
                 "vérifiez le pare-feu et le réseau entre eux (docs/flux.md)"
@@ -222,7 +228,8 @@ def _cut_from_primary(runtime: drift.Runtime, leader: str) -> Iterator[str]:
 def _paused_databases(runtime: drift.Runtime) -> Iterator[str]:
     """Yield a warning for each pooler that a command is pausing; another pause is drift."""
     for pooler in runtime.poolers:
-        if pooler.held and (names := pooler.paused):
+        if pooler.held and pooler.paused:
+            names = pooler.paused
             more = f" (et {quantity(len(names) - 1, 'autre')})" if len(names) > 1 else ""
             yield (
                 f"{pooler.name} : la base {names[0]}{more} est en pause, ses clients attendent la "

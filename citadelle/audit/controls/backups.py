@@ -70,15 +70,21 @@ def _restore_drill(cluster: Cluster) -> Finding:
 
 
 def _key_age(cluster: Cluster) -> Finding:
-    found, command = _repository(cluster), "invoke backup.list --json"
-    if found is None:
+    stored = _repository(cluster)
+    command = "invoke backup.list --json"
+    if stored is None:
         return conclude([NO_REPOSITORY], "", command)
-    # The first key carries no date. It is at least as old as the repository and its backups.
-    now, drawn = datetime.now(UTC), backup_keys.created(found.stanza)
-    days = (now - (drawn or min([found.since or now, *(b.start for b in found.backups)]))).days
-    age = f"la clé du dépôt {found.stanza} a {days} j{'' if drawn else ' au moins'}"
+    now = datetime.now(UTC)
+    if created := backup_keys.created(stored.stanza):
+        days = (now - created).days
+        age = f"la clé du dépôt {stored.stanza} a {days} j"
+    else:
+        # The first key carries no date. It is at least as old as the repository and its backups.
+        dates = [stored.since or now, *(backup.start for backup in stored.backups)]
+        days = (now - min(dates)).days
+        age = f"la clé du dépôt {stored.stanza} a {days} j au moins"
     faults = [f"{age} : {keys.ROTATE}"] if days > KEY_DAYS else []
-    return conclude([*faults, *keys.warnings(cluster, found)], age, command)
+    return conclude([*faults, *keys.warnings(cluster, stored)], age, command)
 
 
 CONTROLS = (

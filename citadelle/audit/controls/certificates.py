@@ -146,12 +146,15 @@ def _site_authority(cluster: Cluster) -> Finding:
         home, [(plane, AUTHORITY) for plane in ("server", "admin")]
     ).values()
     signers = set()
-    for one in folders(home):
-        trusted, signed = one.read(ANCHORS), one.signed(one.read(SERVED))
-        signers |= {f"{one.plane} sous « {policy.subject(c[-1])} »" for c in signed.values()}
+    for folder in folders(home):
+        trusted = folder.read(ANCHORS)
+        signed = folder.signed(folder.read(SERVED))
+        signers |= {
+            f"{folder.plane} sous « {policy.subject(chain[-1])} »" for chain in signed.values()
+        }
         faults += [
-            f"{one.plane} : « {policy.subject(extra)} » reconnu sans servir (« invoke up »)"
-            for extra in {*trusted} - {*anchors.needed(one, signed, trusted)}
+            f"{folder.plane} : « {policy.subject(extra)} » reconnu sans servir (« invoke up »)"
+            for extra in {*trusted} - {*anchors.needed(folder, signed, trusted)}
         ]
     good = f"{', '.join(sorted(signers))} : chaînes vérifiées, racine inconnue des composants"
     return conclude(faults, good if signers else "aucune : Citadelle signe tout", CHECK)

@@ -194,8 +194,13 @@ def _without_certificate(cluster: Cluster) -> Finding:
 
 def _client_certificates(topology: Topology) -> list[ClientCert]:
     """Return a valid client certificate for each listener that requires one."""
-    listeners = (one for one in listeners_of(topology) if one.client_auth is ClientAuth.REQUIRED)
-    return [shown for listener in listeners if (shown := probes.client_cert(topology, listener))]
+    shown = []
+    for listener in listeners_of(topology):
+        if listener.client_auth is not ClientAuth.REQUIRED:
+            continue
+        if certificate := probes.client_cert(topology, listener):
+            shown.append(certificate)
+    return shown
 
 
 def _other_planes(cluster: Cluster) -> Finding:
@@ -224,15 +229,16 @@ def _not_refused(contexts: dict[TlsEndpoint, ssl.SSLContext], reasons: str) -> I
 
 
 def _served_certificates(cluster: Cluster) -> Finding:
-    inventory = {
-        (spec.plane, spec.name): leaf.public_bytes(Encoding.DER)
-        for spec in certificates(cluster.topology)
-        for leaf in chains.parse(folder.delivered(cluster.home, spec)[0])[:1]
-    }
+    inventory = {}
+    for spec in certificates(cluster.topology):
+        chain = chains.parse(folder.delivered(cluster.home, spec)[0])
+        if chain:
+            inventory[spec.plane, spec.name] = chain[0].public_bytes(Encoding.DER)
 
     def faults() -> Iterator[str]:
         for endpoint in _all(cluster):
-            listener, served = endpoint.listener, _negotiated(cluster, endpoint)[2]
+            listener = endpoint.listener
+            served = _negotiated(cluster, endpoint)[2]
             wanted = [
                 (listener.server_plane, name)
                 for name in listener.server_certificates(cluster.topology, endpoint.place.node)

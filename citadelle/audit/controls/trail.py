@@ -41,10 +41,10 @@ TRIGGER_ENABLED = (
 LOG = "/var/log/citadelle"
 # A keeper renews each `sent` every 10 s, if the collector has all that it sent. It can only keep
 # what a container writes to a spool that it may read and free.
-FRESH = (
-    *("find", LOG, kept_logs.JOURNAL, kept_logs.SPOOL, "-type", "f"),
-    *("(", "-name", "sent", "-mmin", "-1", "-o", "-name", "output", "-writable", ")"),
-)
+LOG_FILES = ("find", LOG, kept_logs.JOURNAL, kept_logs.SPOOL, "-type", "f")
+RECENTLY_SENT = ("-name", "sent", "-mmin", "-1")
+WRITABLE_SPOOL = ("-name", "output", "-writable")
+FRESH = (*LOG_FILES, "(", *RECENTLY_SENT, "-o", *WRITABLE_SPOOL, ")")
 
 
 def _classes(cluster: Cluster) -> Finding:
@@ -84,12 +84,14 @@ def forwarded(cluster: Cluster) -> Finding:
     topology, account = cluster.topology, str(UID[Role.LOG])
 
     def faults(node: str) -> Iterator[str]:
-        found = engine.execute(topology.container(f"{node}-log"), *FRESH, user=account).split()
+        fresh = engine.execute(topology.container(f"{node}-log"), *FRESH, user=account).split()
         sources = kept_logs.sources(topology, node)
-        if lost := [n for n in sources if f"{kept_logs.SPOOL}/{n}/output" not in found]:
+        if lost := [name for name in sources if f"{kept_logs.SPOOL}/{name}/output" not in fresh]:
             yield f"journal pas gardé : {', '.join(lost)} (« invoke logs --node {lost[0]} »)"
-        places = [f"{kept_logs.JOURNAL}/{name}" for name in sources] + [LOG] * (node in cluster.pg)
-        if any(f"{place}/sent" not in found for place in places):
+        places = [f"{kept_logs.JOURNAL}/{name}" for name in sources]
+        if node in cluster.pg:
+            places.append(LOG)
+        if any(f"{place}/sent" not in fresh for place in places):
             yield f"le collecteur ne reçoit pas son journal (« invoke logs --node {node}-log »)"
 
     command = inside_command(cluster, f"{cluster.pg[0]}-log", *FRESH, user=account)

@@ -25,7 +25,8 @@ PUBLISHED, OUTGOING = "front", "out"
 ANSWER_SECONDS = 2
 # An outside host is likely to accept or refuse these ports: DNS, HTTPS and HTTP.
 OUTSIDE_PORTS = (53, 443, 80)
-ROUTES, RESOLVERS = Path("/proc/net/route"), Path("/etc/resolv.conf")
+ROUTES = Path("/proc/net/route")
+RESOLVERS = Path("/etc/resolv.conf")
 # Nothing listens on this port of the host's own address (tcpmux, RFC 1078).
 REFUSED_PORT = 1
 # bash prints one of these errors when a connection did not leave the host (errno(3)).

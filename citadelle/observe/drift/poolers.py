@@ -27,7 +27,9 @@ READ = shell.load(
 READ_SECONDS = 10
 # docker/pgbouncer/pools.py sets these according to demand, and cpu.py the last one.
 SELF_TUNED = (
-    *("default_pool_size", "max_db_connections", "server_idle_timeout"),
+    "default_pool_size",
+    "max_db_connections",
+    "server_idle_timeout",
     "max_user_connections",
 )
 # These decide who may log in, what is encrypted or logged, and what a client leaves behind.

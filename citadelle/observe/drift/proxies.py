@@ -117,13 +117,18 @@ class Proxy:
         blocks: bool = True,
     ) -> RouteDrift:
         found, declared, undo = values
-        blocks &= proxy not in SIDE_PROXIES
+        if proxy in SIDE_PROXIES:
+            blocks = False
         reader = proxy in READ_BACKENDS or proxy.startswith("ro_")
         writer = proxy in (haproxy.READ_WRITE, "check_rw") or proxy.startswith("rw_")
         # The loss of one replica closes nothing while another serves the reads.
         spared = reader and bool(node) and self._has_reader()
         return RouteDrift(
-            *("haproxy", self.name, attribute, found, declared),
+            kind="haproxy",
+            name=self.name,
+            attribute=attribute,
+            found=found,
+            declared=declared,
             effect=Effect.CLOSES if blocks and not spared else Effect.NARROWS,
             repair=Repair.ON_REQUEST if undo else Repair.MANUAL,
             undo=undo or f"« invoke restart {self.pod or self.name} » le rouvre",

@@ -75,6 +75,10 @@ BLOCKED_BY: Mapping[Step, tuple[Kind, ...]] = {
 }
 # A takeover does not block these steps on the surviving nodes, while the lost site is absent.
 WITHOUT_LOST_SITE = (
-    *(Step.START, Step.APPLY, Step.RESTORE),
-    *(Step.RESTART_NODE, Step.ADD_NODE, Step.REBUILD_NODE),
+    Step.START,
+    Step.APPLY,
+    Step.RESTORE,
+    Step.RESTART_NODE,
+    Step.ADD_NODE,
+    Step.REBUILD_NODE,
 )

@@ -64,7 +64,8 @@ def read(cluster: Cluster) -> Maintenance | None:
 
 def write(cluster: Cluster, state: Maintenance | None) -> None:
     """Record a maintenance, or remove the record when ``state`` is None."""
-    client, key = etcd.as_root(cluster), etcd.key_of(KEY)
+    client = etcd.as_root(cluster)
+    key = etcd.key_of(KEY)
     if state is None:
         client.call("/kv/deleterange", key)
     else:

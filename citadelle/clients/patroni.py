@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 import httpx
 
@@ -37,6 +37,48 @@ class PatroniState(StrEnum):
     RUNNING = "running"
     STREAMING = "streaming"
     IN_ARCHIVE_RECOVERY = "in archive recovery"
+
+
+class Tags(TypedDict, total=False):
+    """The tags with which a node runs."""
+
+    nofailover: bool
+    # A node without it, or with 0, is never a synchronous standby.
+    sync_priority: int
+
+
+class MemberRow(TypedDict):
+    """One member in GET /cluster, unchanged: unlike `Member`, it keeps "in archive recovery"."""
+
+    name: str
+    role: str
+    state: str
+    timeline: NotRequired[int]
+    # The bytes that a replica has yet to receive and to replay, or "unknown".
+    lag: NotRequired[int | str]
+    replay_lag: NotRequired[int | str]
+    tags: NotRequired[Tags]
+
+
+class ClusterView(TypedDict, total=False):
+    """The answer to GET /cluster, which a node derives from the keys in etcd."""
+
+    members: list[MemberRow]
+    pause: bool
+    scheduled_switchover: dict[str, str]
+
+
+class NodeStatus(TypedDict, total=False):
+    """The answer to GET /patroni and to the health checks, which describes the node itself."""
+
+    role: str
+    state: str
+    replication_state: str
+    timeline: int
+    server_version: int
+    postmaster_start_time: str
+    pending_restart: bool
+    tags: Tags
 
 
 @dataclass(frozen=True)
@@ -93,24 +135,36 @@ class Patroni:
         """Return the members, and whether maintenance mode (no automatic failover) is on."""
         for node in self.topology.pg:
             try:
-                found = self.request(node, "GET", "/cluster").json()
-                return [_member(row) for row in found["members"]], bool(found.get("pause"))
+                view = self.cluster_view(node)
+                return [_member(row) for row in view["members"]], bool(view.get("pause"))
             except (httpx.HTTPError, KeyError, ValueError):
                 continue
         return [], False
+
+    def cluster_view(self, node: str) -> ClusterView:
+        """Return the cluster as one node sees it, or raise httpx.HTTPError or ValueError."""
+        view: ClusterView = self.request(node, "GET", "/cluster").json()
+        return view
+
+    def member_rows(self, node: str) -> list[MemberRow]:
+        """Return the members as one node sees them, or an empty list if it does not answer."""
+        try:
+            return self.cluster_view(node).get("members", [])
+        except (httpx.HTTPError, ValueError):
+            return []
 
     def major(self) -> str | None:
         """Return the running PostgreSQL major version, from the first node that reports it."""
         reported = (self.state(node).get("server_version") for node in self.topology.pg)
         return next((str(number // 10_000) for number in reported if number), None)
 
-    def state(self, node: str, path: str = "/patroni") -> dict[str, Any]:
+    def state(self, node: str, path: str = "/patroni") -> NodeStatus:
         """Return a node's own status, or an empty dictionary if it does not answer."""
         try:
-            found: dict[str, Any] = self.request(node, "GET", path).json()
+            status: NodeStatus = self.request(node, "GET", path).json()
         except (httpx.HTTPError, ValueError):
             return {}
-        return found
+        return status
 
     def damaged(self, node: str) -> bool:
         """Tell whether a node reports a page checksum failure."""
@@ -217,7 +271,7 @@ def _no_answer(node: str, error: Exception) -> CitadelleError:
     return CitadelleError(f"Patroni ({node}) ne répond pas ({error}) : relancez « invoke up ».")
 
 
-def _member(row: dict[str, Any]) -> Member:
+def _member(row: MemberRow) -> Member:
     state = row["state"]
     # Patroni reports this for any replica that has a restore_command and is not streaming.
     if state == PatroniState.IN_ARCHIVE_RECOVERY:

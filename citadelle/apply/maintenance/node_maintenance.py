@@ -43,16 +43,16 @@ def act(operation: OperationContext, action: Action) -> None:
 
 def allow_synchronous(cluster: Cluster, node: str, *, allowed: bool) -> None:
     """Allow or forbid a remote standby to be synchronous, and wait until Patroni shows it."""
-    engine.execute(
-        cluster.topology.container(node), *(["touch"] if allowed else ["rm", "-f"]), SYNC
-    )
+    command = ["touch", SYNC] if allowed else ["rm", "-f", SYNC]
+    engine.execute(cluster.topology.container(node), *command)
     patroni = Patroni(cluster)
 
     def missing() -> str | None:
-        rows = {row["name"]: row for row in patroni.state(node, "/cluster").get("members", ())}
+        rows = {row["name"]: row for row in patroni.member_rows(node)}
         if node not in rows:
             return "pas de réponse"
-        rank, role = rows[node].get("tags", {}).get("sync_priority"), rows[node]["role"]
+        rank = rows[node].get("tags", {}).get("sync_priority")
+        role = rows[node]["role"]
         if allowed:  # the primary hands over to a synchronous standby only
             ready = rank and any(row["role"] == PatroniRole.SYNC_STANDBY for row in rows.values())
             return None if ready else "pas encore candidat"

@@ -15,7 +15,6 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
-from typing import Any
 
 import httpx
 
@@ -31,7 +30,14 @@ from citadelle.base.progress import Steps, console, printable, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
-from citadelle.clients.patroni import Patroni, PatroniRole, PatroniState
+from citadelle.clients.patroni import (
+    ClusterView,
+    MemberRow,
+    NodeStatus,
+    Patroni,
+    PatroniRole,
+    PatroniState,
+)
 from citadelle.clients.pgbouncer import Database
 from citadelle.databases import every_database, slots
 from citadelle.model.cluster import Cluster
@@ -63,7 +69,7 @@ STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
 
 
 # Rows of Patroni's GET /cluster, by node.
-Members = Mapping[str, dict[str, Any]]
+Members = Mapping[str, MemberRow]
 
 SHOWN_TABLES, SHOWN_PAUSES = 20, 30
 # The databases that contain an init fork, which only UNLOGGED relations have.
@@ -200,7 +206,7 @@ def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECO
 
 def _missing_standby(patroni: Patroni, leader: str, wakes: Iterator[int]) -> str | None:
     """Return the state of each node as long as none is a synchronous standby, then None."""
-    if not (rows := patroni.state(leader, "/cluster").get("members")):
+    if not (rows := patroni.member_rows(leader)):
         return f"{leader} ne répond pas"
     if any(row["role"] == PatroniRole.SYNC_STANDBY for row in rows):
         return None
@@ -252,11 +258,12 @@ def _refused(problems: Sequence[str]) -> CitadelleError:
     return CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
 
 
-def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, Any], Members, str]:
+def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[ClusterView, Members, str]:
     """Return the result of `_poll_members`, after ending queries that delay the target's replay."""
     seen, members, chosen = _poll_members(cluster, leader, target)
-    row = members.get(chosen, {})
-    if cluster_problems(seen) or row.get("role") != PatroniRole.SYNC_STANDBY or _low_lag(row):
+    row = members.get(chosen)
+    is_synchronous = row is not None and row["role"] == PatroniRole.SYNC_STANDBY
+    if cluster_problems(seen) or not is_synchronous or _low_lag(members[chosen]):
         return seen, members, chosen
     console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
     engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
@@ -265,7 +272,7 @@ def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[dict[str, An
 
 def _poll_members(
     cluster: Cluster, leader: str, target: str, seconds: float = 0
-) -> tuple[dict[str, Any], Members, str]:
+) -> tuple[ClusterView, Members, str]:
     """Return Patroni's view, its members and the target, once that has caught up or on timeout."""
     # Patroni's positions date from its last HA loop, so a WAL segment that was switched since then
     # looks like lag. Each backup switches two.
@@ -275,19 +282,18 @@ def _poll_members(
         seen = _cluster(patroni, leader)
         members = {row["name"]: row for row in seen["members"]}
         chosen = target or choose(cluster.topology, members)
-        if _low_lag(members.get(chosen, {})) or time.monotonic() > deadline:
+        if chosen not in members or _low_lag(members[chosen]) or time.monotonic() > deadline:
             return seen, members, chosen
         time.sleep(waiting.POLL_SECONDS)  # until Patroni's next round
 
 
-def _cluster(patroni: Patroni, leader: str) -> dict[str, Any]:
+def _cluster(patroni: Patroni, leader: str) -> ClusterView:
     try:
-        found: dict[str, Any] = patroni.request(leader, "GET", "/cluster").json()
+        return patroni.cluster_view(leader)
     except (httpx.HTTPError, ValueError) as error:
         raise CitadelleError(
             f"{leader} ne répond plus ({error}) : voir « invoke status »."
         ) from None
-    return found
 
 
 def choose(topology: Topology, members: Members) -> str:
@@ -295,17 +301,19 @@ def choose(topology: Topology, members: Members) -> str:
 
     Patroni may still have a node that is being removed.
     """
-    ready = [n for n in topology.pg if members.get(n, {}).get("role") == PatroniRole.SYNC_STANDBY]
+    ready = [
+        n for n in topology.pg if n in members and members[n]["role"] == PatroniRole.SYNC_STANDBY
+    ]
     return min(ready, key=lambda n: (topology.is_remote(n), -topology.priority(n)), default="")
 
 
-def _low_lag(row: Mapping[str, Any]) -> bool:
+def _low_lag(row: MemberRow) -> bool:
     """Tell whether a node has almost nothing to receive or replay; an unknown lag is too much."""
-    lags = (row.get(key, 0) for key in ("lag", "replay_lag"))
+    lags = (row.get("lag", 0), row.get("replay_lag", 0))
     return all(isinstance(lag, int) and lag <= LAG_BYTES for lag in lags)
 
 
-def cluster_problems(seen: dict[str, Any]) -> list[str]:
+def cluster_problems(seen: ClusterView) -> list[str]:
     """Return what in Patroni's GET /cluster keeps it from switching over, in French."""
     problems = []
     if seen.get("pause"):
@@ -325,7 +333,7 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
         return [f"{node} est déjà le primaire"]
     row = members[node]
     tags = row.get("tags", {})
-    behind = (row.get(key, 0) for key in ("lag", "replay_lag"))
+    behind = (row.get("lag", 0), row.get("replay_lag", 0))
     lags = [size(lag) if isinstance(lag, int) else "? o" for lag in behind]
     found = {
         f"{node} n'est pas synchrone ({translate.role(row['role'])}) : des écritures acquittées "
@@ -374,7 +382,7 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
         )
     pool = ThreadPoolExecutor(1)
     order = pool.submit(patroni.switch_over, plan.leader, plan.target, ORDER_SECONDS)
-    state: dict[str, Any] = {}
+    state: NodeStatus = {}
 
     def missing() -> str | None:
         nonlocal state
@@ -400,7 +408,7 @@ def _refusal(order: Future[httpx.Response]) -> str:
     return f"{answer.status_code} {answer.text.strip()}"
 
 
-def _unpromoted(plan: SwitchoverPlan, state: dict[str, Any]) -> str | None:
+def _unpromoted(plan: SwitchoverPlan, state: NodeStatus) -> str | None:
     """Return the target's role and state until it serves as the primary, then None."""
     # /primary's status code is not enough: it is 200 once the lock is held, before the promotion.
     if state.get("role") == PatroniRole.PRIMARY and int(state.get("timeline") or 0) > plan.timeline:

@@ -30,6 +30,6 @@ def test_primary_is_woken_a_few_times_once_a_possible_standby_runs():
     patroni, wakes = Mock(), count()
 
     for state, expected in (("starting", 0), ("running", switchover.WAKES)):
-        patroni.state.return_value = {"members": [former | {"state": state}, remote]}
+        patroni.member_rows.return_value = [former | {"state": state}, remote]
         assert all(switchover._missing_standby(patroni, "pg2", wakes) for _ in range(20))
         assert patroni.wake.call_count == expected

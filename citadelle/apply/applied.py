@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from packaging.version import InvalidVersion, Version
 
@@ -59,6 +59,18 @@ CATCH_UP = (
 PULL = "Prenez ses fichiers : « git commit » et « git push » là-bas, « git pull » ici."
 
 
+class HistoryEntry(TypedDict):
+    """One applied change, as etcd stores it and as `plan --history --json` prints it."""
+
+    # The time is ISO 8601, in UTC.
+    when: str
+    who: str
+    # Each row has the fields of a `Change`.
+    changes: list[dict[str, str]]
+    # The fingerprint of the operator's key, if the site has a keyring.
+    key: NotRequired[str]
+
+
 @dataclass(frozen=True)
 class Record:
     """The inputs last applied, the history of changes (oldest first), and the files reloaded.
@@ -67,7 +79,7 @@ class Record:
     """
 
     inputs: Mapping[str, str]
-    history: Sequence[Mapping[str, Any]]
+    history: Sequence[HistoryEntry]
     reloaded: Mapping[str, float]
     # build/compose.env, for a workstation that has none.
     environment: Mapping[str, str]
@@ -248,13 +260,17 @@ def refuse_doubtful(cluster: Cluster, known: Record | None = None) -> None:
         raise CitadelleError("\n".join(new))
 
 
-def _entry(home: Home, changed: Sequence[Change]) -> dict[str, Any]:
-    account, operator = f"{getpass.getuser()}@{socket.gethostname()}", keyring.operator(home)
-    return {
-        "when": datetime.now(UTC).isoformat(timespec="seconds"),
-        "who": f"{operator} depuis {account}" if operator else account,
-        "changes": [vars(one) for one in changed],
-    } | ({"key": operator.fingerprint} if operator else {})
+def _entry(home: Home, changed: Sequence[Change]) -> HistoryEntry:
+    account = f"{getpass.getuser()}@{socket.gethostname()}"
+    operator = keyring.operator(home)
+    entry = HistoryEntry(
+        when=datetime.now(UTC).isoformat(timespec="seconds"),
+        who=f"{operator} depuis {account}" if operator else account,
+        changes=[vars(change) for change in changed],
+    )
+    if operator:
+        entry["key"] = operator.fingerprint
+    return entry
 
 
 def note_reloaded(cluster: Cluster, reloaded: Mapping[str, float]) -> None:
@@ -400,7 +416,7 @@ def _catch_up(home: Home) -> str:
     return PULL if keyring.exists(home) and home.path != ROOT else CATCH_UP
 
 
-def date_of(entry: Mapping[str, Any]) -> str:
+def date_of(entry: HistoryEntry) -> str:
     """Format the date of a history entry for the operator."""
     return f"{datetime.fromisoformat(entry['when']):%d/%m/%Y à %H:%M} UTC"
 

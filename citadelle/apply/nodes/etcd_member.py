@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
@@ -44,6 +44,16 @@ sed -i -e "s/^initial-cluster-state: .*/initial-cluster-state: $1/" \\
 
 # The target first catches up with the Raft log: one election timeout (config/etcd), on slow cores.
 TRANSFER_SECONDS = 10.0
+
+
+class ListedMember(TypedDict):
+    """One member in the quorum's own list. etcd leaves out the values that are empty or false."""
+
+    ID: str
+    peerURLs: list[str]
+    # A member has no name until it has started once.
+    name: NotRequired[str]
+    isLearner: NotRequired[bool]
 
 
 def root_client(cluster: Cluster, through: Sequence[str]) -> Etcd:
@@ -85,7 +95,7 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
     # Wipe only after the quorum has removed the member: until then its data may be needed.
     wipe(cluster, node)
     body = {"peerURLs": [peer_url(topology, node)], "isLearner": True}
-    own = _change_membership(client, node, "/cluster/member/add", body)["member"]["ID"]
+    learner: ListedMember = _change_membership(client, node, "/cluster/member/add", body)["member"]
     there = urls(client)
     present = [
         known for known in topology.etcd if known == node or peer_url(topology, known) in there
@@ -94,7 +104,7 @@ def replace(cluster: Cluster, node: str, client: Etcd) -> None:
     # Start the pause container first: on a lost site, it was stopped with the rest.
     engine.containers.start(namespace.owner(topology, node), container)
     wait_until(
-        lambda: _unpromoted(client, own),
+        lambda: _unpromoted(client, learner["ID"]),
         f"{node} de retour dans le quorum",
         MEMBER_SECONDS,
         f"Voir « invoke logs --node {node} ».",
@@ -153,10 +163,10 @@ def _change_membership(
     return answers[-1]
 
 
-def members(client: Etcd) -> list[dict[str, Any]]:
+def members(client: Etcd) -> list[ListedMember]:
     """Return the quorum's own list of its members, learners included."""
-    found: list[dict[str, Any]] = client.call("/cluster/member/list", {})["members"]
-    return found
+    listed: list[ListedMember] = client.call("/cluster/member/list", {})["members"]
+    return listed
 
 
 def urls(client: Etcd) -> set[str]:

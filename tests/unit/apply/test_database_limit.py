@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.apply import executor
+from citadelle.apply import plan_checks
 from citadelle.base.errors import CitadelleError
 from citadelle.machines import preflight
 from citadelle.model.validation import catalog_rules
@@ -18,8 +18,8 @@ def test_only_a_cluster_without_data_is_refused(monkeypatch):
     cluster, nodes = factory.cluster(databases="databases: {labo: {}}"), {"pg1"}
     monkeypatch.setattr(catalog_rules, "MAX_DATABASES", 1)
     monkeypatch.setattr(preflight, "nodes_with_data", lambda _: nodes)
-    executor._check_declared(cluster, STOPPED)
+    plan_checks.check_declared(cluster, STOPPED)
 
     nodes.clear()
     with pytest.raises(CitadelleError, match="2 bases sont déclarées, pour 1"):
-        executor._check_declared(cluster, STOPPED)
+        plan_checks.check_declared(cluster, STOPPED)

@@ -1,0 +1,76 @@
+"""Refuse a plan that must not run, before anything is touched."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from citadelle.apply import (
+    applied,
+    backup_key,
+    ldap_check,
+    libraries,
+)
+from citadelle.apply.degraded import refusals
+from citadelle.apply.plan import engine_limits, planner, rollout, wal_room
+from citadelle.apply.plan.actions import Kind
+from citadelle.apply.plan.planner import Plan
+from citadelle.apply.plan.rollout import Scope
+from citadelle.base.errors import CitadelleError
+from citadelle.databases import declared
+from citadelle.deploy import site_authorities
+from citadelle.deploy.disk_checks import check as check_disks
+from citadelle.machines import dns, pooled_path, preflight
+from citadelle.model.cluster import Cluster
+from citadelle.model.validation import catalog_rules
+
+
+def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan:
+    """Return the plan with its causes and warnings; raise CitadelleError if it must not run."""
+    refusals.check(cluster, plan)
+    if not strays:
+        preflight.refuse_undeclared_nodes(cluster)
+    backup_key.check_plan(cluster, plan)
+    if not plan.online:
+        preflight.check(cluster, may_move=True)
+        dns.check(cluster)
+        check_disks(cluster)
+        engine_limits.check(plan.desired, plan.observed)
+        if record := plan.observed.record:
+            pooled_path.check(cluster.topology, record.inputs)
+    if plan.actions and not (plan.online and plan.observed.record):
+        applied.refuse_older(cluster)
+    elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):
+        raise CitadelleError(problem)
+    check_declared(cluster, plan)
+    _check_authorities(cluster, plan)
+    libraries.check_settings(cluster, plan.observed.record)
+    warnings = wal_room.check(cluster, plan.observed)
+    if ldap_check.settings_changed(plan):
+        ldap_check.check(cluster, plan)
+    behind = any(rollout.new_image(plan.desired, plan.observed, node) for node in cluster.pg)
+    if scope.node in cluster.pgbouncer and behind:
+        # PgBouncer relies on PostgreSQL's image to reset its sessions (docker/pgbouncer/image.ini).
+        raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
+    explained = planner.with_unlogged(cluster, planner.with_causes(cluster, plan, scope))
+    return replace(explained, warnings=warnings)
+
+
+def _check_authorities(cluster: Cluster, plan: Plan) -> None:
+    """Refuse a new CA file that cannot work; `status` reports one that is already in service."""
+    for variable, problem in site_authorities.problems(cluster).items():
+        new = any(site_authorities.FILES[variable][0] in one.files for one in plan.of(Kind.DELIVER))
+        if new if plan.observed.record else not preflight.nodes_with_data(cluster):
+            raise CitadelleError(problem)
+
+
+def check_declared(cluster: Cluster, plan: Plan) -> None:
+    """Refuse the databases, roles and settings that PostgreSQL could not take."""
+    for problem in catalog_rules.too_many(cluster.settings):
+        # A first start would create every database; on a running cluster, `declared.check` decides.
+        if not plan.online and not preflight.nodes_with_data(cluster):
+            raise CitadelleError(problem)
+    for problem in plan.observed.unstartable:
+        raise CitadelleError(problem)
+    if plan.observed.declarations and (leader := plan.observed.health.leader):
+        new = rollout.new_image(plan.desired, plan.observed, leader)
+        declared.check(cluster.topology, leader, new_image=bool(new))

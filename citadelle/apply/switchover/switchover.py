@@ -8,9 +8,8 @@ not replicated, so the operator is warned of those that will be emptied.
 
 from __future__ import annotations
 
-import json
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
@@ -19,36 +18,41 @@ from itertools import count
 import httpx
 
 from citadelle.apply.nodes import etcd_member
-from citadelle.apply.switchover import pause
+from citadelle.apply.switchover import candidate, pause
 from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import Pause
-from citadelle.base import progress, waiting
+from citadelle.apply.switchover.unlogged import unlogged_warning
+from citadelle.base import progress
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
-from citadelle.base.numbers import decimal, quantity, size
-from citadelle.base.progress import Steps, console, printable, warn
+from citadelle.base.numbers import decimal
+from citadelle.base.progress import Steps, console, warn
 from citadelle.base.waiting import wait_until
-from citadelle.clients import engine, etcd, haproxy, pgbackrest, pgbouncer, postgres
+from citadelle.clients import etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import (
-    ClusterView,
-    MemberRow,
     NodeStatus,
     Patroni,
     PatroniRole,
     PatroniState,
 )
 from citadelle.clients.pgbouncer import Database
-from citadelle.databases import every_database, slots
+from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import disks, routes, snapshot, translate
 
-# What a synchronous standby may still have to replay: less than a second of work.
-LAG_BYTES = 16 * 1024 * 1024
-# For REPLAY_SECONDS after this file is touched, the monitor ends the queries that hold back replay
-# (docker/monitor/readers.py).
-END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
+__all__ = [
+    "Switchover",
+    "SwitchoverPlan",
+    "await_preferred",
+    "checkpoint",
+    "prepare",
+    "run",
+    "show",
+    "unlogged_warning",
+]
+
 # A checkpoint this quick leaves little for the next one. Under heavy writes, try this many.
 QUICK_SECONDS, CHECKPOINTS = 1.0, 4
 # Patroni answers when the switchover is over, within 20 s (poll_failover_result in its api.py).
@@ -68,22 +72,7 @@ WAKES = 4
 STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
 
 
-# Rows of Patroni's GET /cluster, by node.
-Members = Mapping[str, MemberRow]
-
-SHOWN_TABLES, SHOWN_PAUSES = 20, 30
-# The databases that contain an init fork, which only UNLOGGED relations have.
-UNLOGGED_DATABASES = """
-SELECT coalesce(json_agg(datname ORDER BY datname), '[]') FROM pg_database
-WHERE datconnlimit <> -2
-  AND EXISTS (SELECT FROM pg_ls_dir('base/' || oid, true, false) AS f WHERE f LIKE '%\\_init');
-"""
-# A table is judged by its file's size, which takes no lock and runs no application function.
-UNLOGGED_TABLES = """
-SELECT coalesce(json_agg(oid::regclass::text ORDER BY relname), '[]') FROM pg_class
-WHERE CASE WHEN relpersistence = 'u' AND relkind = 'r'
-  THEN (pg_stat_file(pg_relation_filepath(oid), true)).size > 0 END;
-"""
+SHOWN_PAUSES = 30
 
 
 @dataclass(frozen=True)
@@ -235,13 +224,15 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
             # A standby that was set aside must first be well for a while (docs/centres.md).
             is_excluded = etcd.read_keys(cluster).json(f"health/{leader}").get("excluded")
             await_preferred(cluster, leader, STANDBY_SECONDS if is_excluded else RETURN_SECONDS)
-    seen, members, chosen = (_caught_up if end_readers else _poll_members)(cluster, leader, target)
-    problems = cluster_problems(seen) + etcd.alarms(cluster)
+    seen, members, chosen = (candidate.caught_up if end_readers else candidate.poll_members)(
+        cluster, leader, target
+    )
+    problems = candidate.cluster_problems(seen) + etcd.alarms(cluster)
     if chosen in cluster.pg and (
         patroni.damaged(chosen) or chosen in pgbackrest.damaged_nodes(cluster.topology)
     ):
         problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
-    problems += target_problems(cluster.topology, members, leader, chosen)
+    problems += candidate.target_problems(cluster.topology, members, leader, chosen)
     if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
         problems.append(wrong)
     if chosen in cluster.pg and chosen != leader:
@@ -258,102 +249,12 @@ def _refused(problems: Sequence[str]) -> CitadelleError:
     return CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
 
 
-def _caught_up(cluster: Cluster, leader: str, target: str) -> tuple[ClusterView, Members, str]:
-    """Return the result of `_poll_members`, after ending queries that delay the target's replay."""
-    seen, members, chosen = _poll_members(cluster, leader, target)
-    row = members.get(chosen)
-    is_synchronous = row is not None and row["role"] == PatroniRole.SYNC_STANDBY
-    if cluster_problems(seen) or not is_synchronous or _low_lag(members[chosen]):
-        return seen, members, chosen
-    console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
-    engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
-    return _poll_members(cluster, leader, target, REPLAY_SECONDS)
-
-
-def _poll_members(
-    cluster: Cluster, leader: str, target: str, seconds: float = 0
-) -> tuple[ClusterView, Members, str]:
-    """Return Patroni's view, its members and the target, once that has caught up or on timeout."""
-    # Patroni's positions date from its last HA loop, so a WAL segment that was switched since then
-    # looks like lag. Each backup switches two.
-    seconds = seconds or cluster.settings.patroni_loop_wait + 1
-    patroni, deadline = Patroni(cluster), time.monotonic() + seconds
-    while True:
-        seen = _cluster(patroni, leader)
-        members = {row["name"]: row for row in seen["members"]}
-        chosen = target or choose(cluster.topology, members)
-        if chosen not in members or _low_lag(members[chosen]) or time.monotonic() > deadline:
-            return seen, members, chosen
-        time.sleep(waiting.POLL_SECONDS)  # until Patroni's next round
-
-
-def _cluster(patroni: Patroni, leader: str) -> ClusterView:
-    try:
-        return patroni.cluster_view(leader)
-    except (httpx.HTTPError, ValueError) as error:
-        raise CitadelleError(
-            f"{leader} ne répond plus ({error}) : voir « invoke status »."
-        ) from None
-
-
-def choose(topology: Topology, members: Members) -> str:
-    """Return the best synchronous standby: preferred datacentre, then priority; "" if none.
-
-    Patroni may still have a node that is being removed.
-    """
-    ready = [
-        n for n in topology.pg if n in members and members[n]["role"] == PatroniRole.SYNC_STANDBY
-    ]
-    return min(ready, key=lambda n: (topology.is_remote(n), -topology.priority(n)), default="")
-
-
-def _low_lag(row: MemberRow) -> bool:
-    """Tell whether a node has almost nothing to receive or replay; an unknown lag is too much."""
-    lags = (row.get("lag", 0), row.get("replay_lag", 0))
-    return all(isinstance(lag, int) and lag <= LAG_BYTES for lag in lags)
-
-
-def cluster_problems(seen: ClusterView) -> list[str]:
-    """Return what in Patroni's GET /cluster keeps it from switching over, in French."""
-    problems = []
-    if seen.get("pause"):
-        problems.append("Patroni est en pause (« patronictl resume » d'abord)")
-    if seen.get("scheduled_switchover"):
-        problems.append("une bascule est déjà programmée (« patronictl flush » d'abord)")
-    return problems
-
-
-def target_problems(topology: Topology, members: Members, leader: str, node: str) -> list[str]:
-    """Return why this node must not be the next primary, in French."""
-    if not node:
-        return ["aucun réplica synchrone : lui seul a toutes les écritures acquittées"]
-    if node not in members:
-        return [f"{node} inconnu (nœuds : {', '.join(sorted(members))})"]
-    if node == leader:
-        return [f"{node} est déjà le primaire"]
-    row = members[node]
-    tags = row.get("tags", {})
-    behind = (row.get("lag", 0), row.get("replay_lag", 0))
-    lags = [size(lag) if isinstance(lag, int) else "? o" for lag in behind]
-    found = {
-        f"{node} n'est pas synchrone ({translate.role(row['role'])}) : des écritures acquittées "
-        "pourraient y manquer": row["role"] != PatroniRole.SYNC_STANDBY,
-        f"{node} ne réplique pas ({translate.state(row['state'])})": row["state"]
-        != PatroniState.STREAMING,
-        f"{node} est en retard : {lags[0]} à recevoir, {lags[1]} à rejouer (au plus "
-        f"{size(LAG_BYTES)})": not _low_lag(row),
-        f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
-        or bool(tags.get("nofailover")),
-    }
-    return [problem for problem, present in found.items() if present]
-
-
 def _ready(cluster: Cluster, plan: SwitchoverPlan) -> None:
     """Run checkpoints and check the target again, since the wait may have been long."""
     checkpoint(cluster.topology, (plan.leader, plan.target))
     leader, target = plan.leader, plan.target
-    _, members, _ = _caught_up(cluster, leader, target)
-    problems = target_problems(cluster.topology, members, leader, target)
+    _, members, _ = candidate.caught_up(cluster, leader, target)
+    problems = candidate.target_problems(cluster.topology, members, leader, target)
     problems += routes.to_new_primary(cluster.topology, target)
     if problems:
         raise _refused(problems)
@@ -446,21 +347,3 @@ def show(outcome: Switchover) -> None:
     console.print(f"Temps sans réplica synchrone : {decimal(outcome.without_standby)} s.")
     if outcome.problem:
         console.print(f"[red]✘[/] {outcome.problem}")
-
-
-def unlogged_warning(topology: Topology, leader: str) -> str:
-    """Name, in French, the UNLOGGED tables that a change of primary would empty, if any."""
-    try:
-        run = every_database.on_node(topology, leader)
-        having = json.loads(run(UNLOGGED_DATABASES, "postgres"))
-        answers = every_database.read(run, UNLOGGED_TABLES, having)
-    except CitadelleError:
-        return f"les tables UNLOGGED seront vidées ; {leader} n'a pas dit s'il en a"
-    found = [f"celles de la base {one.name} (non lue : {one.reason})" for one in answers.unread]
-    for name, tables in answers.outputs.items():
-        found += [f"{table} (base {name})" for table in json.loads(tables)]
-    more = (
-        f" et {quantity(len(found) - SHOWN_TABLES, 'autre')}" if len(found) > SHOWN_TABLES else ""
-    )
-    names = printable(", ".join(found[:SHOWN_TABLES]) + more)
-    return names and f"tables UNLOGGED vidées : {names} ; ALTER TABLE … SET LOGGED les garde"

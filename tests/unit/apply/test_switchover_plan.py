@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from citadelle.apply.switchover import switchover
-from citadelle.apply.switchover.switchover import LAG_BYTES, choose
+from citadelle.apply.switchover import candidate
+from citadelle.apply.switchover.candidate import LAG_BYTES, choose
 from citadelle.model.topology import Topology
 from tests.unit import factory
 
@@ -32,7 +32,7 @@ def members(**pg2: object) -> dict[str, dict[str, Any]]:
 
 def problems(node: str, topology: Topology = NEAR, **pg2: object) -> list[str]:
     """Return why this node is refused."""
-    return switchover.target_problems(topology, members(**pg2), LEADER, node)
+    return candidate.target_problems(topology, members(**pg2), LEADER, node)
 
 
 def test_ready_standby_is_accepted() -> None:
@@ -89,11 +89,11 @@ def test_wrong_target_is_refused(node: str, reason: str) -> None:
 @pytest.mark.parametrize("state", [{"pause": True}, {"scheduled_switchover": {"at": "demain"}}])
 def test_patroni_is_not_ready(state: dict[str, Any]) -> None:
     """A switchover is refused while Patroni is paused or has another one scheduled."""
-    assert len(switchover.cluster_problems(state)) == 1
+    assert len(candidate.cluster_problems(state)) == 1
 
 
 def test_patroni_is_ready() -> None:
-    assert switchover.cluster_problems({"members": []}) == []
+    assert candidate.cluster_problems({"members": []}) == []
 
 
 def test_synchronous_standby_is_chosen() -> None:

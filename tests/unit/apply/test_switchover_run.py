@@ -8,7 +8,7 @@ from typing import Any
 import httpx
 import pytest
 
-from citadelle.apply.switchover import switchover
+from citadelle.apply.switchover import candidate, switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -85,6 +85,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
         return ""
 
     monkeypatch.setattr(switchover, "Patroni", lambda *_: cluster)
+    monkeypatch.setattr(candidate, "Patroni", lambda *_: cluster)
     monkeypatch.setattr(switchover, "Routing", lambda *_: cluster)
     monkeypatch.setattr(postgres, "run_sql", sql)
     monkeypatch.setattr(switchover, "unlogged_warning", lambda *_: "")

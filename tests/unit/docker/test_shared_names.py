@@ -15,7 +15,7 @@ from postgres import disks, launch
 
 from citadelle.apply.maintenance import node_maintenance
 from citadelle.apply.nodes import disk_moves
-from citadelle.apply.switchover import switchover
+from citadelle.apply.switchover import candidate
 from citadelle.audit.inspection import privileges
 from citadelle.backup import export, restore_source
 from citadelle.base.workspace import ROOT
@@ -40,7 +40,7 @@ CONSTANTS = {
     "WAL disk": (disk_layout.WAL, disks.WAL, launch.WAL, replica.WAL_DISK),
     "former WAL": (disk_moves.FORMER_WAL, f"/{node.PGDATA.name}/{disks.FORMER}"),
     "segment size": (standby.SEGMENT_BYTES, 2**copies.SEGMENT_BITS, wal_index.SEGMENT_BYTES),
-    "switchover marker": (switchover.END_READERS, readers.SWITCHOVER),
+    "switchover marker": (candidate.END_READERS, readers.SWITCHOVER),
     "failed fetch marker": (standby.FAILED, replica.FETCH_FAILED.name),
     "restore state": (copies.STATE_FOLDER, replay.FOLDER),
     "repository": (restore_source.REPOSITORY_PATH, privileges.REPOSITORY, stanzas.ROOT),

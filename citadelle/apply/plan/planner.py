@@ -112,14 +112,16 @@ def with_causes(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
 
 def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
     """Return the plan with a warning about the UNLOGGED tables that a new primary empties."""
-    leader, changes = found.observed.health.leader, found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
-    if not (
-        leader and changes and (emptied := switchover.unlogged_warning(cluster.topology, leader))
-    ):
+    leader = found.observed.health.leader
+    changes = found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
+    if not (leader and changes):
+        return found
+    emptied = switchover.unlogged_warning(cluster.topology, leader)
+    if not emptied:
         return found
     actions = [
-        replace(one, effect=f"{one.effect} ; {emptied}") if one in changes else one
-        for one in found.actions
+        replace(action, effect=f"{action.effect} ; {emptied}") if action in changes else action
+        for action in found.actions
     ]
     return replace(found, actions=actions, emptied=emptied)
 

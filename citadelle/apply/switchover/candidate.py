@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from typing import NamedTuple
 
 import httpx
 
@@ -32,36 +33,45 @@ END_READERS, REPLAY_SECONDS = "/run/patroni/switchover", 15
 Members = Mapping[str, MemberRow]
 
 
-def caught_up(cluster: Cluster, leader: str, target: str) -> tuple[ClusterView, Members, str]:
+class Poll(NamedTuple):
+    """What the primary last said of the cluster, and the node to promote ("" if there is none)."""
+
+    view: ClusterView
+    members: Members
+    chosen: str
+
+
+def caught_up(cluster: Cluster, leader: str, target: str) -> Poll:
     """Return the result of `poll_members`, after ending queries that delay the target's replay."""
-    seen, members, chosen = poll_members(cluster, leader, target)
-    row = members.get(chosen)
-    is_synchronous = row is not None and row["role"] == PatroniRole.SYNC_STANDBY
-    if cluster_problems(seen) or not is_synchronous or _low_lag(members[chosen]):
-        return seen, members, chosen
-    console.print(f"  {chosen} est en retard : qui y retient le rejeu perd sa session.")
-    engine.execute(cluster.topology.container(chosen), "touch", END_READERS)
+    poll = poll_members(cluster, leader, target)
+    row = poll.members.get(poll.chosen)
+    if cluster_problems(poll.view) or row is None or row["role"] != PatroniRole.SYNC_STANDBY:
+        return poll  # the switchover will be refused, so no reader must lose its session
+    if _low_lag(row):
+        return poll
+    console.print(f"  {poll.chosen} est en retard : qui y retient le rejeu perd sa session.")
+    engine.execute(cluster.topology.container(poll.chosen), "touch", END_READERS)
     return poll_members(cluster, leader, target, REPLAY_SECONDS)
 
 
-def poll_members(
-    cluster: Cluster, leader: str, target: str, seconds: float = 0
-) -> tuple[ClusterView, Members, str]:
+def poll_members(cluster: Cluster, leader: str, target: str, seconds: float = 0) -> Poll:
     """Return Patroni's view, its members and the target, once that has caught up or on timeout."""
     # Patroni's positions date from its last HA loop, so a WAL segment that was switched since then
     # looks like lag. Each backup switches two.
     seconds = seconds or cluster.settings.patroni_loop_wait + 1
-    patroni, deadline = Patroni(cluster), time.monotonic() + seconds
+    patroni = Patroni(cluster)
+    deadline = time.monotonic() + seconds
     while True:
-        seen = _cluster(patroni, leader)
-        members = {row["name"]: row for row in seen["members"]}
+        view = _cluster_view(patroni, leader)
+        members = {row["name"]: row for row in view["members"]}
         chosen = target or choose(cluster.topology, members)
-        if chosen not in members or _low_lag(members[chosen]) or time.monotonic() > deadline:
-            return seen, members, chosen
+        is_behind = chosen in members and not _low_lag(members[chosen])
+        if not is_behind or time.monotonic() > deadline:
+            return Poll(view, members, chosen)
         time.sleep(waiting.POLL_SECONDS)  # until Patroni's next round
 
 
-def _cluster(patroni: Patroni, leader: str) -> ClusterView:
+def _cluster_view(patroni: Patroni, leader: str) -> ClusterView:
     try:
         return patroni.cluster_view(leader)
     except (httpx.HTTPError, ValueError) as error:
@@ -75,10 +85,16 @@ def choose(topology: Topology, members: Members) -> str:
 
     Patroni may still have a node that is being removed.
     """
-    ready = [
-        n for n in topology.pg if n in members and members[n]["role"] == PatroniRole.SYNC_STANDBY
+    synchronous = [
+        node
+        for node in topology.pg
+        if node in members and members[node]["role"] == PatroniRole.SYNC_STANDBY
     ]
-    return min(ready, key=lambda n: (topology.is_remote(n), -topology.priority(n)), default="")
+
+    def rank(node: str) -> tuple[bool, int]:
+        return topology.is_remote(node), -topology.priority(node)
+
+    return min(synchronous, key=rank, default="")
 
 
 def _low_lag(row: MemberRow) -> bool:
@@ -87,12 +103,12 @@ def _low_lag(row: MemberRow) -> bool:
     return all(isinstance(lag, int) and lag <= LAG_BYTES for lag in lags)
 
 
-def cluster_problems(seen: ClusterView) -> list[str]:
+def cluster_problems(view: ClusterView) -> list[str]:
     """Return what in Patroni's GET /cluster keeps it from switching over, in French."""
     problems = []
-    if seen.get("pause"):
+    if view.get("pause"):
         problems.append("Patroni est en pause (« patronictl resume » d'abord)")
-    if seen.get("scheduled_switchover"):
+    if view.get("scheduled_switchover"):
         problems.append("une bascule est déjà programmée (« patronictl flush » d'abord)")
     return problems
 
@@ -106,17 +122,25 @@ def target_problems(topology: Topology, members: Members, leader: str, node: str
     if node == leader:
         return [f"{node} est déjà le primaire"]
     row = members[node]
-    tags = row.get("tags", {})
-    behind = (row.get("lag", 0), row.get("replay_lag", 0))
-    lags = [size(lag) if isinstance(lag, int) else "? o" for lag in behind]
-    found = {
-        f"{node} n'est pas synchrone ({translate.role(row['role'])}) : des écritures acquittées "
-        "pourraient y manquer": row["role"] != PatroniRole.SYNC_STANDBY,
-        f"{node} ne réplique pas ({translate.state(row['state'])})": row["state"]
-        != PatroniState.STREAMING,
-        f"{node} est en retard : {lags[0]} à recevoir, {lags[1]} à rejouer (au plus "
-        f"{size(LAG_BYTES)})": not _low_lag(row),
-        f"{node} n'est jamais promu (priority: 0 ou nofailover)": topology.priority(node) == 0
-        or bool(tags.get("nofailover")),
-    }
-    return [problem for problem, present in found.items() if present]
+    problems = []
+    if row["role"] != PatroniRole.SYNC_STANDBY:
+        problems.append(
+            f"{node} n'est pas synchrone ({translate.role(row['role'])}) : des écritures "
+            "acquittées pourraient y manquer"
+        )
+    if row["state"] != PatroniState.STREAMING:
+        problems.append(f"{node} ne réplique pas ({translate.state(row['state'])})")
+    if not _low_lag(row):
+        to_receive = _format_lag(row.get("lag", 0))
+        to_replay = _format_lag(row.get("replay_lag", 0))
+        problems.append(
+            f"{node} est en retard : {to_receive} à recevoir, {to_replay} à rejouer (au plus "
+            f"{size(LAG_BYTES)})"
+        )
+    if topology.priority(node) == 0 or row.get("tags", {}).get("nofailover"):
+        problems.append(f"{node} n'est jamais promu (priority: 0 ou nofailover)")
+    return problems
+
+
+def _format_lag(lag: int | str) -> str:
+    return size(lag) if isinstance(lag, int) else "? o"

@@ -1,9 +1,15 @@
 """Run a planned switchover, during which pooled clients wait briefly and get no error.
 
-The steps are: run the checks, wait for long transactions, run checkpoints (so that the shutdown and
-the promotion are quick), PAUSE, ask Patroni to switch over, wait for the load balancers, RESUME.
-Only a synchronous standby is promoted, because it has every acknowledged write. UNLOGGED tables are
-not replicated, so the operator is warned of those that will be emptied.
+`run` follows these steps:
+
+1. Check the cluster and choose the target (candidate.py). Only a synchronous standby is promoted,
+   because it has every acknowledged write.
+2. Warn of the UNLOGGED tables that will be emptied (unlogged.py).
+3. Wait for long transactions (drain.py), and run checkpoints, so that the shutdown and the
+   promotion are quick.
+4. PAUSE the poolers (pause.py), and ask Patroni to switch over.
+5. RESUME the writers, then the readers, each once the load balancers route them correctly.
+6. Wait until a standby is synchronous again.
 """
 
 from __future__ import annotations
@@ -30,12 +36,7 @@ from citadelle.base.progress import Steps, console, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients import etcd, haproxy, pgbackrest, pgbouncer, postgres
 from citadelle.clients.haproxy import Routing
-from citadelle.clients.patroni import (
-    NodeStatus,
-    Patroni,
-    PatroniRole,
-    PatroniState,
-)
+from citadelle.clients.patroni import MemberRow, NodeStatus, Patroni, PatroniRole, PatroniState
 from citadelle.clients.pgbouncer import Database
 from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
@@ -65,13 +66,16 @@ NEEDED_SECONDS = 3.0
 RENEWALS = 4
 # The former primary starts again, perhaps after a rewind, and is chosen in Patroni's next round.
 STANDBY_SECONDS = 120.0
-# A replica that already streams is chosen within this time.
-RETURN_SECONDS = 15.0
 # That round is brought forward this many times at most; the gateway logs each request.
 WAKES = 4
+# A replica that already streams is chosen within this time.
+RETURN_SECONDS = 15.0
+# The states of a replica whose PostgreSQL has started.
+STARTED = (PatroniState.RUNNING, PatroniState.STREAMING, PatroniState.IN_ARCHIVE_RECOVERY)
 STANDBY_ADVICE = "La bascule est faite ; voir « invoke status »."
 
 
+# With more pauses than this, the report groups them by pooler and by kind.
 SHOWN_PAUSES = 30
 
 
@@ -106,154 +110,90 @@ def run(
         CitadelleError: with nothing changed if it is not safe or a transaction lasts too long; with
             every client resumed if Patroni does not finish in time.
     """
-    start, late = time.monotonic(), ""
-    patroni, balancers = Patroni(cluster), Routing(cluster)
+    start = time.monotonic()
+    topology = cluster.topology
+    patroni = Patroni(cluster)
+    balancers = Routing(cluster)
     with steps.step("Vérifications"):
         plan = prepare(cluster, target, end_readers=True)
-    if emptied := unlogged_warning(cluster.topology, plan.leader):
+    if emptied := unlogged_warning(topology, plan.leader):
         warn(f"{emptied}.")
     if disks.is_data_full(etcd.read_keys(cluster), plan.leader):
         return _await_failover(cluster, steps, plan)
-    wait = DrainOptions(
-        drain_timeout or DrainTimeout(), direct=True, prepare=partial(_ready, cluster, plan)
-    )
+
+    before_pause = partial(_checkpoint_and_recheck, cluster, plan)
+    wait = DrainOptions(drain_timeout or DrainTimeout(), direct=True, prepare=before_pause)
     with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
             timeline = _promote(patroni, plan, held)
-            promoted = time.monotonic()
+            promoted_at = time.monotonic()
         with steps.step("HAProxy : écritures vers le nouveau primaire"):
-            _wait(held, lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target))
-            held.resume(lambda database: not database.read_only)
+            _resume_writers(held, balancers, plan.target)
         with steps.step("HAProxy : lectures vers les seuls réplicas"):
-            # A load balancer cuts the sessions of a server that it marks down, so reads resume only
-            # once it has stopped counting the new primary among the replicas.
-            try:
-                _wait(held, lambda: haproxy.reads_from(balancers.routes(), plan.target))
-            except CitadelleError:
-                # Writes go on already, on the new primary: there is nothing to undo.
-                late = (
-                    "Bascule faite, mais un HAProxy envoyait encore des lectures au nouveau "
-                    "primaire : des lecteurs ont pu voir une erreur."
-                )
-            held.resume()
+            readers_problem = _resume_readers(held, balancers, plan.target)
     seconds = time.monotonic() - start
+
     _await_standby(patroni, steps, plan.target)
-    without_standby = time.monotonic() - promoted
-    topology = cluster.topology
-    is_near = not topology.is_remote(plan.leader) and topology.priority(plan.leader)
-    if topology.settings.remote_replication == "secours" and is_near:
+    without_standby = time.monotonic() - promoted_at
+    if topology.settings.remote_replication == "secours" and _is_preferred(topology, plan.leader):
         with steps.step("Le réplica synchrone est dans le centre préféré"):
             await_preferred(cluster, plan.target)
     etcd_member.place_leader(cluster, steps)
-    problem = held.problem() or late or None
+    problem = held.problem() or readers_problem
     return Switchover(plan, timeline, held.durations, seconds, problem, without_standby)
-
-
-def _await_standby(patroni: Patroni, steps: Steps, leader: str) -> None:
-    with steps.step("Un réplica synchrone suit le nouveau primaire"):
-        # Until then, no failover would be possible without data loss.
-        alone = partial(_missing_standby, patroni, leader, count())
-        wait_until(alone, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE, poll=0.2)
-
-
-def _await_failover(cluster: Cluster, steps: Steps, plan: SwitchoverPlan) -> Switchover:
-    """Let the failover agent replace a primary whose disk is full: a checkpoint would crash it."""
-    full = f"le disque de {plan.leader} est plein"
-    if not disks.has_room(etcd.read_keys(cluster), plan.target):
-        raise _refused([f"{full}, et {plan.target} manque aussi de place : {disks.REMEDY}"])
-    if not cluster.settings.succession_seconds:
-        raise _refused([f"{full}, et il ne peut pas s'arrêter proprement : {disks.REMEDY}"])
-    start, patroni, balancers = time.monotonic(), Patroni(cluster), Routing(cluster)
-    with steps.step(f"Failover : {full}"):
-        wait_until(
-            lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target),
-            "Failover",
-            STANDBY_SECONDS,
-            "Voir « invoke status ».",
-        )
-    promoted, timeline = time.monotonic(), int(patroni.state(plan.target).get("timeline", 0))
-    _await_standby(patroni, steps, plan.target)
-    problem = f"Bascule faite par un failover, qui a coupé les sessions : {full}."
-    return Switchover(plan, timeline, {}, promoted - start, problem, time.monotonic() - promoted)
-
-
-def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECONDS) -> None:
-    """Give a standby of the preferred datacentre the time to be synchronous again.
-
-    While it restarted, a remote one may have taken its place, and would be promoted.
-    """
-    topology, patroni = cluster.topology, Patroni(cluster)
-    others = {*topology.present(topology.pg)} - {leader}
-    near = {node for node in others if not topology.is_remote(node) and topology.priority(node)}
-
-    def missing() -> str | None:
-        ready = any(m.name in near and m.is_sync_standby for m in patroni.members())
-        return None if ready or not near else "le réplica synchrone est distant"
-
-    wait_until(missing, "Réplica synchrone du centre préféré", seconds, "Voir « invoke status ».")
-
-
-def _missing_standby(patroni: Patroni, leader: str, wakes: Iterator[int]) -> str | None:
-    """Return the state of each node as long as none is a synchronous standby, then None."""
-    if not (rows := patroni.member_rows(leader)):
-        return f"{leader} ne répond pas"
-    if any(row["role"] == PatroniRole.SYNC_STANDBY for row in rows):
-        return None
-    eligible = (
-        r
-        for r in rows
-        if r["role"] == PatroniRole.REPLICA and r.get("tags", {}).get("sync_priority")
-    )
-    back = any(
-        row["state"]
-        in (PatroniState.RUNNING, PatroniState.STREAMING, PatroniState.IN_ARCHIVE_RECOVERY)
-        for row in eligible
-    )
-    if back and next(wakes) < WAKES:
-        patroni.wake(leader)
-    return ", ".join(f"{row['name']} {translate.state(row['state'])}" for row in rows)
 
 
 def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) -> SwitchoverPlan:
     """Check and plan a switchover; raise CitadelleError with every reason to refuse it."""
+    topology = cluster.topology
     patroni = Patroni(cluster)
     leader = patroni.require_leader()
-    may_be_remote = cluster.settings.remote_replication == "secours"
-    if may_be_remote and snapshot.returning_standby(cluster.topology, patroni.members()):
-        with ignoring(CitadelleError):  # a damaged node never becomes synchronous
-            # A standby that was set aside must first be well for a while (docs/centres.md).
-            is_excluded = etcd.read_keys(cluster).json(f"health/{leader}").get("excluded")
-            await_preferred(cluster, leader, STANDBY_SECONDS if is_excluded else RETURN_SECONDS)
-    seen, members, chosen = (candidate.caught_up if end_readers else candidate.poll_members)(
-        cluster, leader, target
-    )
-    problems = candidate.cluster_problems(seen) + etcd.alarms(cluster)
+    _await_returning_standby(cluster, patroni, leader)
+    if end_readers:
+        view, members, chosen = candidate.caught_up(cluster, leader, target)
+    else:
+        view, members, chosen = candidate.poll_members(cluster, leader, target)
+
+    problems = candidate.cluster_problems(view) + etcd.alarms(cluster)
     if chosen in cluster.pg and (
-        patroni.damaged(chosen) or chosen in pgbackrest.damaged_nodes(cluster.topology)
+        patroni.damaged(chosen) or chosen in pgbackrest.damaged_nodes(topology)
     ):
         problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
-    problems += candidate.target_problems(cluster.topology, members, leader, chosen)
-    if wrong := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
-        problems.append(wrong)
+    problems += candidate.target_problems(topology, members, leader, chosen)
+    if misrouted := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
+        problems.append(misrouted)
     if chosen in cluster.pg and chosen != leader:
-        problems += routes.to_new_primary(cluster.topology, chosen)
+        problems += routes.to_new_primary(topology, chosen)
     with pgbouncer.consoles(cluster) as consoles:
-        pause.pausable_databases(cluster.topology, consoles)
+        pause.pausable_databases(topology, consoles)  # this raises if a pooler cannot be paused
     if problems:
         raise _refused(problems)
-    slots.await_copies(cluster.topology, leader, chosen)
+
+    slots.await_copies(topology, leader, chosen)
     return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))
+
+
+def _await_returning_standby(cluster: Cluster, patroni: Patroni, leader: str) -> None:
+    """Let a preferred standby take its place back from a remote one, if it is about to."""
+    if cluster.settings.remote_replication != "secours":
+        return
+    if not snapshot.returning_standby(cluster.topology, patroni.members()):
+        return
+    with ignoring(CitadelleError):  # a damaged node never becomes synchronous
+        # A standby that was set aside must first be well for a while (docs/centres.md).
+        is_excluded = etcd.read_keys(cluster).json(f"health/{leader}").get("excluded")
+        await_preferred(cluster, leader, STANDBY_SECONDS if is_excluded else RETURN_SECONDS)
 
 
 def _refused(problems: Sequence[str]) -> CitadelleError:
     return CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
 
 
-def _ready(cluster: Cluster, plan: SwitchoverPlan) -> None:
+def _checkpoint_and_recheck(cluster: Cluster, plan: SwitchoverPlan) -> None:
     """Run checkpoints and check the target again, since the wait may have been long."""
-    checkpoint(cluster.topology, (plan.leader, plan.target))
     leader, target = plan.leader, plan.target
-    _, members, _ = candidate.caught_up(cluster, leader, target)
+    checkpoint(cluster.topology, (leader, target))
+    members = candidate.caught_up(cluster, leader, target).members
     problems = candidate.target_problems(cluster.topology, members, leader, target)
     problems += routes.to_new_primary(cluster.topology, target)
     if problems:
@@ -289,10 +229,12 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
         nonlocal state
         # Ask /primary: on /patroni, a leaderless replica opens a replication connection each time.
         state = patroni.state(plan.target, "/primary")
-        return None if _refusal(order) else _unpromoted(plan, state)
+        if _refusal(order):
+            return None  # there is nothing more to wait for, and the refusal is raised below
+        return _unpromoted(plan, state)
 
     try:
-        _wait(held, missing)
+        _wait_while_paused(held, missing)
     finally:
         # Patroni only answers after the clients have been resumed, so do not wait for it.
         pool.shutdown(wait=False)
@@ -303,10 +245,10 @@ def _promote(patroni: Patroni, plan: SwitchoverPlan, held: Pause) -> int:
 
 def _refusal(order: Future[httpx.Response]) -> str:
     """Return Patroni's error as soon as it has refused, else an empty string."""
-    if not order.done() or order.exception() or not order.result().is_error:
+    if not order.done() or order.exception():
         return ""
     answer = order.result()
-    return f"{answer.status_code} {answer.text.strip()}"
+    return f"{answer.status_code} {answer.text.strip()}" if answer.is_error else ""
 
 
 def _unpromoted(plan: SwitchoverPlan, state: NodeStatus) -> str | None:
@@ -317,7 +259,32 @@ def _unpromoted(plan: SwitchoverPlan, state: NodeStatus) -> str | None:
     return f"{plan.target} : {state.get('role', 'muet')} {state.get('state', '')}".strip()
 
 
-def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
+def _resume_writers(held: Pause, balancers: Routing, primary: str) -> None:
+    """Resume the writers once every load balancer sends them to the new primary."""
+    _wait_while_paused(held, lambda: haproxy.writes_elsewhere(balancers.routes(), primary))
+    held.resume(lambda database: not database.read_only)
+
+
+def _resume_readers(held: Pause, balancers: Routing, primary: str) -> str | None:
+    """Resume the readers, and return in French what they may have noticed.
+
+    A load balancer cuts the sessions of a server that it marks down, so reads resume only once it
+    has stopped counting the new primary among the replicas.
+    """
+    problem = None
+    try:
+        _wait_while_paused(held, lambda: haproxy.reads_from(balancers.routes(), primary))
+    except CitadelleError:
+        # Writes go on already, on the new primary: there is nothing to undo.
+        problem = (
+            "Bascule faite, mais un HAProxy envoyait encore des lectures au nouveau "
+            "primaire : des lecteurs ont pu voir une erreur."
+        )
+    held.resume()
+    return problem
+
+
+def _wait_while_paused(held: Pause, missing: Callable[[], str | None]) -> None:
     """Wait for a condition, renewing the pause; on timeout, clients resume whatever the primary."""
     advice = "La pause est levée ; voir « invoke status » : Patroni peut avoir fini depuis."
     for _ in range(RENEWALS):
@@ -326,6 +293,86 @@ def _wait(held: Pause, missing: Callable[[], str | None]) -> None:
             return
         held.renew()
     wait_until(missing, "Bascule", held.left(), advice, poll=haproxy.POLL_SECONDS)
+
+
+def _await_standby(patroni: Patroni, steps: Steps, leader: str) -> None:
+    """Wait for a synchronous standby: until then, no failover is possible without data loss."""
+    with steps.step("Un réplica synchrone suit le nouveau primaire"):
+        missing = partial(_missing_standby, patroni, leader, count())
+        wait_until(missing, "Réplica synchrone", STANDBY_SECONDS, STANDBY_ADVICE, poll=0.2)
+
+
+def _missing_standby(patroni: Patroni, leader: str, wakes: Iterator[int]) -> str | None:
+    """Return the state of each node as long as none is a synchronous standby, then None."""
+    rows = patroni.member_rows(leader)
+    if not rows:
+        return f"{leader} ne répond pas"
+    if any(row["role"] == PatroniRole.SYNC_STANDBY for row in rows):
+        return None
+    if any(_may_become_synchronous(row) for row in rows) and next(wakes) < WAKES:
+        patroni.wake(leader)
+    return ", ".join(f"{row['name']} {translate.state(row['state'])}" for row in rows)
+
+
+def _may_become_synchronous(row: MemberRow) -> bool:
+    """Tell whether a member is a running replica that Patroni may choose in its next round."""
+    sync_priority = row.get("tags", {}).get("sync_priority")
+    return row["role"] == PatroniRole.REPLICA and bool(sync_priority) and row["state"] in STARTED
+
+
+def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECONDS) -> None:
+    """Give a standby of the preferred datacentre the time to be synchronous again.
+
+    While it restarted, a remote one may have taken its place, and would be promoted.
+    """
+    topology = cluster.topology
+    patroni = Patroni(cluster)
+    standbys = set(topology.present(topology.pg)) - {leader}
+    preferred = {node for node in standbys if _is_preferred(topology, node)}
+
+    def missing() -> str | None:
+        synchronous = {member.name for member in patroni.members() if member.is_sync_standby}
+        if preferred and not preferred & synchronous:
+            return "le réplica synchrone est distant"
+        return None
+
+    wait_until(missing, "Réplica synchrone du centre préféré", seconds, "Voir « invoke status ».")
+
+
+def _is_preferred(topology: Topology, node: str) -> bool:
+    """Tell whether a node is in the preferred datacentre and may be promoted."""
+    return not topology.is_remote(node) and topology.priority(node) != 0
+
+
+def _await_failover(cluster: Cluster, steps: Steps, plan: SwitchoverPlan) -> Switchover:
+    """Let the failover agent replace a primary whose disk is full: a checkpoint would crash it."""
+    full = f"le disque de {plan.leader} est plein"
+    if not disks.has_room(etcd.read_keys(cluster), plan.target):
+        raise _refused([f"{full}, et {plan.target} manque aussi de place : {disks.REMEDY}"])
+    if not cluster.settings.succession_seconds:
+        raise _refused([f"{full}, et il ne peut pas s'arrêter proprement : {disks.REMEDY}"])
+    start = time.monotonic()
+    patroni = Patroni(cluster)
+    balancers = Routing(cluster)
+    with steps.step(f"Failover : {full}"):
+        wait_until(
+            lambda: haproxy.writes_elsewhere(balancers.routes(), plan.target),
+            "Failover",
+            STANDBY_SECONDS,
+            "Voir « invoke status ».",
+        )
+    promoted_at = time.monotonic()
+    timeline = int(patroni.state(plan.target).get("timeline", 0))
+    _await_standby(patroni, steps, plan.target)
+    problem = f"Bascule faite par un failover, qui a coupé les sessions : {full}."
+    return Switchover(
+        plan=plan,
+        timeline=timeline,
+        pauses={},
+        seconds=promoted_at - start,
+        problem=problem,
+        without_standby=time.monotonic() - promoted_at,
+    )
 
 
 def show(outcome: Switchover) -> None:
@@ -337,8 +384,9 @@ def show(outcome: Switchover) -> None:
         name = kind if len(outcome.pauses) > SHOWN_PAUSES else database.name
         groups.setdefault((database.pooler, name), []).append(seconds)
     for (pooler, name), waits in groups.items():
-        ends = dict.fromkeys(f"{1000 * seconds:.0f}" for seconds in (min(waits), max(waits)))
-        grid.add_row(pooler, name, " à ".join(ends))
+        shortest = f"{1000 * min(waits):.0f}"
+        longest = f"{1000 * max(waits):.0f}"
+        grid.add_row(pooler, name, shortest if shortest == longest else f"{shortest} à {longest}")
     console.print(grid)
     console.print(
         f"Primaire : {outcome.plan.leader} → {outcome.plan.target}, timeline "

@@ -29,15 +29,19 @@ def unlogged_warning(topology: Topology, leader: str) -> str:
     """Name, in French, the UNLOGGED tables that a change of primary would empty, if any."""
     try:
         run = every_database.on_node(topology, leader)
-        having = json.loads(run(UNLOGGED_DATABASES, "postgres"))
-        answers = every_database.read(run, UNLOGGED_TABLES, having)
+        databases = json.loads(run(UNLOGGED_DATABASES, "postgres"))
+        answers = every_database.read(run, UNLOGGED_TABLES, databases)
     except CitadelleError:
         return f"les tables UNLOGGED seront vidées ; {leader} n'a pas dit s'il en a"
-    found = [f"celles de la base {one.name} (non lue : {one.reason})" for one in answers.unread]
-    for name, tables in answers.outputs.items():
-        found += [f"{table} (base {name})" for table in json.loads(tables)]
-    more = (
-        f" et {quantity(len(found) - SHOWN_TABLES, 'autre')}" if len(found) > SHOWN_TABLES else ""
-    )
-    names = printable(", ".join(found[:SHOWN_TABLES]) + more)
-    return names and f"tables UNLOGGED vidées : {names} ; ALTER TABLE … SET LOGGED les garde"
+    tables = [
+        f"celles de la base {database.name} (non lue : {database.reason})"
+        for database in answers.unread
+    ]
+    for name, output in answers.outputs.items():
+        tables += [f"{table} (base {name})" for table in json.loads(output)]
+    if not tables:
+        return ""
+    names = ", ".join(tables[:SHOWN_TABLES])
+    if len(tables) > SHOWN_TABLES:
+        names += f" et {quantity(len(tables) - SHOWN_TABLES, 'autre')}"
+    return f"tables UNLOGGED vidées : {printable(names)} ; ALTER TABLE … SET LOGGED les garde"

@@ -1,4 +1,16 @@
-"""Apply changes to a cluster: plan, act, observe, and plan again until nothing is left."""
+"""Apply changes to a cluster: plan, act, observe, and plan again until nothing is left.
+
+`run` is the whole sequence, which `up`, `roll` and `update` follow:
+
+1. `prepare` compares the desired state with the observed one (plan/), and refuses a plan that must
+   not run (plan_checks.py). `invoke plan` stops there.
+2. The caller approves the plan, and one round carries it out (rounds.py).
+3. The cluster is planned again. Steps 2 and 3 repeat until the plan is empty.
+4. The last checks show that the cluster serves its clients (finishing.py).
+
+An interrupted change keeps no list of remaining steps: the next run plans from what it observes.
+`apply_online` is a shorter path for the commands that restart nothing.
+"""
 
 from __future__ import annotations
 
@@ -68,11 +80,36 @@ def require_rolling(plan: Plan) -> None:
         warn(f"{plan.emptied}.")
 
 
-def _refuse_outage(plan: Plan) -> None:
-    for action in plan.of(Kind.REPLACE_ALL):
-        raise CitadelleError(
-            f"Pas nœud par nœud : {action.reason}. « invoke up » l'applique, avec une coupure."
-        )
+def run(
+    operation: OperationContext,
+    scope: Scope = PENDING,
+    approve: Approve = require_rolling,
+    *,
+    strays: bool = False,
+) -> Status | None:
+    """Bring the cluster to its desired state; ``strays`` allows a node that is being removed.
+
+    Return the final status, or None if further steps ran after it was observed.
+
+    Raises:
+        CitadelleError: before anything is touched if the plan is refused, or later with the step
+            that failed. A new run continues from the state that it finds.
+    """
+    cluster = operation.cluster
+    plan = _begin(operation, scope, strays=strays)
+    if _in_maintenance(cluster, plan):
+        return _repair_during_maintenance(operation, plan, scope, approve)
+    _keep_substitute_standby(operation, plan)
+
+    last_plan = _converge(operation, plan, scope, approve)
+    status_after = finishing.finish(operation, last_plan)
+
+    # A certificate of the site's CA enters service in stages, and each stage is a change that
+    # every node must have applied before the next one.
+    applied_everywhere = not (last_plan.actions or scope.node or cluster.topology.absence.names)
+    if applied_everywhere and activation.advance(cluster):
+        return run(operation, approve=approve, strays=strays)
+    return status_after
 
 
 def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -> Plan:
@@ -91,105 +128,32 @@ def prepare(cluster: Cluster, scope: Scope = PENDING, *, strays: bool = False) -
     return plan_checks.checked(cluster, plan, scope, strays=strays)
 
 
-def _in_maintenance(cluster: Cluster, plan: Plan) -> bool:
-    """Tell whether drained nodes must stay stopped; a site takeover overrides a maintenance."""
-    drained = cluster.topology.present(plan.observed.health.drained)
-    return bool(drained) and dr_state.load(cluster.home) is None
-
-
-def _plan(cluster: Cluster, scope: Scope) -> Plan:
-    try:
-        plan = planner.make(cluster, scope)
-    except CitadelleError:
-        engine.require()
-        raise
-    if not plan.observed.health.leader and any(not a.changes for a in plan.of(Kind.REPLACE_ALL)):
-        # A switchover may be under way: once it has ended, no outage is needed.
-        with ignoring(CitadelleError):
-            readiness.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
-        return planner.make(cluster, scope)
-    return plan
-
-
 def _begin(operation: OperationContext, scope: Scope, *, strays: bool) -> Plan:
     """Finish any interrupted disk move, then return the plan."""
-    plan = prepare(operation.cluster, scope, strays=strays)
-    if not plan.online and disk_moves.resume(operation.cluster, operation.steps):
-        plan = prepare(operation.cluster, scope, strays=strays)
+    cluster = operation.cluster
+    plan = prepare(cluster, scope, strays=strays)
+    if not plan.online and disk_moves.resume(cluster, operation.steps):
+        plan = prepare(cluster, scope, strays=strays)
     if not plan.of(Kind.ADD):
-        operations.check(operation.cluster, operations.Step.APPLY)
+        operations.check(cluster, operations.Step.APPLY)
     operation.notes += [line for line in plan.warnings if line not in operation.notes]
     return plan
 
 
-def run(
-    operation: OperationContext,
-    scope: Scope = PENDING,
-    approve: Approve = require_rolling,
-    *,
-    strays: bool = False,
-) -> Status | None:
-    """Bring the cluster to its desired state; ``strays`` allows a node that is being removed.
-
-    Return the final status, or None if further steps ran after it was observed.
-
-    Raises:
-        CitadelleError: before anything is touched if the plan is refused, or later with the step
-            that failed. A new run continues from the state that it finds.
-    """
-    plan = _begin(operation, scope, strays=strays)
-    if not _in_maintenance(operation.cluster, plan):
-        _keep_substitute_standby(operation, plan)
-        return _converge(operation, plan, scope, approve, strays=strays)
-    approve(plan)
-    for action in plan.actions:
-        dispatch.act(operation, [action])
-    machine = operation.cluster.topology.machine(plan.observed.health.drained[0]).name
-
-    def problems() -> str | None:
-        seen = status.health(operation.cluster)
-        return joined(maintenance_plan.problems_elsewhere(seen, machine)) or None
-
-    wait_until(
-        problems,
-        f"Cluster sain sans {machine}",
-        HEALTH_SECONDS,
-        f"{plan.observed.health.maintenance}.",
-    )
-    seen = status.observe(operation.cluster)
-    if planner.make(operation.cluster, scope, seen).changes:
-        raise CitadelleError(f"{seen.maintenance}. D'ici là, vos changements attendent.")
-    operation.notes.append(f"{seen.maintenance}.")
-    return seen
-
-
-def _keep_substitute_standby(operation: OperationContext, plan: Plan) -> None:
-    """Let a remote standby be synchronous again, if a drained machine has been turned off."""
-    health = plan.observed.health
-    if health.drained and not health.topology.absence.after_takeover:
-        for action in maintenance_plan.repairs(health):
-            dispatch.act(operation, [action])
-
-
-def _converge(
-    operation: OperationContext, plan: Plan, scope: Scope, approve: Approve, *, strays: bool
-) -> Status | None:
+def _converge(operation: OperationContext, plan: Plan, scope: Scope, approve: Approve) -> Plan:
+    """Carry out rounds until nothing is left, or one round for one node; return the last plan."""
     cluster = operation.cluster
-    changed: dict[str, None] = {}
-    new_directory = ldap_check.settings_changed(plan)
+    changed_names: list[str] = []
+    ldap_changed = ldap_check.settings_changed(plan)
     for _ in range(ROUNDS):
         if not plan.actions:
             break
         if _needs_other_routes(plan):
             routes.require_open(cluster.topology)
         approve(plan)
-        changed |= dict.fromkeys(one.name for action in plan.actions for one in action.changes)
+        changed_names += [change.name for action in plan.actions for change in action.changes]
         scope = rounds.carry_out(operation, plan, scope)
-        plan = _plan(cluster, scope)
-        if plan.of(Kind.START):  # a container that was just added may still be starting
-            with ignoring(CitadelleError):
-                readiness.wait_healthy(cluster, HEALTH_SECONDS)
-            plan = _plan(cluster, scope)
+        plan = _plan_again(cluster, scope)
         if scope.node:  # a standby cannot lower a parameter before its primary does
             break
         plan_checks.check_declared(cluster, plan)
@@ -198,15 +162,38 @@ def _converge(
             f"Appliqué, et toujours pas en vigueur ({planner.targets(plan.actions)}) : « invoke "
             "plan » dit quoi, « invoke logs » pourquoi."
         )
-    finishing.show_in_force(plan, changed)
-    if new_directory and not scope.node:
+    finishing.show_in_force(plan, changed_names)
+    if ldap_changed and not scope.node:
         with operation.steps.step("Annuaire joint depuis chaque PostgreSQL"):
             ldap_check.confirm(cluster, plan)
-    seen = finishing.finish(operation, plan)
-    everywhere = not (plan.actions or scope.node or cluster.topology.absence.names)
-    if everywhere and activation.advance(cluster):
-        return run(operation, approve=approve, strays=strays)
-    return seen
+    return plan
+
+
+def _plan(cluster: Cluster, scope: Scope) -> Plan:
+    """Observe the cluster and return its plan, without checking it."""
+    try:
+        plan = planner.make(cluster, scope)
+    except CitadelleError:
+        engine.require()  # if the engine is the cause, its own error says more
+        raise
+    outage_without_change = any(not action.changes for action in plan.of(Kind.REPLACE_ALL))
+    if outage_without_change and not plan.observed.health.leader:
+        # A switchover may be under way: once it has ended, no outage is needed.
+        with ignoring(CitadelleError):
+            readiness.wait_primary(cluster, cluster.settings.patroni_ttl + ELECTION_SECONDS)
+        return planner.make(cluster, scope)
+    return plan
+
+
+def _plan_again(cluster: Cluster, scope: Scope) -> Plan:
+    """Return the plan that follows a round."""
+    plan = _plan(cluster, scope)
+    if not plan.of(Kind.START):
+        return plan
+    # A container that was just added may still be starting.
+    with ignoring(CitadelleError):
+        readiness.wait_healthy(cluster, HEALTH_SECONDS)
+    return _plan(cluster, scope)
 
 
 def _needs_other_routes(plan: Plan) -> bool:
@@ -218,56 +205,126 @@ def _needs_other_routes(plan: Plan) -> bool:
     return any(action.target in routed for action in plan.of(*dispatch.RESTARTS))
 
 
+def _in_maintenance(cluster: Cluster, plan: Plan) -> bool:
+    """Tell whether drained nodes must stay stopped; a site takeover overrides a maintenance."""
+    drained = cluster.topology.present(plan.observed.health.drained)
+    return bool(drained) and dr_state.load(cluster.home) is None
+
+
+def _repair_during_maintenance(
+    operation: OperationContext, plan: Plan, scope: Scope, approve: Approve
+) -> Status:
+    """Repair the nodes that are not drained; raise CitadelleError if changes have to wait."""
+    cluster, health = operation.cluster, plan.observed.health
+    approve(plan)
+    for action in plan.actions:
+        dispatch.act(operation, [action])
+    machine = cluster.topology.machine(health.drained[0]).name
+
+    def problems() -> str | None:
+        elsewhere = maintenance_plan.problems_elsewhere(status.health(cluster), machine)
+        return joined(elsewhere) or None
+
+    wait_until(problems, f"Cluster sain sans {machine}", HEALTH_SECONDS, f"{health.maintenance}.")
+    status_after = status.observe(cluster)
+    if planner.make(cluster, scope, status_after).changes:
+        raise CitadelleError(f"{status_after.maintenance}. D'ici là, vos changements attendent.")
+    operation.notes.append(f"{status_after.maintenance}.")
+    return status_after
+
+
+def _keep_substitute_standby(operation: OperationContext, plan: Plan) -> None:
+    """Let a remote standby be synchronous again, if a drained machine has been turned off."""
+    health = plan.observed.health
+    if health.drained and not health.topology.absence.after_takeover:
+        for action in maintenance_plan.repairs(health):
+            dispatch.act(operation, [action])
+
+
+def _refuse_outage(plan: Plan) -> None:
+    """Refuse a plan that replaces every container at once."""
+    if replacements := plan.of(Kind.REPLACE_ALL):
+        raise CitadelleError(
+            f"Pas nœud par nœud : {replacements[0].reason}. « invoke up » l'applique, avec une "
+            "coupure."
+        )
+
+
 def apply_online(operation: OperationContext, *, certificates: bool = False) -> None:
     """Apply only the changes that need no restart, even if the cluster is not healthy.
 
     With ``certificates``, only deliver and reload the certificates.
     """
     cluster = operation.cluster
-    # A certificate that awaits the site's CA must not block the renewal of the cluster's own.
-    (pki.require_own if certificates else pki.require)(cluster)
+    if certificates:
+        # A certificate that awaits the site's CA must not block the renewal of the cluster's own.
+        pki.require_own(cluster)
+    else:
+        pki.require(cluster)
     plan = _plan(cluster, PENDING)
     refusals.check(cluster, plan)
     _refuse_outage(plan)
     health = plan.observed.health
-    for machine in health.silent.keys() - cluster.topology.absence.silent.keys():
-        raise CitadelleError(f"{health.silent[machine]}\nRelancée, la commande se passe d'elle.")
-    if not (pause_container := plan.observed.containers.get(f"{health.leader}-net")):
+    newly_silent = list(health.silent.keys() - cluster.topology.absence.silent.keys())
+    if newly_silent:
+        reason = health.silent[newly_silent[0]]
+        raise CitadelleError(f"{reason}\nRelancée, la commande se passe d'elle.")
+    pause_container = plan.observed.containers.get(f"{health.leader}-net")
+    if not pause_container:
         raise CitadelleError("Aucun primaire : « invoke up » démarre le cluster avec ces fichiers.")
-    actions = _certificates(plan) if certificates else plan.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
-    if not certificates:  # no disk moves here, but new WAL limits would be delivered
-        wal_room.check(cluster, replace(plan.observed, moves=()))
-        libraries.refuse_pending(cluster, plan.observed.record)
-        access_changes.withdraw(cluster, plan)
-    applied.record(cluster, applied.CERTIFICATES if certificates else "")
-    # The expiry alert must still fire for the absent nodes.
-    renewed = reloadable.is_leaf if cluster.topology.absence.names else _renewed
-    only = renewed if certificates else None
     # Deliver with the running image: newer images may not be built yet.
-    dispatch.perform(
-        operation, actions, partial(dispatch.deliver_files, operation, pause_container.image, only)
-    )
-    if health.leader and plan.online and not certificates:
-        withdrawn_access.refuse_remembered(cluster, health.leader)
+    if certificates:
+        _renew_certificates(operation, plan, pause_container.image)
+    else:
+        _apply_without_restart(operation, plan, pause_container.image)
     warn(*absence.notes(cluster.topology))
 
 
-def _renewed(path: str) -> bool:
+def _apply_without_restart(operation: OperationContext, plan: Plan, image: str) -> None:
+    """Carry out a plan's deliveries, SQL and reloads, and leave its other actions pending."""
+    cluster, leader = operation.cluster, plan.observed.health.leader
+    # No disk moves here, but new WAL limits would be delivered.
+    wal_room.check(cluster, replace(plan.observed, moves=()))
+    libraries.refuse_pending(cluster, plan.observed.record)
+    access_changes.withdraw(cluster, plan)
+    applied.record(cluster)
+    actions = plan.of(Kind.DELIVER, Kind.SQL, Kind.RELOAD)
+    dispatch.perform(operation, actions, partial(dispatch.deliver_files, operation, image, None))
+    if leader and plan.online:
+        withdrawn_access.refuse_remembered(cluster, leader)
+
+
+def _renew_certificates(operation: OperationContext, plan: Plan, image: str) -> None:
+    """Deliver and reload the leaf certificates, and leave every other change pending."""
+    cluster = operation.cluster
+    actions = _certificate_actions(plan)
+    applied.record(cluster, applied.CERTIFICATES)
+    # The expiry alert must still fire for the absent nodes, so its rules then stay as they are.
+    only = reloadable.is_leaf if cluster.topology.absence.names else _is_renewed
+    dispatch.perform(operation, actions, partial(dispatch.deliver_files, operation, image, only))
+
+
+def _is_renewed(path: str) -> bool:
+    """Tell whether a renewal of the leaf certificates changes this file."""
     return reloadable.is_leaf(path) or path == reloadable.EXPIRY_RULES
 
 
-def _certificates(plan: Plan) -> list[Action]:
+def _certificate_actions(plan: Plan) -> list[Action]:
     """Return the deliveries and reloads of leaf certificates; CitadelleError if they need more."""
-    authority = any(path.startswith("tls/ca-") for a in plan.of(Kind.DELIVER) for path in a.files)
-    if authority or not all(one.definition for one in plan.observed.containers.values()):
+    deliveries = plan.of(Kind.DELIVER)
+    paths = [path for delivery in deliveries for path in delivery.files]
+    new_authority = any(path.startswith("tls/ca-") for path in paths)
+    unlabelled = any(not instance.definition for instance in plan.observed.containers.values())
+    if new_authority or unlabelled:
         raise CitadelleError(
             "Une autorité, un nœud ou une version attend : « invoke up » l'applique, et les "
             "certificats avec."
         )
     # Include the containers that await replacement, since it may not come soon.
     reloads = diff.reloads(plan.desired, plan.observed, replacing=False)
-    return [
-        replace(action, files=paths)
-        for action in (*plan.of(Kind.DELIVER), *reloads)
-        if (paths := tuple(filter(_renewed, action.files)))
-    ]
+    actions = []
+    for action in (*deliveries, *reloads):
+        renewed = tuple(path for path in action.files if _is_renewed(path))
+        if renewed:
+            actions.append(replace(action, files=renewed))
+    return actions

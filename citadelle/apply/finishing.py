@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from citadelle.apply import (
@@ -14,6 +14,7 @@ from citadelle.apply.maintenance import maintenance
 from citadelle.apply.nodes import disk_moves, etcd_member
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import planner, rollout
+from citadelle.apply.plan.actions import Action
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING
 from citadelle.backup import backups
@@ -22,60 +23,86 @@ from citadelle.clients import etcd_users
 from citadelle.databases import access, collations
 from citadelle.deploy import compose
 from citadelle.deploy.images import freshness
+from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.snapshot import Status
 
 
 def show_in_force(plan: Plan, names: Iterable[str]) -> None:
     """Print the value in force on each node, for the names that are PostgreSQL parameters."""
-    for name in names:
-        nodes: dict[str, list[str]] = {}
+    for name in dict.fromkeys(names):
+        nodes_by_value: dict[str, list[str]] = {}
         for node, server in plan.observed.servers.items():
             if name in server.settings:
-                nodes.setdefault(server.settings[name].shown, []).append(node)
-        for value, having in nodes.items():
-            console.print(plain(f"  En vigueur : {name} = {value} ({', '.join(having)})"))
+                nodes_by_value.setdefault(server.settings[name].shown, []).append(node)
+        for value, nodes in nodes_by_value.items():
+            console.print(plain(f"  En vigueur : {name} = {value} ({', '.join(nodes)})"))
 
 
 def finish(operation: OperationContext, plan: Plan) -> Status | None:
-    """Check that the cluster serves, then see to backups, collations and etcd's leader."""
+    """Check that the cluster serves, then see to backups, collations and etcd's leader.
+
+    Return the status, or None if a step that ran after it was observed has made it outdated.
+    """
     cluster, steps, health = operation.cluster, operation.steps, plan.observed.health
-    if left := [*rollout.actions(plan.desired, plan.observed, PENDING)]:
-        operation.notes.append(f"Attendent encore : {planner.targets(left)} (« invoke up »).")
-    operation.notes += plan.observed.lost
-    if not applied.conflict(cluster, plan.observed.record):
-        applied.record(cluster)
-    if not left and compose.read_env(cluster.home.compose_env) != plan.desired.environment:
-        compose.write(cluster)  # another workstation applied these files
-    operation.drift = plan.observed.drift
-    refused = access.application_refusal(cluster.settings, plan.observed.refusals)
-    trouble = refused or (health.application_trouble.reason if health.application_trouble else "")
+    pending = list(rollout.actions(plan.desired, plan.observed, PENDING))
+    _record_outcome(operation, plan, pending)
+    # Collations and backups are only seen to once every PostgreSQL node has the same libraries.
+    postgres_is_current = not any(action.target in cluster.pg for action in pending)
+
+    trouble = _application_trouble(cluster, plan)
+    outdated_collations = None
     with steps.step(readiness.probe_title(trouble)), ThreadPoolExecutor() as pool:
-        # Collations are only checked once every PostgreSQL node has the same libraries.
-        mixed = any(action.target in cluster.pg for action in left)
-        stale = (
-            None
-            if mixed
-            else pool.submit(collations.may_be_outdated, collations.on_primary(cluster))
-        )
-        state = pool.submit(status.observe, cluster, health)
-        tidied = pool.submit(disk_moves.clean_up, cluster)
+        if postgres_is_current:
+            on_primary = collations.on_primary(cluster)
+            outdated_collations = pool.submit(collations.may_be_outdated, on_primary)
+        observing = pool.submit(status.observe, cluster, health)
+        cleaning = pool.submit(disk_moves.clean_up, cluster)
         etcd_users.ensure_auth(cluster)
         access_changes.release(cluster, plan)
         readiness.wait_endpoints(cluster, trouble)
-    tidied.result()
+    cleaning.result()  # this raises its error, if it had one
     freshness.cache_dates(cluster.home, health.running)
-    done, saved = len(steps.durations), state.result().saved
-    if not mixed and not (
-        saved and saved.backups and saved.backups[-1].version == cluster.settings.pg_major
-    ):
+    steps_before = len(steps.durations)
+    observed_status = observing.result()
+
+    if postgres_is_current and not _has_current_backup(cluster, observed_status):
         backups.open_repository(cluster, steps)
         backups.ensure_first(cluster, steps)
-    if stale and stale.result():
+    if outdated_collations and outdated_collations.result():
         collations.ensure(collations.on_primary(cluster), steps)
     maintenance.end_if_replaced(operation, health.maintenance)
     if health.better_etcd_leader:
         etcd_member.place_leader(cluster, steps)
-    if not left:
+    if not pending:
         readiness.wait_vip(cluster, steps)
-    return state.result() if len(steps.durations) == done else None
+    return observed_status if len(steps.durations) == steps_before else None
+
+
+def _record_outcome(operation: OperationContext, plan: Plan, pending: Sequence[Action]) -> None:
+    """Record what is applied, and note for the operator what is pending, lost or changed."""
+    cluster = operation.cluster
+    if pending:
+        operation.notes.append(f"Attendent encore : {planner.targets(pending)} (« invoke up »).")
+    operation.notes += plan.observed.lost
+    if not applied.conflict(cluster, plan.observed.record):
+        applied.record(cluster)
+    if not pending and compose.read_env(cluster.home.compose_env) != plan.desired.environment:
+        compose.write(cluster)  # another workstation applied these files
+    operation.drift = plan.observed.drift
+
+
+def _application_trouble(cluster: Cluster, plan: Plan) -> str:
+    """Return why the application's account cannot try the endpoints, or an empty string."""
+    if refusal := access.application_refusal(cluster.settings, plan.observed.refusals):
+        return refusal
+    trouble = plan.observed.health.application_trouble
+    return trouble.reason if trouble else ""
+
+
+def _has_current_backup(cluster: Cluster, observed_status: Status) -> bool:
+    """Tell whether the latest backup is of the major version of PostgreSQL that is declared."""
+    repository = observed_status.saved
+    if not (repository and repository.backups):
+        return False
+    return repository.backups[-1].version == cluster.settings.pg_major

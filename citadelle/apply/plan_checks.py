@@ -31,16 +31,9 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
         preflight.refuse_undeclared_nodes(cluster)
     backup_key.check_plan(cluster, plan)
     if not plan.online:
-        preflight.check(cluster, may_move=True)
-        dns.check(cluster)
-        check_disks(cluster)
-        engine_limits.check(plan.desired, plan.observed)
-        if record := plan.observed.record:
-            pooled_path.check(cluster.topology, record.inputs)
-    if plan.actions and not (plan.online and plan.observed.record):
-        applied.refuse_older(cluster)
-    elif plan.actions and (problem := applied.conflict(cluster, plan.observed.record)):
-        raise CitadelleError(problem)
+        _check_machines(cluster, plan)
+    if plan.actions:
+        _refuse_older_files(cluster, plan)
     check_declared(cluster, plan)
     _check_authorities(cluster, plan)
     libraries.check_settings(cluster, plan.observed.record)
@@ -51,26 +44,53 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
     if scope.node in cluster.pgbouncer and behind:
         # PgBouncer relies on PostgreSQL's image to reset its sessions (docker/pgbouncer/image.ini).
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
-    explained = planner.with_unlogged(cluster, planner.with_causes(cluster, plan, scope))
-    return replace(explained, warnings=warnings)
+    plan = planner.with_causes(cluster, plan, scope)
+    plan = planner.with_unlogged(cluster, plan)
+    return replace(plan, warnings=warnings)
+
+
+def _check_machines(cluster: Cluster, plan: Plan) -> None:
+    """Refuse to start or replace containers on machines that could not run them."""
+    preflight.check(cluster, may_move=True)
+    dns.check(cluster)
+    check_disks(cluster)
+    engine_limits.check(plan.desired, plan.observed)
+    if record := plan.observed.record:
+        pooled_path.check(cluster.topology, record.inputs)
+
+
+def _refuse_older_files(cluster: Cluster, plan: Plan) -> None:
+    """Refuse local files that would undo a change made from another workstation."""
+    record = plan.observed.record
+    if plan.online and record:
+        if problem := applied.conflict(cluster, record):
+            raise CitadelleError(problem)
+    else:
+        applied.refuse_older(cluster)
 
 
 def _check_authorities(cluster: Cluster, plan: Plan) -> None:
     """Refuse a new CA file that cannot work; `status` reports one that is already in service."""
     for variable, problem in site_authorities.problems(cluster).items():
-        new = any(site_authorities.FILES[variable][0] in one.files for one in plan.of(Kind.DELIVER))
-        if new if plan.observed.record else not preflight.nodes_with_data(cluster):
+        if plan.observed.record:
+            path = site_authorities.FILES[variable][0]
+            is_new = any(path in delivery.files for delivery in plan.of(Kind.DELIVER))
+        else:
+            is_new = not preflight.nodes_with_data(cluster)
+        if is_new:
             raise CitadelleError(problem)
 
 
 def check_declared(cluster: Cluster, plan: Plan) -> None:
     """Refuse the databases, roles and settings that PostgreSQL could not take."""
-    for problem in catalog_rules.too_many(cluster.settings):
-        # A first start would create every database; on a running cluster, `declared.check` decides.
-        if not plan.online and not preflight.nodes_with_data(cluster):
-            raise CitadelleError(problem)
-    for problem in plan.observed.unstartable:
-        raise CitadelleError(problem)
-    if plan.observed.declarations and (leader := plan.observed.health.leader):
-        new = rollout.new_image(plan.desired, plan.observed, leader)
-        declared.check(cluster.topology, leader, new_image=bool(new))
+    excesses = list(catalog_rules.too_many(cluster.settings))
+    # A first start would create every database; on a running cluster, `declared.check` decides.
+    if excesses and not plan.online and not preflight.nodes_with_data(cluster):
+        raise CitadelleError(excesses[0])
+    if plan.observed.unstartable:
+        raise CitadelleError(plan.observed.unstartable[0])
+    if not plan.observed.declarations:
+        return
+    if leader := plan.observed.health.leader:
+        new_image = rollout.new_image(plan.desired, plan.observed, leader)
+        declared.check(cluster.topology, leader, new_image=bool(new_image))

@@ -15,7 +15,7 @@ from citadelle.apply.degraded import access_changes
 from citadelle.apply.nodes import disk_moves, join, node_moves
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan import rollout
-from citadelle.apply.plan.actions import Kind
+from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base import files
@@ -32,27 +32,44 @@ def carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
         bootstrap.ensure_images(cluster, steps)
         node_moves.run(cluster, steps)
         return scope
+
     _require_libraries(operation, plan)
     access_changes.withdraw(cluster, plan)
-    if everything := plan.of(Kind.REPLACE_ALL):
-        if everything[0].changes:
-            # Leave a marker: after compose.env is rewritten, nothing else shows that the old and
-            # the new containers are incompatible.
-            bootstrap.ensure_images(cluster, steps)
-            files.replace(
-                cluster.home.replacing, compose.env_file(compose.wanted(cluster)).encode()
-            )
-        steps.durations += bootstrap.up(cluster).durations
+    if replacements := plan.of(Kind.REPLACE_ALL):
+        _replace_all(operation, replacements[0])
         return scope
-    moving = {move.node for move in plan.observed.moves if not scope.node}
-    full = {*disk_moves.on_full_disk(cluster, moving)}
-    if full or any(not action.containers for action in plan.of(Kind.START, Kind.ADD)):
-        if new := join.joining_nodes(cluster):
-            join.add(cluster, new, steps)
+
+    moving = set() if scope.node else {move.node for move in plan.observed.moves}
+    on_full_disk = set(disk_moves.on_full_disk(cluster, moving))
+    starts_cluster = any(not action.containers for action in plan.of(Kind.START, Kind.ADD))
+    if on_full_disk or starts_cluster:
+        if joining := join.joining_nodes(cluster):
+            join.add(cluster, joining, steps)
             return replace(scope, balancers_first=True)
-        spare = _serving(plan) - (full - {plan.observed.health.leader})
+        full_replicas = on_full_disk - {plan.observed.health.leader}
+        spare = _serving(plan) - full_replicas
         steps.durations += bootstrap.up(cluster, spare).durations
         return scope
+
+    _change_running_nodes(operation, plan)
+    return replace(scope, force=False)
+
+
+def _replace_all(operation: OperationContext, action: Action) -> None:
+    """Replace every container at once, which interrupts the service."""
+    cluster, steps = operation.cluster, operation.steps
+    if action.changes:
+        bootstrap.ensure_images(cluster, steps)
+        # Leave a marker: after compose.env is rewritten, nothing else shows that the old and the
+        # new containers are incompatible.
+        environment = compose.env_file(compose.wanted(cluster))
+        files.replace(cluster.home.replacing, environment.encode())
+    steps.durations += bootstrap.up(cluster).durations
+
+
+def _change_running_nodes(operation: OperationContext, plan: Plan) -> None:
+    """Validate and record the new configuration, then run the plan's actions in order."""
+    cluster, steps = operation.cluster, operation.steps
     if not plan.online or plan.observed.edition != images.current_edition():
         bootstrap.ensure_images(cluster, steps)
     _validate(operation, plan)
@@ -61,10 +78,8 @@ def carry_out(operation: OperationContext, plan: Plan, scope: Scope) -> Scope:
     if not plan.online:
         disk_moves.move_stopped(cluster, steps)
     image = images.name(cluster.topology, "pod")
-    dispatch.perform(
-        operation, plan.actions, partial(dispatch.deliver_files, operation, image, None)
-    )
-    return replace(scope, force=False)
+    deliver = partial(dispatch.deliver_files, operation, image, None)
+    dispatch.perform(operation, plan.actions, deliver)
 
 
 def _require_libraries(operation: OperationContext, plan: Plan) -> None:
@@ -86,25 +101,35 @@ def _serving(plan: Plan) -> set[str]:
     health, topology = plan.observed.health, plan.desired.topology
     if not health.leader:
         return set()
-    well = {name for name, word in health.containers.items() if word == "healthy"}
-    well -= {*topology.pg} - {m.name for m in health.members if m.is_streaming}
-    well -= {f"{pooler}-net" for pooler in health.closed}
-    well |= {health.leader}
-    return {c.name for c in topology.containers if {c.name, topology.services(c.node)[0]} <= well}
+    healthy = {name for name, state in health.containers.items() if state == "healthy"}
+    streaming = {member.name for member in health.members if member.is_streaming}
+    not_streaming = set(topology.pg) - streaming
+    closed_pods = {f"{pooler}-net" for pooler in health.closed}
+    working = (healthy - not_streaming - closed_pods) | {health.leader}
+    serving = set()
+    for container in topology.containers:
+        pause_container = topology.services(container.node)[0]
+        if container.name in working and pause_container in working:
+            serving.add(container.name)
+    return serving
 
 
 def _validate(operation: OperationContext, plan: Plan) -> None:
     """Validate the new configurations with HAProxy, Patroni and PostgreSQL before any delivery."""
-    cluster, delivered = operation.cluster, plan.of(Kind.DELIVER)
+    cluster = operation.cluster
+    deliveries = plan.of(Kind.DELIVER)
 
-    def having(*paths: str) -> list[str]:
-        return [action.target for action in delivered if {*paths} & {*action.files}]
+    def receiving(*paths: str) -> list[str]:
+        return [action.target for action in deliveries if set(paths) & set(action.files)]
 
-    proxies, nodes = having("haproxy.cfg", "cancel.lua", "checks.lua"), having("patroni.yml")
-    if proxies or nodes or having(reloadable.PARAMETERS):
-        with operation.steps.step("Configurations validées"):
-            validate.proxies(cluster, proxies)
-            if nodes:
-                validate.patroni(cluster, nodes)
-            elif having(reloadable.PARAMETERS):
-                validate.settings(cluster)
+    proxies = receiving("haproxy.cfg", "cancel.lua", "checks.lua")
+    patroni_nodes = receiving("patroni.yml")
+    postgres_nodes = receiving(reloadable.PARAMETERS)
+    if not (proxies or patroni_nodes or postgres_nodes):
+        return
+    with operation.steps.step("Configurations validées"):
+        validate.proxies(cluster, proxies)
+        if patroni_nodes:
+            validate.patroni(cluster, patroni_nodes)
+        elif postgres_nodes:
+            validate.settings(cluster)

@@ -15,14 +15,17 @@ def _changes_access(plan: Plan) -> bool:
 
 def withdraw(cluster: Cluster, plan: Plan) -> None:
     """Before new access rules replace the former ones, restrict the absent nodes as well."""
-    if (leader := plan.observed.health.leader) and _changes_access(plan):
-        withdrawn_access.remember_rules(cluster, {f for one in plan.actions for f in one.files})
+    leader = plan.observed.health.leader
+    if leader and _changes_access(plan):
+        paths = {path for action in plan.actions for path in action.files}
+        withdrawn_access.remember_rules(cluster, paths)
         former = withdrawn_access.delivered_rules(cluster)
         withdrawn_access.refuse_on_absent(cluster, leader, former)
 
 
 def release(cluster: Cluster, plan: Plan) -> None:
     """Once the new rules are loaded, lift the restrictions that are no longer needed."""
-    if (leader := plan.observed.health.leader) and not _changes_access(plan):
+    leader = plan.observed.health.leader
+    if leader and not _changes_access(plan):
         withdrawn_access.refuse_remembered(cluster, leader)
         withdrawn_access.release(cluster.topology, leader)

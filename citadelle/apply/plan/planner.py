@@ -61,7 +61,7 @@ class Plan:
     observed: Observed
     # The warning, in French, about the UNLOGGED tables that the plan empties.
     emptied: str = ""
-    # The warnings, in French, about disks that are too small for the WAL.
+    # The warnings, in French, about disks too small for the WAL and checks that were not made.
     warnings: Sequence[str] = ()
 
     @property

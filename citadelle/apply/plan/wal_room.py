@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from citadelle.apply.plan.observed import Observed, Server
-from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.clients import engine
@@ -27,37 +26,61 @@ QUEUE = re.compile(r"pgbackrest-push \d+ (\d+) ")
 
 
 def check(cluster: Cluster, observed: Observed) -> list[str]:
-    """Return a French warning for each disk that is too small; raise if the change is the cause."""
+    """Return a French warning for each disk that is too small, or that could not be measured.
+
+    Raises:
+        CitadelleError: if the change is what makes a disk too small.
+    """
     topology, silent = cluster.topology, observed.health.silent
     wanted = wal_limits(topology.settings, archived=bool(topology.backup))
-    machines = dict.fromkeys(m for m in map(topology.machine, cluster.pg) if m.name not in silent)
+    machines = dict.fromkeys(
+        machine for machine in map(topology.machine, cluster.pg) if machine.name not in silent
+    )
     warnings: list[str] = []
     refusals: list[str] = []
-    for disks in engine.each(machines, lambda one: _disks(cluster, one)).values():
+    by_machine = engine.each(machines, lambda machine: _disks(cluster, observed, machine))
+    for disks, unmeasured in by_machine.values():
+        warnings += unmeasured
         for space, nodes in disks:
-            if shortage := _shortage(cluster, observed, wanted, space, nodes):
-                caused = any(_asks_for_more(cluster, observed, wanted, node) for node in nodes)
-                (refusals if caused else warnings).append(shortage)
+            shortage = _shortage(cluster, observed, wanted, space, nodes)
+            if not shortage:
+                continue
+            if any(_asks_for_more(cluster, observed, wanted, node) for node in nodes):
+                refusals.append(shortage)
+            else:
+                warnings.append(shortage)
     if refusals:
         raise CitadelleError("\n".join([*refusals, "Rien n'a été touché."]))
     return warnings
 
 
-def _disks(cluster: Cluster, machine: Machine) -> list[tuple[Space, list[str]]]:
-    """Return a machine's file systems that hold WAL, each with its nodes.
+def _disks(
+    cluster: Cluster, observed: Observed, machine: Machine
+) -> tuple[list[tuple[Space, list[str]]], list[str]]:
+    """Return a machine's file systems that hold WAL, each with its nodes, and French warnings.
 
-    A disk that is absent is left out: deploy/disk_checks.py reports it.
+    A warning names the nodes whose disk could not be measured. A dedicated disk on which no node
+    runs may be absent, and gets no warning: deploy/disk_checks.py reports it.
     """
     topology = cluster.topology
     places: dict[str, list[str]] = {}
-    for node in (one for one in cluster.pg if topology.machine(one) == machine):
-        places.setdefault(disk_layout.wal_disk(topology, node), []).append(node)
-    found = []
+    for node in cluster.pg:
+        if topology.machine(node) == machine:
+            places.setdefault(disk_layout.wal_disk(topology, node), []).append(node)
+    disks = []
+    unmeasured = []
     for place, nodes in places.items():
-        with ignoring(CitadelleError):
+        try:
             space = disk_space.measure(machine, place or engine.system.storage(machine))
-            found += [(space, nodes)] if space.mounted or not place else []
-    return found
+        except CitadelleError as error:
+            if not place or any(node in observed.servers for node in nodes):
+                unmeasured.append(
+                    f"La place pour le WAL de {', '.join(nodes)} n'a pas pu être vérifiée : {error}"
+                )
+            continue
+        if space.mounted or not place:
+            disks.append((space, nodes))
+    return disks, unmeasured
 
 
 def _shortage(

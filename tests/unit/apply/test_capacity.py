@@ -58,6 +58,31 @@ def test_wal_that_cannot_fit_is_refused(certified_cluster, change, why):
         )
 
 
+def _unreadable(_machine, path):
+    raise CitadelleError(f"{path} est absent ou illisible.")
+
+
+def test_disk_that_cannot_be_measured_draws_a_warning(certified_cluster, monkeypatch):
+    """Silence would mean that the WAL fits."""
+    monkeypatch.setattr(disk_space, "measure", _unreadable)
+    cluster = factory.cluster(certified_cluster.home, **OWN)
+
+    own, shared = wal_room.check(cluster, running(certified_cluster.home))
+
+    assert "WAL de pg1 n'a pas pu être vérifiée : /srv/wal est absent" in own
+    assert "WAL de pg2, pg3 n'a pas pu être vérifiée : /engine est absent" in shared
+
+
+def test_missing_disk_of_a_stopped_node_is_left_to_the_disk_checks(certified_cluster, monkeypatch):
+    monkeypatch.setattr(disk_space, "measure", _unreadable)
+    cluster = factory.cluster(certified_cluster.home, **OWN)
+    stopped = replace(running(certified_cluster.home), servers={})
+
+    (warning,) = wal_room.check(cluster, stopped)
+
+    assert "pg1" not in warning
+
+
 def test_wal_already_there_counts_as_room(certified_cluster):
     """These limits fill the disk exactly."""
     cluster = factory.cluster(certified_cluster.home, PG_SETTINGS="max_wal_size=48GB", **OWN)

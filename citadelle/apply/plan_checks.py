@@ -13,9 +13,11 @@ from citadelle.apply import (
 from citadelle.apply.degraded import refusals
 from citadelle.apply.plan import engine_limits, planner, rollout, wal_room
 from citadelle.apply.plan.actions import Kind
+from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
+from citadelle.clients.patroni import PatroniState
 from citadelle.databases import declared
 from citadelle.deploy import site_authorities
 from citadelle.deploy.disk_checks import check as check_disks
@@ -37,7 +39,7 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
     check_declared(cluster, plan)
     _check_authorities(cluster, plan)
     libraries.check_settings(cluster, plan.observed.record)
-    warnings = wal_room.check(cluster, plan.observed)
+    warnings = wal_room.check(cluster, plan.observed) + catalog_warnings(plan.observed)
     if ldap_check.settings_changed(plan):
         ldap_check.check(cluster, plan)
     behind = any(rollout.new_image(plan.desired, plan.observed, node) for node in cluster.pg)
@@ -47,6 +49,21 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
     plan = planner.with_causes(cluster, plan, scope)
     plan = planner.with_unlogged(cluster, plan)
     return replace(plan, warnings=warnings)
+
+
+def catalog_warnings(observed: Observed) -> list[str]:
+    """Say, in French, that the catalog was not read, since the plan then shows nothing of it."""
+    # A primary whose PostgreSQL does not run is already among the cluster's problems.
+    primary_runs = any(
+        member.is_leader and member.state == PatroniState.RUNNING
+        for member in observed.health.members
+    )
+    if not (observed.catalog_unread and primary_runs):
+        return []
+    return [
+        f"Les comptes et les bases n'ont pas pu être vérifiés sur {observed.health.leader} : le "
+        "plan a pu omettre un changement, un écart ou une base disparue. Relancez « invoke plan »."
+    ]
 
 
 def _check_machines(cluster: Cluster, plan: Plan) -> None:

@@ -12,6 +12,7 @@ from citadelle import pki
 from citadelle.apply import applied
 from citadelle.apply.applied import Record
 from citadelle.apply.plan.actions import Change
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
@@ -103,6 +104,8 @@ class Observed:
     # What was changed by hand in the catalog, and the databases that refuse logins or writes.
     drift: tuple[Drift, ...] = ()
     refusals: Mapping[str, access.Refusal] = field(default_factory=dict)
+    # The primary did not answer the query of its catalog, so what precedes says nothing of it.
+    catalog_unread: bool = False
     record: Record | None = None
     # The cluster-wide values last applied (build/compose.env), and the certificate authorities
     # among them that are still trusted.
@@ -164,6 +167,7 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
         unstartable=sql.unstartable,
         drift=sql.drift,
         refusals=sql.refusals,
+        catalog_unread=roles is not None and roles.result() is None,
         record=known,
         environment=environment if environment.get("CLUSTER_NAME") == cluster.name else {},
         trusted=frozenset(
@@ -187,10 +191,9 @@ def _attempt(
     pool: ThreadPoolExecutor, ask: Callable[..., Found | None], *arguments: object
 ) -> Future[Found | None]:
     def answer() -> Found | None:
-        try:
+        with ignoring(CitadelleError):
             return ask(*arguments)
-        except CitadelleError:
-            return None
+        return None
 
     return pool.submit(answer)
 

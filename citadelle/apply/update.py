@@ -110,6 +110,10 @@ def _offer(best: Mapping[str, str], held: PackagesByImage, *, alone: bool) -> Of
     except CitadelleError:
         if alone:
             raise
+        warn(
+            "Les dépôts n'ont pas répondu : les images qui sont prêtes n'ont pas pu leur être "
+            "comparées, et des corrections plus récentes peuvent y manquer."
+        )
         return Offer()
     return Offer(
         frozenset(one for offer in offers for one in offer.updates),

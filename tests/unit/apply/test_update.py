@@ -126,6 +126,18 @@ def test_bundle_is_taken_without_debian(scene: Scene, certified_cluster: Cluster
     assert update_events(scene, certified_cluster) == ["sain", "machines", "ménage"]
 
 
+@pytest.mark.parametrize("answers", [True, False])
+def test_ready_images_that_were_not_compared_draw_a_warning(
+    scene, certified_cluster, capsys, answers
+):
+    """The list of changes would otherwise seem to hold every known fix."""
+    scene.ready = names(NEW)
+    scene.newer = set() if answers else None
+    update.find_updates(certified_cluster, Steps())
+
+    assert ("n'ont pas pu leur être comparées" in capsys.readouterr().out) is not answers
+
+
 def test_unreachable_mirror_is_an_error(scene: Scene, certified_cluster: Cluster) -> None:
     """Without a mirror or a bundle, the images cannot be declared up to date."""
     scene.newer = None

@@ -383,9 +383,11 @@ def conflict(
     cluster: Cluster, known: Record | None, override: str = "invoke up --force"
 ) -> str | None:
     """Describe in French what the local files would undo; None if they are up to date."""
-    if known and (problem := older_tool_problem(known.version)):
+    if known is None:
+        return None
+    if problem := older_tool_problem(known.version):
         return problem
-    if known is None or cluster.home in _overwriting:
+    if cluster.home in _overwriting:
         return None
     if _identity(known.inputs) in _remembered(cluster.home):
         return None

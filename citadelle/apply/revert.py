@@ -18,11 +18,12 @@ def run(cluster: Cluster, steps: Steps) -> bool:
     with steps.step("Écarts annulés"):
         done = _runtime(cluster)
         if leader := Patroni(cluster).leader():
-            done += (undone := catalog_drift.undo(cluster.topology, leader, [Repair.ON_REQUEST]))
+            undone = catalog_drift.undo(cluster.topology, leader, [Repair.ON_REQUEST])
+            done += undone
             if undone:  # the poolers' open connections have the former settings
                 reload.reconnect(cluster)
-    for one in done:
-        line = f"  {one.title} : {one.found} → {one.declared}"
+    for change in done:
+        line = f"  {change.title} : {change.found} → {change.declared}"
         console.print(plain(line), soft_wrap=True, highlight=False)
     return leader is not None
 

@@ -75,7 +75,8 @@ def _refuse_for_others(cluster: Cluster, machines: Sequence[Machine], advice: st
 
 def await_last_reboot(operation: OperationContext, minutes: int) -> None:
     """Wait for the machine that an interrupted run may have left rebooting."""
-    if (state := maintenance_state.read(operation.cluster)) and state.boot:
+    state = maintenance_state.read(operation.cluster)
+    if state and state.boot:
         _await_reboot(operation, require_drainable(operation.cluster, state.machine), "", minutes)
 
 
@@ -104,7 +105,8 @@ class Reboot:
             _await_reboot(self.operation, machine, state.boot, self.minutes)
             with self.alone():
                 resume(self.operation, state)
-                maintenance_state.write(cluster, state := _next_record(machines))
+                state = _next_record(machines)
+                maintenance_state.write(cluster, state)
 
     def _drain(self, machine: Machine, state: Maintenance) -> None:
         """Drain a machine, and raise CitadelleError if another cluster needs it before or after."""
@@ -189,9 +191,11 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
     """Return the remaining actions of a drain; raise CitadelleError if it must not be done."""
     require_drainable(cluster, name)
     operations.check(cluster, operations.Step.DRAIN_MACHINE)
-    if (state := maintenance_state.read(cluster)) and state.machine != name:
+    state = maintenance_state.read(cluster)
+    if state and state.machine != name:
         raise CitadelleError(f"Une machine à la fois. {state}.")
-    found = planner.make(cluster, health=(seen := status.observe(cluster)))
+    seen = status.observe(cluster)
+    pending = planner.make(cluster, health=seen)
     if name in seen.silent:
         raise CitadelleError(seen.silent[name])
     actions = [*maintenance_plan.drain(seen, name)]
@@ -205,9 +209,9 @@ def plan(cluster: Cluster, name: str) -> list[Action]:
     if any(action.target in (*cluster.pg, *cluster.haproxy) for action in actions):
         routes.require_open(cluster.topology)
     remote = maintenance_plan.substitute_standbys(cluster.topology, name)
-    if not state and any(rollout.new_image(found.desired, found.observed, n) for n in remote):
+    if not state and any(rollout.new_image(pending.desired, pending.observed, n) for n in remote):
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
-    return [*planner.with_unlogged(cluster, replace(found, actions=actions)).actions]
+    return [*planner.with_unlogged(cluster, replace(pending, actions=actions)).actions]
 
 
 def drain(operation: OperationContext, state: Maintenance, hours: int) -> None:
@@ -239,7 +243,8 @@ def _undrained(cluster: Cluster, name: str) -> str | None:
 def _starts(cluster: Cluster, name: str) -> tuple[Status, list[Action]]:
     """Return the status and the actions that start a machine's nodes; raise if they must not."""
     operations.check(cluster, operations.Step.RESUME_MACHINE)
-    if name in (seen := status.health(cluster)).silent:
+    seen = status.health(cluster)
+    if name in seen.silent:
         raise CitadelleError(f"{seen.silent[name]}\nRelancez à son retour.")
     actions = [*maintenance_plan.resume(seen, name)]
     inspected = (seen.inspected[one] for action in actions for one in action.containers)
@@ -312,7 +317,8 @@ def resume(operation: OperationContext, state: Maintenance) -> None:
         operation.notes.append(f"Il manque {', '.join(later)} : lancez « invoke certs up ».")
     with operation.steps.step(f"{name} de retour, cluster sain"):
         readiness.wait_healthy(cluster, BACK_SECONDS, later)
-    if topology.is_remote(leader := Patroni(cluster).require_leader()):
+    leader = Patroni(cluster).require_leader()
+    if topology.is_remote(leader):
         operation.notes.append(
             f"Le primaire, {leader}, est distant : « invoke switchover » le ramène."
         )

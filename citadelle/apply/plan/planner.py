@@ -93,7 +93,8 @@ def make(cluster: Cluster, scope: Scope = PENDING, health: Status | None = None)
     with ThreadPoolExecutor(1) as pool:
         observing = pool.submit(observed.observe, cluster, health)
         wanted = desired.of(cluster)
-    if (seen := observing.result()).edition != images.current_edition():
+    seen = observing.result()
+    if seen.edition != images.current_edition():
         wanted = desired.of(cluster, seen.edition)
     return Plan(plan(wanted, seen, scope), wanted, seen)
 
@@ -110,20 +111,20 @@ def with_causes(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
     return Plan(plan(wanted, found.observed, scope), wanted, found.observed)
 
 
-def with_unlogged(cluster: Cluster, found: Plan) -> Plan:
+def with_unlogged(cluster: Cluster, original: Plan) -> Plan:
     """Return the plan with a warning about the UNLOGGED tables that a new primary empties."""
-    leader = found.observed.health.leader
-    changes = found.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
+    leader = original.observed.health.leader
+    changes = original.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
     if not (leader and changes):
-        return found
+        return original
     emptied = switchover.unlogged_warning(cluster.topology, leader)
     if not emptied:
-        return found
+        return original
     actions = [
         replace(action, effect=f"{action.effect} ; {emptied}") if action in changes else action
-        for action in found.actions
+        for action in original.actions
     ]
-    return replace(found, actions=actions, emptied=emptied)
+    return replace(original, actions=actions, emptied=emptied)
 
 
 def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:

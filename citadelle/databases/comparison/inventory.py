@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -10,7 +11,10 @@ from citadelle.databases.comparison.summaries import listed
 from citadelle.model.catalog.secret_settings import masked, may_hold_key
 from citadelle.model.parsing import locales
 
-EVERYBODY, DEFAULT = "", "(défaut)"
+# The settings of the database itself are kept under this name of a role.
+EVERYBODY = ""
+# A message shows this for a setting that has no value of its own.
+DEFAULT = "(défaut)"
 
 
 @dataclass
@@ -34,36 +38,51 @@ class Inventory:
 
 
 def normalized_locale(options: Mapping[str, str]) -> dict[str, str]:
-    """Return a database's encoding, sort order and character classes, in normalized form."""
-    encoding, provider = options.get("ENCODING", ""), options.get("LOCALE_PROVIDER", "libc")
-    collate, ctype = (
-        options.get(key, options.get("LOCALE", "")) for key in ("LC_COLLATE", "LC_CTYPE")
-    )
-    collate, ctype = (locales.libc(name, encoding) or name for name in (collate, ctype))
+    """Return a database's encoding, sort order and character classes, by their French labels."""
+    values = {
+        "Encodage": options.get("ENCODING", ""),
+        "Ordre de tri": _sort_order(options),
+        "LC_CTYPE": _libc_locale(options, "LC_CTYPE"),
+    }
+    return {label: value for label, value in values.items() if value}
+
+
+def _libc_locale(options: Mapping[str, str], category: str) -> str:
+    """Return the locale of a category, as it is spelled here if the image has it."""
+    name = options.get(category, options.get("LOCALE", ""))
+    return locales.libc(name, options.get("ENCODING", "")) or name
+
+
+def _sort_order(options: Mapping[str, str]) -> str:
+    """Return the locale that sorts text, with its provider and its rules if they matter."""
+    provider = options.get("LOCALE_PROVIDER", "libc")
+    locale = _libc_locale(options, "LC_COLLATE")
     if provider != "libc":
-        collate = options.get(f"{provider.upper()}_LOCALE", collate)
-    if collate not in ("", "C", "C.UTF-8"):
-        collate = f"{collate} ({provider}) {options.get('ICU_RULES', '')}".strip()
-    found = {"Encodage": encoding, "Ordre de tri": collate, "LC_CTYPE": ctype}
-    return {name: value for name, value in found.items() if value}
+        locale = options.get(f"{provider.upper()}_LOCALE", locale)
+    if locale in ("", "C", "C.UTF-8"):
+        return locale
+    rules = options.get("ICU_RULES", "")
+    return f"{locale} ({provider}) {rules}".strip()
 
 
 def locale_differences(source: Mapping[str, str], result: Mapping[str, str]) -> Iterator[str]:
     """Yield the encoding and locale differences, or a notice that the source states none."""
-    before, after = normalized_locale(source), normalized_locale(result)
+    before = normalized_locale(source)
+    after = normalized_locale(result)
     if not before:
         taken = ", ".join(after.values())
         yield f"Sans --create, un fichier SQL ne dit ni encodage ni locale ; ici : {taken}."
-    for name, value in before.items():
-        if after.get(name) != value:
-            yield f"{name} : {after.get(name)} au lieu de {value}."
+    for label, value in before.items():
+        if after.get(label) != value:
+            yield f"{label} : {after.get(label)} au lieu de {value}."
 
 
 def collation_differences(names: Iterable[str], encoding: str) -> Iterator[str]:
     """Yield a message for each collation of the source that an ICU collation replaces here."""
     for name in sorted(names):
-        if (here := locales.collation(name, encoding)) != name and not locales.libc(name, encoding):
-            yield f"Collation : {here} au lieu de {name}."
+        replacement = locales.collation(name, encoding)
+        if replacement != name and not locales.libc(name, encoding):
+            yield f"Collation : {replacement} au lieu de {name}."
 
 
 def differences(
@@ -77,38 +96,74 @@ def differences(
     yield from locale_differences(source.options, result.options)
     if absent := source.objects.keys() - result.objects.keys():
         yield f"Absents ici : {listed(absent)}."
-    moved: dict[str, list[str]] = {}
-    for name, owner in source.objects.items():
-        if owner and (now := result.objects.get(name) or owner) != owner:
-            moved.setdefault(f"{owner} à {now}", []).append(name)
-    yield from (f"De {how} : {quantity(len(names), 'objet')}." for how, names in moved.items())
-    skipped = {application[1], *ours}
-    yield from _rights("en moins", source.rights - result.rights, skipped)
-    yield from _rights("en plus", result.rights - source.rights, skipped)
+    yield from _owner_differences(source, result)
+    _, application_here = application
+    ignored_roles = {application_here, *ours}
+    yield from _privilege_differences("en moins", source.rights - result.rights, ignored_roles)
+    yield from _privilege_differences("en plus", result.rights - source.rights, ignored_roles)
     yield from setting_differences(source, result, application)
-    for table, rows in source.rows.items():
-        if (here := result.rows.get(table, rows)) != rows:
-            yield f"Lignes de {table} : {count(here)} au lieu de {count(rows)}."
+    for table, expected_rows in source.rows.items():
+        rows = result.rows.get(table, expected_rows)
+        if rows != expected_rows:
+            yield f"Lignes de {table} : {count(rows)} au lieu de {count(expected_rows)}."
 
 
-def _rights(how: str, rights: set[tuple[str, str]], skipped: set[str]) -> Iterator[str]:
-    for role in sorted({role for role, _ in rights} - skipped):
-        yield f"Pour {role}, {how} : {listed(what for who, what in rights if who == role)}."
+def _owner_differences(source: Inventory, result: Inventory) -> Iterator[str]:
+    """Yield how many objects have passed from each role to each other one."""
+    transfers: Counter[str] = Counter()
+    for name, old_owner in source.objects.items():
+        new_owner = result.objects.get(name)
+        if old_owner and new_owner and new_owner != old_owner:
+            transfers[f"{old_owner} à {new_owner}"] += 1
+    for transfer, objects in transfers.items():
+        yield f"De {transfer} : {quantity(objects, 'objet')}."
+
+
+def _privilege_differences(
+    change: str, rights: set[tuple[str, str]], ignored_roles: set[str]
+) -> Iterator[str]:
+    """Yield one line for each role that has lost, or gained, these privileges."""
+    grantees = {grantee for grantee, _ in rights}
+    for role in sorted(grantees - ignored_roles):
+        privileges = [privilege for grantee, privilege in rights if grantee == role]
+        yield f"Pour {role}, {change} : {listed(privileges)}."
 
 
 def setting_differences(
     source: Inventory, result: Inventory, application: tuple[str, str]
 ) -> Iterator[str]:
-    """Yield the settings that a role's sessions do not have as at the source."""
-    others = sorted(source.settings.keys() - {EVERYBODY, application[0]})
-    for there, here in (application, *((role, role) for role in others)):
-        before, after = source.settings_of(there), result.settings_of(here)
-        for name in sorted(before | after if there == application[0] else source.settings[there]):
-            old, new = (found.get(name, DEFAULT) for found in (before, after))
-            if old != new:
-                if name in result.secret or may_hold_key(name, old) or may_hold_key(name, new):
-                    old, new = (one if one == DEFAULT else masked(one) for one in (old, new))
-                yield f"Réglage {name} de {here} : {new} au lieu de {old}."
+    """Yield the settings that a role's sessions do not have as at the source.
+
+    Every setting is compared for the application. For another role, only those that it had of its
+    own are, so that a setting of the database is reported once.
+    """
+    application_there, application_here = application
+    before = source.settings_of(application_there)
+    after = result.settings_of(application_here)
+    yield from _changed_settings(application_here, before, after, result.secret)
+    for role in sorted(source.settings.keys() - {EVERYBODY, application_there}):
+        before = source.settings[role]
+        in_effect = result.settings_of(role)
+        after = {name: value for name, value in in_effect.items() if name in before}
+        yield from _changed_settings(role, before, after, result.secret)
+
+
+def _changed_settings(
+    role: str, before: Mapping[str, str], after: Mapping[str, str], secrets: Collection[str]
+) -> Iterator[str]:
+    for name in sorted(before.keys() | after.keys()):
+        old = before.get(name, DEFAULT)
+        new = after.get(name, DEFAULT)
+        if old == new:
+            continue
+        if name in secrets or may_hold_key(name, old) or may_hold_key(name, new):
+            old = _hidden(old)
+            new = _hidden(new)
+        yield f"Réglage {name} de {role} : {new} au lieu de {old}."
+
+
+def _hidden(value: str) -> str:
+    return value if value == DEFAULT else masked(value)
 
 
 def role_differences(
@@ -116,10 +171,12 @@ def role_differences(
 ) -> Iterator[str]:
     """Yield how each role differs from its source; a role maps French labels to their values."""
     for role, before in source.items():
-        if (after := result.get(role)) is None:
+        after = result.get(role)
+        if after is None:
             yield f"Rôle {role} : absent ici."
             continue
         for label in {**before, **after}:
-            old, new = (found.get(label) or "(rien)" for found in (before, after))
+            old = before.get(label) or "(rien)"
+            new = after.get(label) or "(rien)"
             if old != new:
                 yield f"Rôle {role}, {label} : {new} au lieu de {old}."

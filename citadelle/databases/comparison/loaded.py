@@ -7,9 +7,9 @@ from contextlib import closing
 from dataclasses import dataclass, field
 
 from citadelle.base.numbers import size
-from citadelle.databases import comparison
-from citadelle.databases.comparison import dumps, listed
+from citadelle.databases.comparison import dumps, inventory
 from citadelle.databases.comparison.dumps import LARGE_OBJECTS, Contents
+from citadelle.databases.comparison.summaries import listed
 from citadelle.databases.dump import dump_text
 from citadelle.databases.dump.dump_survey import Reading, Survey
 from citadelle.databases.dump.source import Source
@@ -31,20 +31,32 @@ def read_back(
     database: Source, source: Contents, encoding: str, later: Mapping[str, str]
 ) -> Contents:
     """Dump the result, with the rows that have a checksum; ``later`` are settings still to come."""
-    options, excluded = ["--create", "--schema-only"], ""
-    if source.checksums is not None:
-        large = source.over_budget()
-        options = ["--create", "--filter=-", *["--no-large-objects"] * (LARGE_OBJECTS in large)]
-        patterns = (".".join(map(identifier, name)) for name in large if name[1:])
-        escaped = (one.replace("\\", "\\\\").replace("\n", "\\n") for one in patterns)
-        excluded = "".join(f"exclude table_data {one}\n" for one in escaped)
-    reading = Reading(Survey(contents=Contents(None if source.checksums is None else {})))
-    stdin = excluded.encode(dump_text.codec_of(encoding), "surrogateescape")
+    if source.checksums is None:
+        contents = Contents(checksums=None)
+        options = ["--create", "--schema-only"]
+        filter_file = ""
+    else:
+        contents = Contents(checksums={})
+        too_large = source.over_budget()
+        options = ["--create", "--filter=-"]
+        if LARGE_OBJECTS in too_large:
+            options.append("--no-large-objects")
+        # Only the name of a table has a schema.
+        filter_file = "".join(_exclusion(name) for name in too_large if len(name) > 1)
+    reading = Reading(Survey(contents=contents))
+    stdin = filter_file.encode(dump_text.codec_of(encoding), "surrogateescape")
     with closing(database.dump(*options, stdin=stdin)) as sql:
         for item in dump_text.read(sql):
             reading.add(item)
-    reading.found.inventory.settings.setdefault(comparison.EVERYBODY, {}).update(later)
+    reading.found.inventory.settings.setdefault(inventory.EVERYBODY, {}).update(later)
     return reading.found.contents
+
+
+def _exclusion(table: tuple[str, ...]) -> str:
+    """Return the line of pg_dump's filter file that leaves out the rows of a table."""
+    pattern = ".".join(map(identifier, table))
+    escaped = pattern.replace("\\", "\\\\").replace("\n", "\\n")
+    return f"exclude table_data {escaped}\n"
 
 
 def compare(
@@ -54,40 +66,56 @@ def compare(
     ours: Collection[str],
     translated: Callable[[Statement], Statement],
 ) -> Verdict:
-    """Compare a whole pg_dump with its result; see `comparison.differences` for the roles."""
-    before, found = source.contents, Verdict()
-    found.differences += comparison.differences(
+    """Compare a whole pg_dump with its result; see `inventory.differences` for the roles."""
+    before = source.contents
+    verdict = Verdict()
+    verdict.differences += inventory.differences(
         before.inventory, result.inventory, application, ours
     )
-    changed = [] if source.appended else dumps.changed_definitions(before, result, translated)
     if source.appended:
-        found.unchecked.append("les définitions, que le SQL ajouté après le dump a pu changer")
-    elif not before.definitions and result.definitions:
-        found.unchecked.append("les définitions, car ce fichier n'a pas les en-têtes de pg_dump")
-    elif changed and before.versions != result.versions:
-        found.unchecked.append(
+        verdict.unchecked.append("les définitions, que le SQL ajouté après le dump a pu changer")
+    else:
+        _compare_definitions(before, result, translated, verdict)
+    if before.checksums is None:
+        _note_unchecked_rows(before, verdict)
+    else:
+        _compare_rows(before, result, verdict)
+    return verdict
+
+
+def _compare_definitions(
+    before: Contents,
+    result: Contents,
+    translated: Callable[[Statement], Statement],
+    verdict: Verdict,
+) -> None:
+    if not before.definitions and result.definitions:
+        verdict.unchecked.append("les définitions, car ce fichier n'a pas les en-têtes de pg_dump")
+        return
+    changed = dumps.changed_definitions(before, result, translated)
+    if not changed:
+        return
+    if before.versions == result.versions:
+        verdict.differences.append(f"Définitions différentes : {listed(changed)}.")
+    else:
+        verdict.unchecked.append(
             f"ces définitions, que PostgreSQL {result.versions[0]} écrit autrement que la source : "
             + listed(changed)
         )
-    elif changed:
-        found.differences.append(f"Définitions différentes : {listed(changed)}.")
-    _compare_rows(before, result, found)
-    return found
 
 
-def _compare_rows(before: Contents, result: Contents, found: Verdict) -> None:
-    if before.checksums is None:
-        found.unchecked.append("le contenu des lignes, dont seul le nombre est vérifié, par COPY")
-        if before.refreshed:
-            found.unchecked.append(
-                f"les vues matérialisées, recalculées : {listed(before.refreshed)}"
-            )
-        return
+def _note_unchecked_rows(before: Contents, verdict: Verdict) -> None:
+    verdict.unchecked.append("le contenu des lignes, dont seul le nombre est vérifié, par COPY")
+    if before.refreshed:
+        views = listed(before.refreshed)
+        verdict.unchecked.append(f"les vues matérialisées, recalculées : {views}")
+
+
+def _compare_rows(before: Contents, result: Contents, verdict: Verdict) -> None:
     if extra := result.inventory.objects.keys() - before.inventory.objects.keys():
-        found.differences.append(f"En plus ici : {listed(extra)}.")
-    found.differences += dumps.changed_rows(before, result)
-    if large := before.over_budget():
-        found.unchecked.append(
-            f"au-delà de {size(dumps.CHECKSUM_BYTES)} relus, le contenu de "
-            + listed(map(".".join, large))
-        )
+        verdict.differences.append(f"En plus ici : {listed(extra)}.")
+    verdict.differences += dumps.changed_rows(before, result)
+    if too_large := before.over_budget():
+        tables = listed(".".join(name) for name in too_large)
+        budget = size(dumps.CHECKSUM_BYTES)
+        verdict.unchecked.append(f"au-delà de {budget} relus, le contenu de {tables}")

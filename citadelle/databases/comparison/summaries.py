@@ -10,22 +10,28 @@ from citadelle.base.numbers import quantity
 MAX_NAMES = 20
 
 
-def roles_verdict(found: Collection[str]) -> str:
-    """Return the summary of :func:`role_differences`."""
+def roles_verdict(differences: Collection[str]) -> str:
+    """Return the summary of `inventory.role_differences`."""
     head = "Rôles comparés à leur source (attributs, mot de passe, fin, limite, groupes, réglages)"
-    return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found))
+    return _summary(head, differences)
 
 
 def listed(names: Iterable[str]) -> str:
     """Return the first names, in order, with their total if some are left out."""
-    found = sorted(names)
-    return " ; ".join(found[:MAX_NAMES]) + (
-        f"… ({len(found)} en tout)" if found[MAX_NAMES:] else ""
-    )
+    ordered = sorted(names)
+    text = " ; ".join(ordered[:MAX_NAMES])
+    if len(ordered) > MAX_NAMES:
+        text += f"… ({len(ordered)} en tout)"
+    return text
 
 
-def verdict(found: Collection[str], compared: str = "", unchecked: Iterable[str] = ()) -> str:
+def verdict(differences: Collection[str], compared: str = "", unchecked: Iterable[str] = ()) -> str:
     """Return the summary that is printed at the end of a transfer."""
-    head = f"Comparée à sa source ({compared or 'objets, lignes, encodage, tri, réglages, droits'})"
-    left = (f"Non comparé : {one}." for one in unchecked)
-    return "\n  ".join((f"{head} : {quantity(len(found), 'différence')}.", *found, *left))
+    compared = compared or "objets, lignes, encodage, tri, réglages, droits"
+    return _summary(f"Comparée à sa source ({compared})", differences, unchecked)
+
+
+def _summary(head: str, differences: Collection[str], unchecked: Iterable[str] = ()) -> str:
+    lines = [f"{head} : {quantity(len(differences), 'différence')}.", *differences]
+    lines += [f"Non comparé : {subject}." for subject in unchecked]
+    return "\n  ".join(lines)

@@ -1,10 +1,13 @@
-"""Recognise the statements that a load treats apart: on the database, on privileges, and so on."""
+"""Recognise the statements that a load treats apart: on the database, on privileges, and so on.
+
+The fields of a statement's ``node`` are those of PostgreSQL's parsenodes.h.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from postgast import pg_query_pb2 as pg
 
@@ -26,11 +29,37 @@ PUBLIC = "PUBLIC"
 AUDIT_TRIGGER = "citadelle_audit"
 # The words of SQL for the kinds of object whose name in the tree is another.
 KINDS = {"FDW": "FOREIGN DATA WRAPPER", "LARGEOBJECT": "LARGE OBJECT"}
+# Objects of these kinds belong to a schema, which an old pg_dump leaves out of their names.
+IN_A_SCHEMA = ("TABLE", "SEQUENCE", "FUNCTION", "TYPE")
+# Each of these statements is about one kind of object, and has its name in this field.
+NAME_FIELDS = {
+    "createdb": ("DATABASE", "dbname"),
+    "dropdb": ("DATABASE", "dbname"),
+    "alter_database": ("DATABASE", "dbname"),
+    "alter_database_set": ("DATABASE", "dbname"),
+    "create_schema": ("SCHEMA", "schemaname"),
+    "create_extension": ("EXTENSION", "extname"),
+    "create_foreign_server": ("FOREIGN SERVER", "servername"),
+    "alter_foreign_server": ("FOREIGN SERVER", "servername"),
+    "create_publication": ("PUBLICATION", "pubname"),
+    "alter_publication": ("PUBLICATION", "pubname"),
+    "create_event_trig": ("EVENT TRIGGER", "trigname"),
+    "alter_event_trig": ("EVENT TRIGGER", "trigname"),
+}
+# These commands of ALTER TABLE drop something, except that the last one may also set a default.
+DROPS = (pg.AT_DropConstraint, pg.AT_DropIdentity, pg.AT_ColumnDefault)
+# The subtype of ALTER DOMAIN … DROP CONSTRAINT.
+DROP_DOMAIN_CONSTRAINT = "X"
+
+# The following patterns read psql's commands, which the parser does not know.
 HARMLESS_COMMAND = re.compile(
     r"(?:q?echo|timing|pset|set (?:ON_ERROR_STOP|ECHO|QUIET|VERBOSITY)|(?:un)?restrict"
     r"|encoding SQL_ASCII)\b"
 )
-DROPS = (pg.AT_DropConstraint, pg.AT_DropIdentity, pg.AT_ColumnDefault)
+QUOTED_ARGUMENT = re.compile(r"""'(?:[^'\\]|\\.)*'|"[^"]*\"""")
+CONNECT = re.compile(r"\\c(?:onnect)?(?:\s+|$)(?P<arguments>.*)")
+DBNAME = re.compile(r"""dbname='(?P<name>(?:[^'\\]|\\.)*)'""")
+FIRST_ARGUMENT = re.compile(r'(?:"[^"]*")+|[^\s;]*')
 
 
 def kind_of(code: int) -> str:
@@ -39,204 +68,307 @@ def kind_of(code: int) -> str:
     return KINDS.get(name, name.replace("_", " "))
 
 
-def target(one: Statement) -> tuple[str, str]:
+def target(statement: Statement) -> tuple[str, str]:
     """Return the kind and the name of the object without a schema that a statement is about."""
-    node = one.node
-    match one.kind:
+    node = statement.node
+    match statement.kind:
         case "comment" | "sec_label":
-            kind, name = kind_of(node.objtype), value(node.object)
+            return kind_of(node.objtype), value(node.object)
         case "alter_owner":
-            kind, name = kind_of(node.object_type), value(node.object)
+            return kind_of(node.object_type), value(node.object)
         case "grant" if node.objtype in (pg.OBJECT_DATABASE, pg.OBJECT_LARGEOBJECT):
-            kind, name = kind_of(node.objtype), value(node.objects[0])
-        case "createdb" | "dropdb" | "alter_database" | "alter_database_set":
-            kind, name = "DATABASE", node.dbname
+            return kind_of(node.objtype), value(node.objects[0])
         case "alter_role_set" if node.database:
-            kind, name = "DATABASE", node.database
+            return "DATABASE", restored(node.database)
+        case statement_kind if statement_kind in NAME_FIELDS:
+            object_kind, field = NAME_FIELDS[statement_kind]
+            return object_kind, restored(getattr(node, field))
         case _:
-            kind, field = OWN_NAMES.get(one.kind, ("", ""))
-            name = getattr(node, field) if field else ""
-    return kind, restored(name)
+            return "", ""
 
 
-# These statements have the name of their object in a field of their own.
-OWN_NAMES = {
-    "create_schema": ("SCHEMA", "schemaname"),
-    "create_extension": ("EXTENSION", "extname"),
-    **dict.fromkeys(
-        ("create_foreign_server", "alter_foreign_server"), ("FOREIGN SERVER", "servername")
-    ),
-    **dict.fromkeys(("create_publication", "alter_publication"), ("PUBLICATION", "pubname")),
-    **dict.fromkeys(("create_event_trig", "alter_event_trig"), ("EVENT TRIGGER", "trigname")),
-}
-
-
-def is_audit_trigger(one: Statement) -> bool:
+def is_audit_trigger(statement: Statement) -> bool:
     """Tell whether a statement is about Citadelle's own event trigger."""
-    return target(one) == ("EVENT TRIGGER", AUDIT_TRIGGER)
+    return target(statement) == ("EVENT TRIGGER", AUDIT_TRIGGER)
 
 
-def drops_one(one: Statement) -> bool:
+def drops_one(statement: Statement) -> bool:
     """Tell whether a statement does nothing but drop one object, constraint or default."""
-    if one.kind == "alter_table":
-        first, *others = (command.alter_table_cmd for command in one.node.cmds)
-        return not others and first.subtype in DROPS and not first.HasField("def")
-    if one.kind == "alter_domain":
-        return bool(one.node.subtype == "X")
-    return one.kind == "drop_user_mapping" or (one.kind == "drop" and len(one.node.objects) == 1)
+    node = statement.node
+    match statement.kind:
+        case "alter_table" if len(node.cmds) == 1:
+            command = node.cmds[0].alter_table_cmd
+            sets_default = command.HasField("def")
+            return command.subtype in DROPS and not sets_default
+        case "alter_domain":
+            return bool(node.subtype == DROP_DOMAIN_CONSTRAINT)
+        case "drop":
+            return len(node.objects) == 1
+        case "drop_user_mapping":
+            return True
+        case _:
+            return False
 
 
-def dropped(one: Statement) -> tuple[str, str]:
+def dropped(statement: Statement) -> tuple[str, str]:
     """Return the kind and the name of the first object of a DROP, if it has no schema."""
-    return kind_of(one.node.remove_type), value(one.node.objects[0])
+    return kind_of(statement.node.remove_type), value(statement.node.objects[0])
 
 
-def psql_commands(one: Statement) -> list[str]:
+def psql_commands(statement: Statement) -> list[str]:
     """Return the commands on a line of psql, each with its unquoted arguments."""
-    bare = re.sub(r"""'(?:[^'\\]|\\.)*'|"[^"]*\"""", "", one.text) if one.kind == "psql" else ""
-    return [command.strip() for command in bare.split("\\") if command.strip()]
+    if statement.kind != "psql":
+        return []
+    # A backslash between quotes does not begin a command.
+    commands = QUOTED_ARGUMENT.sub("", statement.text).split("\\")
+    return [command.strip() for command in commands if command.strip()]
 
 
-def prints_only(one: Statement) -> bool:
+def prints_only(statement: Statement) -> bool:
     """Tell whether a line of psql only changes what it prints, when it stops or what it accepts."""
-    commands = psql_commands(one)
-    return bool(commands) and all(map(HARMLESS_COMMAND.match, commands))
+    commands = psql_commands(statement)
+    return bool(commands) and all(HARMLESS_COMMAND.match(command) for command in commands)
 
 
-def cleans(one: Statement) -> bool:
+def cleans(statement: Statement) -> bool:
     """Tell whether pg_dump --clean may write this statement before its first CREATE."""
-    # It replaces a view that is part of a circular dependency by one that reads no table.
-    emptied = one.kind == "view" and one.node.replace and not one.node.query.select_stmt.from_clause
-    unlinks = one.call[0] == "lo_unlink"
-    return emptied or unlinks or drops_one(one) or one.kind == "drop_subscription"
+    node = statement.node
+    match statement.kind:
+        case "view":
+            # It replaces a view that is part of a circular dependency by one that reads no table.
+            return bool(node.replace) and not node.query.select_stmt.from_clause
+        case "select":
+            function, _ = statement.call
+            return function == "lo_unlink"
+        case "drop_subscription":
+            return True
+        case _:
+            return drops_one(statement)
 
 
-def added_constraint(one: Statement) -> str:
+def added_constraint(statement: Statement) -> str:
     """Return the name of the constraint that a statement adds, if it could be NOT VALID."""
-    if one.kind != "alter_table" or len(one.node.cmds) > 1 or not one.text.endswith(";"):
+    if statement.kind != "alter_table":
         return ""
-    found = getattr(one.node.cmds[0].alter_table_cmd, "def").constraint
-    return restored(found.conname) * (found.contype in (pg.CONSTR_FOREIGN, pg.CONSTR_CHECK))
+    commands = statement.node.cmds
+    if len(commands) > 1 or not statement.text.endswith(";"):
+        return ""
+    # The name of this field is a keyword of Python.
+    constraint = getattr(commands[0].alter_table_cmd, "def").constraint
+    if constraint.contype not in (pg.CONSTR_FOREIGN, pg.CONSTR_CHECK):
+        return ""
+    return restored(constraint.conname)
 
 
-def actor(one: Statement) -> str | None:
+def actor(statement: Statement) -> str | None:
     """Return the role to which a statement switches the session; "" for its initial role."""
-    name, values = one.setting
-    if one.kind != "variable_set" or name not in ("role", "session_authorization"):
+    if statement.kind != "variable_set":
         return None
-    return values[0] if values and values != ["none"] else ""
+    name, values = statement.setting
+    if name not in ("role", "session_authorization"):
+        return None
+    if not values or values == ["none"]:
+        return ""
+    return values[0]
 
 
-def connected(one: Statement) -> str | None:
+def connected(statement: Statement) -> str | None:
     r"""Return the database that a \connect leads to; "" if it stays in the same one."""
-    if one.kind != "psql" or not (found := re.match(r"\\c(?:onnect)?(?:\s+|$)(.*)", one.text)):
+    if statement.kind != "psql":
         return None
-    if dsn := re.search(r"""dbname='((?:[^'\\]|\\.)*)'""", found[1]):
-        return re.sub(r"\\(.)", r"\1", dsn[1]).replace('""', '"')
-    name = re.match(r'(?:"[^"]*")+|[^\s;]*', found[1])
-    return "" if not name or name[0] == "-" else unquoted(name[0])
+    command = CONNECT.match(statement.text)
+    if not command:
+        return None
+    # For an unusual name, pg_dump writes a connection string, which is quoted twice.
+    if dbname := DBNAME.search(command["arguments"]):
+        unescaped = re.sub(r"\\(.)", r"\1", dbname["name"])
+        return unescaped.replace('""', '"')
+    name = FIRST_ARGUMENT.match(command["arguments"])
+    if not name or name[0] == "-":
+        return ""
+    return unquoted(name[0])
 
 
-def assigned(one: Statement) -> tuple[str, str, str | None]:
+def assigned(statement: Statement) -> tuple[str, str, str | None]:
     """Return the role, the name and the value of an ALTER ROLE or ALTER DATABASE … SET.
 
     The role is empty for every role, and the name for RESET ALL. The value is None for a RESET.
     """
-    role = restored(one.node.role.rolename) if one.kind == "alter_role_set" else ""
-    change = one.node.setstmt
-    name, items = change.name.lower(), [value(item) for item in change.args]
-    if change.kind != pg.VAR_SET_VALUE:
+    node = statement.node
+    role = restored(node.role.rolename) if statement.kind == "alter_role_set" else ""
+    name = node.setstmt.name.lower()
+    if node.setstmt.kind != pg.VAR_SET_VALUE:
         return role, name, None
-    return role, name, format_list(items) if name in LISTS else ", ".join(items)
+    items = [value(item) for item in node.setstmt.args]
+    text = format_list(items) if name in LISTS else ", ".join(items)
+    return role, name, text
 
 
-def creation_options(one: Statement) -> dict[str, str]:
+def creation_options(statement: Statement) -> dict[str, str]:
     """Return the options of a CREATE DATABASE, with their names in capitals."""
-    return {name.upper(): value(found.arg) for name, found in options(one.node.options).items()}
+    given = options(statement.node.options)
+    return {name.upper(): value(option.arg) for name, option in given.items()}
+
+
+class Right(NamedTuple):
+    """A privilege such as SELECT, and the columns to which it is limited, if any."""
+
+    name: str
+    columns: tuple[str, ...] = ()
+
+    def described(self) -> str:
+        """Return the privilege and its columns, without quotes or spaces."""
+        if not self.columns:
+            return self.name
+        return f"{self.name}({','.join(self.columns)})"
+
+    def sql(self) -> str:
+        """Return the privilege and its columns, with everything quoted but a plain word."""
+        name = self.name if self.name.isalpha() else identifier(self.name)
+        if not self.columns:
+            return name
+        return f"{name} ({', '.join(map(identifier, self.columns))})"
+
+
+class ArgumentType(NamedTuple):
+    """The type of a routine's argument; ``name`` has its schema if that is written."""
+
+    name: tuple[str, ...]
+    is_array: bool
+
+    def described(self) -> str:
+        """Return the type without its schema, which only some versions of pg_dump write."""
+        name = self.name[-1]
+        return f"{name}[]" if self.is_array else name
+
+    def sql(self) -> str:
+        """Return the quoted type."""
+        name = _quoted(self.name)
+        return f"{name}[]" if self.is_array else name
 
 
 @dataclass(frozen=True)
 class Privilege:
-    """A GRANT or a REVOKE of privileges on one object, for one role.
+    """A GRANT or a REVOKE of privileges on one object, for one role."""
 
-    ``rights`` pairs each privilege with its columns, and ``arguments`` are a routine's types. For
-    default privileges, ``name`` is their schema, if they have one.
-    """
-
+    # This is false for a REVOKE.
     grants: bool
-    rights: tuple[tuple[str, tuple[str, ...]], ...]
+    rights: tuple[Right, ...]
     kind: str
+    # For default privileges, this is their schema, if they have one.
     name: tuple[str, ...]
-    arguments: tuple[tuple[tuple[str, ...], bool], ...] | None
+    # This is None unless the object is a routine whose arguments are written.
+    arguments: tuple[ArgumentType, ...] | None
     role: str
+    # The statement has WITH GRANT OPTION, or GRANT OPTION FOR.
     option: bool
+    # The statement is an ALTER DEFAULT PRIVILEGES.
     default: bool
 
     @classmethod
-    def of(cls, one: Statement) -> Privilege | None:
+    def of(cls, statement: Statement) -> Privilege | None:
         """Return what a statement grants or revokes, if it has that shape."""
-        if not (default := one.kind == "alter_default_privileges") and one.kind != "grant":
-            return None
-        node = one.node.action if default else one.node
-        single = default or (node.targtype == pg.ACL_TARGET_OBJECT and len(node.objects) == 1)
-        roles = [found.role for found in one.roles if found.use is Use.GRANTEE]
-        public = node.grantees[0].role_spec.roletype == pg.ROLESPEC_PUBLIC
-        if not single or len(node.grantees) > 1 or not (public or any(roles)):
-            return None
-        if default:
-            schemas = options(one.node.options).get("schemas")
-            name, arguments = names(schemas.arg.list.items if schemas else ()), None
+        is_default = statement.kind == "alter_default_privileges"
+        if is_default:
+            grant = statement.node.action
+            name = _schemas_of_defaults(statement.node)
+            arguments = None
+        elif statement.kind == "grant" and _has_one_object(statement.node):
+            grant = statement.node
+            name = object_name(grant.objects[0])
+            arguments = _argument_types(grant.objects[0])
         else:
-            name, arguments = object_name(node.objects[0]), _arguments(node.objects[0])
-        listed = (found.access_priv for found in node.privileges)
-        rights = tuple((found.priv_name.upper() or "ALL", names(found.cols)) for found in listed)
-        what = (rights or (("ALL", ()),), kind_of(node.objtype), name, arguments)
-        return cls(node.is_grant, *what, PUBLIC if public else roles[0], node.grant_option, default)
+            return None
+        role = _only_grantee(statement, grant)
+        if not role:
+            return None
+        return cls(
+            grants=grant.is_grant,
+            rights=_rights(grant),
+            kind=kind_of(grant.objtype),
+            name=name,
+            arguments=arguments,
+            role=role,
+            option=grant.grant_option,
+            default=is_default,
+        )
 
     @property
     def key(self) -> tuple[str, ...]:
         """The object, as load_job.RESERVED names it."""
-        return ("FUNCTION" if self.arguments is not None else self.kind, *self.name)
+        kind = self.kind if self.arguments is None else "FUNCTION"
+        return (kind, *self.name)
 
     def described(self, schema: str = "") -> str:
         """Return a text that no version of pg_dump changes; ``schema`` is the current one."""
-        rights = ",".join(f"{r}({','.join(cols)})" if cols else r for r, cols in self.rights)
-        head = f"{'GRANT' if self.grants else 'REVOKE'} {rights} ON {self.kind}"
-        tail = " WITH GRANT OPTION" * self.option
+        verb = "GRANT" if self.grants else "REVOKE"
+        rights = ",".join(right.described() for right in self.rights)
+        option = " WITH GRANT OPTION" if self.option else ""
         if self.default:
             where = "".join(f" IN SCHEMA {name}" for name in self.name)
-            return f"ALTER DEFAULT PRIVILEGES{where} {head}S{tail}"
-        bare = schema and len(self.name) == 1 and self.kind in IN_A_SCHEMA
-        name = ".".join((schema, *self.name) if bare else self.name)
+            return f"ALTER DEFAULT PRIVILEGES{where} {verb} {rights} ON {self.kind}S{option}"
+        name = ".".join(self.name)
+        if schema and len(self.name) == 1 and self.kind in IN_A_SCHEMA:
+            name = f"{schema}.{name}"
         if self.arguments is not None:
-            name += f"({','.join(parts[-1] + '[]' * array for parts, array in self.arguments)})"
-        return f"{head} {name}{tail}"
+            types = ",".join(argument.described() for argument in self.arguments)
+            name += f"({types})"
+        return f"{verb} {rights} ON {self.kind} {name}{option}"
 
     def sql(self, grantee: str) -> str:
         """Return SQL made of keywords and quoted names alone, which a superuser can run."""
-        rights = ", ".join(
-            (right if right.isalpha() else identifier(right))
-            + (f" ({', '.join(map(identifier, columns))})" if columns else "")
-            for right, columns in self.rights
-        )
+        rights = ", ".join(right.sql() for right in self.rights)
         name = _quoted(self.name)
         if self.arguments is not None:
-            name += f"({', '.join(_quoted(parts) + '[]' * n for parts, n in self.arguments)})"
+            types = ", ".join(argument.sql() for argument in self.arguments)
+            name += f"({types})"
         if self.grants:
-            option = " WITH GRANT OPTION" * self.option
+            option = " WITH GRANT OPTION" if self.option else ""
             return f"GRANT {rights} ON {self.kind} {name} TO {grantee}{option};"
-        option = "GRANT OPTION FOR " * self.option
+        option = "GRANT OPTION FOR " if self.option else ""
         return f"REVOKE {option}{rights} ON {self.kind} {name} FROM {grantee};"
 
 
-IN_A_SCHEMA = ("TABLE", "SEQUENCE", "FUNCTION", "TYPE")
+def _has_one_object(grant: Node) -> bool:
+    """Tell whether a GRANT names one object, rather than several or all those of a schema."""
+    return bool(grant.targtype == pg.ACL_TARGET_OBJECT) and len(grant.objects) == 1
 
 
-def _arguments(node: Node) -> tuple[tuple[tuple[str, ...], bool], ...] | None:
+def _schemas_of_defaults(node: Node) -> tuple[str, ...]:
+    """Return the schemas to which an ALTER DEFAULT PRIVILEGES is limited."""
+    schemas = options(node.options).get("schemas")
+    return names(schemas.arg.list.items) if schemas else ()
+
+
+def _only_grantee(statement: Statement, grant: Node) -> str:
+    """Return the role that a GRANT is for; "" if it has several, or one such as CURRENT_USER."""
+    if len(grant.grantees) > 1:
+        return ""
+    if grant.grantees[0].role_spec.roletype == pg.ROLESPEC_PUBLIC:
+        return PUBLIC
+    roles = [mention.role for mention in statement.roles if mention.use is Use.GRANTEE]
+    return roles[0] if roles else ""
+
+
+def _rights(grant: Node) -> tuple[Right, ...]:
+    """Return the privileges of a GRANT. The tree has none for ALL, and no name for ALL (column)."""
+    if not grant.privileges:
+        return (Right("ALL"),)
+    rights = []
+    for item in grant.privileges:
+        privilege = item.access_priv
+        rights.append(Right(privilege.priv_name.upper() or "ALL", names(privilege.cols)))
+    return tuple(rights)
+
+
+def _argument_types(node: Node) -> tuple[ArgumentType, ...] | None:
     if not node.HasField("object_with_args") or node.object_with_args.args_unspecified:
         return None
-    types: Iterator[Node] = (one.type_name for one in node.object_with_args.objargs)
-    return tuple((names(one.names), bool(one.array_bounds)) for one in types)
+    types = []
+    for argument in node.object_with_args.objargs:
+        type_name = argument.type_name
+        types.append(ArgumentType(names(type_name.names), bool(type_name.array_bounds)))
+    return tuple(types)
 
 
 def _quoted(parts: tuple[str, ...]) -> str:

@@ -14,7 +14,7 @@ from postgast import pg_query_pb2 as pg
 from citadelle.databases import extensions, role_settings
 from citadelle.databases.dump import dump_locales, recognise
 from citadelle.databases.dump.dump_text import END_OF_ROWS, Item, Rows
-from citadelle.databases.dump.recognise import PUBLIC, Privilege
+from citadelle.databases.dump.recognise import PUBLIC, Privilege, Right
 from citadelle.databases.dump.statement import Mention, Statement, Use, options, relation, value
 from citadelle.model.parsing.quoting import identifier, literal, parse_list
 
@@ -243,7 +243,8 @@ class Rewriter:
         if role and role not in (roles.owner, *roles.kept, *roles.merged):
             self.notes[f"Ce qui se fait sous le rôle {role} est fait sous {roles.owner}."] = None
         name = identifier(role if role in roles.kept else roles.owner)
-        return replace(one, text=f"SET{' LOCAL' * local} ROLE {name if role else 'TO DEFAULT'};")
+        verb = "SET LOCAL" if local else "SET"
+        return replace(one, text=f"{verb} ROLE {name if role else 'TO DEFAULT'};")
 
     def _mapping(self, number: int, one: Statement) -> Iterator[Step]:
         """Have a role create its own user mapping; the owner must not get another's password."""
@@ -318,29 +319,40 @@ class Rewriter:
             return False
         return True
 
-    def _allowed(self, found: Privilege) -> tuple[tuple[str, tuple[str, ...]], ...] | None:
+    def _allowed(self, privilege: Privilege) -> tuple[Right, ...] | None:
         """Return the privileges that may be applied, or None unless the object is reserved."""
-        if found.default or (allowed := self.reserved.get(found.key)) is None:
+        allowed = self.reserved.get(privilege.key)
+        if privilege.default or allowed is None:
             return None
-        if self.trusted or not found.grants:
-            return found.rights
-        asked = () if found.option else found.rights
-        return tuple((r, cols) for r in allowed for name, cols in asked if name in (r, "ALL"))
+        if self.trusted or not privilege.grants:
+            return privilege.rights
+        if privilege.option:
+            return ()
+        return tuple(
+            Right(name, asked.columns)
+            for name in allowed
+            for asked in privilege.rights
+            if asked.name in (name, "ALL")
+        )
 
-    def _defer_privilege(self, one: Statement) -> bool:
+    def _defer_privilege(self, statement: Statement) -> bool:
         """Defer a privilege on the superuser's objects, such as an extension's function."""
-        if not (found := Privilege.of(one)) or (rights := self._allowed(found)) is None:
+        privilege = Privilege.of(statement)
+        if privilege is None:
             return False
-        if not rights and found.name[0] in ("pg_catalog", "information_schema"):
+        rights = self._allowed(privilege)
+        if rights is None:
+            return False
+        if not rights and privilege.name[0] in ("pg_catalog", "information_schema"):
             return False
         if not rights:
-            self.notes[f"Non repris, car l'objet est au superutilisateur : {one.text}"] = None
+            self.notes[f"Non repris, car l'objet est au superutilisateur : {statement.text}"] = None
             return True
-        if found.kind == "TABLE" and {*rights} != {*found.rights}:
-            most = ", ".join(right for right, _ in rights)
-            self.notes[f"{'.'.join(found.name)} est à une extension : {most} au plus."] = None
-        grantee = identifier(self.roles.here(one.roles[0])) if one.roles else PUBLIC
-        self.later.append(replace(found, rights=rights).sql(grantee))
+        if privilege.kind == "TABLE" and {*rights} != {*privilege.rights}:
+            most = ", ".join(right.name for right in rights)
+            self.notes[f"{'.'.join(privilege.name)} est à une extension : {most} au plus."] = None
+        grantee = identifier(self.roles.here(statement.roles[0])) if statement.roles else PUBLIC
+        self.later.append(replace(privilege, rights=rights).sql(grantee))
         return True
 
 

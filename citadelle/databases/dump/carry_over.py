@@ -61,7 +61,8 @@ class CarryOver:
         ) - merged
         if given := sorted(merged & found.owners - ours):
             notes.append(f"Ce qui était à {', '.join(given)} est à {owner}.")
-        if not found.script and (lost := sorted(ignored & ours - {"citadelle_audit", DBA})):
+        lost = sorted(ignored & ours - {"citadelle_audit", DBA})
+        if lost and not found.script:
             notes.append(f"Les rôles du cluster ne reçoivent rien : {', '.join(lost)}.")
         new = {*(named - ours - ignored), owner} - there.keys()
         # The roles of a pg_dumpall are only created without LOGIN for the trial.
@@ -169,19 +170,33 @@ class Replacement(CarryOver):
 
     def roles(self, notes: list[str]) -> Roles:
         """Return the mapping of the roles; only those that a policy names may be created."""
-        s, found, target = self.topology.settings, self.survey, self.target
-        there, former = declared.observe(self.topology, self.leader).roles, self.former_role
-        named = {*found.owners, *found.actors, *found.grantees} - {target.owner}
-        ours = {role for role in named if is_internal_role(s, role) or there.get(role)}
-        merged = named & {*found.owners, former, "postgres", s.postgres_user, "pg_database_owner"}
-        theirs, local = _derived_roles(Database(found.name, former)), _derived_roles(target)
-        renamed = {old: new for old, new in zip(theirs, local, strict=True) if new in there}
-        renamed = {old: new for old, new in renamed.items() if old not in merged}
-        renamed |= {role: role if role in there else s.postgres_user for role in merged & ours}
-        new = found.subjects - {*there, *renamed, *ours, former}
-        readers = (r for r in s.catalog.roles if self._profile(r) is Profile.READ)
-        decided_here = {*ours, *theirs, *local, *(role.name for role in readers)}
-        absent = named - {*there, *new, *merged, *decided_here}
+        settings = self.topology.settings
+        survey, target = self.survey, self.target
+        existing = declared.observe(self.topology, self.leader).roles
+        former = self.former_role
+        named = {*survey.owners, *survey.actors, *survey.grantees} - {target.owner}
+        ours = {role for role in named if is_internal_role(settings, role) or existing.get(role)}
+        merged = named & {
+            *survey.owners,
+            former,
+            "postgres",
+            settings.postgres_user,
+            "pg_database_owner",
+        }
+        derived_there = _derived_roles(Database(survey.name, former))
+        derived_here = _derived_roles(target)
+        renamed = {}
+        for old_name, new_name in zip(derived_there, derived_here, strict=True):
+            if new_name in existing and old_name not in merged:
+                renamed[old_name] = new_name
+        for role in merged & ours:
+            renamed[role] = role if role in existing else settings.postgres_user
+        new = survey.subjects - {*existing, *renamed, *ours, former}
+        readers = [
+            role.name for role in settings.catalog.roles if self._profile(role) is Profile.READ
+        ]
+        decided_here = {*ours, *derived_there, *derived_here, *readers}
+        absent = named - {*existing, *new, *merged, *decided_here}
         if absent:
             notes.append(f"Ces rôles du dump n'existent pas ici : {listed(absent)}.")
         if new:

@@ -48,31 +48,53 @@ def created_collation(one: Statement) -> str:
     return names(one.node.defnames)[-1] if creates else ""
 
 
-def used_collations(one: Statement, own: Collection[str]) -> Iterator[tuple[str, Span]]:
+def used_collations(statement: Statement, own: Collection[str]) -> Iterator[tuple[str, Span]]:
     """Yield each system collation that a statement uses; the dump itself creates the ``own``."""
-    if one.kind in ("psql", "insert", "large_object") or "collat" not in one.text.lower():
+    if statement.kind in ("psql", "insert", "large_object"):
         return
-    # Besides the keyword, an option of a range or of a copied collation is followed by such a name.
-    listed = one.node.params if one.kind == "create_range" else ()
-    listed = one.node.definition if created_collation(one) else listed
-    starts = {
-        found.location for key, found in options(listed).items() if key in ("collation", "from")
-    }
-    tokens = one.tokens()
+    if "collat" not in statement.text.lower():
+        return
+    option_starts = _collation_options(statement)
+    tokens = statement.tokens()
     words = [token.word for token in tokens]
     for rank, token in enumerate(tokens):
-        if token.start in starts or (
-            token.word == "collate" and words[rank - 1] not in ("as", ".")
-        ):
-            at = rank + (token.word in ("collate", "collation", "from"))
-            at += words[at : at + 1] == ["="]
-            qualified = words[at + 1 : at + 2] == ["."]
-            for last in tokens[at + 2 * qualified :][:1]:
-                name = unquoted(last.word)
-                # Without a schema, a plain word such as fr can only be the application's.
-                bare = name not in own and re.search("[-_.]", name)
-                if unquoted(words[at]) == "pg_catalog" if qualified else bare:
-                    yield name, (last.start, last.end)
+        is_keyword = token.word == "collate" and words[rank - 1] not in ("as", ".")
+        if not is_keyword and token.start not in option_starts:
+            continue
+        schema_rank, name_rank = _name_ranks(words, rank)
+        if name_rank >= len(tokens):
+            continue
+        name_token = tokens[name_rank]
+        name = unquoted(name_token.word)
+        if schema_rank is None:
+            # Without a schema, a plain word such as fr can only be the application's.
+            is_system = name not in own and re.search("[-_.]", name) is not None
+        else:
+            is_system = unquoted(words[schema_rank]) == "pg_catalog"
+        if is_system:
+            yield name, (name_token.start, name_token.end)
+
+
+def _collation_options(statement: Statement) -> set[int]:
+    """Return where the options that name a collation start, in a range or a copied collation."""
+    if created_collation(statement):
+        given = options(statement.node.definition)
+    elif statement.kind == "create_range":
+        given = options(statement.node.params)
+    else:
+        return set()
+    return {option.location for name, option in given.items() if name in ("collation", "from")}
+
+
+def _name_ranks(words: list[str], rank: int) -> tuple[int | None, int]:
+    """Return the ranks of the schema, if any, and of the name after a keyword or an option."""
+    if words[rank] in ("collate", "collation", "from"):
+        rank += 1
+    if words[rank : rank + 1] == ["="]:
+        rank += 1
+    if words[rank + 1 : rank + 2] == ["."]:
+        return rank, rank + 2
+    return None, rank
 
 
 def with_collations(one: Statement, encoding: str, own: Collection[str]) -> Statement:
@@ -147,22 +169,30 @@ class _Amounts:
         known = self.columns.get(relation(table), {})
         return [rank for rank, name in enumerate(listed or known) if known.get(name)]
 
-    def _insert(self, one: Statement) -> Iterator[str]:
-        if not CURRENCY.search(one.text):
+    def _insert(self, statement: Statement) -> Iterator[str]:
+        text = statement.text
+        if not CURRENCY.search(text):
             return
         # A statement of many rows has one on each line, and is too long to be parsed.
-        long = len(one.text) > MAX_CHARACTERS
-        start = one.text[:MAX_CHARACTERS].rpartition(",\n\t(")[0] if long else one.text
-        tokens = replace(one, text=start).tokens()
+        if len(text) > MAX_CHARACTERS:
+            text = text[:MAX_CHARACTERS].rpartition(",\n\t(")[0]
+        tokens = replace(statement, text=text).tokens()
         head = [*takewhile(lambda token: token.word != "values", tokens)]
         words = " ".join(restored(token.word) for token in head)
-        if not (explained := replace(one, text=f"EXPLAIN {words} VALUES (1);").node):
+        explained = replace(statement, text=f"EXPLAIN {words} VALUES (1);").node
+        if not explained:
             return
-        node, rank = explained.query.insert_stmt, 0
-        ranks = self._ranks(node.relation, tuple(col.res_target.name for col in node.cols))
+        insert = explained.query.insert_stmt
+        columns = tuple(column.res_target.name for column in insert.cols)
+        amount_ranks = self._ranks(insert.relation, columns)
+        rank = 0
         for token in tokens[len(head) :]:
-            rank = 0 if token.word == "(" else rank + (token.word == ",")
-            yield from [token.word] * (rank in ranks)
+            if token.word == "(":
+                rank = 0
+            elif token.word == ",":
+                rank += 1
+            if rank in amount_ranks:
+                yield token.word
 
     def _columns(
         self, table: tuple[str, ...], parents: Iterable[tuple[str, ...]], listed: Iterable[Node]

@@ -25,7 +25,8 @@ OPENING = re.compile(
 )
 NESTING = re.compile(rb"/\*|\*/")
 ESCAPED = re.compile(rb"(?:[^'\\]++|\\.|'')*+'", re.DOTALL)
-BLANKS, REST_OF_LINE = re.compile(rb"\s*"), re.compile(rb"[^\r\n]*")
+BLANKS = re.compile(rb"\s*")
+REST_OF_LINE = re.compile(rb"[^\r\n]*")
 # Matches at once most statements of a dump made with --inserts.
 PLAIN_INSERT = re.compile(rb"""INSERT (?:[^'"$;/-]++|'[^'\\]*+'|"[^"]*+"|-(?!-))*+;""")
 SINGLE_BYTE = re.compile(r"LATIN(?:[1-9]|10)|WIN(?:866|874|125[0-8])|ISO_8859_[5-8]")
@@ -74,7 +75,9 @@ def _whole_lines(chunks: Iterable[bytes]) -> Iterator[bytes]:
     taken: list[bytes] = []
     size = 0
     for chunk in chunks:
-        if (size := size + len(chunk)) >= BLOCK and (end := chunk.rfind(b"\n") + 1):
+        size += len(chunk)
+        if size >= BLOCK and b"\n" in chunk:
+            end = chunk.rfind(b"\n") + 1
             yield b"".join((*taken, chunk[:end]))
             taken, size = [chunk[end:]], 0
         else:
@@ -123,7 +126,8 @@ class _Reader:
     def _skip(self, pattern: re.Pattern[bytes]) -> bool:
         """Move past what a pattern matches here, and tell whether it matched some text."""
         before = self.at
-        self.at = found.end() if (found := pattern.match(self.block, before)) else before
+        if match := pattern.match(self.block, before):
+            self.at = match.end()
         return self.at > before
 
     def _cut(self) -> bytes:

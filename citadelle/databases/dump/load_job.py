@@ -133,7 +133,8 @@ def with_progress(sql: Iterable[bytes], report: Report) -> Chunks:
     """Yield chunks whose total size is unknown, and report how much has been read."""
     done = 0
     for chunk in sql:
-        report(f"{count((done := done + len(chunk)) / MEBI)} Mio de SQL")
+        done += len(chunk)
+        report(f"{count(done / MEBI)} Mio de SQL")
         yield chunk
 
 
@@ -247,18 +248,28 @@ class LoadJob:
         self.settings = self._carry.session_settings(lambda: self.items(report))
         with self._temporary():
             progress = self._create(creation)
-            rewriter, run = self._rewriter(progress), self._run(progress, trial=True)
-            items = self.items(report) if self.survey.script else (i for i in self.survey.schema)
+            rewriter = self._rewriter(progress)
+            run = self._run(progress, trial=True)
+            if self.survey.script:
+                items = self.items(report)
+            else:
+                items = (statement for statement in self.survey.schema)
             with closing(items):
                 run.play(self.topology, self.leader, rewriter.steps(items))
         failures = [
-            one
-            for one in run.failures
-            if not (0 < self.survey.appended <= one.line and one.code.startswith(ABOUT_ROWS))
+            failure
+            for failure in run.failures
+            if not (self._is_appended(failure) and failure.code.startswith(ABOUT_ROWS))
         ]
         self._require_allowed(failures)
-        skipped = self._listed("Ne seront pas chargés :", failures)
-        return [*self.notes, *rewriter.notes, *([skipped] if obstacles.blocking(failures) else [])]
+        notes = [*self.notes, *rewriter.notes]
+        if obstacles.blocking(failures):
+            notes.append(self._listed("Ne seront pas chargés :", failures))
+        return notes
+
+    def _is_appended(self, failure: Failure) -> bool:
+        """Tell whether a statement that failed was written by hand after the end of the dump."""
+        return 0 < self.survey.appended <= failure.line
 
     def resumable(self) -> bool:
         """Tell whether this command has already copied the rows of this very file."""
@@ -373,7 +384,8 @@ class LoadJob:
 
         A server's dump cannot be read twice, so its definitions are added to ``played``.
         """
-        rewriter, run = self._rewriter(progress), self._run(progress)
+        rewriter = self._rewriter(progress)
+        run = self._run(progress)
 
         def steps(items: Items) -> Iterator[Step | Rows]:
             again = [range(number, number + 1) for number in progress.failed]
@@ -387,7 +399,7 @@ class LoadJob:
         try:
             with closing(self.items(report)) as items:
                 run.play(self.topology, self.leader, steps(items))
-            if progress.failed and any(one.stopped for one in run.failures):
+            if progress.failed and any(failure.stopped for failure in run.failures):
                 self._require_allowed(run.failures)
         except BaseException:
             if progress.failed:  # the rows came from an earlier run, and are still worth keeping
@@ -407,7 +419,7 @@ class LoadJob:
         blocking, survey = obstacles.blocking(failures), self.survey
         if not (blocking and self.tried) or self.file.skip or survey.script or self.replacing:
             return False
-        return not any(one.stopped or 0 < survey.appended <= one.line for one in blocking)
+        return not any(failure.stopped or self._is_appended(failure) for failure in blocking)
 
     def _set_aside(self, progress: _Progress, failures: Sequence[Failure]) -> None:
         progress.failed = [one.number for one in failures if one.number and not one.nothing_to_drop]
@@ -496,17 +508,19 @@ class LoadJob:
 
     def _changes(self, rewriter: Rewriter, failures: Sequence[Failure]) -> Iterator[str]:
         """Yield the differences that the load itself has made."""
-        yield from (f"NOT VALID ici : {one.label}." for one in failures if one.unvalidated)
+        for failure in failures:
+            if failure.unvalidated:
+                yield f"NOT VALID ici : {failure.label}."
         if self.trusted:
             return
         yield from comparison.collation_differences(self.survey.collations, rewriter.encoding)
-        if tables := dict.fromkeys(one.label for one in failures if one.rows):
+        if tables := dict.fromkeys(failure.label for failure in failures if failure.rows):
             yield f"Lignes absentes : {' ; '.join(tables)}."
         for text, role in self.survey.decided.items():
-            yield from [f"Non repris : {text}"] * (
-                role not in {self._carry.former_role, self.target.owner} - {""}
-            )
-        if 0 < next(iter(self.survey.contents.versions), 0) < PUBLIC_CLOSED:
+            if not role or role not in (self._carry.former_role, self.target.owner):
+                yield f"Non repris : {text}"
+        versions = self.survey.contents.versions
+        if versions and 0 < versions[0] < PUBLIC_CLOSED:
             yield "PUBLIC ne crée rien dans le schéma public, comme depuis PostgreSQL 15."
 
     def _extensions(self) -> dict[str, str]:
@@ -522,7 +536,8 @@ class LoadJob:
 
     def _prepare(self, roles: Roles) -> list[tuple[str, str]]:
         """Create the extensions and foreign servers before any SQL of the dump has run."""
-        owner, wanted = identifier(roles.owner), self._extensions()
+        owner = identifier(roles.owner)
+        wanted = self._extensions()
         schemas = {"public", *wanted.values()} - {"", "pg_catalog"}
         self.sql(
             "".join(
@@ -539,23 +554,26 @@ class LoadJob:
             raise CitadelleError(f"Pas dans le schéma où le dump l'attend : {', '.join(moved)}.")
         if "timescaledb" in wanted:
             self.sql(f"SELECT {identifier(made['timescaledb'])}.timescaledb_pre_restore();")
-        servers = tuple(one for one in self.target.servers if one.name in self.survey.servers)
+        servers = tuple(
+            server for server in self.target.servers if server.name in self.survey.servers
+        )
         if servers:
-            one = replace(self.target, slots=(), servers=servers)
+            database = replace(self.target, slots=(), servers=servers)
             relay = self.topology.address("import", "pg")
-            self.sql(render.template("postgresql/acces.sql.j2", d=one, relay=relay))
-            names = ", ".join(identifier(one.name) for one in servers)
+            self.sql(render.template("postgresql/acces.sql.j2", d=database, relay=relay))
+            names = ", ".join(identifier(server.name) for server in servers)
             others = ", ".join(map(identifier, (roles.owner, *roles.kept)))
             self.sql(f"GRANT USAGE ON FOREIGN SERVER {names} TO {others};")
         present = {("SCHEMA", name) for name in schemas} | {("EXTENSION", name) for name in made}
-        return sorted(present | {("FOREIGN SERVER", one.name) for one in servers})
+        return sorted(present | {("FOREIGN SERVER", server.name) for server in servers})
 
     def _apply_deferred(self, statements: Sequence[str]) -> None:
         """Run as the superuser; an extension may no longer have the function that a dump names."""
-        sql = "".join(f"{one}\n\\echo :ERROR\n" for one in statements)
+        sql = "".join(f"{statement}\n\\echo :ERROR\n" for statement in statements)
         errors = self.sql(f"\\set ON_ERROR_STOP off\n{sql}").split()
-        for one, error in zip(statements, errors, strict=True):
-            self.notes += [f"Non repris, car PostgreSQL le refuse ici : {one}"] * (error == "true")
+        for statement, error in zip(statements, errors, strict=True):
+            if error == "true":
+                self.notes.append(f"Non repris, car PostgreSQL le refuse ici : {statement}")
 
     def _finish(self, rewriter: Rewriter) -> None:
         roles = rewriter.roles

@@ -235,13 +235,15 @@ def _create_loader(topology: Topology, leader: str, run: Run) -> str:
     An owner that stays ``apart`` could not give objects to the kept roles: the loader then does.
     """
     roles, settings = run.roles, run.settings
-    password, owner = secrets.token_hex(32), identifier(roles.owner)
+    password = secrets.token_hex(32)
+    owner = identifier(roles.owner)
     kept = ", ".join(map(identifier, sorted(roles.kept)))
     owners = f"{owner}, {kept}" if kept else owner
     own = UNLIMITED if kept and roles.apart else UNLIMITED | {"role": literal(roles.owner)}
     sql = role_settings.apply_sql(LOADER, None, settings)
     sql += "".join(f"ALTER ROLE {LOADER} SET {name} = {value};\n" for name, value in own.items())
-    sql += EXTENSION_TABLES.format(literal(roles.owner)) * run.all_rows
+    if run.all_rows:
+        sql += EXTENSION_TABLES.format(literal(roles.owner))
     if kept:
         sql += f"ALTER DEFAULT PRIVILEGES FOR ROLE {LOADER}, {owners} "
         sql += f"GRANT ALL ON SCHEMAS TO {CREATORS};\n"

@@ -111,20 +111,29 @@ def declaration(name: str, survey: Survey) -> dict[str, object]:
 
 def _locale(options: Mapping[str, str]) -> dict[str, str]:
     """Return the keys that reproduce the source's sort order; ICU replaces a missing locale."""
-    encoding, both = options.get("ENCODING", ""), options.get("LOCALE", "")
-    collate, letters = options.get("LC_COLLATE", both), options.get("LC_CTYPE", both)
-    if encoding == "SQL_ASCII" or not collate:
-        return {"locale": "C"} if encoding == "SQL_ASCII" else {}
-    ctype = locales.libc(letters, encoding) or locales.default_ctype(encoding)
-    own, other = (
-        locales.libc(collate, encoding),
-        options.get("ICU_LOCALE", options.get("BUILTIN_LOCALE")),
-    )
-    if own and not other and (own != ctype or own not in ("C", "C.UTF-8")):
-        return {"lc_collate": own} | ({"lc_ctype": ctype} if ctype != own else {})
-    locale = (other or own or locales.icu(collate)).removesuffix("@euro")
-    usual = "C" if locale == "C" else locales.default_ctype(encoding)
-    return {"locale": locale} | ({"lc_ctype": ctype} if ctype != usual else {})
+    encoding = options.get("ENCODING", "")
+    if encoding == "SQL_ASCII":
+        return {"locale": "C"}
+    source_locale = options.get("LOCALE", "")
+    source_collate = options.get("LC_COLLATE", source_locale)
+    source_ctype = options.get("LC_CTYPE", source_locale)
+    if not source_collate:
+        return {}
+    ctype = locales.libc(source_ctype, encoding) or locales.default_ctype(encoding)
+    libc_collate = locales.libc(source_collate, encoding)
+    provider_locale = options.get("ICU_LOCALE", options.get("BUILTIN_LOCALE"))
+    is_plain_c = libc_collate == ctype and libc_collate in ("C", "C.UTF-8")
+    if libc_collate and not provider_locale and not is_plain_c:
+        keys = {"lc_collate": libc_collate}
+        implied_ctype = libc_collate
+    else:
+        locale = provider_locale or libc_collate or locales.icu(source_collate)
+        locale = locale.removesuffix("@euro")
+        keys = {"locale": locale}
+        implied_ctype = "C" if locale == "C" else locales.default_ctype(encoding)
+    if ctype != implied_ctype:
+        keys["lc_ctype"] = ctype
+    return keys
 
 
 def _creation_sql(topology: Topology, leader: str, target: Database) -> str:
@@ -198,15 +207,16 @@ def _enable_audit(job: LoadJob) -> None:
 
 def _replace(job: LoadJob) -> None:
     """Swap the loaded database with the empty one, blocking writes after the last check."""
-    topology, leader, one = job.topology, job.leader, job.target
-    name, reader = identifier(one.name), suffixed(one.owner, READER_SUFFIX)
+    target = job.target
+    name = identifier(target.name)
+    reader = suffixed(target.owner, READER_SUFFIX)
     if f" TO {identifier(reader)};" in job.entry():
-        job.sql(declared.grants_sql(one.owner, reader, writes=False))
-    sessions = f"pg_stat_activity WHERE datname = {literal(one.name)}"
+        job.sql(declared.grants_sql(target.owner, reader, writes=False))
+    sessions = f"pg_stat_activity WHERE datname = {literal(target.name)}"
     ended = f"SELECT pg_terminate_backend(pid, 60000) FROM {sessions};\n"  # noqa: S608  # a literal
     try:
         job.sql(f"ALTER DATABASE {name} CONNECTION LIMIT 0;\n{ended}", "postgres")
-        require_empty(topology, leader, one.name)
+        require_empty(job.topology, job.leader, target.name)
         job.sql(
             f"{ended}BEGIN; ALTER DATABASE {name} RENAME TO {REPLACED}; "
             f"ALTER DATABASE {LOADER} RENAME TO {name}; COMMIT;",
@@ -249,8 +259,10 @@ class Space:
                 said = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
             except CitadelleError:  # a node that is down catches up later
                 continue
-            beside = bool(staged) and topology.machine(node) == topology.machine(leader)
-            free[node] = max(int(said.split()[-1]) - staged * beside, 0)
+            available = int(said.split()[-1])
+            if staged and topology.machine(node) == topology.machine(leader):
+                available -= staged
+            free[node] = max(available, 0)
         machines = [*map(topology.machine, free)]
         return cls({node: (free[node], machines.count(topology.machine(node))) for node in free})
 
@@ -274,5 +286,6 @@ class Space:
         size = 0
         with closing(items):
             for item in items:
-                self.require(size := size + len(item.data if isinstance(item, Rows) else item.text))
+                size += len(item.data if isinstance(item, Rows) else item.text)
+                self.require(size)
                 yield item

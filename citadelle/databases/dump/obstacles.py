@@ -107,7 +107,8 @@ class Failure:
         more = f" (et {quantity(self.repeats, 'autre')})" if self.repeats else ""
         row = re.search(r"(?m)^COPY .*?, line (\d+)", self.context)
         rank = f"(enregistrement {count(int(row[1]))})" if row else ""
-        said = " ".join(f"{self.message}{'.' * bool(self.detail)} {self.detail} {rank}".split())
+        reason = f"{self.message}. {self.detail}" if self.detail else self.message
+        said = " ".join(f"{reason} {rank}".split())
         return f"{where}{self.label}{more}" + (f" : {said}" if said else "")
 
 

@@ -119,8 +119,10 @@ class _Session:
         self.link.exec_(b"SAVEPOINT citadelle")
         error = self._execute(sql)
         if self.link.status == pq.ConnStatus.OK:
-            failed = self.link.transaction_status == TransactionStatus.INERROR
-            self.link.exec_(b"ROLLBACK TO citadelle; " * failed + b"RELEASE citadelle")
+            if self.link.transaction_status == TransactionStatus.INERROR:
+                self.link.exec_(b"ROLLBACK TO citadelle; RELEASE citadelle")
+            else:
+                self.link.exec_(b"RELEASE citadelle")
         return error
 
     def _execute(self, sql: bytes) -> Error:

@@ -214,10 +214,12 @@ class DumpFile:
             yield from sql
 
     def _directory(self, report: Report) -> Chunks:
-        progress, volume = _Progress(self.size, report), Volume("", WORK)
+        progress = _Progress(self.size, report)
+        volume = Volume("", WORK)
         container = loader.confined(self.topology, self.leader, "none", volume)
         free = int(container.run("df", "-B1", "--output=avail", WORK).split()[-1])
-        if free < (needed := self.size + SPARE_BYTES):
+        needed = self.size + SPARE_BYTES
+        if free < needed:
             raise CitadelleError(
                 f"Pas assez de place pour copier ce dossier sur la machine de {self.leader} : "
                 f"{count(free / jobs.MEBI)} Mio libres, {count(needed / jobs.MEBI)} Mio "
@@ -226,10 +228,10 @@ class DumpFile:
 
         def feed(pipe: IO[bytes]) -> None:
             with tarfile.open(fileobj=pipe, mode="w|") as archive:
-                for one in self._members:
-                    header = tarfile.TarInfo(one.name)
-                    header.size = one.stat().st_size
-                    with progress.open(one) as file:
+                for member in self._members:
+                    header = tarfile.TarInfo(member.name)
+                    header.size = member.stat().st_size
+                    with progress.open(member) as file:
                         archive.addfile(header, file)
 
         with closing(self._restore(UNPACKED, feed, volume)) as sql:
@@ -276,18 +278,22 @@ def detect_code_page(file: io.BufferedReader[Any]) -> str:
         CitadelleError: when the text was misread and cannot be restored with certainty.
     """
     # Scores each code page that fits every line: the Western characters it gives, minus the others.
-    pages, damage, utf8 = dict.fromkeys(CODE_PAGES, 0), 0, True
+    pages = dict.fromkeys(CODE_PAGES, 0)
+    damage = 0
+    utf8 = True
     for number, line in enumerate(_decoded_lines(file)):
         if not number and line.startswith(("PGDMP", "toc.dat")):
             raise CitadelleError(f"PowerShell a abîmé cette archive. {DUMP_AGAIN}")
         if line.isascii():
-            utf8 &= not (found := ENCODING.match(line.encode())) or found[1] == b"UTF8"
+            encoding = ENCODING.match(line.encode())
+            if encoding and encoding[1] != b"UTF8":
+                utf8 = False
             continue
         read = {page: _as_utf8(line, page) for page in pages}
         pages = {page: pages[page] + _western_score(text) for page, text in read.items() if text}
         damage += sum(map(line.count, MISREAD[utf8])) - sum(map(line.count, "éèàÉ"))
-    if pages and pages[best := max(pages, key=pages.__getitem__)] > 0:
-        return best
+    if any(score > 0 for score in pages.values()):
+        return max(pages, key=lambda page: pages[page])
     if damage > 0 or any(pages.values()):
         raise CitadelleError(f"PowerShell a abîmé les accents de ce fichier. {DUMP_AGAIN}")
     return ""

@@ -77,24 +77,27 @@ def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lamb
 
 def pending(topology: Topology, leader: str) -> Pending:
     """Return what `ensure` would write, and the drift that it would leave."""
-    s = topology.settings
-    sql = f"{VERIFIERS}\n\\echo\n{access.query(s)}\n\\echo\n{drift.QUERY}"
+    settings = topology.settings
+    sql = f"{VERIFIERS}\n\\echo\n{access.query(settings)}\n\\echo\n{drift.QUERY}"
     verifiers, refusals, rest = re.split(r"(?m)^\n", run_sql(topology, leader, sql), maxsplit=2)
-    known, (digest, catalog, found) = _by_role(verifiers.splitlines()), drift.parse(rest)
-    pairs = (_credentials(s, prefix) for prefix in (*PATRONI_ROLES, *OWN_ROLES))
-    reasons = [
-        f"mot de passe de {u}"
-        for u, password in pairs
-        if not password_matches(known.get(u, ""), password)
-    ]
-    wanted = state.wanted(topology, found)
-    differences = tuple(state.differences(topology, found, wanted))
-    reasons += ["bases et droits"] if differences or digest != internal.schema_digest(s) else []
-    changed = drift.of(topology, leader, (digest, catalog, found), wanted)
-    reasons += ["objets du cluster changés à la main"] * any(d.repair is Repair.UP for d in changed)
-    lost, unstartable = tuple(state.lost(s, found)), tuple(state.startup_blockers(s, found))
-    closed = access.parse(s, refusals)
-    return Pending(tuple(reasons), differences, lost, unstartable, tuple(changed), closed)
+    stored_verifiers = _by_role(verifiers.splitlines())
+    digest, catalog, observed = drift.parse(rest)
+    reasons = []
+    for prefix in (*PATRONI_ROLES, *OWN_ROLES):
+        user, password = _credentials(settings, prefix)
+        if not password_matches(stored_verifiers.get(user, ""), password):
+            reasons.append(f"mot de passe de {user}")
+    wanted = state.wanted(topology, observed)
+    differences = tuple(state.differences(topology, observed, wanted))
+    if differences or digest != internal.schema_digest(settings):
+        reasons.append("bases et droits")
+    drifts = drift.of(topology, leader, (digest, catalog, observed), wanted)
+    if any(change.repair is Repair.UP for change in drifts):
+        reasons.append("objets du cluster changés à la main")
+    lost = tuple(state.lost(settings, observed))
+    unstartable = tuple(state.startup_blockers(settings, observed))
+    closed = access.parse(settings, refusals)
+    return Pending(tuple(reasons), differences, lost, unstartable, tuple(drifts), closed)
 
 
 def ensure_roles(

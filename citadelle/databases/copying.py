@@ -8,7 +8,7 @@ rows never are.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
 from itertools import chain, takewhile
@@ -194,24 +194,31 @@ def _head(one: Statement) -> tuple[str, ...]:
 
 
 def _not_carried(source: Source, result: Source, *, restored: bool) -> Verdict:
-    before, after = (json.loads(one.ask(FACTS)) for one in (source, result))
-    way = " ; « invoke restore --aside » lit celui de la sauvegarde" * restored
-    lines = {
-        f"Vues matérialisées recalculées, dont le contenu a pu changer{way}": after["filled"],
-        "Vues matérialisées à remplir par REFRESH": {*before["filled"]} - {*after["filled"]},
-        "Abonnements (SUBSCRIPTION) non repris": before["subscriptions"],
-        "Tables UNLOGGED, vides dans toute sauvegarde": before["unlogged"] * restored,
-        "Propriétés de la base non reprises": before["properties"] * (not restored),
-        "Extensions à une autre version": [
-            f"{name} {now} au lieu de {version}"
-            for name, version in before["extensions"].items()
-            if (now := after["extensions"].get(name, version)) != version
-        ],
-        "Non repris, car une seule base du cluster peut l'avoir": ["pg_cron et ses tâches"]
-        * ("pg_cron" in before["extensions"] and not restored),
-    }
-    generated = [f"les colonnes générées, recalculées : {listed(after['generated'])}"]
-    return Verdict(
-        [f"{title} : {listed(names)}." for title, names in lines.items() if names],
-        generated * bool(after["generated"]),
-    )
+    """Return what a copy lacks although its dump does not show it."""
+    before = json.loads(source.ask(FACTS))
+    after = json.loads(result.ask(FACTS))
+    verdict = Verdict()
+
+    def report(title: str, names: Collection[str]) -> None:
+        if names:
+            verdict.differences.append(f"{title} : {listed(names)}.")
+
+    advice = " ; « invoke restore --aside » lit celui de la sauvegarde" if restored else ""
+    report(f"Vues matérialisées recalculées, dont le contenu a pu changer{advice}", after["filled"])
+    report("Vues matérialisées à remplir par REFRESH", {*before["filled"]} - {*after["filled"]})
+    report("Abonnements (SUBSCRIPTION) non repris", before["subscriptions"])
+    if restored:
+        report("Tables UNLOGGED, vides dans toute sauvegarde", before["unlogged"])
+    else:
+        report("Propriétés de la base non reprises", before["properties"])
+    other_versions = []
+    for name, old_version in before["extensions"].items():
+        new_version = after["extensions"].get(name, old_version)
+        if new_version != old_version:
+            other_versions.append(f"{name} {new_version} au lieu de {old_version}")
+    report("Extensions à une autre version", other_versions)
+    if "pg_cron" in before["extensions"] and not restored:
+        report("Non repris, car une seule base du cluster peut l'avoir", ["pg_cron et ses tâches"])
+    if generated := after["generated"]:
+        verdict.unchecked.append(f"les colonnes générées, recalculées : {listed(generated)}")
+    return verdict

@@ -224,46 +224,68 @@ def creation_sql(s: Settings, one: Database) -> str:
 
 
 def _apply_database(
-    topology: Topology, leader: str, one: Database, before: Spec, found: State
+    topology: Topology, leader: str, database: Database, before: Spec, observed: State
 ) -> None:
     """Apply what has changed since ``before``; what was changed by hand stays."""
-    s, key, there = topology.settings, (DATABASE, one.name), found.databases.get(one.name, {})
-    inside = partial(run_sql, topology, leader, database=one.name, seconds=CHECKPOINT_SECONDS)
-    if new := not there:
-        sql = creation_sql(s, one) + record_sql(key, {"owner": one.owner})
+    settings = topology.settings
+    key = (DATABASE, database.name)
+    existing = observed.databases.get(database.name, {})
+    inside = partial(run_sql, topology, leader, database=database.name, seconds=CHECKPOINT_SECONDS)
+    if not existing:
+        sql = creation_sql(settings, database) + record_sql(key, {"owner": database.owner})
         run_sql(topology, leader, sql, seconds=CHECKPOINT_SECONDS)
     # A database of the same name, as after a restore, has received nothing yet.
-    applied = "sql" in before and before.get("oid") == there.get("oid")
-    settings = _database_settings_sql(s, one, before, applied=applied)
-    sql = render.template("postgresql/base.sql.j2", s=s, d=one, settings=settings, applied=applied)
-    for profile in state.profiles(s, one):
-        role = one.group_role(profile)
-        known = applied and profile in before.get("profiles", ()) and role in found.roles
-        sql += profile_grants_sql(one.owner, role, profile, connect=not known)
-    sql += COLLATIONS if new else ""
-    if DBA in state.group_roles(s, one):
-        sql += render.template("postgresql/dba.sql.j2", d=one)
+    applied = "sql" in before and before.get("oid") == existing.get("oid")
+    settings_sql = _database_settings_sql(settings, database, before, applied=applied)
+    sql = render.template(
+        "postgresql/base.sql.j2", s=settings, d=database, settings=settings_sql, applied=applied
+    )
+    for profile in state.profiles(settings, database):
+        role = database.group_role(profile)
+        known = applied and profile in before.get("profiles", ()) and role in observed.roles
+        sql += profile_grants_sql(database.owner, role, profile, connect=not known)
+    if not existing:
+        sql += COLLATIONS
+    if DBA in state.group_roles(settings, database):
+        sql += render.template("postgresql/dba.sql.j2", d=database)
     oid = inside(f"{sql}\nSELECT oid FROM pg_database WHERE datname = current_database();")
-    if wanted := [*one.extensions, *([Extension("postgres_fdw")] if one.servers else [])]:
+    wanted = list(database.extensions)
+    if database.servers:
+        wanted.append(Extension("postgres_fdw"))
+    if wanted:
         if not _can_install(topology, leader, wanted):
             return
-        there = extensions.create(topology, leader, one.name, one.owner, wanted)
-        for moved in (e for e in wanted if e.schema not in ("", there[e.name])):
-            raise CitadelleError(f"{moved.name} est, et reste, dans le schéma {there[moved.name]}")
-    if one.slots or one.servers:
+        _create_extensions(topology, leader, database, wanted)
+    if database.slots or database.servers:
         relay = topology.address("import", "pg")
-        inside(render.template("postgresql/acces.sql.j2", d=one, relay=relay))
-    spec = state.spec(topology, one, int(oid.split()[-1]))
+        inside(render.template("postgresql/acces.sql.j2", d=database, relay=relay))
+    spec = state.spec(topology, database, int(oid.split()[-1]))
     run_sql(topology, leader, record_sql(key, spec))
 
 
-def _database_settings_sql(s: Settings, one: Database, before: Spec, *, applied: bool) -> str:
-    target = f"DATABASE {identifier(one.name)}"
-    sql = _settings_sql(target, one.settings, before.get("settings", ()), everything=not applied)
-    if one.connection_limit != int(before.get("connection_limit", -1) if applied else -1):
-        sql += f"ALTER {target} CONNECTION LIMIT {one.connection_limit};\n"
-    accounts, changed = s.catalog.accounts(Role(one.owner)), _changed(before, one.settings)
-    return sql + role_settings.reset_overrides_sql(accounts, changed, one.name)
+def _create_extensions(
+    topology: Topology, leader: str, database: Database, wanted: list[Extension]
+) -> None:
+    """Create the extensions; raise CitadelleError for one that is already in another schema."""
+    schemas = extensions.create(topology, leader, database.name, database.owner, wanted)
+    for extension in wanted:
+        schema = schemas[extension.name]
+        if extension.schema not in ("", schema):
+            raise CitadelleError(f"{extension.name} est, et reste, dans le schéma {schema}")
+
+
+def _database_settings_sql(
+    settings: Settings, database: Database, before: Spec, *, applied: bool
+) -> str:
+    target = f"DATABASE {identifier(database.name)}"
+    former_settings = before.get("settings", ())
+    sql = _settings_sql(target, database.settings, former_settings, everything=not applied)
+    former_limit = int(before.get("connection_limit", -1)) if applied else -1
+    if database.connection_limit != former_limit:
+        sql += f"ALTER {target} CONNECTION LIMIT {database.connection_limit};\n"
+    accounts = settings.catalog.accounts(Role(database.owner))
+    changed = _changed(before, database.settings)
+    return sql + role_settings.reset_overrides_sql(accounts, changed, database.name)
 
 
 def _can_install(topology: Topology, leader: str, wanted: Iterable[Extension]) -> bool:
@@ -292,16 +314,21 @@ def profile_grants_sql(owner: str, role: str, profile: Profile, *, connect: bool
     """Return SQL that grants a role the privileges of a profile in the current database."""
     if profile is not Profile.CONNECT:
         return grants_sql(owner, role, writes=profile is Profile.WRITE, connect=connect)
+    if not connect:
+        return ""
     order = "'GRANT CONNECT, TEMPORARY ON DATABASE %I TO %I'"
-    return f"SELECT format({order}, current_database(), {literal(role)}) \\gexec\n" * connect
+    return f"SELECT format({order}, current_database(), {literal(role)}) \\gexec\n"
 
 
 def _settings_sql(target: str, settings: Pairs, former: Pairs, *, everything: bool = False) -> str:
     """Return SQL that goes from the ``former`` settings to these; or that sets ``everything``."""
-    old, new = dict(former), dict(settings)
+    old = dict(former)
+    new = dict(settings)
     sql = "".join(f"ALTER {target} RESET {identifier(name)};\n" for name in old if name not in new)
-    changed = (one for one in new.items() if everything or one not in old.items())
-    return sql + "".join(role_settings.alter_sql(target, *one) for one in changed)
+    for name, value in new.items():
+        if everything or (name, value) not in old.items():
+            sql += role_settings.alter_sql(target, name, value)
+    return sql
 
 
 def _changed(before: Spec, settings: Pairs) -> list[str]:
@@ -333,18 +360,23 @@ def _roles_sql(differences: Iterable[Difference], *, record: bool) -> Iterator[s
     Without ``record``, a database may be missing, so the roles are recorded as incomplete: the next
     run processes again those that act as its owner.
     """
-    for one in differences:
-        if one.key[0] == ROLE and one.now:
-            now, before = defaultdict(str, one.now), defaultdict(str, one.before)
-            values = {"role": one.key[1], "now": now, "before": before}
+    for difference in differences:
+        kind, name = difference.key
+        if not difference.now:
+            yield forget_sql(difference.key)
+        elif kind == ROLE:
+            values = {
+                "role": name,
+                "now": defaultdict(str, difference.now),
+                "before": defaultdict(str, difference.before),
+            }
             yield render.template("postgresql/role.sql.j2", **values)
-            if {"ldap", "dba"} & {*one.now, *one.before}:
+            if {"ldap", "dba"} & {*difference.now, *difference.before}:
                 yield render.template(
                     "postgresql/personne.sql.j2", **values, powers=DBA_PREDEFINED_ROLES
                 )
-            yield record_sql(one.key, one.now if record else one.now | {"sql": ""})
-        elif not one.now:
-            yield forget_sql(one.key)
+            recorded = difference.now if record else difference.now | {"sql": ""}
+            yield record_sql(difference.key, recorded)
 
 
 def record_sql(key: Key, spec: Spec) -> str:

@@ -78,24 +78,34 @@ class DropPlan:
 
 def plan_drop(topology: Topology, leader: str, name: str) -> DropPlan:
     """Return the drop plan; raise CitadelleError if the database is unknown or in use."""
-    s, found = topology.settings, declared.observe(topology, leader)
-    first, _, second = run_sql(topology, leader, PLAN_QUERY.format(name=literal(name))).partition(
-        "\n"
-    )
-    there, noted = json.loads(first), json.loads(second.strip() or "[]")
-    applied = name in s.databases or (DATABASE, name) in found.applied or bool(noted)
-    if there["size"] is None and not applied:
-        raise CitadelleError(f"Pas une base : {name} (connues : {', '.join(s.databases)}).")
-    if there["obstacles"]:
-        raise CitadelleError("\n  ".join((f"« {name} » reste, car :", *there["obstacles"])))
-    owners = {role for role in there["creators"] if (ROLE, role) in found.applied}
-    owners |= {*noted, s.databases.get(name), found.applied.get((DATABASE, name), {}).get("owner")}
-    own = [slot for slot, one in found.slots.items() if one["database"] == name]
-    known = {*filter(None, owners)}
+    settings = topology.settings
+    observed = declared.observe(topology, leader)
+    answer = run_sql(topology, leader, PLAN_QUERY.format(name=literal(name)))
+    first_line, _, second_line = answer.partition("\n")
+    database = json.loads(first_line)
+    noted_owners = json.loads(second_line.strip() or "[]")
+    key = (DATABASE, name)
+    applied = name in settings.databases or key in observed.applied or bool(noted_owners)
+    if database["size"] is None and not applied:
+        raise CitadelleError(f"Pas une base : {name} (connues : {', '.join(settings.databases)}).")
+    if database["obstacles"]:
+        raise CitadelleError("\n  ".join((f"« {name} » reste, car :", *database["obstacles"])))
+    creators = [role for role in database["creators"] if (ROLE, role) in observed.applied]
+    declared_owner = settings.databases.get(name)
+    applied_owner = observed.applied.get(key, {}).get("owner")
+    owners = {role for role in (*creators, *noted_owners, declared_owner, applied_owner) if role}
+    own_slots = [slot for slot, facts in observed.slots.items() if facts["database"] == name]
     # The previous state of a database, kept under another name, has the original's group roles.
-    holders = {*there["holders"], *map(Database(name).group_role, GROUP_PROFILES)}
+    holders = {*database["holders"], *map(Database(name).group_role, GROUP_PROFILES)}
     return DropPlan(
-        name, there["size"], there["sessions"], own, known, holders, applied, bool(noted)
+        name,
+        database["size"],
+        database["sessions"],
+        own_slots,
+        owners,
+        holders,
+        applied,
+        bool(noted_owners),
     )
 
 

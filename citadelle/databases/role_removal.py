@@ -121,7 +121,8 @@ def plan(topology: Topology, leader: str, name: str) -> Removal:
 def _holding(topology: Topology, leader: str, oid: int, database: dict[str, Any]) -> Holding:
     name, creators = database["name"], database["creators"]
     owner = topology.settings.databases.get(name, creators[0] if len(creators) == 1 else "")
-    definers, objects = DEFINERS.format(oid=oid), OBJECTS.format(oid=oid)
+    definers = DEFINERS.format(oid=oid)
+    objects = OBJECTS.format(oid=oid)
     sql = IN_DATABASE.format(oid=oid, owner=literal(owner), definers=definers, objects=objects)
     found = json.loads(run_sql(topology, leader, SESSION + sql, database=name))
     return Holding(name, owner, **found)

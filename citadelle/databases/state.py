@@ -118,7 +118,8 @@ class Difference:
             yield title, "", values or "déclaration"
             return
         for name in names:
-            old, new = _shown(self.before.get(name)), _shown(self.now.get(name))
+            old = _shown(self.before.get(name))
+            new = _shown(self.now.get(name))
             if old != new:
                 yield f"{title}, {name}", old, new
 

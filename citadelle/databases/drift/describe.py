@@ -225,22 +225,32 @@ def _membership(one: _Changed) -> Drift:
     return replace(drift, declare=_membership_declaration(one, group))
 
 
-def _membership_declaration(one: _Changed, group: str) -> str:
-    expected = one.expected
+def _membership_declaration(change: _Changed, group: str) -> str:
+    expected = change.expected
     profiles = {name: str(profile) for name, profile in expected.opens.get(group, ())}
     if group == DBA:
-        return one.declaration("dba", None if one.wanted else "oui")
-    if one.wanted:
+        return change.declaration("dba", None if change.wanted else "oui")
+    if change.wanted:
         key = f"databases: {', '.join(profiles)}" if profiles else f"groups: {group}"
-        return one.declaration(key, None)
+        return change.declaration(key, None)
     if profiles:
-        return one.declaration("databases", profiles)
+        return change.declaration("databases", profiles)
     if expected.specs.get((ROLE, group), {}).get("group"):
-        return one.declaration("groups", [group])
-    account = group in expected.roles or Fact(Topic.LOGIN, group) in expected.live.facts
-    if account or group.startswith("pg_") or not (line := one.declaration("groups", [group])):
+        return change.declaration("groups", [group])
+    return _new_group_declaration(change, group)
+
+
+def _new_group_declaration(change: _Changed, group: str) -> str:
+    """Return the lines that declare a group and this member, if that role can be a group."""
+    expected = change.expected
+    is_account = group in expected.roles or Fact(Topic.LOGIN, group) in expected.live.facts
+    if is_account or group.startswith("pg_"):
         return ""
-    return f"{line} et {_line('roles', f'+{group}', {})}"
+    membership_line = change.declaration("groups", [group])
+    if not membership_line:
+        return ""
+    group_line = _line("roles", f"+{group}", {})
+    return f"{membership_line} et {group_line}"
 
 
 def _membership_option(one: _Changed) -> Drift:
@@ -291,7 +301,8 @@ def _setting(one: _Changed) -> Drift:
     if wanted := one.expected.s.catalog.as_declared(name, one.wanted):
         undo = role_settings.alter_sql(target, name, "" if wanted == EMPTY else wanted)
     attribute = f"réglage {name}" + (f" dans {database}" if role and database else "")
-    drift = one.drift(attribute, effect := _setting_effect(one), undo, "aucun")
+    effect = _setting_effect(one)
+    drift = one.drift(attribute, effect, undo, "aucun")
     if not (role or database):
         drift = replace(drift, kind="role", name="ALL")
     if may_hold_key(name, one.found) or may_hold_key(name, wanted):

@@ -161,12 +161,14 @@ class Expected:
 
     def _database(self, name: str, spec: Spec) -> None:
         self.databases.add(name)
-        one, limit = Database(name, spec["owner"]), spec.get("connection_limit", "")
+        database = Database(name, spec["owner"])
+        limit = spec.get("connection_limit", "")
         self.facts |= self._settings("", name, spec)
         self.facts[Fact(Topic.DATABASE_LIMIT, place=name)] = limit
         for profile in (*GROUP_PROFILES, Profile.OWNER):
             # A group role keeps its privileges when its last member is removed.
-            role, used = one.group_role(profile), profile in (*spec.get("profiles", ()), "owner")
+            role = database.group_role(profile)
+            used = profile in (*spec.get("profiles", ()), "owner")
             self.roles.add(role)
             self.opens.setdefault(role, []).append((name, profile))
             self._grant(role, name, profile, required=used)
@@ -176,7 +178,7 @@ class Expected:
                 self.tolerated.add((Fact(Topic.DATABASE_GRANT, role, name, "CONNECT"), ""))
         self._grant(self.s.monitoring_user, name, Profile.READ, required=True)
         self._grant(DBA, name, Profile.READ, required=bool(spec.get("dba")))
-        self._grant(suffixed(one.owner, READER_SUFFIX), name, Profile.READ, required=False)
+        self._grant(suffixed(database.owner, READER_SUFFIX), name, Profile.READ, required=False)
         if spec.get("trace"):
             self.facts[Fact(Topic.TRIGGER, place=name)] = YES
 
@@ -260,13 +262,16 @@ class Expected:
         """Accept that a role which PG_HBA_EXTRA admits can log in, and enter those databases."""
         for line in self.s.pg_hba_extra:
             _, databases, users, _, method, *_ = line.split(" ")
+            if method == "reject":
+                continue
             names = self.databases if databases == "all" else databases.split(",")
-            for user in users.split(",") if method != "reject" else ():
+            for user in users.split(","):
                 family = self._members(user[1:]) if user.startswith("+") else [user]
-                for role in (undeclared := {*family} - self.roles):
+                undeclared = {*family} - self.roles
+                for role in undeclared:
                     self.tolerated.add((Fact(Topic.LOGIN, role), YES))
-                    groups = (Fact(Topic.MEMBERSHIP, role, detail=one) for one in undeclared)
-                    self.tolerated |= {(fact, YES) for fact in groups}
+                    for group in undeclared:
+                        self.tolerated.add((Fact(Topic.MEMBERSHIP, role, detail=group), YES))
                     for name in names:
                         self._grant(role, name, Profile.CONNECT, required=False)
 

@@ -23,11 +23,15 @@ END_SESSIONS = "FUNCTION citadelle.end_lost_sessions(integer[],timestamp with ti
 LOGIN_TRIGGER = "FUNCTION citadelle.spare_patroni()"
 ACCESS_VIEW = "TABLE citadelle.database_access"
 BACKUP_FUNCTIONS = (
-    *("pg_backup_start(text,boolean)", "pg_backup_stop(boolean)", "pg_switch_wal()"),
+    "pg_backup_start(text,boolean)",
+    "pg_backup_stop(boolean)",
+    "pg_switch_wal()",
     "pg_create_restore_point(text)",
 )
 REWIND_FUNCTIONS = (
-    *("pg_ls_dir(text,boolean,boolean)", "pg_stat_file(text,boolean)", "pg_read_binary_file(text)"),
+    "pg_ls_dir(text,boolean,boolean)",
+    "pg_stat_file(text,boolean)",
+    "pg_read_binary_file(text)",
     "pg_read_binary_file(text,bigint,bigint,boolean)",
 )
 PG_MONITOR = ("pg_read_all_settings", "pg_read_all_stats", "pg_stat_scan_tables")

@@ -24,21 +24,22 @@ QUANTITY = (
 
 def replacements(plan: Plan) -> dict[Field, Rule]:
     """Return the rule to write for each column that has `substitute`."""
-    fields = [one for one in plan.remaining() if one.rule.action is Action.SUBSTITUTE]
+    fields = [field for field in plan.remaining() if field.rule.action is Action.SUBSTITUTE]
     if not fields:
         return {}
-    persons, guessed = suggestions.likely_persons(plan), joins.undeclared(plan)
+    persons = suggestions.likely_persons(plan)
+    guessed = joins.undeclared(plan)
     as_keys = _joinable_rules(plan, fields)
-    found = {}
+    rules = {}
     for field in fields:
         first = plan.group(field)[0]
         if field.column.kind == "moment":
-            found[field] = Rule(Action.SHIFT, _person(plan, persons, field))
+            rules[field] = Rule(Action.SHIFT, _person(plan, persons, field))
         elif first in guessed and guessed[first].rule.action is Action.KEY:
-            found[field] = Rule(Action.KEY, guessed[first].name)
+            rules[field] = Rule(Action.KEY, guessed[first].name)
         else:
-            found[field] = _rule(first, as_keys)
-    return found
+            rules[field] = _rule(first, as_keys)
+    return rules
 
 
 def _joinable_rules(plan: Plan, fields: Sequence[Field]) -> set[Action | None]:

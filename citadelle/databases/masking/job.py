@@ -22,8 +22,11 @@ from citadelle.model.env import private_files
 KEY_FILE, KEY_LENGTH = "pseudonymisation", 32
 # psycopg is in Patroni's environment, and cryptography is Debian's.
 PROGRAM = (
-    *("env", "PYTHONPATH=/usr/lib/python3/dist-packages"),
-    *("/opt/patroni/bin/python3", "-Psm", "backup.mask.rows"),
+    "env",
+    "PYTHONPATH=/usr/lib/python3/dist-packages",
+    "/opt/patroni/bin/python3",
+    "-Psm",
+    "backup.mask.rows",
 )
 SAMPLE_ROWS = 5000
 COMPARED = (

@@ -22,11 +22,12 @@ def undeclared(plan: Plan) -> dict[Field, Field]:
         for name in _referring_names(field):
             keys.setdefault(name, field)
     keys = _abbreviations(fields) | keys
-    return {
-        field: key
-        for field in fields
-        if (key := keys.get(_letters(field.column.name))) and key.table is not field.table
-    }
+    references = {}
+    for field in fields:
+        key = keys.get(_letters(field.column.name))
+        if key and key.table is not field.table:
+            references[field] = key
+    return references
 
 
 def _abbreviations(fields: list[Field]) -> dict[str, Field]:
@@ -42,7 +43,8 @@ def _abbreviations(fields: list[Field]) -> dict[str, Field]:
 
 def _referring_names(field: Field) -> list[str]:
     """Return the likely names of a column that refers to this one, such as patient_id."""
-    column, table = _letters(field.column.name), _letters(field.table.name[1]).removesuffix("s")
+    column = _letters(field.column.name)
+    table = _letters(field.table.name[1]).removesuffix("s")
     if column not in SHARED_NAMES and not field.table.is_unique(field.column.name):
         return []
     qualified = [f"{table}{column}", f"{table}s{column}", f"{column}{table}"]

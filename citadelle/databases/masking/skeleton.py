@@ -87,16 +87,20 @@ def refreshed(mask: Mask, tables: Sequence[Table], *, only_keep: bool = False) -
     With ``only_keep``, just withdraw each `keep` that an earlier release has suggested wrongly.
     """
     plan = Plan(mask, "", tables)
-    suggestions, lines = Suggestions(plan), mask.text.split("\n")
+    suggestions = Suggestions(plan)
+    lines = mask.text.split("\n")
     for field in plan.fields.values():
         number = plan.entry(field.table).undecided_lines.get(field.column.name)
-        if not number or not (found := DRAFTED.fullmatch(lines[number - 1])):
+        if not number:
+            continue
+        drafted = DRAFTED.fullmatch(lines[number - 1])
+        if not drafted:
             continue
         rule = suggestions.rule(field)
         if not only_keep:
-            lines[number - 1] = found["start"] + _suggestion(rule)
-        elif found["rule"] == Action.KEEP and rule != Rule(Action.KEEP):
-            lines[number - 1] = found["start"]
+            lines[number - 1] = drafted["start"] + _suggestion(rule)
+        elif drafted["rule"] == Action.KEEP and rule != Rule(Action.KEEP):
+            lines[number - 1] = drafted["start"]
     return mask_file.parse(mask.path, "\n".join(lines))
 
 

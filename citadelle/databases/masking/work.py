@@ -38,7 +38,8 @@ def _may_lead_elsewhere(plan: Plan, links: list[Link]) -> bool:
 
 
 def _table(plan: Plan, table: Table, encoding: str, persons: Persons) -> dict[str, Any]:
-    fields, sql = plan.fields_of(table), ".".join(map(identifier, table.name))
+    fields = plan.fields_of(table)
+    sql = ".".join(map(identifier, table.name))
     if plan.is_emptied(table):
         action = "empty"
     elif all(field.rule.action is Action.KEEP for field in fields):

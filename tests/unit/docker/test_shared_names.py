@@ -124,7 +124,7 @@ def test_both_sides_use_the_same_etcd_prefix(prefix, in_citadelle, in_docker):
         (jobs.PROGRAMS_FOLDER + r"/(\w+/[\w.-]+)", "{}"),
         (r'\bprogram_command\("([^"]+)"', "{}"),
         (r'\bprogram\("([\w/]+)"', "backup/{}.py"),
-        (r'"-Psm", "backup\.mask\.(\w+)"', "backup/mask/{}.py"),
+        (r'"-Psm",\s+"backup\.mask\.(\w+)"', "backup/mask/{}.py"),
     ],
 )
 def test_programs_that_citadelle_starts_exist(call, file):

@@ -84,8 +84,12 @@ def without_lines(error: CitadelleError) -> str:
 
 
 def _inserted(content: str, title: str, entries: Entries) -> str:
-    lines, before, name = content.splitlines(), catalog_file.parse(content), ", ".join(entries)
-    given = {one: {k: v for k, v in keys.items() if v} for one, keys in entries.items()}
+    lines = content.splitlines()
+    before = catalog_file.parse(content)
+    name = ", ".join(entries)
+    given = {}
+    for entry_name, keys in entries.items():
+        given[entry_name] = {key: value for key, value in keys.items() if value}
     key, section = _child(catalog_file.tree(content), title)
     if key is None or section is None:
         lines.append(f"{title}:")
@@ -101,8 +105,10 @@ def _inserted(content: str, title: str, entries: Entries) -> str:
             f"sait pas y ajouter « {name} » : écrivez une entrée par ligne, puis relancez."
         )
     lines[at:at] = [" " * indent + line for line in _dumped(given).splitlines()]
-    after = catalog_file.parse(content := "\n".join(lines) + "\n")
-    if replace(after, **{title: getattr(after, title)[: -len(entries)]}) != before:
+    content = "\n".join(lines) + "\n"
+    after = catalog_file.parse(content)
+    former_entries = getattr(after, title)[: -len(entries)]
+    if replace(after, **{title: former_entries}) != before:
         raise CitadelleError(BY_HAND.format(f"ajoutez « {name} »"))
     return content
 
@@ -146,26 +152,36 @@ def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
         CitadelleError: while a role has another profile on it, or a foreign server names it.
     """
     content = catalog_file.text(cluster.home.databases)
-    lines, before = content.splitlines(keepends=True), _parse(content, cluster=cluster)
-    top, going, entry = catalog_file.tree(content), visitors(cluster, name), (name, Profile.CONNECT)
-    cuts, roles = [_child(_child(top, "databases")[1], name)], []
+    lines = content.splitlines(keepends=True)
+    before = _parse(content, cluster=cluster)
+    top = catalog_file.tree(content)
+    going = visitors(cluster, name)
+    entry = (name, Profile.CONNECT)
+    _, databases_section = _child(top, "databases")
+    _, roles_section = _child(top, "roles")
+    # Each of these is a key and its value, whose lines leave the file.
+    cuts = [_child(databases_section, name)]
+    roles = []
     for role in before.roles:
-        pair = _child(_child(top, "roles")[1], "+" * role.group + role.name)
+        pair = _child(roles_section, f"+{role.name}" if role.group else role.name)
         if role.name in going:
             cuts.append(pair)
             continue
         if entry in role.databases:
             section = _child(pair[1], "databases")
-            cuts.append(_child(section[1], name) if role.databases[1:] else section)
-        roles.append(replace(role, databases=tuple(d for d in role.databases if d != entry)))
-    spans = (range(k.start_mark.line, max(_end(k), _end(v))) for k, v in cuts if k and v)
-    cut = {number for span in spans for number in span}
-    lines = [line for number, line in enumerate(lines) if number not in cut]
-    kept = tuple(one for one in before.databases if one.name != name)
+            cuts.append(_child(section[1], name) if len(role.databases) > 1 else section)
+        accesses = tuple(access for access in role.databases if access != entry)
+        roles.append(replace(role, databases=accesses))
+    cut_lines: set[int] = set()
+    for key, value in cuts:
+        if key and value:
+            cut_lines.update(range(key.start_mark.line, max(_end(key), _end(value))))
+    lines = [line for number, line in enumerate(lines) if number not in cut_lines]
+    kept = tuple(database for database in before.databases if database.name != name)
     after = replace(before, databases=kept, roles=tuple(roles))
     if not _describes(cluster, "".join(lines), after):
         raise CitadelleError(BY_HAND.format(f"retirez « {name} », partout où il la nomme,"))
-    others = tuple(one for one in cluster.settings.extra_databases if one != name)
+    others = tuple(other for other in cluster.settings.extra_databases if other != name)
     try:
         return "".join(lines), _with_catalog(cluster.with_settings(extra_databases=others), after)
     except CitadelleError as error:
@@ -182,7 +198,8 @@ def remove_role(cluster: Cluster, name: str) -> Cluster:
 def without_role(cluster: Cluster, name: str) -> tuple[str, Cluster]:
     """Return the file's text and the cluster without a role; nothing is written."""
     content = catalog_file.text(cluster.home.databases)
-    lines, before = content.splitlines(keepends=True), _parse(content, cluster=cluster)
+    lines = content.splitlines(keepends=True)
+    before = _parse(content, cluster=cluster)
     section = _child(catalog_file.tree(content), "roles")[1]
     for key, value in (_child(section, name), _child(section, f"+{name}")):
         if key and value:

@@ -63,9 +63,18 @@ PATH = re.compile(
 )
 # These are the server encodings (PostgreSQL manual, 23.3.1) that ICU supports, plus SQL_ASCII.
 ENCODINGS = (
-    *("UTF8", "SQL_ASCII", *(f"LATIN{n}" for n in range(1, 10)), "KOI8R", "KOI8U", "WIN866"),
-    *(*(f"WIN{n}" for n in range(1250, 1259)), *(f"ISO_8859_{n}" for n in range(5, 9))),
-    *("EUC_CN", "EUC_JP", "EUC_KR", "EUC_TW"),
+    "UTF8",
+    "SQL_ASCII",
+    *(f"LATIN{number}" for number in range(1, 10)),
+    "KOI8R",
+    "KOI8U",
+    "WIN866",
+    *(f"WIN{number}" for number in range(1250, 1259)),
+    *(f"ISO_8859_{number}" for number in range(5, 9)),
+    "EUC_CN",
+    "EUC_JP",
+    "EUC_KR",
+    "EUC_TW",
 )
 ALIASES = {"UNICODE": "UTF8", "ISO88591": "LATIN1", "ISO885915": "LATIN9", "CP1252": "WIN1252"}
 ALIASES |= {"WINDOWS1252": "WIN1252"}
@@ -110,7 +119,8 @@ def tree(content: str) -> Node | None:
 
 def parse(content: str, read_secret: ReadSecret = str) -> Catalog:
     """Return what a text declares; raise CitadelleError as :func:`load` does."""
-    reader, top = _Reader(read_secret), tree(content)
+    reader = _Reader(read_secret)
+    top = tree(content)
     readers: yaml_files.Readers = {
         "databases": reader.databases,
         "roles": reader.roles,
@@ -188,7 +198,8 @@ def _network(value: str) -> str:
 
 
 def _address(value: str) -> str:
-    if is_loopback(server := name_or_address(value)):
+    server = name_or_address(value)
+    if is_loopback(server):
         raise ValueError(f"« {value} » n'est pas l'IPv4 d'un autre serveur")
     return server
 

@@ -19,7 +19,10 @@ LISTING_DATABASE = "template1"
 # The group role behind `dba`, its predefined roles, and the database where it reads statistics.
 DBA = "citadelle_dba"
 DBA_PREDEFINED_ROLES = (
-    *("pg_monitor", "pg_signal_backend", "pg_maintain", "pg_checkpoint"),
+    "pg_monitor",
+    "pg_signal_backend",
+    "pg_maintain",
+    "pg_checkpoint",
     "pg_use_reserved_connections",
 )
 STATISTICS_DATABASE = "postgres"
@@ -336,19 +339,19 @@ class Catalog:
 
     def accesses(self, *, ldap: bool = False) -> list[Access]:
         """Return who may connect to each database, in order, by SCRAM or else by LDAP."""
-        found: dict[str, dict[tuple[str, ...], list[str]]] = {}
+        # For each database, the accounts are grouped by the networks that they may come from.
+        admitted: dict[str, dict[tuple[str, ...], list[str]]] = {}
         for role in self.roles:
-            if (accounts := self.accounts(role)) and self.is_ldap(role) == ldap:
+            accounts = self.accounts(role)
+            if accounts and self.is_ldap(role) == ldap:
                 for name in self._reachable_databases(role):
-                    found.setdefault(name, {}).setdefault(self.networks(role), []).extend(accounts)
+                    by_networks = admitted.setdefault(name, {})
+                    by_networks.setdefault(self.networks(role), []).extend(accounts)
+        declared = [database.name for database in self.databases]
         return [
             Access(name, tuple(accounts), networks)
-            for name in (
-                *(one.name for one in self.databases),
-                LISTING_DATABASE,
-                STATISTICS_DATABASE,
-            )
-            for networks, accounts in found.get(name, {}).items()
+            for name in (*declared, LISTING_DATABASE, STATISTICS_DATABASE)
+            for networks, accounts in admitted.get(name, {}).items()
         ]
 
     def _reachable_databases(self, role: Role) -> Iterator[str]:

@@ -87,7 +87,8 @@ def encrypt(home: Home, recipients: Sequence[Recipient]) -> dict[str, Form]:
         CitadelleError: before anything is written, unless every secret can be read, and the
             operator's identity is that of a recipient.
     """
-    ring, wanted = keyring.load(home), tuple(dict.fromkeys(recipients))
+    ring = keyring.load(home)
+    wanted = tuple(dict.fromkeys(recipients))
     if ring is None:
         return _encrypt_first(home, wanted)
     if wanted and {*wanted} != {*ring.recipients}:
@@ -106,7 +107,8 @@ def _encrypt_first(home: Home, recipients: tuple[Recipient, ...]) -> dict[str, F
     if env.needs_migration(home):
         raise CitadelleError(".env vient d'une version antérieure : lancez d'abord « invoke env ».")
     ring = Keyring(recipients, (), Pending.ENCRYPT).with_new_key()
-    if ring.holder(own := identity.current()) is None:
+    own = identity.current()
+    if ring.holder(own) is None:
         raise CitadelleError(
             f"{own.source} n'est la clé privée d'aucun --recipient : vous ne pourriez plus lire "
             "les secrets. Rien n'a été écrit."

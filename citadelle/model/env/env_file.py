@@ -266,8 +266,11 @@ def _refuse(problems: Collection[str]) -> None:
 
 
 def _where(names: Collection[str], lines: Mapping[str, int]) -> str:
-    found = sorted({lines[name] for name in names if name in lines})
-    return f" (ligne{'s' * (len(found) > 1)} {', '.join(map(str, found))})" if found else ""
+    numbers = sorted({lines[name] for name in names if name in lines})
+    if not numbers:
+        return ""
+    word = "lignes" if len(numbers) > 1 else "ligne"
+    return f" ({word} {', '.join(map(str, numbers))})"
 
 
 def _unknown(values: Mapping[str, str], lines: Mapping[str, int]) -> Iterator[str]:
@@ -338,7 +341,8 @@ def _ambiguity(name: str, value: str, raw: str, *, guessed: bool) -> str:
         return "guillemet non fermé"
     if guessed and not value.isascii() and name in FIELDS and FIELDS[name].metadata["verbatim"]:
         return "accent dans un fichier qui n'est pas en UTF-8 : réenregistrez-le en UTF-8"
-    bare, typed = value.strip(), raw.partition("=")[2].strip()
+    bare = value.strip()
+    typed = raw.partition("=")[2].strip()
     usual = len(bare) >= passwords.MIN_LENGTH and bool(passwords.PLAIN.fullmatch(bare))
     usual = usual or encrypted_values.is_encrypted(bare)
     if KINDS.get(name) != "secret" or usual or typed == value:

@@ -143,14 +143,15 @@ def load(home: Home) -> Keyring | None:
     if not exists(home):
         refuse_lost(home)
         return None
-    content, own = home.keyring.read_bytes(), identity.current()
+    content = home.keyring.read_bytes()
+    own = identity.current()
     if (content, id(own)) not in _opened:  # identities live as long as the process
         _opened[content, id(own)] = _open(home.keyring, content, own)
-    found = _opened[content, id(own)]
-    if _noted(home) not in (None, _digest(found.keys[0])):
-        refuse_replaced(home, found)
-        _note(home, found)
-    return found
+    keyring = _opened[content, id(own)]
+    if _noted(home) not in (None, _digest(keyring.keys[0])):
+        refuse_replaced(home, keyring)
+        _note(home, keyring)
+    return keyring
 
 
 def refuse_replaced(home: Home, keyring: Keyring) -> None:
@@ -171,13 +172,15 @@ def refuse_replaced(home: Home, keyring: Keyring) -> None:
 def _noted(home: Home) -> bytes | None:
     """Return the digest that this clone noted, empty at first; None if the home is no clone."""
     try:
-        return note.read_bytes() if (note := repository.key_note(home)) else None
+        note = repository.key_note(home)
+        return note.read_bytes() if note else None
     except FileNotFoundError:
         return b""
 
 
 def _note(home: Home, keyring: Keyring) -> None:
-    note, digest = repository.key_note(home), _digest(keyring.keys[0])
+    note = repository.key_note(home)
+    digest = _digest(keyring.keys[0])
     if note and _noted(home) != digest:
         with suppress(OSError):  # an account may read a clone that it cannot change
             files.replace(note, digest)
@@ -211,7 +214,8 @@ def missing(home: Home, what: str) -> CitadelleError:
 
 def operator(home: Home) -> Recipient | None:
     """Return the operator who runs this command; None for a home in clear."""
-    return found.holder(identity.current()) if (found := load(home)) else None
+    keyring = load(home)
+    return keyring.holder(identity.current()) if keyring else None
 
 
 def application_name(home: Home, name: str) -> str:
@@ -246,7 +250,8 @@ def from_identity_file(content: bytes) -> Keyring:
     def people(mark: str) -> tuple[Recipient, ...]:
         return tuple(filter(None, map(identity.parse_recipient, notes(mark))))
 
-    keys, recipients = tuple(identity.AGE_SECRET.findall(text)), people(RECIPIENT)
+    keys = tuple(identity.AGE_SECRET.findall(text))
+    recipients = people(RECIPIENT)
     if not keys or not recipients:
         raise ValueError("no data key, or no recipient")
     pending = next(map(Pending, notes(PENDING)), None)

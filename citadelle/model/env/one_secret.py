@@ -53,12 +53,14 @@ def show(home: Home, name: str) -> bytes:
 
 
 def _value(home: Home, name: str) -> str:
-    found = env_file.read(home.env_file)
-    if name not in found.values:
+    lines = env_file.read(home.env_file)
+    if name not in lines.values:
         env_file.refuse_lost(home.env_file, [name])
         return env_file.defaults()[name]
-    ring, line = keyring.load(home), Lines({name: found.values[name]}, found.numbers)
-    env_file.refuse_clear(ring, line, values := env_file.decrypt(home, ring, line))
+    ring = keyring.load(home)
+    own_line = Lines({name: lines.values[name]}, lines.numbers)
+    values = env_file.decrypt(home, ring, own_line)
+    env_file.refuse_clear(ring, own_line, values)
     return values[name][0]
 
 
@@ -76,15 +78,16 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
     if encrypted_values.is_encrypted(value):
         raise CitadelleError(f"{name} : c'est une valeur chiffrée ; donnez le secret lui-même.")
     env_file.format_line(name, value)  # `secrets.decrypt` must be able to write it
-    ring, found = keyring.load(home), env_file.read(home.env_file)
+    ring = keyring.load(home)
+    lines = env_file.read(home.env_file)
     readable = {}
-    for one, stored in found.values.items():
+    for variable, stored in lines.values.items():
         with suppress(ValueError):  # each damaged line is repaired by a command of its own
-            old, form = encrypted_values.decrypt(ring, one, stored) if ring else (stored, None)
-            if form is not Form.CLEAR or one == name:
-                readable[one] = old
+            old, form = encrypted_values.decrypt(ring, variable, stored) if ring else (stored, None)
+            if form is not Form.CLEAR or variable == name:
+                readable[variable] = old
     if ring is None:
-        env_file.clear_values(home, found)  # the keyring may be missing
+        env_file.clear_values(home, lines)  # the keyring may be missing
     precious = name in IRREPLACEABLE and migration.in_use(home, name)
     if precious and readable.get(name, value) not in ("", value) and not force:
         raise CitadelleError(
@@ -92,8 +95,8 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
             "remettre la valeur que le cluster connaît, ajoutez --force."
         )
     values = readable | {name: value}
-    if values.keys() >= {*found.values, *env_file.NO_DEFAULT}:
-        env_file.parse(env_file.with_defaults(values), found.numbers)
+    if values.keys() >= {*lines.values, *env_file.NO_DEFAULT}:
+        env_file.parse(env_file.with_defaults(values), lines.numbers)
     env.store(home, ring, {name: value} | _kept_backup_keys(home, readable, name, value, force))
 
 
@@ -104,29 +107,37 @@ def _kept_backup_keys(
     others = backup_keys.split(Secret(before.get(OTHERS, "")))
     if name == OTHERS:
         new = backup_keys.split(Secret(value))
-        if lost := [n for n in others if n not in new or (new[n] != others[n] and not force)]:
-            raise CitadelleError(
-                f"{OTHERS} perdrait la clé de {lost[0]} : rien n'a été écrit. « invoke up » retire "
-                "une clé quand son dépôt a expiré ; --force ne sert qu'à en corriger une."
-            )
+        for stanza, key in others.items():
+            if stanza not in new or (new[stanza] != key and not force):
+                raise CitadelleError(
+                    f"{OTHERS} perdrait la clé de {stanza} : rien n'a été écrit. « invoke up » "
+                    "retire une clé quand son dépôt a expiré ; --force ne sert qu'à en corriger "
+                    "une."
+                )
     if name != CURRENT:
         return {}
+    parse = FIELDS[name].metadata["parse"]
     try:
-        old, key = (FIELDS[name].metadata["parse"](one) for one in (before.get(name, ""), value))
+        old_key = parse(before.get(name, ""))
+        new_key = parse(value)
     except ValueError:  # the line is being repaired
         return {}
-    was, stanza = backup_keys.stanza(old), backup_keys.stanza(key)
+    old_stanza = backup_keys.stanza(old_key)
+    new_stanza = backup_keys.stanza(new_key)
     recorded = dotenv_values(home.compose_env)
-    in_use = recorded.get(name) == salted(old.reveal(), recorded.get("CLUSTER_NAME") or "")
-    if key != old and ((in_use and stanza <= was) or others.get(stanza, key) != key):
+    in_use = recorded.get(name) == salted(old_key.reveal(), recorded.get("CLUSTER_NAME") or "")
+    erases_current = in_use and new_stanza <= old_stanza
+    erases_other = new_stanza in others and others[new_stanza] != new_key
+    if new_key != old_key and (erases_current or erases_other):
         raise CitadelleError(
             f"Cette valeur effacerait une clé que le cluster emploie : rien n'a été écrit. Pour "
             f"changer {name}, lancez « invoke rotate --backup-key ». Si ce cluster n'existe plus, "
             "supprimez d'abord build/compose.env."
         )
-    return (
-        backup_keys.as_variables(others | {was: old, stanza: key}, stanza) if stanza != was else {}
-    )
+    if new_stanza == old_stanza:
+        return {}
+    keys = others | {old_stanza: old_key, new_stanza: new_key}
+    return backup_keys.as_variables(keys, new_stanza)
 
 
 def set_file(home: Home, path: Path, content: bytes) -> None:

@@ -17,8 +17,15 @@ from citadelle.model.catalog import catalog_file
 # Besides the keys, operators share the record of what was last applied and of the operations under
 # way. compose.yaml is left out: it has digests of files that may hold a short external password.
 SHARED_BUILD = (
-    *("applique", "version-appliquee", "compose.env", "coffre.json"),
-    *("remplacement", "rotation.env", "depart.json", "secours.json", "version.json"),
+    "applique",
+    "version-appliquee",
+    "compose.env",
+    "coffre.json",
+    "remplacement",
+    "rotation.env",
+    "depart.json",
+    "secours.json",
+    "version.json",
 )
 BEGIN, END = "# Début des lignes de Citadelle\n", "# Fin des lignes de Citadelle\n"
 ENCRYPTED = "# Les secrets sont chiffrés : git ne prend que les fichiers nommés ici."
@@ -26,13 +33,38 @@ ENCRYPTED = "# Les secrets sont chiffrés : git ne prend que les fichiers nommé
 SHARED = "\n".join(
     (
         ENCRYPTED,
-        *("*", "!/.gitignore", "!/.gitattributes", "!/.env", "!/trousseau.txt", "!/machines.yml"),
-        *("!/databases.yml", "!/*.crt", "!/*.md", "!/build/", "!/build/pki/", "!/build/pki/*/"),
-        *("!/build/pki/identite", "!/build/pki/*/*.crt", "!/build/pki/*/*.key", "!/build/copie/"),
-        *("!/build/copie/*", "/build/copie/*.partial", "!/build/airgap/"),
-        *("!/build/reglages/", "!/build/reglages/*", "/build/reglages/*.partial"),
-        *("!/build/airgap/citadelle.key", "!/build/airgap/citadelle.pub", f"!/{PGDG_KEYS}"),
-        *("!/config/", "!/config/audit/", "!/config/audit/ecarts.yml"),
+        # Everything is ignored, except what follows.
+        "*",
+        # The operator's own files.
+        "!/.gitignore",
+        "!/.gitattributes",
+        "!/.env",
+        "!/trousseau.txt",
+        "!/machines.yml",
+        "!/databases.yml",
+        "!/*.crt",
+        "!/*.md",
+        # The certificates and the keys.
+        "!/build/",
+        "!/build/pki/",
+        "!/build/pki/*/",
+        "!/build/pki/identite",
+        "!/build/pki/*/*.crt",
+        "!/build/pki/*/*.key",
+        "!/build/copie/",
+        "!/build/copie/*",
+        "/build/copie/*.partial",
+        "!/build/airgap/",
+        "!/build/reglages/",
+        "!/build/reglages/*",
+        "/build/reglages/*.partial",
+        "!/build/airgap/citadelle.key",
+        "!/build/airgap/citadelle.pub",
+        f"!/{PGDG_KEYS}",
+        # The deviations that the audit accepts.
+        "!/config/",
+        "!/config/audit/",
+        "!/config/audit/ecarts.yml",
         *(f"!/build/{name}" for name in SHARED_BUILD),
         "",
     )
@@ -94,9 +126,10 @@ def refuse_foreign(home: Home) -> None:
     listed = _git(home, "ls-files", "--stage", "-z") if key_note(home) else None
     for entry in os.fsdecode(listed or b"").split("\0"):
         details, _, name = entry.partition("\t")
-        if (link := details.startswith(LINK_MODE)) or LOCAL.match(name):
+        is_link = details.startswith(LINK_MODE)
+        if is_link or LOCAL.match(name):
             raise CitadelleError(
-                f"git suit {name}, qui est {'un lien' if link else 'propre à chaque poste'}. "
+                f"git suit {name}, qui est {'un lien' if is_link else 'propre à chaque poste'}. "
                 "Voyez qui l'a ajouté (« git log -- FICHIER »), puis retirez-le par « git rm »."
             )
 
@@ -125,7 +158,9 @@ def _set_lines(home: Home, name: str, lines: str) -> None:
     path = home.path / name
     text = path.read_text(encoding="utf-8", errors="surrogateescape") if path.exists() else ""
     own = re.sub(f"{BEGIN}.*?{END}", "", text, flags=re.DOTALL)
-    text = own + "\n" * (own[-1:] not in "\n") + BEGIN + lines + END
+    if own and not own.endswith("\n"):
+        own += "\n"
+    text = own + BEGIN + lines + END
     files.replace(path, text.encode(errors="surrogateescape"))
 
 
@@ -143,7 +178,10 @@ def refuse_conflicts(home: Home) -> None:
     """Check every shared file: with both sides of a conflict, a certificate would still load."""
     refuse_foreign(home)  # before reading through a link
     paths = (
-        *(home.keyring, home.env_file, home.machines, home.databases),
+        home.keyring,
+        home.env_file,
+        home.machines,
+        home.databases,
         *(home.build / name for name in SHARED_BUILD),
         *sorted((*home.pki.glob("*/*"), *home.mirror.glob("*"), *home.path.glob("*.crt"))),
         *sorted(home.secret_settings.glob("*")),
@@ -151,7 +189,8 @@ def refuse_conflicts(home: Home) -> None:
     for path in paths:
         # Whoever needs the file reports that it is unreadable or too large.
         with suppress(OSError), path.open("rb") as file:
-            if CONFLICT.search(content := file.read(SEARCHED_BYTES)):
+            content = file.read(SEARCHED_BYTES)
+            if CONFLICT.search(content):
                 refuse_conflict(os.path.relpath(path, home.path), content)
 
 

@@ -13,10 +13,7 @@ from citadelle.model.topology import ATTACHED, Topology
 from citadelle.model.topology.inventory import kind_of
 
 # These ports speak PostgreSQL's protocol, in which an 8-byte SSLRequest asks for TLS.
-POSTGRES_PORTS = (
-    *("PG_PORT", "HAPROXY_RW_PORT", "HAPROXY_RO_PORT", "PGBOUNCER_PORT"),
-    "IMPORT_PORT",
-)
+POSTGRES_PORTS = ("PG_PORT", "HAPROXY_RW_PORT", "HAPROXY_RO_PORT", "PGBOUNCER_PORT", "IMPORT_PORT")
 # These give, by network, the kind of an address that no node has. Inside a subnet, it is the tools
 # container, a client or a log container; the second table is for the bridge and beyond. No such
 # address belongs on `pool`, between HAProxy and PgBouncer.
@@ -216,7 +213,8 @@ def party(topology: Topology, network: str, address: IPv4Address | IPv6Address) 
         kind = kind_of(node)
         if network in ATTACHED[kind] and topology.address(node, network) == address:
             return Party(node, kind)
-    kind, host = UNASSIGNED_KINDS.get(network, ""), BRIDGE_KINDS.get(network, "")
+    kind = UNASSIGNED_KINDS.get(network, "")
+    host = BRIDGE_KINDS.get(network, "")
     if address == topology.gateway_address(network):
         return Party("machine", host)
     if address in topology.subnets[network]:

@@ -110,16 +110,19 @@ def _balanced(text: str) -> bool:
     return text == "\0"
 
 
-def _role(s: Settings, role: Role) -> Iterator[str]:
-    ldap, dba = s.catalog.is_ldap(role), s.catalog.is_dba(role)
-    if (ldap or dba) and (role.name in s.catalog.owners or role.name in s.catalog.slot_readers):
+def _role(settings: Settings, role: Role) -> Iterator[str]:
+    catalog = settings.catalog
+    ldap = catalog.is_ldap(role)
+    dba = catalog.is_dba(role)
+    if (ldap or dba) and (role.name in catalog.owners or role.name in catalog.slot_readers):
         yield "ldap et dba sont pour des personnes, pas pour le rôle d'une base ou d'un slot"
-    if role.ldap and not s.ldap_address:
+    if role.ldap and not settings.ldap_address:
         yield "ldap demande LDAP_ADDRESS, dans .env"
     if not ldap or role.group:
         return
     if role.expires:
         # VALID UNTIL only applies to a password that PostgreSQL stores.
         yield "expires est sans effet avec ldap : fermez le compte dans l'annuaire"
-    if wrong := sorted({*role.name} & {*(NOT_IN_DN if s.ldap_user_dn else NOT_IN_FILTER)}):
+    forbidden = NOT_IN_DN if settings.ldap_user_dn else NOT_IN_FILTER
+    if wrong := sorted(set(role.name) & set(forbidden)):
         yield f"l'annuaire ne lirait pas « {' '.join(wrong)} » comme une partie du nom"

@@ -84,7 +84,9 @@ def _on_other_machines(topology: Topology, kind: str, own: str) -> list[str]:
 
 def _inbound_ports(topology: Topology, own: str) -> Iterator[InboundPort]:
     """Yield the pod's ports on machine-local networks, with the machines that use them."""
-    flows = [f for f in flows_of(topology) if f.target == kind_of(own) and f.source in KINDS]
+    flows = [
+        flow for flow in flows_of(topology) if flow.target == kind_of(own) and flow.source in KINDS
+    ]
     for port in dict.fromkeys(flow.port for flow in flows):
         same = [flow for flow in flows if flow.port == port]
         names = {
@@ -92,10 +94,12 @@ def _inbound_ports(topology: Topology, own: str) -> Iterator[InboundPort]:
             for flow in reversed(same)
             for node in _on_other_machines(topology, flow.source, own)
         }
+        network = same[0].network
         # On `front` and `pool`, the service already listens where the published port leads.
-        if names and (network := same[0].network) not in ("pool", "front"):
+        if names and network not in ("pool", "front"):
             # With several kinds of source nodes, a machine's address does not identify one.
             # pg_hba.conf needs one all the same, and gets that of the first flow: PostgreSQL's.
             known = names if len(same) == 1 or POOLED in same else {}
-            number, address = same[0].number(topology), topology.address(own, network)
+            number = same[0].number(topology)
+            address = topology.address(own, network)
             yield InboundPort(number, address, tuple(names), known)

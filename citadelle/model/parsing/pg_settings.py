@@ -200,14 +200,16 @@ def readable_value(name: str, value: str) -> str:
 
 
 def _canonical(name: str, value: str) -> str:
-    found = QUANTITY.fullmatch(value.lower())
-    if not found or found[2] not in UNITS:
+    quantity = QUANTITY.fullmatch(value.lower())
+    if not quantity or quantity[2] not in UNITS:
         return SWITCHES.get(value.lower(), value)
-    if AMBIGUOUS.fullmatch(found[1]):
-        whole, decimal = found[1].replace(",", ""), found[1].replace(",", ".")
+    number, written_unit = quantity[1], quantity[2]
+    if AMBIGUOUS.fullmatch(number):
+        whole = number.replace(",", "")
+        decimal = number.replace(",", ".")
         raise ValueError(f"« {name}={value} » : écrivez {whole} ou {decimal}")
-    unit = "min" if found[2] == "m" and DURATION.fullmatch(name) else UNITS[found[2]]
-    return "".join(found[1].split()).replace(",", ".") + unit
+    unit = "min" if written_unit == "m" and DURATION.fullmatch(name) else UNITS[written_unit]
+    return "".join(number.split()).replace(",", ".") + unit
 
 
 def format_pairs(chosen: Iterable[tuple[str, str]]) -> str:

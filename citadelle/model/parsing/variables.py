@@ -80,7 +80,9 @@ def _time(name: str) -> Unit:
 
 COUNT = Unit("", {})
 MB = Unit(" Mio", {word: n / BYTES["m"] for word, n in BYTES.items()}, " (unités : Mo, Go, To)")
-SECONDS, MINUTES, DAYS = _time("secondes"), _time("minutes"), _time("jours")
+SECONDS = _time("secondes")
+MINUTES = _time("minutes")
+DAYS = _time("jours")
 
 
 def parse_quantity(value: str, low: int, high: int, unit: Unit) -> int:
@@ -90,9 +92,8 @@ def parse_quantity(value: str, low: int, high: int, unit: Unit) -> int:
         hint = unit.hint if number is None else ""
         raise ValueError(f"« {value} » n'est pas un nombre entre {low} et {high}{unit.name}{hint}")
     if number.denominator != 1:
-        raise ValueError(
-            f"« {value} » ne fait pas un nombre entier{unit.name and ' de'}{unit.name}"
-        )
+        of_unit = f" de{unit.name}" if unit.name else ""
+        raise ValueError(f"« {value} » ne fait pas un nombre entier{of_unit}")
     return int(number)
 
 

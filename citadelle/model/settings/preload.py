@@ -10,15 +10,20 @@ from citadelle.model.settings.fields import ALWAYS_PRELOADED, PRELOADED, Setting
 # package, which is empty if it comes with PostgreSQL. Libraries that a session loads on first use
 # (plpgsql, pg_trgm, PostGIS) are not listed: their settings work, like an application's own.
 PACKAGES = {
-    **dict.fromkeys(("auth_delay", "auto_explain", "passwordcheck", "pg_prewarm"), ""),
-    **{name: name for name in ("credcheck", "pglogical", "powa")},
-    **{
-        name: name.replace("_", "-")
-        for name in (
-            *("bgw_replstatus", "pg_failover_slots", "pg_hint_plan", "pg_qualstats"),
-            *("pg_stat_kcache", "pg_wait_sampling", "set_user"),
-        )
-    },
+    "auth_delay": "",
+    "auto_explain": "",
+    "passwordcheck": "",
+    "pg_prewarm": "",
+    "credcheck": "credcheck",
+    "pglogical": "pglogical",
+    "powa": "powa",
+    "bgw_replstatus": "bgw-replstatus",
+    "pg_failover_slots": "pg-failover-slots",
+    "pg_hint_plan": "pg-hint-plan",
+    "pg_qualstats": "pg-qualstats",
+    "pg_stat_kcache": "pg-stat-kcache",
+    "pg_wait_sampling": "pg-wait-sampling",
+    "set_user": "set-user",
     "pgextwlist": "pgextwlist",
     "pg_cron": "cron",
     "pg_partman_bgw": "partman",

@@ -22,10 +22,14 @@ SESSION_MB, BESIDE_MB = 6, 512
 
 # These variables name the site's own servers, which containers call.
 OUTSIDE = (
-    *("SYSLOG_ADDRESS", "ALERT_MAIL_ADDRESS", "ALERT_WEBHOOK_ADDRESS"),
+    "SYSLOG_ADDRESS",
+    "ALERT_MAIL_ADDRESS",
+    "ALERT_WEBHOOK_ADDRESS",
     "ALERT_HEARTBEAT_ADDRESS",
     "LDAP_ADDRESS",
-    *("BACKUP_COPY_ADDRESS", "BACKUP_S3_ADDRESS", "IMPORT_ADDRESS"),
+    "BACKUP_COPY_ADDRESS",
+    "BACKUP_S3_ADDRESS",
+    "IMPORT_ADDRESS",
 )
 
 
@@ -167,7 +171,8 @@ def _servers_are_fully_configured(s: Settings) -> Iterator[str]:
 
 def _outside_servers_are_outside(s: Settings) -> Iterator[str]:
     for name in OUTSIDE:
-        if is_loopback(address := getattr(s, name.lower())):
+        address = getattr(s, name.lower())
+        if is_loopback(address):
             yield f"{name} = {address} : pour le conteneur qui appelle, c'est lui-même"
 
 

@@ -14,7 +14,14 @@ from citadelle.model.topology.layout import LOAD_BALANCERS, Topology
 from citadelle.model.topology.roles import COPY, TOOLS, Role
 
 PLANES = (
-    *("dcs-peer", "dcs-client", "rest", "tunnel", "server", "pg-client", "admin", "syslog"),
+    "dcs-peer",
+    "dcs-client",
+    "rest",
+    "tunnel",
+    "server",
+    "pg-client",
+    "admin",
+    "syslog",
     "backup",
 )
 

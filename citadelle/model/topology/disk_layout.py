@@ -59,13 +59,20 @@ def wal_disk(topology: Topology, node: str) -> str:
 
 def wal_neighbours(topology: Topology, node: str) -> tuple[int, bool]:
     """Return how many nodes fill the disk of a node's WAL, and whether they put only WAL there."""
-    wanted, disk = paths(topology), wal_disk(topology, node)
-    near = [one for one in topology.nodes if topology.machine(one) == topology.machine(node)]
-    # A repository on the same disk holds the data at least once more.
-    parts = {**dict.fromkeys(topology.pg, "data"), **dict.fromkeys(topology.backup, "backup")}
-    data = {n for n in near if n in parts and wanted.get(f"{parts[n]}-{n}", "") == disk}
-    wal = {n for n in near if n in topology.pg and wal_disk(topology, n) == disk}
-    return len(data | wal), bool(disk) and not data
+    wanted = paths(topology)
+    disk = wal_disk(topology, node)
+    near = [other for other in topology.nodes if topology.machine(other) == topology.machine(node)]
+    with_data = set()
+    with_wal = set()
+    for other in near:
+        if other in topology.pg and wanted.get(f"data-{other}", "") == disk:
+            with_data.add(other)
+        # A repository on the same disk holds the data at least once more.
+        if other in topology.backup and wanted.get(f"backup-{other}", "") == disk:
+            with_data.add(other)
+        if other in topology.pg and wal_disk(topology, other) == disk:
+            with_wal.add(other)
+    return len(with_data | with_wal), bool(disk) and not with_data
 
 
 def gauges(topology: Topology, node: str) -> dict[str, str]:
@@ -74,19 +81,22 @@ def gauges(topology: Topology, node: str) -> dict[str, str]:
     A gauge is a volume on the mount point itself, where no data can be read: the exporter thus does
     not depend on the data volume. etcd has no exporter, so a node of its machine measures it.
     """
-    machine, wanted = topology.machine(node), paths(topology)
-    near = [one for one in (*topology.pg, *topology.backup) if topology.machine(one) == machine]
+    machine = topology.machine(node)
+    wanted = paths(topology)
+    with_exporter = (*topology.pg, *topology.backup)
+    near = [other for other in with_exporter if topology.machine(other) == machine]
     if not topology.watch or node not in near:
         return {}
     volumes = [f"wal-{node}", f"log-{node}"]
     if node == near[0]:
-        volumes += [f"data-{one}" for one in topology.etcd if topology.machine(one) == machine]
-    # The name includes the path, because the engine cannot change a volume's path.
-    return {
-        f"gauge{hashlib.sha256(f'{v}{wanted[v]}'.encode()).hexdigest()[:8]}-{node}": v
-        for v in volumes
-        if v in wanted
-    }
+        volumes += [f"data-{etcd}" for etcd in topology.etcd if topology.machine(etcd) == machine]
+    measured = {}
+    for volume in volumes:
+        if volume in wanted:
+            # The name includes the path, because the engine cannot change a volume's path.
+            digest = hashlib.sha256(f"{volume}{wanted[volume]}".encode()).hexdigest()
+            measured[f"gauge{digest[:8]}-{node}"] = volume
+    return measured
 
 
 def folder(cluster: str, volume: str) -> str:

@@ -355,7 +355,8 @@ class Topology:
 
     def share_rack(self, etcd: str, pg: str) -> bool:
         """Tell whether an etcd member and a PostgreSQL node fail together."""
-        first, second = self.inventory.node(etcd), self.inventory.node(pg)
+        first = self.inventory.node(etcd)
+        second = self.inventory.node(pg)
         return (first.datacenter, first.rack) == (second.datacenter, second.rack)
 
     def priority(self, node: str) -> int:

@@ -167,7 +167,8 @@ def _pools(topology: Topology, processors: int) -> Settings:
 
 def _workers(s: Settings, processors: int) -> dict[str, int]:
     """Size the workers; max_worker_processes never drops: extensions and subscriptions use it."""
-    parallel, each = min(processors, 1024), _clamp(1, processors // 2, 4)  # PostgreSQL's bound
+    parallel = min(processors, 1024)  # PostgreSQL's bound
+    each = _clamp(1, processors // 2, 4)
     return {
         "max_worker_processes": max(tuning.count(s, "max_worker_processes"), parallel + 4),
         "max_parallel_workers": parallel,

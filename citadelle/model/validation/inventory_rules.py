@@ -150,8 +150,10 @@ def _preferred_datacenter_has_a_pair(topology: Topology) -> Iterator[str]:
 
 def _priorities_follow_the_synchronous_set(topology: Topology) -> Iterator[str]:
     """Only a synchronous standby is promoted, so priorities that favour another one mislead."""
-    here, everyone = _preferred_pg(topology), topology.inventory.of("pg")
-    candidates, replication = _failover_candidates(topology), topology.settings.remote_replication
+    here = _preferred_pg(topology)
+    everyone = topology.inventory.of("pg")
+    candidates = _failover_candidates(topology)
+    replication = topology.settings.remote_replication
     line = everyone[-1].line
     if not any(node.priority for node in everyone):
         yield refusal(line, f"priority de {_names(everyone)} : 0, personne ne serait jamais promu")

@@ -160,11 +160,11 @@ def _with_stage_tags(known: Mapping[str, str]) -> dict[str, str]:
 def values(topology: Topology, ca_fingerprint: str, tags: Mapping[str, str]) -> dict[str, str]:
     """Return every variable of the Compose file; none is a secret."""
     s = topology.settings
-    ports = {
-        name: str(getattr(s, field.name))
-        for name, field in FIELDS.items()
-        if (kind := field.metadata["kind"]).startswith("port/") and kind not in UNUSED_PORT_KINDS
-    }
+    ports = {}
+    for name, field in FIELDS.items():
+        kind = field.metadata["kind"]
+        if kind.startswith("port/") and kind not in UNUSED_PORT_KINDS:
+            ports[name] = str(getattr(s, field.name))
     return {
         "CLUSTER_NAME": s.cluster_name,
         "BIND_ADDRESS": s.bind_address,
@@ -242,7 +242,8 @@ def env_file(content: Mapping[str, str]) -> str:
 
 def wanted(cluster: Cluster) -> dict[str, str]:
     """Return the desired ``build/compose.env``: Compose's variables and the recorded values."""
-    ca, tags = pki.fingerprint(cluster.home), image_tags(cluster.topology)
+    ca = pki.fingerprint(cluster.home)
+    tags = image_tags(cluster.topology)
     kept = recorded_values(cluster.topology, pki.authorities(cluster.home))
     return values(cluster.topology, ca, tags) | kept
 
@@ -254,8 +255,9 @@ def write(cluster: Cluster) -> Path:
     :mod:`citadelle.apply.bootstrap` compare with ``.env``.
     """
     environment = cluster.home.compose_env
-    _write_compose_files(cluster, known := wanted(cluster))
-    files.replace(environment, env_file(known).encode())
+    variables = wanted(cluster)
+    _write_compose_files(cluster, variables)
+    files.replace(environment, env_file(variables).encode())
     return environment
 
 

@@ -139,11 +139,14 @@ def without_disk(found: Found) -> list[Problem]:
     return problems
 
 
-def stopped(topology: Topology, found: Found) -> list[str]:
+def stopped(topology: Topology, containers: Found) -> list[str]:
     """Return the containers that are absent or stopped, except those that failed to start."""
-    failed, down = failed_to_start(topology, found), _down(topology, found)
+    failed = failed_to_start(topology, containers)
+    down = _down(topology, containers)
     return [
-        n for n in topology.container_names if n not in found or (n in down and n not in failed)
+        name
+        for name in topology.container_names
+        if name not in containers or (name in down and name not in failed)
     ]
 
 

@@ -134,9 +134,14 @@ def _refuse(problems: Sequence[str]) -> None:
 def _obstacles(
     cluster: Cluster, store: Store, new: Iterable[str], moving: Sequence[Move]
 ) -> Iterator[str]:
-    wanted, survey = paths(cluster.topology), cache(store.survey)
-    for volume in (*new, *(move.volume for move in moving)):
-        if (path := wanted.get(volume)) and (reason := unfit(cluster, volume, path, survey(path))):
+    wanted = paths(cluster.topology)
+    survey = cache(store.survey)
+    moved = [move.volume for move in moving]
+    for volume in (*new, *moved):
+        path = wanted.get(volume)
+        if not path:
+            continue
+        if reason := unfit(cluster, volume, path, survey(path)):
             yield reason
     for move in moving:
         if move.source and move.volume not in survey(move.source).folders:
@@ -200,9 +205,11 @@ def create(cluster: Cluster, machine: Machine, known: Collection[str]) -> None:
     """
     topology, store = cluster.topology, disk_volumes.store(cluster, machine)
     _refuse_switch(name.removeprefix(store.name("")) for name in known)
-    wanted, bound = paths(topology), devices(topology)
-    own = (v for v in bound if topology.machine(node_of(v)) == machine)
-    if not (new := [v for v in own if store.name(v) not in known]):
+    wanted = paths(topology)
+    bound = devices(topology)
+    own = [volume for volume in bound if topology.machine(node_of(volume)) == machine]
+    new = [volume for volume in own if store.name(volume) not in known]
+    if not new:
         return
     require(cluster, store, new, [])
     for volume in new:
@@ -220,7 +227,8 @@ def _refuse_switch(volumes: Iterable[str]) -> None:
 
 def refuse_unfinished(cluster: Cluster, containers: Collection[str], *, wal: bool = True) -> None:
     """Raise CitadelleError if a disk move would leave new containers with incomplete data."""
-    nodes = {node for name in containers if kind_of(node := name.partition("-")[0]) in DISKS}
+    all_nodes = [name.partition("-")[0] for name in containers]
+    nodes = {node for node in all_nodes if kind_of(node) in DISKS}
     for machine in {*map(cluster.topology.machine, nodes)}:
         locations = disk_volumes.store(cluster, machine).locations()
         _refuse_switch(volume for volume in locations if node_of(volume) in nodes)

@@ -167,7 +167,8 @@ def _communicate(
     process: subprocess.Popen[bytes], haystacks: Iterable[Haystack]
 ) -> tuple[bytes, list[tuple[int, str]], int]:
     """Write to grep and read from it at the same time, because either pipe may fill."""
-    stdin, stdout = cast("IO[bytes]", process.stdin), cast("IO[bytes]", process.stdout)
+    stdin = cast("IO[bytes]", process.stdin)
+    stdout = cast("IO[bytes]", process.stdout)
     with ThreadPoolExecutor(1) as reader:
         records = reader.submit(stdout.read)
         try:

@@ -101,28 +101,33 @@ def refusal(variable: str, content: bytes, servers: list[str]) -> str:
     return reasons[0] if all(reasons) else ""
 
 
-def _defects(variable: str, one: x509.Certificate, servers: list[str]) -> Iterator[str]:
-    if not one.not_valid_before_utc <= datetime.now(UTC) <= one.not_valid_after_utc:
-        period = f"{one.not_valid_before_utc:%d/%m/%Y} au {one.not_valid_after_utc:%d/%m/%Y}"
+def _defects(variable: str, certificate: x509.Certificate, servers: list[str]) -> Iterator[str]:
+    start = certificate.not_valid_before_utc
+    end = certificate.not_valid_after_utc
+    if not start <= datetime.now(UTC) <= end:
+        period = f"{start:%d/%m/%Y} au {end:%d/%m/%Y}"
         yield f"ce certificat ne vaut que du {period} : donnez celui de l'autorité actuelle"
-    key = one.public_key()
+    key = certificate.public_key()
     if variable in OPENSSL and isinstance(key, rsa.RSAPublicKey) and key.key_size < RSA_BITS:
         yield f"sa clé RSA a moins de {RSA_BITS} bits, et OpenSSL la refuse"
-    if variable == "LDAP_CA" and one.issuer != one.subject:
+    if variable == "LDAP_CA" and certificate.issuer != certificate.subject:
         yield "l'autorité racine n'y est pas, et PostgreSQL en a besoin : ajoutez-la"
-    if _names(one, servers):  # the server's own certificate needs to sign nothing
+    if _names(certificate, servers):  # the server's own certificate needs to sign nothing
         return
-    limits, usage = _extension(one, x509.BasicConstraints), _extension(one, x509.KeyUsage)
-    version_1 = one.version is x509.Version.v1
-    if not (version_1 or (limits and limits.value.ca)) or (usage and not usage.value.key_cert_sign):
+    limits = _extension(certificate, x509.BasicConstraints)
+    usage = _extension(certificate, x509.KeyUsage)
+    version_1 = certificate.version is x509.Version.v1
+    is_authority = version_1 or (limits and limits.value.ca)
+    may_sign = not usage or usage.value.key_cert_sign
+    if not (is_authority and may_sign):
         yield "ce n'est ni une autorité, ni le certificat du serveur : donnez celui qui l'a signé"
     if variable == "SYSLOG_CA" and not version_1:
-        needed = {
-            "keyUsage": usage,
-            "basicConstraints critique": limits and limits.critical,
-            "subjectKeyIdentifier": _extension(one, x509.SubjectKeyIdentifier),
-        }
-        yield from (f"sans {name}, {STRICT}" for name, there in needed.items() if not there)
+        if not usage:
+            yield f"sans keyUsage, {STRICT}"
+        if not (limits and limits.critical):
+            yield f"sans basicConstraints critique, {STRICT}"
+        if not _extension(certificate, x509.SubjectKeyIdentifier):
+            yield f"sans subjectKeyIdentifier, {STRICT}"
 
 
 def _names(one: x509.Certificate, servers: list[str]) -> bool:

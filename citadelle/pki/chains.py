@@ -126,8 +126,10 @@ def handshake_error(
 
 
 def _handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    asking, answering = client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
+    asking = client.wrap_bio(to_client, to_server)
+    answering = server.wrap_bio(to_server, to_client, server_side=True)
     for side in (asking, answering) * 2:  # twice, should the server ask for another key share
         with contextlib.suppress(ssl.SSLWantReadError):
             side.do_handshake()

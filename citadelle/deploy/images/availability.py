@@ -34,9 +34,10 @@ def missing(
 
 def available(topology: Topology) -> dict[str, str]:
     """Return, by stage, the names of the `needed` images and of the others that are built."""
-    present, wanted = known(_own(topology)), needed(topology)
+    present = known(_own(topology))
+    wanted = needed(topology)
     names = {stage: name(topology, stage) for stage in STAGES}
-    return {stage: one for stage, one in names.items() if stage in wanted or one in present}
+    return {stage: image for stage, image in names.items() if stage in wanted or image in present}
 
 
 def _own(topology: Topology) -> str:
@@ -87,13 +88,14 @@ def editions(names: Iterable[str], first: str) -> set[str]:
 
 def ready(topology: Topology) -> dict[str, str]:
     """Return the images that a build would reuse, by stage; nothing if one must be built."""
-    edition, present = latest_edition(topology), known()
+    edition = latest_edition(topology)
+    present = known()
     own = {stage: name(topology, stage, edition) for stage in STAGES}
     brought = {stage: bundle_name(stage, edition, topology.settings) for stage in STAGES}
     for names, usable in ((own, present), (brought, present & verified_ids().keys())):
-        found = {stage: image for stage, image in names.items() if image in usable}
-        if found.keys() >= {*needed(topology)}:
-            return found
+        reusable = {stage: image for stage, image in names.items() if image in usable}
+        if reusable.keys() >= {*needed(topology)}:
+            return reusable
     return {}
 
 

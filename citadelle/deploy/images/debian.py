@@ -184,8 +184,9 @@ def sources(settings: Settings, suite: str = SUITE, options: str = "") -> list[s
         )
     # Where each suite lies on a mirror: the archive itself, its updates, the security archive.
     suites = {"Debian": (suite, f"{suite}-updates"), "Debian-Security": (f"{suite}-security",)}
+    start = f"deb [{options}]" if options else "deb"
     return [
-        f"deb {options and f'[{options}] '}{own[label]} {name} main"
+        f"{start} {own[label]} {name} main"
         for label, names in suites.items()
         if label in own
         for name in names

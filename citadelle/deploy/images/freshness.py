@@ -107,11 +107,12 @@ def dates(home: Home, running: set[str], s: Settings) -> tuple[date | None, date
 
     The second bounds the first when PostgreSQL itself comes from Debian testing.
     """
-    day, confirmed = as_of(home, running), _confirmed(home, running)
-    if confirmed and confirmed[1]:
-        written = _expired_testing(confirmed[1])
+    day = as_of(home, running)
+    if checked_indexes := _checked_indexes(home, running):
+        written = _expired_testing(checked_indexes)
     else:
-        written = min(filter(None, (_built_testing(home, one) for one in running)), default="")
+        days = [_built_testing(home, image) for image in running]
+        written = min(filter(None, days), default="")
     testing = date.fromisoformat(written) if written else None
     if day and testing and s.pg_packages == "debian" and s.pg_major != images.DEBIAN_MAJOR:
         day = min(day, testing)
@@ -120,9 +121,18 @@ def dates(home: Home, running: set[str], s: Settings) -> tuple[date | None, date
 
 def indexes_of(home: Home, images: set[str]) -> list[Index]:
     """Return the indexes whose packages these images have: those of a check, else of the build."""
-    if (confirmed := _confirmed(home, images)) and confirmed[1]:
-        return confirmed[1]
-    return indexes.oldest(one for image in images for one in built_from(image))
+    if checked_indexes := _checked_indexes(home, images):
+        return checked_indexes
+    return indexes.oldest(index for image in images for index in built_from(image))
+
+
+def _checked_indexes(home: Home, images: set[str]) -> list[Index]:
+    """Return the indexes of the last check that found nothing newer for the images, if any."""
+    confirmed = _confirmed(home, images)
+    if confirmed is None:
+        return []
+    _, checked = confirmed
+    return checked
 
 
 def built_from(image: str) -> list[Index]:

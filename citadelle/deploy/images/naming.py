@@ -18,8 +18,18 @@ from citadelle.model.topology.roles import UID
 # Debian's major version of PostgreSQL, and the images that depend on the version and extensions.
 DEBIAN_MAJOR, WITH_POSTGRESQL = majors.DEBIAN, ("pg", "mask", "tools")
 STAGES = (
-    *("pod", "wan", "etcd", "haproxy", "pgbouncer", "pg", "log", "mirror", "vip", "watch"),
-    *("mask", "tools"),
+    "pod",
+    "wan",
+    "etcd",
+    "haproxy",
+    "pgbouncer",
+    "pg",
+    "log",
+    "mirror",
+    "vip",
+    "watch",
+    "mask",
+    "tools",
 )
 SOURCES = ROOT / "docker"
 LOCK = SOURCES / "patroni" / "requirements.lock"

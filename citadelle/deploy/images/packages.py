@@ -160,10 +160,12 @@ def _is_security_fix(version: str, table: str) -> bool:
 
 def _status_files(held: Iterable[Package]) -> bytes:
     """Return a tar of dpkg status files, in one folder for each kind of package."""
-    buffer, distinct = io.BytesIO(), sorted({*held})
+    buffer = io.BytesIO()
+    distinct = sorted({*held})
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for kind in ("deb", PRIVATE):
-            for number, text in enumerate(_statuses(one for one in distinct if one.kind == kind)):
+            of_kind = [package for package in distinct if package.kind == kind]
+            for number, text in enumerate(_statuses(of_kind)):
                 info = tarfile.TarInfo(f"{kind}/{number}")
                 info.size = len(text)
                 archive.addfile(info, io.BytesIO(text))

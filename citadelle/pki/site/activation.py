@@ -51,7 +51,8 @@ def advance(cluster: Cluster) -> bool:
     """Take the next step, once all containers run with the current files; tell if there was one."""
     moved = False
     for folder in folders(cluster.home):
-        trusted, wanted = folder.read(ANCHORS), folder.read(WANTED)
+        trusted = folder.read(ANCHORS)
+        wanted = folder.read(WANTED)
         if wanted != folder.read(SERVED):
             folder.write(HELD, trusted)
             folder.write(SERVED, wanted)

@@ -83,18 +83,20 @@ def _renamed(own: Pair | None, signed: x509.Certificate, known: Known) -> list[x
 def _constrained(signer: x509.Certificate, leaves: Known, known: Known) -> list[x509.Certificate]:
     """Return a throwaway root, and its name-constrained cross-certificate for ``signer``."""
     names = [name for leaf in leaves for name in _subtrees(leaf)]
-    for one in known:
-        if _subject_and_key(one) == _subject_and_key(signer) and (
-            limits := extension(one, x509.NameConstraints)
-        ):
-            permitted = [*(limits.permitted_subtrees or ())]
-            if {*names} <= {*permitted}:
-                return [*(root for root in known if policy.is_issued_by(one, root)), one]
+    for certificate in known:
+        if _subject_and_key(certificate) != _subject_and_key(signer):
+            continue
+        if limits := extension(certificate, x509.NameConstraints):
+            permitted = list(limits.permitted_subtrees or ())
+            if set(names) <= set(permitted):
+                roots = [root for root in known if policy.is_issued_by(certificate, root)]
+                return [*roots, certificate]
             names = permitted + names  # servers present the old leaves until they reload
-    key, number = ec.generate_private_key(policy.CURVE()), x509.random_serial_number()
+    key = ec.generate_private_key(policy.CURVE())
+    number = x509.random_serial_number()
     title = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Citadelle site {number:x}")])
-    identifiers = (extension(leaf, x509.AuthorityKeyIdentifier) for leaf in leaves)
-    if any(one and one.authority_cert_serial_number for one in identifiers):
+    issuers = (extension(leaf, x509.AuthorityKeyIdentifier) for leaf in leaves)
+    if any(issuer and issuer.authority_cert_serial_number for issuer in issuers):
         # Such a leaf identifies its issuer by that CA's own issuer and serial (RFC 5280, 4.2.1.1).
         title, number = signer.issuer, signer.serial_number
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
@@ -116,7 +118,7 @@ def _constrained(signer: x509.Certificate, leaves: Known, known: Known) -> list[
         # critical one; here, only exporters use Go, and they connect to their own pod's loopback.
         .add_extension(x509.NameConstraints([*dict.fromkeys(names)], None), critical=False)
     )
-    return [one.sign(key, hashes.SHA256()) for one in (root, cross)]
+    return [builder.sign(key, hashes.SHA256()) for builder in (root, cross)]
 
 
 def _subtrees(leaf: x509.Certificate) -> Iterator[x509.GeneralName]:

@@ -69,7 +69,8 @@ class Folder:
 
     def write(self, state: str, content: Iterable[x509.Certificate]) -> None:
         """Write a state's certificates if they changed; an empty state has no file."""
-        path, data = self.file(state), chains.pem(dict.fromkeys(content))
+        path = self.file(state)
+        data = chains.pem(dict.fromkeys(content))
         if not data:
             path.unlink(missing_ok=True)
         elif not path.exists() or path.read_bytes() != data:
@@ -120,7 +121,8 @@ class Folder:
 
 def folders(home: Home) -> list[Folder]:
     """Return the site folders that exist."""
-    return [one for plane in PLANES if (one := Folder(home, plane)).path.is_dir()]
+    possible = [Folder(home, plane) for plane in PLANES]
+    return [folder for folder in possible if folder.path.is_dir()]
 
 
 def serial(own: x509.Certificate, issuer: Chain) -> int:

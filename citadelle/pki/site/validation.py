@@ -42,14 +42,15 @@ def chain_errors(chain: Chain) -> Iterator[str]:
             f"chaîne incomplète, il manque le certificat de « {chain[-1].issuer.rfc4514_string()} »"
             " (donnez-les tous, racine comprise)"
         )
-    for one in chain:
-        key, name = one.public_key(), policy.subject(one)
+    for certificate in chain:
+        key = certificate.public_key()
+        name = policy.subject(certificate)
         strong_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size >= RSA_BITS
         strong_curve = isinstance(key, ec.EllipticCurvePublicKey) and key.key_size >= CURVE_BITS
         if not (strong_rsa or strong_curve):
             yield f"la clé de « {name} » n'est ni RSA de {RSA_BITS} bits au moins, ni ECDSA"
-        elif not chains.is_root(one):
-            digest = one.signature_hash_algorithm
+        elif not chains.is_root(certificate):
+            digest = certificate.signature_hash_algorithm
             if digest is None or digest.digest_size < DIGEST_BYTES:
                 yield f"« {name} » n'est pas signé avec SHA-256 ou mieux"
 
@@ -86,7 +87,7 @@ def handshake_error(folder: Folder, shown: ServedChain, anchors: Sequence[x509.C
             return outside
         trusted = [*store.trusted(folder.home, folder.plane), *anchors]
         inside = chains.handshake_error(shown.chain, key, trusted, INSIDE)
-    return inside and f"entre les composants, {inside}"
+    return f"entre les composants, {inside}" if inside else ""
 
 
 def date_errors(chain: Chain, now: datetime, days: int = 0) -> Iterator[str]:
@@ -117,7 +118,8 @@ def _named(folder: Folder) -> str:
 def _problems(
     cluster: Cluster, folder: Folder, days: int, now: datetime
 ) -> Iterator[tuple[str, str, Kind]]:
-    signed, anchors = folder.signed(folder.read(WANTED)), folder.read(ANCHORS)
+    signed = folder.signed(folder.read(WANTED))
+    anchors = folder.read(ANCHORS)
     specs = endpoint_specs(cluster.topology, folder.plane)
     for spec in specs:
         shown = folder.shown(spec.name, WANTED)

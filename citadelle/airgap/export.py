@@ -118,7 +118,9 @@ def run(request: Request, steps: Steps) -> Bundle:
 
 def _origin() -> Origin:
     """Identify the bundle. Its name has the time too: one commit gives new images each month."""
-    version, commit, now = source.version(), source.commit(), manifest.now()
+    version = source.version()
+    commit = source.commit()
+    now = manifest.now()
     name = f"citadelle-{version}-{now:%Y%m%dT%H%M%SZ}-{short(commit).replace(':', '-')}"
     return Origin(f"{name}-{platform.machine()}", version, commit, now)
 

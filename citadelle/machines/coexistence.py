@@ -45,19 +45,29 @@ def identity(home: Home) -> dict[str, str]:
         for name, kind in KINDS.items()
         if kind == "port/hôte"
     }
-    every = [port for some in ports.values() for port in some]
-    usual, neighbours, taken = IPv4Network(defaults["SUBNET"]), False, []
+    all_ports = [port for numbers in ports.values() for port in numbers]
+    usual = IPv4Network(defaults["SUBNET"])
+    has_neighbours = False
+    taken = []
     with ignoring(CitadelleError):  # without an engine, there is no other cluster
-        neighbours, taken = bool(engine.names("volume", cluster=None)), taken_subnets()
-    used = [*subnet.routes(survey.network_facts(HERE)), *(subnet.Used(one, "") for one in taken)]
-    free = [one for one in SUBNETS if not any(other.overlaps(one) for other in used)]
-    if neighbours or usual not in free:
-        others = [one for one in free if one != usual] or [subnet.free(used) or usual]
+        volumes = engine.names("volume", cluster=None)
+        taken = taken_subnets()
+        has_neighbours = bool(volumes)
+    used = list(subnet.routes(survey.network_facts(HERE)))
+    used += [subnet.Used(network, "") for network in taken]
+    free = [network for network in SUBNETS if not any(other.overlaps(network) for other in used)]
+    if has_neighbours or usual not in free:
+        others = [network for network in free if network != usual]
+        if not others:
+            others = [subnet.free(used) or usual]
         values["SUBNET"] = str(secrets.choice(others))
-    if neighbours or not all(map(port_is_free, every)):
-        shifts = [n for n in SHIFTS if all(port_is_free(port + n) for port in every)]
+    if has_neighbours or not all(map(port_is_free, all_ports)):
+        shifts = [
+            shift for shift in SHIFTS if all(port_is_free(port + shift) for port in all_ports)
+        ]
         shift = secrets.choice(shifts or SHIFTS)  # `up` names a port that is taken
-        values |= {name: ",".join(str(p + shift) for p in some) for name, some in ports.items()}
+        for name, numbers in ports.items():
+            values[name] = ",".join(str(port + shift) for port in numbers)
     return values
 
 

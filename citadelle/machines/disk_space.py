@@ -36,5 +36,6 @@ def measure(machine: Machine, path: str) -> Space:
         raise CitadelleError(
             f"{path} ({machine.name}) est absent ou illisible : montez ce disque (« df {path} »)."
         )
-    used, free = int(row[1]), int(row[2])
+    used = int(row[1])
+    free = int(row[2])
     return Space(row[3], (used + free) >> 10, free >> 10, row[3] in output.splitlines())

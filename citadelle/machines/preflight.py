@@ -129,8 +129,11 @@ def _moved(cluster: Cluster) -> Iterator[str]:
     """Refuse a node whose data are on another reachable machine, as it would then exist twice."""
     start = f"{cluster.name}_data-"
     fixed = {*cluster.topology.nodes} - {*placement.movable(cluster.topology)}
-    for volume in owned(cluster, "volume") if cluster.topology.several else ():
-        node, there = volume.removeprefix(start), engine.where(volume)
+    if not cluster.topology.several:
+        return
+    for volume in owned(cluster, "volume"):
+        node = volume.removeprefix(start)
+        there = engine.where(volume)
         if node in fixed and there != cluster.topology.machine(node):
             yield refusal(
                 cluster.topology.inventory.node(node).line,

@@ -43,7 +43,8 @@ def install(roots: Mapping[Machine, Sudo], steps: Steps) -> None:
         unfinished = plans([*roots])
         # The operator now adds the account to the docker group, which only a new login sees.
         engine.each(roots, tunnel.close)
-        for machine, left in unfinished.items():
+        if unfinished:
+            machine, left = next(iter(unfinished.items()))
             raise CitadelleError(f"{machine.name} : pas fini (« journalctl -b » là-bas).\n{left}")
 
 
@@ -55,8 +56,9 @@ def _uploaded(machine: Machine) -> Iterator[str]:
         lines.append(f"printf %s {shlex.quote(path.read_text('utf-8'))} > {path.relative_to(ROOT)}")
     output = ssh.run(machine, "sh", stdin="\n".join([*lines, "pwd"]).encode())
     folder = shlex.quote(output.splitlines()[-1])
+    engine_option = f"--{machine.engine}" if machine.engine else ""
     try:
-        yield f"bash {folder}/scripts/{SCRIPT} --server {machine.engine and '--'}{machine.engine}"
+        yield f"bash {folder}/scripts/{SCRIPT} --server {engine_option}"
     finally:
         with ignoring(ssh.UnreachableError):
             ssh.run(machine, f"rm -r {folder}/scripts && rmdir {folder}")

@@ -242,7 +242,8 @@ def network_problems(facts: Facts) -> Iterator[str]:
 
 def latent_problems(facts: Facts) -> Iterator[str]:
     """Yield, in French, what works now but would break after a reboot or a hardening job."""
-    for line in facts.get("sysctl", ())[-1:]:
+    if forwarding_lines := facts.get("sysctl"):
+        line = forwarding_lines[-1]  # the last one wins
         if line.rpartition("=")[2].strip() == "0":
             yield (
                 f"{_quoted(line)} coupe les pods à chaque « sysctl --system » : remplacez cette "

@@ -22,8 +22,15 @@ REPOSITORIES_FILE = ROOT / "config" / "airgap" / "depots.yml"
 PRIORITY = 99
 _TOP_KEYS = ("distribution", "variables", "modules_desactives", "cles", "depots")
 _REPOSITORY_KEYS = (
-    *("url", "cle", "distribution", "el", "arch"),
-    *("priorite", "gpgcheck", "repo_gpgcheck", "exclure"),
+    "url",
+    "cle",
+    "distribution",
+    "el",
+    "arch",
+    "priorite",
+    "gpgcheck",
+    "repo_gpgcheck",
+    "exclure",
 )
 
 PACKAGES_FILE = ROOT / "config" / "airgap" / "paquets.yml"
@@ -237,10 +244,11 @@ class YamlMapping:
 
     def applies(self, target: Target) -> bool:
         """Tell whether the ``el`` and ``arch`` filters, when present, match the target."""
-        releases, architectures = self.texts("el"), self.texts("arch")
-        return (not releases or target.el in releases) and (
-            not architectures or target.arch in architectures
-        )
+        releases = self.texts("el")
+        architectures = self.texts("arch")
+        if releases and target.el not in releases:
+            return False
+        return not architectures or target.arch in architectures
 
 
 def read_yaml(path: Path, known: tuple[str, ...]) -> YamlMapping:

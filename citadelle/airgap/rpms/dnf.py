@@ -44,11 +44,11 @@ def run(
     CACHE.mkdir(parents=True, exist_ok=True)
     request = {
         **asdict(target),
-        "repositories": [asdict(one) | {"login": _login(one)} for one in depots.repositories],
+        "repositories": [asdict(depot) | {"login": _login(depot)} for depot in depots.repositories],
         "disabled_modules": depots.disabled_modules,
-        "packages": [asdict(one) for one in packages],
+        "packages": [asdict(package) for package in packages],
         "cache": str(CACHE),
-        "folder": folder and str(folder),
+        "folder": str(folder) if folder else None,
         "terminal": sys.stderr.isatty(),
     }
     with files.locked(CACHE.with_suffix(".lock"), "invoke airgap.rpms"):
@@ -56,7 +56,8 @@ def run(
         for stale in CACHE.glob("*_lock.pid"):
             stale.unlink()
         output = _container(image, depots, folder).run(
-            *("python3", "/usr/local/lib/citadelle/fetch.py"),
+            "python3",
+            "/usr/local/lib/citadelle/fetch.py",
             stdin=json.dumps(request).encode(),
             seconds=_SECONDS,
             show_stderr=True,
@@ -77,7 +78,8 @@ def _container(image: str, depots: RepositorySet, folder: Path | None) -> Confin
             *(Bind(str(path), str(path)) for path in (CACHE, folder) if path),
             *(Bind(str(path), str(path), read_only=True) for path in _local_paths(depots)),
             *_ca_bundle(),
-            *(Tmpfs(), Tmpfs("/var/tmp")),  # noqa: S108  # in the container
+            Tmpfs(),
+            Tmpfs("/var/tmp"),  # noqa: S108  # in the container
         ],
         environment={"HOME": Tmpfs().place},
         downloads=True,

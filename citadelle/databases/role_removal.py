@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import TypedDict
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -74,6 +74,26 @@ END $$;
 END_SESSIONS = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usesysid = {};"
 
 
+class _UsedDatabase(TypedDict):
+    """A database in which the role owns something or has privileges."""
+
+    name: str
+    # The other roles that own it or may create schemas in it, except the superusers.
+    creators: list[str]
+
+
+class _RoleFacts(TypedDict):
+    """The answer to the query ``ROLE``."""
+
+    oid: int
+    members: list[str]
+    # The roles to which it has granted a membership.
+    grantees: list[str]
+    # The objects that it owns outside the databases, such as a database itself.
+    shared: list[str]
+    databases: list[_UsedDatabase]
+
+
 @dataclass(frozen=True)
 class Holding:
     """What a role has in one database."""
@@ -107,25 +127,27 @@ def plan(topology: Topology, leader: str, name: str) -> Removal:
     answer = run_sql(topology, leader, ROLE.format(name=literal(name)))
     if not answer.strip():
         raise CitadelleError(f"PostgreSQL n'a pas de rôle « {name} » : voyez « invoke db.rights ».")
-    role = json.loads(answer)
-    names = [one["name"] for one in role["databases"]]
+    role: _RoleFacts = json.loads(answer)
+    names = [database["name"] for database in role["databases"]]
     probed = every_database.read(every_database.on_node(topology, leader), only=names)
-    usable = [one for one in role["databases"] if one["name"] in probed.outputs]
-    holdings = [_holding(topology, leader, role["oid"], one) for one in usable]
-    grantees = {*role["grantees"], *(grantee for one in holdings for grantee in one.grantees)}
+    usable = [database for database in role["databases"] if database["name"] in probed.outputs]
+    holdings = [_holding(topology, leader, role["oid"], database) for database in usable]
+    grantees = set(role["grantees"])
+    for holding in holdings:
+        grantees.update(holding.grantees)
     obstacles = [*_duties(topology.settings, name)] or [*_obstacles(role, holdings)]
     obstacles += map(str, probed.unread)
     return Removal(name, role["oid"], holdings, sorted(grantees), [*map(printable, obstacles)])
 
 
-def _holding(topology: Topology, leader: str, oid: int, database: dict[str, Any]) -> Holding:
+def _holding(topology: Topology, leader: str, oid: int, database: _UsedDatabase) -> Holding:
     name, creators = database["name"], database["creators"]
     owner = topology.settings.databases.get(name, creators[0] if len(creators) == 1 else "")
     definers = DEFINERS.format(oid=oid)
     objects = OBJECTS.format(oid=oid)
     sql = IN_DATABASE.format(oid=oid, owner=literal(owner), definers=definers, objects=objects)
-    found = json.loads(run_sql(topology, leader, SESSION + sql, database=name))
-    return Holding(name, owner, **found)
+    fields = json.loads(run_sql(topology, leader, SESSION + sql, database=name))
+    return Holding(name, owner, **fields)
 
 
 def _duties(s: Settings, name: str) -> Iterator[str]:
@@ -140,7 +162,7 @@ def _duties(s: Settings, name: str) -> Iterator[str]:
                 yield f"il lit le slot {slot.name} : ôtez d'abord celui-ci de databases.yml"
 
 
-def _obstacles(role: dict[str, Any], holdings: list[Holding]) -> Iterator[str]:
+def _obstacles(role: _RoleFacts, holdings: list[Holding]) -> Iterator[str]:
     if members := ", ".join(role["members"]):
         yield f"il a des membres, qui perdraient ses droits : retirez-lui d'abord {members}"
     for shared in role["shared"]:

@@ -11,7 +11,6 @@ from collections.abc import Callable, Collection, Generator, Iterable, Iterator,
 from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -33,6 +32,7 @@ from citadelle.databases.dump import (
 from citadelle.databases.dump.carry_over import CarryOver, Replacement
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
+from citadelle.databases.dump.load_state import KeptLoad, StoredOutcome, StoredRoles
 from citadelle.databases.dump.loader import LOADER, Run
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Rewriter, Roles, Step
@@ -116,6 +116,18 @@ class Outcome:
             return ""
         return comparison.verdict(self.differences, self.compared, self.unchecked)
 
+    def stored(self) -> StoredOutcome:
+        """Return the record from which an interrupted command gets this outcome back."""
+        return StoredOutcome(
+            relations=self.relations,
+            rows=self.rows,
+            notes=self.notes,
+            differences=self.differences,
+            skipped=self.skipped,
+            compared=self.compared,
+            unchecked=self.unchecked,
+        )
+
     def shown(self, name: str) -> str:
         """Return the summary that a command prints at the end."""
         rows = f" ; lignes copiées : {count(self.rows)}" if self.rows else ""  # COPY rows only
@@ -167,13 +179,44 @@ class _Progress:
     failed: list[int] = field(default_factory=list)
 
     @classmethod
-    def parse(cls, state: Mapping[str, Any]) -> _Progress:
-        roles: dict[str, Any] = {
-            k: frozenset(v) if isinstance(v, list) else v for k, v in state["roles"].items()
-        }
+    def parse(cls, state: KeptLoad) -> _Progress:
+        stored = state["roles"]
+        roles = Roles(
+            owner=stored["owner"],
+            kept=frozenset(stored["kept"]),
+            merged=frozenset(stored["merged"]),
+            ignored=frozenset(stored["ignored"]),
+            new=frozenset(stored["new"]),
+            cluster=stored["cluster"],
+            former=stored["former"],
+            same=stored["same"],
+            apart=stored.get("apart", False),
+        )
         present = [(kind, name) for kind, name in state["present"]]
         present += [("FOREIGN SERVER", name) for kind, name in present if kind == "SERVER"]  # 1.2.0
-        return cls(Roles(**roles), present, state["notes"], state["rows"], state["failed"])
+        return cls(roles, present, state["notes"], state["rows"], state["failed"])
+
+    def stored(self, identity: list[str], unlogged: str) -> KeptLoad:
+        roles = StoredRoles(
+            owner=self.roles.owner,
+            kept=sorted(self.roles.kept),
+            merged=sorted(self.roles.merged),
+            ignored=sorted(self.roles.ignored),
+            new=sorted(self.roles.new),
+            cluster=dict(self.roles.cluster),
+            former=self.roles.former,
+            same=self.roles.same,
+            apart=self.roles.apart,
+        )
+        return KeptLoad(
+            roles=roles,
+            present=[[kind, name] for kind, name in self.present],
+            notes=self.notes,
+            rows=self.rows,
+            failed=self.failed,
+            identity=identity,
+            unlogged=unlogged,
+        )
 
 
 def _of_large_object(step: Step) -> bool:
@@ -318,7 +361,7 @@ class LoadJob:
                         "base a changé. Rien n'est chargé : relancez la même commande."
                     )
                 if self.command:
-                    load_state.note(self.topology, self.leader, self.command, asdict(outcome))
+                    load_state.note(self.topology, self.leader, self.command, outcome.stored())
                 yield outcome
 
     def _circumstances(self) -> tuple[str, object]:
@@ -358,8 +401,7 @@ class LoadJob:
         return progress
 
     def _keep(self, progress: _Progress) -> None:
-        state = json.loads(json.dumps(asdict(progress), default=sorted))
-        state |= {"identity": self._identity, "unlogged": self.sql(UNLOGGED)}
+        state = progress.stored(self._identity, self.sql(UNLOGGED))
         load_state.keep(self.topology, self.leader, self.target.name, self.command, state)
 
     def _rewriter(self, progress: _Progress) -> Rewriter:

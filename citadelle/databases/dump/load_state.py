@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import hashlib
 import json
-from typing import Any
+from collections.abc import Sequence
+from typing import NotRequired, TypedDict
 
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases.dump.loader import LOADER
@@ -41,15 +42,59 @@ DELETE FROM citadelle.loaded WHERE base NOT IN (SELECT oid FROM pg_database WHER
 """
 
 
-def note(topology: Topology, leader: str, command: str, outcome: object) -> None:
+class StoredOutcome(TypedDict):
+    """The record of a completed load, which has the fields of `load_job.Outcome`."""
+
+    relations: int
+    rows: int
+    notes: Sequence[str]
+    differences: Sequence[str] | None
+    skipped: str
+    compared: NotRequired[str]
+    unchecked: NotRequired[Sequence[str]]
+
+
+class StoredRoles(TypedDict):
+    """The fields of `rewrite.Roles`, with each set as a sorted list."""
+
+    owner: str
+    kept: list[str]
+    merged: list[str]
+    ignored: list[str]
+    new: list[str]
+    cluster: dict[str, str]
+    former: str
+    same: bool
+    # Version 1.2.0 did not record this.
+    apart: NotRequired[bool]
+
+
+class KeptLoad(TypedDict, total=False):
+    """The record of a load that was set aside. It has every key, or is empty if no load is kept."""
+
+    roles: StoredRoles
+    # The kind and name of each object that the superuser created before the dump ran.
+    present: list[list[str]]
+    notes: list[str]
+    rows: int
+    # The numbers of the statements to try again.
+    failed: list[int]
+    # The command, the file's stamp and the owner, which must be the same to resume.
+    identity: list[str]
+    # The output of `load_job.UNLOGGED`, which a crash or a failover changes.
+    unlogged: str
+
+
+def note(topology: Topology, leader: str, command: str, outcome: StoredOutcome | KeptLoad) -> None:
     """Record what a command has loaded, before the database takes its name."""
     run_sql(topology, leader, NOTED.format(*map(literal, (command, json.dumps(outcome), LOADER))))
 
 
-def find(topology: Topology, leader: str, name: str, command: str) -> dict[str, Any]:
-    """Return what this command recorded about a database; nothing once the command finished."""
-    said = run_sql(topology, leader, FOUND.format(literal(command), literal(name)))
-    return dict(json.loads(said.strip() or "{}"))
+def find(topology: Topology, leader: str, name: str, command: str) -> StoredOutcome | None:
+    """Return what this command recorded about a database; None once the command finished."""
+    answer = run_sql(topology, leader, FOUND.format(literal(command), literal(name))).strip()
+    outcome: StoredOutcome | None = json.loads(answer) if answer else None
+    return outcome
 
 
 def kept_name(name: str) -> str:
@@ -57,15 +102,17 @@ def kept_name(name: str) -> str:
     return f"{LOADER}_{hashlib.sha256(name.encode()).hexdigest()[:8]}"
 
 
-def keep(topology: Topology, leader: str, name: str, command: str, state: object) -> None:
+def keep(topology: Topology, leader: str, name: str, command: str, state: KeptLoad) -> None:
     """Set the temporary database aside, with what its command needs to finish it."""
     note(topology, leader, json.dumps(["kept", name, *json.loads(command)]), state)
     run_sql(topology, leader, f"ALTER DATABASE {LOADER} RENAME TO {kept_name(name)};")
 
 
-def kept(topology: Topology, leader: str, name: str) -> dict[str, Any]:
+def kept(topology: Topology, leader: str, name: str) -> KeptLoad:
     """Return the state given to :func:`keep`; nothing if no load of this database is kept."""
-    return dict(json.loads(run_sql(topology, leader, KEPT.format(kept_name(name))).strip() or "{}"))
+    answer = run_sql(topology, leader, KEPT.format(kept_name(name)))
+    state: KeptLoad = json.loads(answer.strip() or "{}")
+    return state
 
 
 def take_back(topology: Topology, leader: str, name: str) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, NotRequired, TypedDict, final
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
@@ -107,6 +107,38 @@ def create_roles(topology: Topology, leader: str, roles: Roles) -> None:
     run_sql(topology, leader, f"BEGIN;\n{sql}COMMIT;")
 
 
+@final
+class _Ended(TypedDict):
+    """The player's last line: the rows that it copied, and whether a transaction is still open."""
+
+    rows: int
+    open: bool
+
+
+@final
+class _Unvalidated(TypedDict):
+    """The player's line for a constraint that it added NOT VALID, with the statement's number."""
+
+    unvalidated: int
+
+
+@final
+class _Failed(TypedDict):
+    """The player's line for a statement that failed. Its texts are bytes, written as Latin-1."""
+
+    number: int
+    line: int
+    stopped: bool
+    # The beginning of the statement.
+    head: str
+    kind: str
+    code: str
+    message: str
+    # Only PostgreSQL's own errors have these.
+    detail: NotRequired[str]
+    context: NotRequired[str]
+
+
 @dataclass
 class Run:
     """One session of the loader in the temporary database.
@@ -160,7 +192,7 @@ class Run:
         if not any(one.stopped for one in self.failures):
             release(topology, leader, self.roles)
 
-    def _hear(self, said: dict[str, Any]) -> bool:
+    def _hear(self, said: _Ended | _Unvalidated | _Failed) -> bool:
         """Record a line of the player's output, and tell whether it is the last one."""
         if "rows" in said:
             if said["open"] and not self.trial:  # a trial may end before the file does
@@ -170,14 +202,28 @@ class Run:
         if "unvalidated" in said:
             self.failures[-1].unvalidated = True
             return False
-        for key in said.keys() & {"head", "message", "detail", "context"}:
-            said[key] = said[key].encode("latin1").decode(self._codec, "replace")
-        one = Failure(label=obstacles.label(said.pop("head")), **said)
-        if one.kind == obstacles.REMARK:
-            one.label, one.line = self._remarks[one.line], 0
-        if not (self.failures and self.failures[-1].absorb(one)):
-            self.failures.append(one)
-        return one.stopped
+        failure = Failure(
+            number=said["number"],
+            line=said["line"],
+            label=obstacles.label(self._decoded(said["head"])),
+            code=said["code"],
+            message=self._decoded(said["message"]),
+            detail=self._decoded(said.get("detail", "")),
+            context=self._decoded(said.get("context", "")),
+            stopped=said["stopped"],
+            kind=said["kind"],
+        )
+        if failure.kind == obstacles.REMARK:
+            # The frame of a remark carries its rank in place of a line.
+            failure.label = self._remarks[failure.line]
+            failure.line = 0
+        if not (self.failures and self.failures[-1].absorb(failure)):
+            self.failures.append(failure)
+        return failure.stopped
+
+    def _decoded(self, text: str) -> str:
+        """Read a text of the player in the dump's encoding."""
+        return text.encode("latin1").decode(self._codec, "replace")
 
     def _frames(self, steps: Iterable[Step | Rows]) -> Iterator[bytes]:
         rows = line = 0

@@ -2,31 +2,99 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from typing import Any
+from typing import Literal, TypedDict
 
 from citadelle.databases.masking import checks, expressions, suggestions
 from citadelle.databases.masking.persons import Persons
 from citadelle.databases.masking.plan import Field, Link, Plan
 from citadelle.databases.masking.rules import DRAWN, PERSONAL, STYLES, Action, empty_value
-from citadelle.databases.masking.tables import Table, shown
+from citadelle.databases.masking.tables import ForeignKey, Table, shown
 from citadelle.model.parsing.quoting import identifier
 
 # In a database of another encoding, French values lose their accents.
 FRENCH_ENCODINGS = ("UTF8", "LATIN1", "LATIN9", "WIN1252")
 
 
-def describe(plan: Plan, encoding: str) -> dict[str, Any]:
+class ColumnWork(TypedDict):
+    """A column and its rule."""
+
+    name: str
+    number: int
+    sql: str
+    base: str
+    kind: str
+    is_array: bool
+    rule: Action
+    value: str
+    person: str
+    expression: str
+    selected: list[str]
+    reads: list[str]
+    domain: str
+    length: int | None
+    styles: list[str]
+    ignore_case: bool
+    must_be_unique: bool
+    secret: bool
+    personal: bool
+    identifying: bool
+    intended: bool
+    is_unique: bool
+    has_foreign_key: bool
+    likely_key: str
+
+
+class TableWork(TypedDict):
+    """A table, and what is done to its rows."""
+
+    oid: int
+    name: str
+    sql: str
+    rows: str
+    order: str
+    action: Literal["keep", "empty", "rewrite"]
+    columns: list[ColumnWork]
+    person: str
+
+
+class ForeignKeyWork(TypedDict):
+    """A foreign key to compare, between two tables that are given by OID."""
+
+    name: str
+    columns: tuple[str, ...]
+    target: int
+    target_columns: tuple[str, ...]
+    table: int
+
+
+class Work(TypedDict):
+    """The part of the program's input that derives from the plan."""
+
+    tables: list[TableWork]
+    foreign_keys: list[ForeignKeyWork]
+
+
+def describe(plan: Plan, encoding: str) -> Work:
     """Return the tables, and the foreign keys to compare; raise CitadelleError for a wrong mask."""
     checks.require(plan)
     persons = suggestions.likely_persons(plan)
     return {
         "tables": [_table(plan, table, encoding, persons) for table in plan.roots.values()],
         "foreign_keys": [
-            asdict(key) | {"table": table.oid}
+            _foreign_key(table, key)
             for table, key, links in plan.foreign_keys()
             if len(links) == len(key.columns) and _may_lead_elsewhere(plan, links)
         ],
+    }
+
+
+def _foreign_key(table: Table, key: ForeignKey) -> ForeignKeyWork:
+    return {
+        "name": key.name,
+        "columns": key.columns,
+        "target": key.target,
+        "target_columns": key.target_columns,
+        "table": table.oid,
     }
 
 
@@ -37,9 +105,10 @@ def _may_lead_elsewhere(plan: Plan, links: list[Link]) -> bool:
     return any(field.rule.action in (Action.SQL, Action.SHIFT) for link in links for field in link)
 
 
-def _table(plan: Plan, table: Table, encoding: str, persons: Persons) -> dict[str, Any]:
+def _table(plan: Plan, table: Table, encoding: str, persons: Persons) -> TableWork:
     fields = plan.fields_of(table)
     sql = ".".join(map(identifier, table.name))
+    action: Literal["keep", "empty", "rewrite"]
     if plan.is_emptied(table):
         action = "empty"
     elif all(field.rule.action is Action.KEEP for field in fields):
@@ -54,7 +123,7 @@ def _table(plan: Plan, table: Table, encoding: str, persons: Persons) -> dict[st
         "rows": sql if table.root else f"ONLY {sql}",
         "order": ", ".join(map(identifier, table.primary_key)) or "tableoid, ctid",
         "action": action,
-        "columns": [_column(plan, field, encoding) | _keys(field, persons) for field in fields],
+        "columns": [_column(plan, field, encoding, persons) for field in fields],
         "person": _person_of_row(table, persons),
     }
 
@@ -67,25 +136,17 @@ def _person_of_row(table: Table, persons: Persons) -> str:
     return identifier(person) if is_column else f"({person})"
 
 
-def _keys(field: Field, persons: Persons) -> dict[str, Any]:
-    likely_key = persons.guessed_joins.get(field)
-    return {
-        "is_unique": field.table.is_unique(field.column.name),
-        "has_foreign_key": field.table.in_foreign_key(field.column.name),
-        "likely_key": likely_key.name if likely_key else "",
-    }
-
-
-def _column(plan: Plan, field: Field, encoding: str) -> dict[str, Any]:
+def _column(plan: Plan, field: Field, encoding: str, persons: Persons) -> ColumnWork:
     column, rule, group = field.column, field.rule, plan.group(field)
     styles = [rule.argument] if rule.action in STYLES and rule.argument else []
     if encoding not in FRENCH_ENCODINGS:
         styles.append("ascii")
-    alike = [one.column for one in group if one.rule.action is rule.action]
+    alike = [member.column for member in group if member.rule.action is rule.action]
     is_unique = field.table.in_unique_key(column.name) and not column.is_array
     # The dump has the values of a foreign key anyway if it keeps those of the key.
     refers_to_kept = field.table.in_foreign_key(column.name) and group[0].rule.action is Action.KEEP
     secret = rule.action is not Action.KEEP and not refers_to_kept
+    likely_key = persons.guessed_joins.get(field)
     return {
         "name": column.name,
         "number": column.number,
@@ -100,7 +161,7 @@ def _column(plan: Plan, field: Field, encoding: str) -> dict[str, Any]:
         "selected": _selected(plan, field) if rule.action is Action.SQL else [],
         "reads": _reads(field) if rule.action is Action.SQL else [],
         "domain": plan.domain(field),
-        "length": min((one.length for one in alike if one.length), default=None),
+        "length": min((other.length for other in alike if other.length), default=None),
         "styles": styles,
         "ignore_case": group[0].column.ignores_case,
         "must_be_unique": rule.action in DRAWN and is_unique,
@@ -108,6 +169,9 @@ def _column(plan: Plan, field: Field, encoding: str) -> dict[str, Any]:
         "personal": secret and _is_personal(field),
         "identifying": secret and (_is_personal(field) or _is_key(field)),
         "intended": rule.intended,
+        "is_unique": field.table.is_unique(column.name),
+        "has_foreign_key": field.table.in_foreign_key(column.name),
+        "likely_key": likely_key.name if likely_key else "",
     }
 
 

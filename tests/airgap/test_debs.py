@@ -177,11 +177,16 @@ def test_spoilt_package_is_fetched_again(gather: Callable[[], Path], tmp_path: P
     assert (gather() / path.name).read_bytes() == good
 
 
-def test_replaced_package_is_refused(gather: Callable[[], Path], mirror: Mirror) -> None:
+def test_replaced_package_is_refused(
+    gather: Callable[[], Path], mirror: Mirror, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The package on the mirror differs from the one in the signed index."""
     mirror.add("bibliotheque", "1.0", content="mal")
+    # The error keeps only the end of apt's output, and apt gives its reason before the hashes.
+    monkeypatch.setattr(debs, "_ERROR_LINES", 50)
+    reason = r"bibliotheque_1\.0_all\.deb +(Hash Sum mismatch|File has unexpected size)"
 
-    with pytest.raises(CitadelleError, match="apt-get a échoué"):
+    with pytest.raises(CitadelleError, match=reason):
         gather()
 
 
@@ -192,7 +197,7 @@ def test_other_signature_is_refused(
     mirror.signer = untrusted_signer
     mirror.publish()
 
-    with pytest.raises(CitadelleError, match="apt-get a échoué"):
+    with pytest.raises(CitadelleError, match=r"The repository '.*InRelease' is not signed"):
         gather()
 
 

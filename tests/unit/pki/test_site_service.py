@@ -28,6 +28,9 @@ from tests.unit.site_lab import Lab
 # Each case says whether leaves are requested, and which subject the site requires.
 WAYS = {"intermediate": (False, ""), "renamed": (False, "O=CHU,C=FR"), "leaves": (True, "")}
 ways = pytest.mark.parametrize(("leaves", "subject"), WAYS.values(), ids=WAYS)
+# These are OpenSSL's reasons for a chain that leads to no trusted CA, and for a name constraint.
+UNKNOWN_ISSUER = "unable to get local issuer certificate"
+NAME_NOT_PERMITTED = "permitted subtree violation"
 
 
 def steps(lab: Lab) -> list[tuple[bytes, bytes]]:
@@ -63,7 +66,7 @@ def test_there_and_back_without_breaking_a_link(lab: Lab, leaves: bool, subject:
         activation.set_wanted(lab.cluster, Folder(lab.cluster.home, plane), {})
 
     assert_links_hold(lab, states + steps(lab))
-    assert "" not in lab.site_refusals()
+    assert set(lab.site_refusals()) == {UNKNOWN_ISSUER}
     assert delivery.digests(lab.cluster) == before
 
 
@@ -100,11 +103,13 @@ def test_another_machine_of_the_site_is_no_node(
     other = b"".join(path.read_bytes() for path in (certificate, lab.site.issuer, key))
     trusted, page = lab.inside()[1], lab.server("haproxy1", "admin-server")
     watch = lab.files("watch1")["tls/ca-admin.crt"]
+    # When the site signs the leaves, the components trust its issuer, but only for their names.
+    reason = NAME_NOT_PERMITTED if leaves else UNKNOWN_ISSUER
 
     assert lab.refusal(other, lab.site.root.read_bytes(), "haproxy") == ""
-    assert lab.refusal(other, trusted, "haproxy", flags) != ""
-    assert lab.refusal(other, watch, "haproxy1", flags) != ""
-    assert lab.refusal(page, trusted, "haproxy1", flags) != ""
+    assert lab.refusal(other, trusted, "haproxy", flags) == reason
+    assert lab.refusal(other, watch, "haproxy1", flags) == UNKNOWN_ISSUER
+    assert lab.refusal(page, trusted, "haproxy1", flags) == reason
     assert lab.refusal(page, watch, "haproxy1", ssl.VERIFY_X509_PARTIAL_CHAIN) == ""
     assert {name: lab.files(name)["tls/ca-admin.crt"] for name in before} == before
 
@@ -174,7 +179,7 @@ def test_certificate_put_by_hand_stays(lab: Lab) -> None:
     assert pki.ensure(lab.cluster) == []
     assert "pg1.crt vient d'une autre autorité" in pki.renewal_warnings(lab.cluster)[0]
     for command in (pki.renew, pki.require, lambda c: ca_rotation.announce(c, "server")):
-        with pytest.raises(CitadelleError, match=r"certs\.request"):
+        with pytest.raises(CitadelleError, match=r"vient d'une autre autorité.*certs\.request"):
             command(lab.cluster)
     assert [one.read_bytes() for one in put] == [one.read_bytes() for one in made]
 

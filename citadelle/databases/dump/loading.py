@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
+from citadelle.base.progress import warn
 from citadelle.clients import engine
 from citadelle.clients.oneoff.jobs import MEBI
 from citadelle.clients.postgres import run_sql
@@ -73,6 +74,10 @@ FROM pg_database d WHERE datname = current_database();
 """
 # A load needs twice the size of its data: once for the data, and once for the WAL.
 SPACE_FACTOR = 2
+UNMEASURED = (
+    "La place libre sur {} n'a pas pu être vérifiée : ce nœud n'a pas répondu. "
+    "Voyez « invoke status »."
+)
 
 
 def require_empty(topology: Topology, leader: str, name: str) -> None:
@@ -258,6 +263,7 @@ class Space:
                 data = Source.node(topology, node, "postgres").ask("SHOW data_directory;")
                 said = engine.execute(topology.container(node), "df", "-B1", "--output=avail", data)
             except CitadelleError:  # a node that is down catches up later
+                warn(UNMEASURED.format(node))
                 continue
             available = int(said.split()[-1])
             if staged and topology.machine(node) == topology.machine(leader):

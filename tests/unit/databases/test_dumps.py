@@ -8,10 +8,12 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
+from citadelle.clients import engine
 from citadelle.databases import dropping
 from citadelle.databases.dump import dump_text, dumpall, loading, reader
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.rewrite import SYSTEM_PRIVILEGE, Rewriter, Roles, Step
+from citadelle.databases.dump.source import Source
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import Role
 from citadelle.model.parsing.quoting import parse_list
@@ -223,3 +225,20 @@ def test_a_damaged_file_is_no_script(tmp_path, data, said):
 
     with pytest.raises(CitadelleError, match=said):
         Survey.of(reader.DumpFile(None, "", path, script=True).items(lambda _: None), script=True)
+
+
+def test_a_node_whose_disk_cannot_be_measured_is_named(monkeypatch, capsys):
+    """The load goes on, and may fill that disk."""
+    topology = factory.topology()
+
+    def disk_free(container, *_):
+        if container == topology.container("pg2"):
+            raise CitadelleError("délai dépassé")
+        return "Avail\n1000\n"
+
+    monkeypatch.setattr(Source, "ask", lambda *_: "/data")
+    monkeypatch.setattr(engine, "execute", disk_free)
+    space = loading.Space.of(topology)
+
+    assert set(space.nodes) == set(topology.pg) - {"pg2"}
+    assert capsys.readouterr().out == f"⚠ {loading.UNMEASURED.format('pg2')}\n"

@@ -62,6 +62,10 @@ AT_ONCE = 4
 FIRST = ("forky", "pgdg", WHEEL_BUILDER, WHEEL_INSTALLER, "postgresql", "extension", "pg", "tools")
 # Between them, these images use every package index, and their labels keep its date.
 DATED = ("etcd", "pgbouncer", "pg")
+UNDATED = (
+    "La date des index de paquets n'a pas pu être vérifiée : des corrections peuvent manquer à ces "
+    "images. Quand le miroir répondra, lancez « invoke update --check »."
+)
 
 
 def build(cluster: Cluster, steps: Steps, *more: str, anew: bool = False) -> None:
@@ -204,7 +208,8 @@ def _make(
         labels = {**_labels(cluster), "base": debian.identity(base)}
         extensions = {images.EXTENSIONS_LABEL: ",".join(cluster.settings.pg_extensions)}
         arguments = _arguments(cluster.topology, base, edition)
-        seen: list[indexes.Index] = []
+        # For each dated image, these are its indexes, or None if they could not be read.
+        seen: list[list[indexes.Index] | None] = []
 
         def make(stage: str) -> None:
             if stage == WHEEL_BUILDER:
@@ -213,7 +218,8 @@ def _make(
                 image = images.name(cluster.topology, stage, edition)
                 own = extensions if stage == "pg" and cluster.settings.pg_extensions else {}
                 _build(stage, source, arguments, image, labels | own, cache=cache)
-                seen.extend(_label_indexes(image) if stage in DATED else ())
+                if stage in DATED:
+                    seen.append(_label_indexes(image))
             elif cache and stage not in source.built:
                 # Build this stage once into the cache, so the images that need it share its layers.
                 _build(stage, source, arguments)
@@ -223,7 +229,10 @@ def _make(
             for stage in _concurrently(make, _graph(stages, source)):
                 if stage in stages:
                     console.print(f"    Image {stage} prête")
-    warn(*indexes.expiry_warnings(indexes.oldest(seen)))
+    known = [index for of_image in seen if of_image for index in of_image]
+    warn(*indexes.expiry_warnings(indexes.oldest(known)))
+    if None in seen:
+        warn(UNDATED)
 
 
 def _reusable(topology: Topology, edition: str, stages: Collection[str]) -> dict[str, str]:
@@ -252,14 +261,14 @@ def _failure_explained(
         raise
 
 
-def _label_indexes(image: str) -> list[indexes.Index]:
-    """Label an image with the dates of its package indexes, and return them."""
-    found: list[indexes.Index] = []
+def _label_indexes(image: str) -> list[indexes.Index] | None:
+    """Label an image with the dates of its package indexes; return them, or None if unknown."""
+    dated = None
     with ignoring(CitadelleError):  # built from the cache, without a mirror: the dates are unknown
-        found = indexes.read(image)
-    if found:
-        engine.images.derive(image, image, {images.INDEXES_LABEL: indexes.dump(found)})
-    return found
+        dated = indexes.read(image)
+    if dated:
+        engine.images.derive(image, image, {images.INDEXES_LABEL: indexes.dump(dated)})
+    return dated
 
 
 def _dockerfile(source: PackageSource) -> Dockerfile:

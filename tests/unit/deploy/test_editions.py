@@ -114,6 +114,27 @@ def test_new_images_are_in_force_at_the_end(
     assert all(f"EDITION={new} " in one for one in built)
 
 
+@pytest.mark.parametrize("mirror_answers", [True, False])
+def test_build_says_once_that_its_indexes_could_not_be_dated(
+    edition, monkeypatch, certified_cluster, capsys, mirror_answers
+):
+    """Without the dates, the warning about an expired index cannot be given."""
+
+    def read(_image):
+        if not mirror_answers:
+            raise CitadelleError("aucune route")
+        return []
+
+    monkeypatch.setattr(debian, "base_image", lambda *_: "base")
+    monkeypatch.setattr(image_build, "_wheels", lambda *_: image_build.WHEELS.mkdir())
+    monkeypatch.setattr(availability, "known", lambda *_: set())
+    monkeypatch.setattr(indexes, "read", read)
+    monkeypatch.setattr(engine.cli, "docker", lambda *_, **__: "")
+    image_build.renew(certified_cluster, Steps())
+
+    assert capsys.readouterr().out.count(image_build.UNDATED) == (0 if mirror_answers else 1)
+
+
 def test_failed_build_changes_nothing(
     edition: Path, monkeypatch: pytest.MonkeyPatch, certified_cluster: Cluster
 ) -> None:

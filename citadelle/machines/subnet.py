@@ -7,13 +7,14 @@ therefore no longer reach a host of the site whose address is in SUBNET.
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from itertools import chain
 
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import warn
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import compose
@@ -72,14 +73,24 @@ class Overlap:
     refused: bool
 
 
-def overlaps(cluster: Cluster, facts: Mapping[Machine, survey.Facts]) -> list[Overlap]:
+def overlaps(
+    cluster: Cluster,
+    facts: Mapping[Machine, survey.Facts],
+    on_silent_engine: Callable[[Machine], None] = lambda _: None,
+) -> list[Overlap]:
     """Return one overlap for each of these machines that has any.
 
     A cluster that already has data in this SUBNET must still start and be restored. It is refused
     only for another network of the engine, which would not let it create its own.
+    ``on_silent_engine`` is called for each machine whose engine does not list its networks.
     """
     subnet = cluster.settings.subnet
-    used = {machine: [*_used(cluster.topology, machine, own)] for machine, own in facts.items()}
+    used = {}
+    for machine, own_facts in facts.items():
+        networks = _engine_networks(cluster.topology, machine)
+        if networks is None:
+            on_silent_engine(machine)
+        used[machine] = [*_used(cluster.topology, machine, own_facts, networks or [])]
     hit = {machine: [one for one in own if one.overlaps(subnet)] for machine, own in used.items()}
     if not any(hit.values()):
         return []
@@ -100,7 +111,16 @@ def refusals(cluster: Cluster) -> Iterator[str]:
     """Yield, in French, the overlaps that keep the cluster from starting."""
     facts = engine.each(cluster.topology.reachable, survey.network_facts)
     return (
-        f"{one.machine.name} : {one.message}." for one in overlaps(cluster, facts) if one.refused
+        f"{overlap.machine.name} : {overlap.message}."
+        for overlap in overlaps(cluster, facts, _warn_of_silent_engine)
+        if overlap.refused
+    )
+
+
+def _warn_of_silent_engine(machine: Machine) -> None:
+    warn(
+        f"{machine.name} : SUBNET n'a pas pu être comparé aux réseaux du moteur, qui n'en a pas "
+        "donné la liste."
     )
 
 
@@ -134,8 +154,9 @@ def routes(facts: survey.Facts) -> Iterator[Used]:
             yield Used(network, f"son adresse {network.network_address}")
 
 
-def _used(topology: Topology, machine: Machine, facts: survey.Facts) -> Iterator[Used]:
-    networks = [*_engine_networks(topology, machine)]
+def _used(
+    topology: Topology, machine: Machine, facts: survey.Facts, networks: list[Used]
+) -> Iterator[Used]:
     yield from networks
     for route in routes(facts):
         if not any(route.network.subnet_of(one.network) for one in networks):
@@ -154,15 +175,22 @@ def _used(topology: Topology, machine: Machine, facts: survey.Facts) -> Iterator
             yield Used(IPv4Network(address), f"{address} ({what})")
 
 
-def _engine_networks(topology: Topology, machine: Machine) -> Iterator[Used]:
-    """Yield the networks of other clusters and projects. Other checks report a silent engine."""
+def _engine_networks(topology: Topology, machine: Machine) -> list[Used] | None:
+    """Return the networks of other clusters and projects; None if the engine does not answer."""
+    networks = None
     with ignoring(CitadelleError):
-        for found in engine.networks.everything(machine):
-            foreign = found.labels.get("cluster") != topology.settings.cluster_name
-            for text in (one for one in found.subnets if foreign and ":" not in one):
-                yield Used(
-                    IPv4Network(text), f"le réseau Docker {found.name} ({text})", by_engine=True
-                )
+        networks = engine.networks.everything(machine)
+    if networks is None:
+        return None
+    used = []
+    for network in networks:
+        if network.labels.get("cluster") == topology.settings.cluster_name:
+            continue
+        for text in network.subnets:
+            if ":" not in text:
+                description = f"le réseau Docker {network.name} ({text})"
+                used.append(Used(IPv4Network(text), description, by_engine=True))
+    return used
 
 
 def _servers(topology: Topology) -> Iterator[tuple[str, str]]:

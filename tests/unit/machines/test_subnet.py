@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.engine.networks import Network
@@ -164,3 +165,16 @@ def test_facts_of_this_machine(monkeypatch):
 
     assert facts["client"] == ["192.0.2.7"]
     assert "son adresse 127.0.0.1" in [one.description for one in subnet.routes(facts)]
+
+
+def test_start_says_that_the_networks_of_the_engine_were_not_compared(monkeypatch, capsys):
+    def silent(_machine):
+        raise CitadelleError("délai dépassé")
+
+    monkeypatch.setattr(survey, "network_facts", lambda _: {"route": USUAL})
+    assert list(subnet.refusals(factory.CLUSTER)) == []
+    assert capsys.readouterr().out == ""
+
+    monkeypatch.setattr(engine.networks, "everything", silent)
+    assert list(subnet.refusals(factory.CLUSTER)) == []
+    assert "SUBNET n'a pas pu être comparé aux réseaux du moteur" in capsys.readouterr().out

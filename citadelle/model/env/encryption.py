@@ -248,16 +248,24 @@ def commit_advice(home: Home) -> str:
 
 def clear_settings(home: Home) -> Iterator[str]:
     """Yield, in French, each setting that databases.yml has in clear and that may hold a key."""
+    catalog = None
     with ignoring(CitadelleError):  # the commands that use the file report its errors
-        found = catalog_file.load(home.databases)
-        entries: tuple[Database | Role, ...] = (*found.databases, *found.roles)
-        for one in entries:
-            yield from (
-                f"{FILE}, ligne {one.line} : {name} y est en clair ; si c'est une clé, écrivez "
-                f"{{secret: NOM}} à sa place, puis « invoke secrets.set {FOLDER}/NOM »."
-                for name, value in one.settings
-                if may_hold_key(name, value) and not isinstance(value, SecretSetting)
-            )
+        catalog = catalog_file.load(home.databases)
+    if catalog is None:
+        yield (
+            f"Les clés en clair n'ont pas pu être cherchées dans {FILE}, qui est illisible ou "
+            "invalide : « invoke plan » dit pourquoi. Corrigez-le, puis lancez « invoke secrets » "
+            "avant tout commit."
+        )
+        return
+    entries: tuple[Database | Role, ...] = (*catalog.databases, *catalog.roles)
+    for entry in entries:
+        for name, value in entry.settings:
+            if may_hold_key(name, value) and not isinstance(value, SecretSetting):
+                yield (
+                    f"{FILE}, ligne {entry.line} : {name} y est en clair ; si c'est une clé, "
+                    f"écrivez {{secret: NOM}} à sa place, puis « invoke secrets.set {FOLDER}/NOM »."
+                )
 
 
 def leftovers(home: Home) -> Iterator[str]:

@@ -97,3 +97,14 @@ def test_a_key_that_an_earlier_load_wrote_in_clear_still_serves(encrypted_cluste
         True,
         False,
     )
+
+
+def test_an_invalid_file_is_said_not_to_have_been_searched_for_keys(encrypted_cluster):
+    """The operator would otherwise commit the key that it holds in clear."""
+    encrypted_cluster.home.databases.write_text(
+        f"databases: {{api: {{inconnue: 1, settings: {{app.jwt_secret: {KEY}}}}}}}"
+    )
+
+    [warning] = encryption.clear_settings(encrypted_cluster.home)
+    assert "n'ont pas pu être cherchées dans databases.yml" in warning
+    assert KEY not in warning

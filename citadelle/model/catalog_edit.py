@@ -236,7 +236,9 @@ def _child(node: Node | None, name: str) -> tuple[Node | None, Node | None]:
 def _end(node: Node) -> int:
     """Return the index of the line after a node, leaving out the comments that follow it."""
     if isinstance(node, ScalarNode) or getattr(node, "flow_style", False):
-        return int(node.end_mark.line) + bool(node.end_mark.column)
+        line = int(node.end_mark.line)
+        # A node that ends at column 0, as a block of text does, has nothing on that line.
+        return line + 1 if node.end_mark.column else line
     last = node.value[-1]
     return max(map(_end, last)) if isinstance(last, tuple) else _end(last)
 

@@ -139,19 +139,22 @@ class _Session:
                 while self.link.get_copy_data(0)[0] > 0:
                     continue
             elif (result.command_status or b"").startswith(b"COPY "):
-                self.rows += (copied := result.command_tuples or 0)
+                copied = result.command_tuples or 0
+                self.rows += copied
                 if expected not in (-1, copied):
                     error = {"code": MISCOUNTED, "message": f"{copied} sur {expected}"}
         return error or self.warning
 
     def _copy(self) -> int:
         """Send the rows of a COPY, and return how many are expected."""
-        while (found := next(self.frames))[0] == ROWS:
-            self.link.put_copy_data(found[3])
-        if found[0] != END_OF_ROWS:
+        kind, expected, _, data, _ = next(self.frames)
+        while kind == ROWS:
+            self.link.put_copy_data(data)
+            kind, expected, _, data, _ = next(self.frames)
+        if kind != END_OF_ROWS:
             sys.exit("un COPY n'est pas suivi de ses lignes")
         self.link.put_copy_end()
-        return found[1]
+        return expected
 
 
 if __name__ == "__main__":

@@ -113,21 +113,28 @@ class Rewriter:
 
     def steps(self, items: Iterable[Item]) -> Iterator[Step | Rows]:
         """Yield what must be sent to PostgreSQL."""
-        number, diverted = 0, ""
+        number = 0
+        # The last statement, if it fills an extension's table: the superuser plays it later.
+        diverted: Statement | None = None
         for item in items:
             if isinstance(item, Rows) and diverted:
-                self.extension_rows.append((item.data + END_OF_ROWS * item.last).decode(diverted))
+                data = item.data + END_OF_ROWS if item.last else item.data
+                self.extension_rows.append(data.decode(diverted.codec))
             elif isinstance(item, Rows):
                 yield item
             elif isinstance(item, Statement):
                 number += 1
-                if diverted := item.codec * self._fills_extension(item):
+                diverted = item if self._fills_extension(item) else None
+                if diverted:
                     self.extension_rows.append(f"{item.text}\n")
                     continue
                 yield from self._search_path(item)
-                rows = item.kind in ("insert", "large_object")
-                self._begun |= rows or item.takes_rows
-                yield from [Step(number, item)] if rows else self._steps(number, item)
+                is_data = item.kind in ("insert", "large_object")
+                self._begun |= is_data or item.takes_rows
+                if is_data:
+                    yield Step(number, item)
+                else:
+                    yield from self._steps(number, item)
 
     def _fills_extension(self, one: Statement) -> bool:
         if not self.trusted:
@@ -143,14 +150,16 @@ class Rewriter:
             key, [right]
         )
 
-    def _search_path(self, one: Statement) -> Iterator[Step]:
+    def _search_path(self, statement: Statement) -> Iterator[Step]:
         """Give rows the application's search path, on which the functions that they run rely."""
-        rows = self._emptied and (one.kind == "insert" or one.takes_rows)
+        rows = self._emptied and (statement.kind == "insert" or statement.takes_rows)
         if rows != self._lent:
             self._lent = rows
             yield Step(0, Statement("RESET search_path;" if rows else EMPTY_PATH))
-        if not self.script and (setting := one.setting)[0] == "search_path":
-            self._emptied = setting[1] == [""]
+        if not self.script:
+            name, values = statement.setting
+            if name == "search_path":
+                self._emptied = values == [""]
 
     def _steps(self, number: int, one: Statement) -> Iterator[Step]:
         kind, name = recognise.target(one)

@@ -72,7 +72,7 @@ def _package_dates(home: Home, images: Iterable[str]) -> dict[str, date | None]:
 
 def _fixed(image: str) -> date | None:
     made = _made(image)
-    return made and _at_most(made, built_from(image))
+    return _at_most(made, built_from(image)) if made else None
 
 
 def _at_most(day: date, seen: Iterable[Index]) -> date:

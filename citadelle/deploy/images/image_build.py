@@ -165,7 +165,8 @@ def build_standalone(settings: Settings, folder: Path) -> str:
     found = f"citadelle-{folder.name}:{recipe.hexdigest()[:12]}"
     if found not in availability.known():
         with tempfile.TemporaryDirectory() as scratch:
-            images.copy_sources(context := Path(scratch), folder)
+            context = Path(scratch)
+            images.copy_sources(context, folder)
             engine.images.build(context, found, arguments={"BASE": debian.base_image(settings)})
     return found
 
@@ -296,7 +297,8 @@ def _concurrently(make: Callable[[str], None], graph: dict[str, set[str]]) -> It
                 running[pool.submit(make, stage)] = stage
             for ended in wait(running, return_when=FIRST_COMPLETED).done:
                 ended.result()
-                order.done(stage := running.pop(ended))
+                stage = running.pop(ended)
+                order.done(stage)
                 yield stage
 
 

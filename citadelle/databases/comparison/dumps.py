@@ -202,7 +202,8 @@ def _object_label(kind: str, schema: str, name: str, first_statement: Statement)
     """Return an object's kind and name, in a form that no version of pg_dump changes."""
     node = first_statement.node
     table = getattr(node, "relation", None) or getattr(node, "table", None)
-    if kind in OF_TABLE and table:
+    # A statement that was typed under pg_dump's heading may leave that field empty.
+    if kind in OF_TABLE and table and relation(table):
         table_name = relation(table)[-1].replace('"', "")
         own_name = name.removeprefix(f"{table_name} ")
         name = f"{table_name} {own_name}"

@@ -227,3 +227,11 @@ def test_what_is_deferred_keeps_its_order_and_its_roles():
         'DROP PUBLICATION "p";',
         defaults.format('"dpi"'),
     ]
+
+
+def test_heading_of_a_constraint_may_precede_a_statement_that_names_no_table():
+    heading = "--\n-- Name: t c; Type: CONSTRAINT; Schema: s; Owner: a\n--\n"
+
+    contents = survey(f"{heading}ALTER FUNCTION s.f() RENAME TO g;").contents
+
+    assert list(contents.inventory.objects) == ["CONSTRAINT s.t c"]

@@ -43,6 +43,7 @@ _EMPTY = "rien"
 # Long enough to download 100 MB over a slow link.
 _SECONDS = 1800
 _ERROR_LINES = 6
+_ALTERED = re.compile("Hash Sum mismatch|File has unexpected size")
 
 
 @dataclass(frozen=True)
@@ -246,6 +247,14 @@ def _version_spec(file: str) -> str:
 
 def _failed(tool: str, stderr: str) -> CitadelleError:
     lines = [line for line in stderr.strip().splitlines() if not line.startswith("W:")]
+    # apt gives this reason before a dozen lines of hashes.
+    altered = next(filter(_ALTERED.search, lines), None)
+    if altered:
+        return CitadelleError(
+            f"{tool} refuse un fichier du miroir, qui n'est pas celui de l'index signé. Le miroir "
+            "est en cours de mise à jour, ou altéré : relancez plus tard, ou changez DEBIAN_MIRROR "
+            f"dans .env.\n{altered}"
+        )
     tail = "\n".join(lines[-_ERROR_LINES:])
     return CitadelleError(
         f"{tool} a échoué (miroir joignable ? DEBIAN_MIRROR dans .env). Relancez : ce qui est là "

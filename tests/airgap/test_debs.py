@@ -177,14 +177,10 @@ def test_spoilt_package_is_fetched_again(gather: Callable[[], Path], tmp_path: P
     assert (gather() / path.name).read_bytes() == good
 
 
-def test_replaced_package_is_refused(
-    gather: Callable[[], Path], mirror: Mirror, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_replaced_package_is_refused(gather: Callable[[], Path], mirror: Mirror) -> None:
     """The package on the mirror differs from the one in the signed index."""
     mirror.add("bibliotheque", "1.0", content="mal")
-    # The error keeps only the end of apt's output, and apt gives its reason before the hashes.
-    monkeypatch.setattr(debs, "_ERROR_LINES", 50)
-    reason = r"bibliotheque_1\.0_all\.deb +(Hash Sum mismatch|File has unexpected size)"
+    reason = r"index signé.*\n.*bibliotheque_1\.0_all\.deb +(Hash Sum mismatch|File has unexp)"
 
     with pytest.raises(CitadelleError, match=reason):
         gather()

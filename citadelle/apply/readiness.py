@@ -152,7 +152,7 @@ def wait_vip(cluster: Cluster, steps: Steps) -> None:
         if problem := vip.problem(topology, vip.holders(topology, containers.health(cluster))):
             return problem
         try:
-            with psycopg.connect(**connect.parameters(cluster, "pooled") | alone) as connection:
+            with connect.open_logged(connect.parameters(cluster, "pooled") | alone) as connection:
                 connection.execute(connect.WRITE)
         except psycopg.Error as error:
             # A refusal of the application proves as well that the address leads to a pooler.

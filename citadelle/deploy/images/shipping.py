@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO
 
+from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import POLL_SECONDS
@@ -92,7 +93,7 @@ def _load(archive: Path, machines: list[Machine], report: Callable[[str], None])
 def _load_process(file: IO[bytes], machine: Machine) -> Iterator[subprocess.Popen[str]]:
     """Start a load process; it shares the file's offset, which therefore shows its progress."""
     line, pipe = engine.images.load_command(machine), subprocess.PIPE
-    with subprocess.Popen(line, stdin=file, stdout=pipe, stderr=pipe, text=True) as load:
+    with call_log.Process[str](line, stdin=file, stdout=pipe, stderr=pipe, text=True) as load:
         try:
             yield load
         finally:

@@ -78,10 +78,23 @@ class Process(subprocess.Popen[AnyStr]):
     def wait(self, timeout: float | None = None) -> int:
         """Wait for the process, and log its exit code."""
         code = super().wait(timeout)
+        self._log(f"code {code}")
+        return code
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        super().__exit__(kind, error, trace)
+        # After Ctrl-C, Popen does not call `wait`.
+        self._log("interrompu")
+
+    def _log(self, outcome: str) -> None:
         if not self._is_logged:
             self._is_logged = True
-            _end("processus", self._what, self._start, f"code {code}", self._caller)
-        return code
+            _end("processus", self._what, self._start, outcome, self._caller)
 
 
 class ignoring(suppress):  # noqa: N801  # it is used as `suppress` is

@@ -9,13 +9,14 @@ import stat
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 
 from citadelle.base.call_log import logger
 from citadelle.base.progress import printable
 from citadelle.base.workspace import Home
 
+STDERR = 2
 KEPT_FILES = 100
 LARGEST_BYTES = 2**20
 # A log that is full keeps this much of its beginning, and this much of its end.
@@ -43,6 +44,7 @@ class CommandLog(logging.Handler):
         self.file_name = f"{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}-{task}.log"
         self._content = bytearray()
         self._file: int | None = None
+        self._written = 0
 
     def emit(self, record: logging.LogRecord) -> None:
         """Add a line, and remove the middle of the log if it has become too long."""
@@ -87,18 +89,24 @@ class CommandLog(logging.Handler):
         super().close()
 
     def _write_from(self, offset: int) -> None:
+        """Write what has changed from an offset, and what a full disk had refused before it."""
+        self._written = min(self._written, offset)
         if self._file is not None:
             with suppress(OSError):
-                os.pwrite(self._file, self._content[offset:], offset)
-                os.ftruncate(self._file, len(self._content))
+                unwritten = self._content[self._written :]
+                self._written += os.pwrite(self._file, unwritten, self._written)
+                os.ftruncate(self._file, self._written)
 
 
 class _LiveView(logging.Handler):
-    """Print on the current standard error, which Rich replaces while it shows a step."""
+    """Print on standard error."""
 
     def emit(self, record: logging.LogRecord) -> None:
+        # While Rich shows a step, `sys.stderr` leads to standard output, above the spinner. That is
+        # right only if both are the terminal.
+        stream = sys.stderr if os.isatty(STDERR) else sys.__stderr__
         with suppress(OSError):  # the terminal may have been closed
-            print(self.format(record), file=sys.stderr, flush=True)
+            print(self.format(record), file=stream, flush=True)
 
 
 _live_view = _LiveView()
@@ -146,18 +154,25 @@ def latest(home: Home, count: int) -> dict[str, str]:
 
 @contextmanager
 def _folder(home: Home, *, create: bool = False) -> Iterator[int]:
-    """Open the folder of the logs, unless it is a link: root may be the one who runs this."""
-    is_new = create and not home.command_logs.exists()
-    if is_new:
-        home.build.mkdir(exist_ok=True)
-        home.command_logs.mkdir(mode=0o700, exist_ok=True)
-    folder = os.open(home.command_logs, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-    try:
-        if is_new:
-            _give_to_owner(folder, home)
+    """Open the folder of the logs. In a home of another account, as under sudo, follow no link."""
+    if create:
+        home.path.mkdir(parents=True, exist_ok=True)
+    flags = os.O_RDONLY | os.O_DIRECTORY
+    with ExitStack() as opened:
+        folder = os.open(home.path, flags)
+        opened.callback(os.close, folder)
+        if os.fstat(folder).st_uid != os.geteuid():
+            flags |= os.O_NOFOLLOW
+        for path, mode in ((home.build, 0o777), (home.command_logs, 0o700)):
+            is_new = create and not os.path.lexists(path)
+            if is_new:
+                with suppress(FileExistsError):  # another command has just created it
+                    os.mkdir(path.name, mode, dir_fd=folder)
+            folder = os.open(path.name, flags, dir_fd=folder)
+            opened.callback(os.close, folder)
+            if is_new:
+                _give_to_owner(folder, home)
         yield folder
-    finally:
-        os.close(folder)
 
 
 def _names(folder: int) -> list[str]:

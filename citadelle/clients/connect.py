@@ -12,7 +12,7 @@ import psycopg
 from psycopg.pq import ExecStatus
 
 from citadelle import pki
-from citadelle.base import call_log
+from citadelle.base import call_log, redaction
 from citadelle.base.waiting import wait_until
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import timeouts
@@ -123,6 +123,15 @@ def attempt(
         reason = str(error).rpartition("FATAL:")[2] if "FATAL:" in str(error) else ""
         first = (reason or str(error).rpartition("failed: ")[2]).strip().partition("\n")[0]
         return Failure(first, from_server=bool(reason))
+    with call_log.call("SQL", call_log.sql_verb(query)) as logged:
+        failure = _run_once(link, query)
+        if failure:
+            logged.outcome = f"échec {redaction.with_causes('', failure.text)}"
+    return failure
+
+
+def _run_once(link: psycopg.Connection[Any], query: str) -> Failure | None:
+    """Run a query, unless it is empty, then close the connection."""
     # A paused pooler would keep the query waiting, and only the asynchronous calls can give up.
     raw, deadline = link.pgconn, time.monotonic() + CONNECT_SECONDS
     try:

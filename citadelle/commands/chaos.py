@@ -9,6 +9,7 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
+from citadelle.base import log_file
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import console
@@ -177,5 +178,7 @@ def wan(
                 "Le lien entre les centres sera coupé, jusqu'à « invoke wan --off ».", yes=yes
             )
         disturbs = wanted not in (emulation.Action.SHOW, emulation.Action.OFF)
+        if wanted == emulation.Action.OFF:
+            log_file.keep(cluster.home)
         with cluster_lock("wan", when=disturbs):
             emulation.run(cluster, wanted, site)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import logging
+import os
 import time
 from collections.abc import Callable
 
@@ -41,7 +42,7 @@ def _recorded(task: str, body: Callable[..., object]) -> Callable[..., object]:
         with log_file.recording(task):
             start = time.monotonic()
             logger.info("début : %s, Citadelle %s", _command(task, body, options), version())
-            if task in CHANGES_WITHOUT_LOCK and home().env_file.exists():
+            if task in CHANGES_WITHOUT_LOCK and os.path.exists(home().env_file):  # noqa: PTH110  # never raises
                 log_file.keep(home())
             outcome = "code 0"
             try:

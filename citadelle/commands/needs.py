@@ -39,7 +39,6 @@ CHANGES_WITHOUT_LOCK = (
     "machines.prepare",
     "prove.wire",
     "stress",
-    "wan",
     "watch.silence",
     "watch.try",
 )

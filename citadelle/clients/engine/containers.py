@@ -195,6 +195,7 @@ def _cancel_restart(name: str) -> bool:
     """Run `podman init`, which starts no program. Return False if refused, as after a restart."""
     with (
         ignoring(CitadelleError),
+        call_log.call("moteur", f"init {name}"),
         api.connection(hosts.where(name), SECONDS) as link,
         api.send(link, f"{api.LIBPOD}/containers/{name}/init", {}),
     ):

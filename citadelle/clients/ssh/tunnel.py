@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from citadelle.base import shell, unix_sockets
+from citadelle.base import call_log, shell, unix_sockets
 from citadelle.base.call_log import ignoring
 from citadelle.clients import ssh
 from citadelle.clients.ssh import relay
@@ -76,7 +76,8 @@ def _link(machine: Machine) -> relay.Link | None:
         raise ssh.UnreachableError(ssh.given_up[machine])
     with _locks[machine]:
         if machine not in _links or ((known := _links[machine]) and not known.alive):
-            _links[machine] = _start(machine)
+            with call_log.call("SSH", f"{machine.name} relais"):
+                _links[machine] = _start(machine)
         return _links[machine]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 import subprocess
@@ -124,11 +125,26 @@ def test_log_is_private(home):
     assert stat.S_IMODE(path.parent.stat().st_mode) == 0o700
 
 
-def test_command_runs_when_its_log_cannot_be_written_through_a_link(home, tmp_path):
+def test_lines_that_a_full_disk_refused_are_written_later(logged, monkeypatch):
+    def full(*_):
+        raise OSError(errno.ENOSPC, "full")
+
+    logger.info("avant")
+    with monkeypatch.context() as disk:
+        disk.setattr(os, "pwrite", full)
+        logger.info("pendant")
+    logger.info("après")
+
+    assert logged() == ["avant", "pendant", "après"]
+
+
+@pytest.mark.parametrize("link", ["build", "build/commandes"])
+def test_no_link_is_followed_in_the_home_of_another_account(home, tmp_path, monkeypatch, link):
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
-    home.build.mkdir()
-    home.command_logs.symlink_to(elsewhere)
+    (home.path / link).parent.mkdir(exist_ok=True)
+    (home.path / link).symlink_to(elsewhere)
+    monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
 
     run_command(home)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 import httpx
 
@@ -37,8 +37,6 @@ POLL_SECONDS = 0.1
 Routes = dict[str, Mapping[str, frozenset[str]]]
 # The seconds since one load balancer last refused a connection, by kind of refusal.
 Refusals = Mapping[str, int]
-# A check returns what is wrong with the routes to a node, in French, or None.
-RouteCheck = Callable[[Routes, str], str | None]
 
 
 class Routing:

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime
-from typing import Any
 
 from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
@@ -128,14 +127,6 @@ def _held(container: str, lock: str, seconds: int) -> Iterator[None]:
         yield
         if holder.poll() is not None:
             raise CitadelleError(f"{container} a rendu son verrou trop tôt : relancez la commande.")
-
-
-def running_backup(topology: Topology) -> dict[str, Any]:
-    """Return the progress in bytes of the running backup, or an empty dictionary if none runs."""
-    output = run(topology, "info", "--output=json", seconds=PROBE_SECONDS)
-    found = json.loads(output, strict=False)  # with a wrong key, the output may quote binary data
-    locks = (stanza["status"]["lock"]["backup"] for stanza in found)
-    return next((lock for lock in locks if lock["held"]), {})
 
 
 def stopped(topology: Topology, nodes: Sequence[str]) -> list[str]:

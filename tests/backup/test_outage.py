@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -31,6 +32,12 @@ ROTATE = "SELECT pg_logical_emit_message(true, 'essai', ''); SELECT pg_switch_wa
 WAITING = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name ~ 'ready$';"
 
 
+def is_backing_up(topology):
+    """Tell whether pgBackRest holds the lock of a backup."""
+    output = pgbackrest.run(topology, "info", "--output=json", seconds=pgbackrest.PROBE_SECONDS)
+    return any(stanza["status"]["lock"]["backup"]["held"] for stanza in json.loads(output))
+
+
 def pending_segments(arena: Cluster) -> int:
     """Return how many segments of WAL wait for the repository."""
     leader = Patroni(arena).leader()
@@ -49,9 +56,7 @@ def test_primary_lost_during_a_backup(arena: Cluster, fault: str, repair: str) -
     with ThreadPoolExecutor() as pool:
         taken = pool.submit(backups.take, arena, "full", lambda _: None)
         wait_until(
-            lambda: (
-                None if pgbackrest.running_backup(arena.topology) or taken.done() else "pas encore"
-            ),
+            lambda: None if is_backing_up(arena.topology) or taken.done() else "pas encore",
             "Sauvegarde en cours",
             BEGUN_SECONDS,
             poll=0.05,

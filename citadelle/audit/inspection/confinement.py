@@ -35,7 +35,7 @@ VARIABLES |= {"OUTSIDE_NAMES"}
 # `process_capabilities` checks that process 1 was read.
 READ_PROC = (
     'for file in /proc/[0-9]*/status; do cat "$file" 2>/dev/null; done; '
-    "echo ===; cat /proc/self/mounts; echo ===; cat /proc/net/route"
+    "echo ===; cat /proc/self/mounts"
 )
 # These file systems belong to the kernel and the engine (OCI runtime specification, config-linux).
 SYSTEM = ("/proc", "/dev", "/sys")
@@ -242,11 +242,10 @@ class Mount:
 
 @dataclass(frozen=True)
 class ProcState:
-    """What /proc shows in a container: its own processes' status, its mounts and its routes."""
+    """What /proc shows in a container: its own processes' status, and its mounts."""
 
     processes: tuple[dict[str, str], ...]
     mounts: tuple[Mount, ...]
-    default_routes: tuple[str, ...]
 
 
 KernelRule = Callable[[Expected, ProcState], Iterator[str]]
@@ -254,14 +253,13 @@ KernelRule = Callable[[Expected, ProcState], Iterator[str]]
 
 def parse_proc(text: str) -> ProcState:
     """Parse the output of the ``READ_PROC`` script."""
-    statuses, mounts, routes = text.split("===\n")
+    statuses, mounts = text.split("===\n")
     rows = (line.split() for line in mounts.splitlines())
     return ProcState(
         _descendants_of_init(
             [_status_fields(part) for part in f"\n{statuses}".split("\nName:")[1:]]
         ),
         tuple(Mount(row[1], row[2], frozenset(row[3].split(","))) for row in rows),
-        tuple(row.split()[0] for row in routes.splitlines()[1:] if row.split()[1] == "0" * 8),
     )
 
 

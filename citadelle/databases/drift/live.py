@@ -15,8 +15,6 @@ from citadelle.model.parsing.quoting import LISTS, format_list, parse_list
 from citadelle.model.topology.credentials import REFUSED_GROUP
 
 YES, GRANTABLE, EMPTY = "oui", "oui, WITH GRANT OPTION", "''"
-# As the subject of a grant, this is PUBLIC; as that of a setting, every role.
-EVERYONE = ""
 # The comment of a role that `db.load` made for a dump's objects; the owner is a member of it.
 DUMP_ROLE_COMMENT = "Citadelle : venu avec un pg_dump"
 

@@ -28,7 +28,6 @@ KERNEL_RULES: tuple[KernelRule, ...] = (
 )
 every_container = pytest.mark.parametrize("name", ROWS)
 ZERO = "0000000000000000"
-ROUTES = "Iface\tDestination\tGateway\n"
 
 
 def status(pid: int, parent: int, uid: int, *, caps: int = 0, bounding: int = 0) -> str:
@@ -57,7 +56,7 @@ def healthy(row: Expected) -> str:
     mounts = ["overlay / overlay ro,relatime 0 0", "tmpfs /dev tmpfs rw,nosuid 0 0"]
     mounts += [f"tmpfs {at} tmpfs rw,nosuid,nodev,noexec 0 0" for at in row.rights.tmpfs]
     mounts += [f"disque {at} ext4 {'rw' if rw else 'ro'} 0 0" for _, at, rw in row.mounts]
-    return "".join(processes) + "===\n" + "\n".join(mounts) + "\n===\n" + ROUTES
+    return "".join(processes) + "===\n" + "\n".join(mounts) + "\n"
 
 
 def kernel_faults(row: Expected, text: str) -> list[str]:
@@ -118,7 +117,5 @@ def test_network_holder_runs_as_nobody_without_capabilities(name: str) -> None:
 
 def test_only_data_may_be_written() -> None:
     """HAProxy has no data, so a writable data mount in its container is a fault."""
-    text = healthy(ROWS["haproxy1"]).replace(
-        "===\n" + ROUTES, f"x {DATA} ext4 rw 0 0\n===\n{ROUTES}"
-    )
+    text = healthy(ROWS["haproxy1"]) + f"x {DATA} ext4 rw 0 0\n"
     assert kernel_faults(ROWS["haproxy1"], text) == [f"{DATA} inscriptible"]

@@ -88,7 +88,7 @@ def test_one_misrouting_load_balancer_is_reported() -> None:
 
 
 @pytest.mark.parametrize("judge", [writes_elsewhere, reads_from, only_replica, routing_problem])
-def test_silent_load_balancer_is_not_right(judge: haproxy.RouteCheck) -> None:
+def test_silent_load_balancer_is_not_right(judge) -> None:
     """The routes of a load balancer that does not answer are unknown."""
     silent = routes("1", "23") | {HAPROXY[1]: {}}
 

@@ -58,7 +58,8 @@ def call(kind: str, what: str) -> Iterator[Call]:
     try:
         yield current
     except BaseException as error:
-        current.outcome = f"échec, {redaction.error(error)}"
+        status = "échec" if current.outcome == Call.outcome else current.outcome
+        current.outcome = f"{status}, {redaction.error(error)}"
         raise
     finally:
         _threads.in_call = False

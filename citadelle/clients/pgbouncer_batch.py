@@ -39,8 +39,10 @@ ACCEPTED, SASL, SASL_CONTINUE, SASL_FINAL = 0, 10, 11, 12
 class BatchConsole:
     """A session on a pooler's console. After a failure it is closed, and every call fails."""
 
-    def __init__(self, link: socket.socket) -> None:
-        self._link, self._answers = link, link.makefile("rb")
+    def __init__(self, link: socket.socket, pooler: str) -> None:
+        self._pooler = pooler
+        self._link = link
+        self._answers = link.makefile("rb")
 
     def close(self) -> None:
         """End the session; what it has paused stays paused."""
@@ -55,7 +57,7 @@ class BatchConsole:
         Raises:
             CitadelleError: if the console does not answer.
         """
-        with call_log.call("console", verb) as logged:
+        with call_log.call("console", f"{self._pooler} {verb}") as logged:
             errors = self._run(verb, names)
             if errors:
                 logged.outcome = f"{len(errors)} refus"
@@ -129,7 +131,7 @@ def console(cluster: Cluster, pooler: str) -> closing[BatchConsole]:
             if raw.recv(1) != SSL_ACCEPTED:
                 raise ConnectionError("TLS refusé")
             host = cluster.topology.endpoint("pooled", pooler).host
-            opened = BatchConsole(tls.wrap_socket(raw, server_hostname=host))
+            opened = BatchConsole(tls.wrap_socket(raw, server_hostname=host), pooler)
             stack.callback(opened.close)
             opened.log_in(s.pgbouncer_admin_user, s.pgbouncer_admin_password.reveal())
             stack.pop_all()

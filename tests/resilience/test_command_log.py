@@ -8,7 +8,7 @@ import tarfile
 import pytest
 
 from citadelle.base import log_file
-from citadelle.clients import engine
+from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from tests.operator import invoke
 
@@ -35,9 +35,9 @@ def test_log_of_a_switchover_has_each_kind_of_call(scene):
 
     for call in (
         f"SQL {scene.primary}/postgres CHECKPOINT : ok",
-        "console PAUSE : ok",
+        "console pgbouncer1 PAUSE : ok",
         f"HTTP {scene.primary} POST /switchover : code 200",
-        "console RESUME : ok",
+        "console pgbouncer2 RESUME : ok",
         r"moteur exec \S+pgbouncer1 \w+ : ok",
     ):
         assert re.search(rf"Z {call}, \d+ ms \[\S+\.py:\d+ \S+\]$", log, re.MULTILINE), call
@@ -45,18 +45,18 @@ def test_log_of_a_switchover_has_each_kind_of_call(scene):
     assert "fin : code 0" in log.splitlines()[-1]
 
 
-def test_log_of_a_failed_switchover_names_the_call_that_failed(scene):
-    pooler = scene.container("pgbouncer2")
-    engine.cli.docker("pause", pooler)
-    try:
-        scene.task("switchover", code=2)
-    finally:
-        engine.cli.docker("unpause", pooler)
-    *calls, error, end = last_log(scene).splitlines()
+def test_log_of_a_failed_switchover_shows_how_far_it_went(scene):
+    with connect.connection(scene.cluster, "pooled") as client:
+        client.execute("BEGIN")
+        client.execute("SELECT 1")
+        scene.task("switchover", "--wait", "1", code=2)
+    log = last_log(scene)
+    first, *_, error, end = log.splitlines()
 
-    assert any("console pgbouncer2 connexion : échec, ConnectionTimeout" in line for line in calls)
-    assert not any("/switchover :" in line for line in calls)
-    assert "erreur : CitadelleError : La console de pgbouncer2 ne répond pas" in error
+    assert "début : switchover --wait," in first
+    assert re.findall("étape : (.*)", log)[-1].startswith("Fin des transactions longues")
+    assert "POST /switchover" not in log
+    assert "erreur : CitadelleError : Des transactions durent encore" in error
     assert "fin : code 2" in end
 
 

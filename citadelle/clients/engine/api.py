@@ -100,7 +100,7 @@ def call(machine: Machine, path: str, body: Json | None = None, seconds: float =
 def inspect(kind: str, *names: str, missing_ok: bool = False) -> list[Json]:
     """Return the JSON of objects, in order. With ``missing_ok``, a missing object gives {}."""
 
-    def one(name: str) -> Json:
+    def describe(name: str) -> Json:
         path = f"/{kind}s/{quote(name, safe='/:@')}"
         if kind in ("container", "image"):
             path += "/json"
@@ -111,9 +111,15 @@ def inspect(kind: str, *names: str, missing_ok: bool = False) -> list[Json]:
                 return {}
             raise
 
-    own = hosts.grouped(names)
-    found = hosts.each(own, lambda machine: iter([*map(one, own[machine])]))
-    return [next(found[hosts.where(name)]) for name in names]
+    def on_machine(machine: Machine) -> Iterator[Json]:
+        own = by_machine[machine]
+        what = own[0] if len(own) == 1 else f"({len(own)})"
+        with call_log.call("moteur", f"{machine.name} inspect {kind} {what}"):
+            return iter([describe(name) for name in own])
+
+    by_machine = hosts.grouped(names)
+    answers = hosts.each(by_machine, on_machine)
+    return [next(answers[hosts.where(name)]) for name in names]
 
 
 def list_objects(

@@ -29,7 +29,7 @@ def execute(
         CitadelleError: when it fails, takes too long, or the engine is lost before its end.
     """
     runner = None if user else reuse.runners.get(container)
-    with call_log.call("moteur", f"exec {container} {argv[0]}"):
+    with call_log.call("moteur", f"exec {container} {argv[0]}") as logged:
         if runner and runner.lock.acquire(blocking=False):
             try:
                 code, output, errors = runner.run(argv, stdin or b"", seconds)
@@ -38,6 +38,7 @@ def execute(
         else:
             code, output, errors = _execute(container, argv, stdin, seconds, user)
         if code:
+            logged.outcome = f"code {code}"
             raise cli.failure(f"exec {container}", output + errors)
     return output.decode(errors="replace")
 

@@ -33,7 +33,7 @@ def console_and_peer() -> Iterator[Ends]:
     """Yield a console, and PgBouncer's end of its connection."""
     here, there = socket.socketpair()
     here.settimeout(0.2)
-    with closing(BatchConsole(here)) as console, there:
+    with closing(BatchConsole(here, "pgbouncer1")) as console, there:
         yield console, there
 
 

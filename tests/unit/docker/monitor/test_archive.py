@@ -1,5 +1,6 @@
 """Test which of its retained WAL segments a node sends, when, and which it deletes."""
 
+import os
 import time
 from types import SimpleNamespace
 
@@ -53,3 +54,72 @@ def test_segments_that_nobody_else_sends(monkeypatch, tmp_path, keys, sent, left
         now += job.turn(read(etcd.call, PREFIX))
 
     assert (pushed, {path.name for path in tmp_path.iterdir()}) == (sent, left)
+
+
+@pytest.fixture
+def node(monkeypatch, tmp_path):
+    """A node that keeps two segments, and whose zstd and pgBackRest are the scripts it is given."""
+    for folder in ("kept", "programs", "repository"):
+        (tmp_path / folder).mkdir()
+    files = [tmp_path / "kept" / file for file in (CUT, SKIPPED)]
+    for path in files:
+        path.write_text("whole")
+    monkeypatch.setattr(archive, "SEGMENT_BYTES", len("whole"))
+    monkeypatch.setattr(repository, "LOCKED_SECONDS", 0)
+    monkeypatch.setattr(repository, "archived", lambda: repository.Archived("17-1", ""))
+    monkeypatch.setattr(repository.Archived, "names", lambda *_: [])
+    monkeypatch.setenv("PATH", f"{tmp_path / 'programs'}:{os.defpath}")
+    monkeypatch.chdir(tmp_path)
+    etcd = Etcd()
+
+    def send(zstd='cat "$last"', pgbackrest='cp "$last" repository'):
+        for program, script in (("zstd", zstd), ("pgbackrest", pgbackrest)):
+            path = tmp_path / "programs" / program
+            path.write_text(f"#!/bin/sh\nfor last; do :; done\n{script}\n")
+            path.chmod(0o700)
+        job = archive.Archive(SimpleNamespace(name="pg2"), etcd.call)
+        job._send(files, read(etcd.call, PREFIX))
+
+    def segments(folder):
+        return {path.name[:24]: path.read_text() for path in (tmp_path / folder).iterdir()}
+
+    return SimpleNamespace(files=files, etcd=etcd, send=send, segments=segments)
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ({"pgbackrest": "echo unable to connect; exit 49"}, "unable to connect"),
+        ({"pgbackrest": "echo unable to acquire lock; exit 50"}, "unable to acquire lock"),
+        ({"pgbackrest": "echo no space left; exit 64"}, "no space left"),
+        ({"pgbackrest": "echo killed; kill -KILL $$"}, "killed"),
+        ({"zstd": "kill -KILL $$"}, "zstd a été tué"),
+    ],
+)
+def test_segment_stays_while_its_upload_may_yet_succeed(node, script, reason):
+    before = node.segments("kept")
+
+    with pytest.raises(OSError, match=reason):
+        node.send(**script)
+
+    assert (node.segments("kept"), node.segments("repository")) == (before, {})
+
+
+@pytest.mark.parametrize("cause", ["truncated", "refused"])
+def test_segment_that_can_never_be_archived_is_deleted_and_holds_up_no_other(node, cause):
+    node.files[0].write_text("who" if cause == "truncated" else "other")
+
+    node.send(pgbackrest='[ "$(cat "$last")" != other ] || exit 45; cp "$last" repository')
+
+    assert (node.segments("kept"), node.segments("repository")) == ({}, {SKIPPED[:24]: "whole"})
+
+
+def test_node_that_has_lost_the_lock_keeps_its_segments(node):
+    before = node.segments("kept")
+    call = node.etcd.call
+    # etcd leaves the TTL out of its answer when the lease has expired.
+    node.etcd.call = lambda path, body: {"result": {}} if "keepalive" in path else call(path, body)
+
+    node.send()
+
+    assert (node.segments("kept"), node.segments("repository")) == (before, {})

@@ -1,8 +1,10 @@
 """Test copies between disks and the dedicated WAL disk (docker/postgres/disks.py)."""
 
+import errno
 import itertools
 import os
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -98,3 +100,79 @@ def test_wal_is_whole_wherever_its_move_was_cut(data, wal, monkeypatch, back, re
     assert [path.name for path in (data / "pgdata").iterdir()] == ["pg_wal"]
     assert (data / "pgdata/pg_wal/segment").read_text() == "commits"
     assert [*wal.iterdir()] == [(data / "pgdata/pg_wal").readlink()]
+
+
+def test_failed_move_leaves_the_wal_among_the_data_and_nothing_on_the_disk(data, wal):
+    def fails(source, target):
+        disks.mirror(source, target)
+        raise OSError(errno.EIO, "Input/output error")
+
+    with pytest.raises(OSError, match="Input/output error"):
+        disks.link_wal(data, wal, fails)
+
+    assert [*wal.iterdir()] == []
+    assert [path.name for path in (data / "pgdata").iterdir()] == ["pg_wal"]
+    assert (data / "pgdata/pg_wal/segment").read_text() == "commits"
+
+
+def test_wal_of_a_running_server_is_not_moved(data, wal, tmp_path):
+    program = shutil.copy(shutil.which("sh"), tmp_path / "postgres.distrib")
+    before = (data / "pgdata/pg_wal/segment").stat().st_ino
+    with subprocess.Popen([program, "-c", "read line"], stdin=subprocess.PIPE) as server:
+        (data / "pgdata/postmaster.pid").write_text(f"{server.pid}\n")
+        disks.place_wal(data, wal)
+
+    assert ((data / "pgdata/pg_wal/segment").stat().st_ino, [*wal.iterdir()]) == (before, [])
+    disks.place_wal(data, wal)
+    assert (data / "pgdata/pg_wal").is_symlink()
+
+
+def test_data_that_are_put_aside_during_the_search_for_orphans_keep_their_wal(
+    data, wal, monkeypatch
+):
+    disks.place_wal(data, wal)
+    is_link = os.path.islink
+
+    def put_aside_first(path):
+        if (data / "pgdata").exists():
+            (data / "pgdata").rename(data / "avant")
+        return is_link(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os.path, "islink", put_aside_first)
+        disks.place_wal(data, wal)
+
+    assert (data / "avant/pg_wal/segment").read_text() == "commits"
+
+
+def test_wal_goes_back_to_each_data_directory_and_stays_on_the_disk(data, wal):
+    """The link that is removed leads to the disk's folder, which the operator forgets later."""
+    disks.place_wal(data, wal)
+    (data / "pgdata").rename(data / "avant")
+    (data / "pgdata/pg_wal").mkdir(parents=True)
+    (data / "pgdata/pg_wal/segment").write_text("restored")
+    disks.place_wal(data, wal)
+
+    disks.unlink_wal(data, wal, copy)
+
+    assert sorted(path.read_text() for path in wal.glob("*/segment")) == ["commits", "restored"]
+    shutil.rmtree(wal)
+    found = {str(path.relative_to(data)): path.read_text() for path in data.glob("*/*/segment")}
+    assert found == {"avant/pg_wal/segment": "commits", "pgdata/pg_wal/segment": "restored"}
+    assert [path.name for path in data.glob("*/*")] == ["pg_wal", "pg_wal"]
+
+
+def test_wal_stays_on_its_disk_when_its_copy_back_is_wrong(data, wal):
+    disks.place_wal(data, wal)
+
+    def wrong(source, target):
+        disks.mirror(source, target)
+        (target / "segment").write_text("com")
+        disks.verify(source, target)
+
+    with pytest.raises(OSError, match="la copie diffère"):
+        disks.unlink_wal(data, wal, wrong)
+    disks.place_wal(data, wal)
+
+    assert [path.name for path in (data / "pgdata").iterdir()] == ["pg_wal"]
+    assert (data / "pgdata/pg_wal/segment").read_text() == "commits"

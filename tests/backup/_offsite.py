@@ -89,13 +89,14 @@ def encrypted(size=64):
 class Site:
     """A repository and its copy. A file's name is its path in the repository."""
 
-    def __init__(self, image, folder, kind, server):
+    def __init__(self, image, folder, kind, server, made=MADE):
         self.image, self.kind, self.server = image, kind, server
+        self.copy_name = time.strftime("%Y%m%d-%H%M%S", time.gmtime(int(made)))
         self.code = ROOT / "docker/backup"
         self.root, self.conf, self.state = (folder / n for n in ("repository", "conf", "copies"))
         for path in (self.root, self.conf / "tls", self.state):
             path.mkdir(parents=True)
-        (self.conf / "mirror.ini").write_text(f"[mirror]\nkind = {kind}\nkeep_days = 28\n")
+        self.keep_deleted_files(days=28)
         self.link, self.bucket = Link(server.address, server.port), secrets.token_hex(4)
         if kind == "sftp":
             server.describe(self.conf, self.link.port)
@@ -105,7 +106,11 @@ class Site:
             server.lock(self.bucket, "COMPLIANCE", days=1)
             shutil.copy(server.authority, self.conf / "tls/ca-s3.crt")
             self.use_account("basic")
-        self.write("backup/main/made", MADE.encode())
+        self.write("backup/main/made", made.encode())
+
+    def keep_deleted_files(self, days):
+        """Set how long the SFTP server keeps a file that has left the copy."""
+        (self.conf / "mirror.ini").write_text(f"[mirror]\nkind = {self.kind}\nkeep_days = {days}\n")
 
     def use_account(self, name):
         """Render the product's rclone.conf for an account of the S3 server."""
@@ -242,7 +247,8 @@ class Site:
 
     def copied(self):
         """Download the copy, and return the checksum of each file."""
-        rows = self.rclone("hashsum", "sha256", "--download", "--exclude=/verrou/**", COPY)
+        place = f"copie:{self.copy_name}"
+        rows = self.rclone("hashsum", "sha256", "--download", "--exclude=/verrou/**", place)
         pairs = (row.split(maxsplit=1) for row in rows.splitlines())
         return {name: digest for digest, name in pairs}
 

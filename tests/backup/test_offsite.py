@@ -59,12 +59,41 @@ def site(request, image, tmp_path, tmp_path_factory):
             server = stack.enter_context(_sftp.running(image, tmp_path_factory.mktemp("sftp")))
         found = Site(image, tmp_path, request.param, server)
         stack.enter_context(closing(found.link))
-        found.add_info("archive")
-        found.add_backup(FIRST)
-        found.segments = [found.add_segment(number) for number in (1, 2, 3)]
-        rule = {"monthly": 3, "yearly": 0, "since": 0, "changed": 0}
-        found.write("backup/archives/regles/1.json", json.dumps({"dpi": rule}).encode())
+        fill(found)
         yield found
+
+
+@pytest.fixture
+def successor(site, tmp_path):
+    """A repository that is made after the first one's last copy, and has the same destination.
+
+    Both are copied, with two archives each. Their backups and their segments have the same names.
+    """
+
+    def archive_and_copy(one):
+        one.january = one.add_archive("2020-01")
+        one.add_archive("2020-03")
+        one.copy()
+
+    archive_and_copy(site)
+    made = f"{time.time() + 1:.0f}"
+    found = Site(site.image, tmp_path / "successor", site.kind, site.server, made)
+    with closing(found.link):
+        if site.kind == "s3":
+            found.bucket = site.bucket
+            found.use_account("basic")
+        fill(found)
+        archive_and_copy(found)
+        yield found
+
+
+def fill(site):
+    """Give a repository its first backup, its segments and its rule."""
+    site.add_info("archive")
+    site.add_backup(FIRST)
+    site.segments = [site.add_segment(number) for number in (1, 2, 3)]
+    rule = {"monthly": 3, "yearly": 0, "since": 0, "changed": 0}
+    site.write("backup/archives/regles/1.json", json.dumps({"dpi": rule}).encode())
 
 
 def record_verification(site, **fields):
@@ -375,3 +404,49 @@ def test_archives_of_a_cluster_that_shares_the_server_are_left_alone(site):
     site.copy()
 
     assert (site.status()["lost_archives"], repair(site)) == ([], (0, 0, []))
+
+
+def beside_the_copy(site):
+    """Return the deleted files and the unfinished uploads that an SFTP server keeps."""
+    paths = site.server.root.glob(f"{site.copy_name}.*/**/*") if site.kind == "sftp" else ()
+    return {path: path.read_bytes() for path in paths if path.is_file()}
+
+
+def test_two_repositories_never_damage_one_another_s_copy(site, successor):
+    """backup1 was given to another server while its own was absent, and that one has returned."""
+    # The successor applies its rule to the archives of the absent repository too.
+    assert folder(site, site.january).name in successor.status()["lost_archives"]
+    turns = [(successor, site), (site, successor)]
+
+    for one, other in turns:
+        before = beside_the_copy(other)
+        one.add_backup(SECOND)
+        one.record_expiry(SECOND, first_segment=2)
+        shutil.rmtree(one.root / "backup/main" / FIRST)
+        (one.root / one.segments[0]).unlink()
+        keep_archives(one, "2020-05-02")
+        one.copy()
+
+        assert one.january not in one.local()
+        assert (one.copied(), other.copied()) == (one.local(), other.local())
+        assert beside_the_copy(other) == before
+
+    if site.kind == "sftp":
+        for one in (site, successor):
+            upload = one.server.root / f"{one.copy_name}.en-cours/backups/unfinished"
+            upload.parent.mkdir(parents=True, exist_ok=True)
+            upload.touch()
+        for one, other in turns:
+            before = beside_the_copy(other)
+            assert any(path.match(BUNDLE) for path in beside_the_copy(one))
+            one.keep_deleted_files(days=0)
+            one.copy()
+
+            assert (beside_the_copy(one), beside_the_copy(other)) == ({}, before)
+
+    for one in (site, successor):
+        before = one.local()
+        for part in ("archive", "backup"):
+            shutil.rmtree(one.root / part)
+        assert one.command("fetch", one.copy_name, "")["error"] == ""
+        assert one.local() == before

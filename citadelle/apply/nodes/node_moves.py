@@ -87,6 +87,12 @@ def _prepare_copies(cluster: Cluster, old: Store, new: Store, targets: dict[str,
     """Create the volumes that receive the copies, if their disks are fit and have the room."""
     present = new.locations()
     disk_checks.require(cluster, new, [volume for volume in targets if volume not in present], [])
+    # Under an empty mount point, the copies would fill the root disk.
+    for location in {*targets.values()} - {ENGINE}:
+        if not new.survey(location).mounted:
+            raise CitadelleError(
+                f"{location} ({new.machine.name}) n'est pas monté : montez-le, puis « invoke up »."
+            )
     sizes = {volume: old.measure(volume)[0] for volume in targets}
     disk_checks.require_room(new, [(v, targets[v], size) for v, size in sizes.items()])
     for volume, location in targets.items():

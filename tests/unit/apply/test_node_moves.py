@@ -12,11 +12,13 @@ from citadelle.clients.oneoff.confined import labels
 from citadelle.clients.oneoff.disk_volumes import DEPARTURE, ENGINE, FORMER, Store
 from citadelle.clients.oneoff.volume_transfer import Transfer
 from citadelle.deploy import placement
+from tests.several import SEVERAL
 from tests.unit.fake_engines import Engines, read, with_machines
 
 # machines.yml gives backup1 and watch1 to NEW.
 OLD, NEW = "srv2", "srv3"
 DISK = "/srv/depot"
+ON_DISK = SEVERAL.replace("backup1: {}", f"backup1: {{disks: {{repository: {DISK}}}}}")
 CONTAINERS = {"backup1-net", "backup1"}
 
 
@@ -186,6 +188,23 @@ def test_missing_disk_of_the_old_server_keeps_its_files_and_blocks_nothing(engin
     assert (read(engines.mount(OLD, DISK)), engines.files(NEW)) == before
     assert in_service(engines, OLD) == {}
     assert "backup-backup1 y reste tel quel" in capsys.readouterr().out
+
+
+def test_missing_disk_of_the_new_server_is_refused_before_anything_changes(engines):
+    """The repository in service is on that disk, and an older one has come back."""
+    engines.cluster = with_machines(engines.cluster, ON_DISK)
+    engines.mount(NEW, DISK)
+    install(engines, NEW, repository(9), DISK)
+    install(engines, OLD, repository(5))
+    before = engines.files(OLD), engines.files(NEW)
+    engines.unmount(NEW, DISK)
+
+    with pytest.raises(CitadelleError, match="monté"):
+        up(engines)
+
+    assert read(engines.root / NEW / DISK.lstrip("/")) == {}
+    engines.mount(NEW, DISK)
+    assert (engines.files(OLD), engines.files(NEW)) == before
 
 
 def test_lack_of_room_is_refused_before_anything_is_copied_or_stopped(engines, monkeypatch):

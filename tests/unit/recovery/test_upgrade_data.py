@@ -1,0 +1,113 @@
+"""A major upgrade and its rollback keep a whole data directory, wherever they are interrupted."""
+
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from citadelle.base.errors import CitadelleError
+from citadelle.base.progress import Steps
+from citadelle.base.workspace import Home
+from citadelle.machines import data_volumes
+from citadelle.observe.operations import upgrade_state
+from citadelle.observe.operations.upgrade_state import FORMER, Change, Stage
+from citadelle.recovery.upgrade import relaunch, upgrade
+from tests.unit.fake_engines import Engines, with_machines, write
+
+# pg1 is on srv1, and pg2 on srv2.
+CHANGE = Change("17", "18", node="pg1", kept="pg2", at="2026-01-01T00:00:00+00:00")
+
+
+def data(folder, version):
+    """Return the files of a data directory of this version."""
+    files = {"PG_VERSION": version, "global/pg_control": version, "base/table": f"rows {version}"}
+    return {f"{folder}/{name}": text for name, text in files.items()}
+
+
+@pytest.fixture
+def engines(certified_cluster, tmp_path, monkeypatch):
+    home = Home(shutil.copytree(certified_cluster.home.path, tmp_path / "site"))
+    cluster = with_machines(replace(certified_cluster, home=home))
+    return Engines(cluster, tmp_path / "servers", monkeypatch)
+
+
+@pytest.fixture
+def converted(engines):
+    """Return pg1's data directory as pg_upgrade leaves it, with the new one beside it."""
+    engines.add_volume("srv1", "data-pg1", data("pgdata", "17"))
+    folder = engines.folder("srv1", "data-pg1")
+    write(folder, data("version-suivante", "18"))
+    (folder / "pgdata/global/pg_control").rename(folder / "pgdata/global/pg_control.old")
+    return upgrade._data_directory(engines.cluster, CHANGE)
+
+
+def test_upgrade_is_undone_to_data_that_can_start_even_if_that_is_interrupted(engines, converted):
+    for changes in engines.interruptions(lambda: converted.undo("17")):
+        assert converted.undo("17")
+        assert engines.files("srv1") == {"data-pg1": data("pgdata", "17")}, changes
+
+
+def test_interrupted_switch_to_the_new_data_is_finished_and_cannot_be_undone(engines, converted):
+    """The old files are links to those that the new version will write to."""
+    for changes in engines.interruptions(converted.take):
+        assert not converted.undo("17")
+        converted.upgrade("17", "18")
+        converted.take()
+        assert engines.files("srv1") == {"data-pg1": data("pgdata", "18")}, changes
+
+
+def test_interrupted_recloning_keeps_the_new_primary_and_the_data_for_a_rollback(
+    engines, monkeypatch
+):
+    monkeypatch.setattr(relaunch.bootstrap, "start", lambda *_: None)
+    engines.add_volume("srv1", "data-pg1", data("pgdata", "18"))
+    engines.add_volume("srv2", "data-pg2", data("pgdata", "17") | {"avant-version/stale": "16"})
+    engines.add_volume("srv3", "data-pg3", data("pgdata", "17"))
+
+    def reclone():
+        relaunch.reclone_replicas(engines.cluster, "17", {"pg2": FORMER}, Steps())
+
+    for changes in engines.interruptions(reclone):
+        reclone()
+        assert engines.files("srv1") == {"data-pg1": data("pgdata", "18")}, changes
+        assert engines.files("srv2") == {"data-pg2": data("avant-version", "17")}, changes
+        assert engines.files("srv3") == {"data-pg3": {}}, changes
+
+
+def test_interrupted_rollback_puts_the_former_data_back_once(engines):
+    engines.add_volume("srv2", "data-pg2", data("pgdata", "18") | data("avant-version", "17"))
+
+    def put_back():
+        data_volumes.run_on_node(engines.cluster, "pg2", upgrade.RESTORE_FORMER)
+
+    for changes in engines.interruptions(put_back):
+        put_back()
+        expected = data("pgdata", "17") | data("a-jeter", "18")
+        assert engines.files("srv2") == {"data-pg2": expected}, changes
+
+
+@pytest.mark.parametrize("stage", sorted({*Stage} - {Stage.KEPT}))
+def test_former_data_are_not_given_up_during_an_upgrade_or_a_rollback(engines, stage):
+    files = data("pgdata", "18") | data("avant-version", "17")
+    engines.add_volume("srv2", "data-pg2", files)
+    upgrade_state.save(engines.cluster.home, replace(CHANGE, stage=stage))
+
+    with pytest.raises(CitadelleError, match="Changement de version interrompu"):
+        upgrade.keep(engines.cluster)
+
+    assert engines.files("srv2") == {"data-pg2": files}
+
+
+def test_no_rollback_starts_from_data_that_were_being_deleted(engines):
+    """It would erase the new version's data on the other nodes."""
+    cluster = upgrade.with_version(engines.cluster, "18")
+    engines.add_volume("srv2", "data-pg2", data("pgdata", "18") | data("avant-version", "17"))
+    upgrade_state.save(cluster.home, replace(CHANGE, stage=Stage.KEPT))
+    assert engines.is_killed(lambda: upgrade.keep(cluster), after=2)
+
+    with pytest.raises(CitadelleError, match="pg2 n'a plus les données de PostgreSQL 17"):
+        upgrade.roll_back(cluster, Steps())
+
+    upgrade.keep(cluster)
+    assert engines.files("srv2") == {"data-pg2": data("pgdata", "18")}
+    assert upgrade_state.load(cluster.home) is None

@@ -4,6 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from citadelle.apply import applied, backup_key
 from citadelle.audit.controls import backups as controls
 from citadelle.backup import keys, repository, vault
 from citadelle.base.errors import CitadelleError
@@ -97,3 +98,39 @@ def test_audit_reads_the_age_of_the_repositorys_key(plain_home, monkeypatch, day
     finding = controls._key_age(Cluster.load(plain_home))
 
     assert (finding.ok, f"a {days} j" in finding.seen) == (ok, True)
+
+
+def forget_expired(home, monkeypatch, expired):
+    """Return the keys that .env keeps when the repository gives these stanzas as expired."""
+    found = expired and repository.Repository((), (), None, expired=expired)
+    monkeypatch.setattr(repository, "observe", lambda _topology: found)
+    backup_key.forget_expired(Cluster.load(home))
+    return env_file.load(home.env_file).backup_keys
+
+
+@pytest.mark.parametrize(
+    ("expired", "kept"),
+    [(None, {"main", STANZA}), ((STANZA,), {"main", STANZA}), (("main", STANZA), {STANZA})],
+)
+def test_only_the_former_key_of_an_expired_stanza_is_forgotten(
+    plain_home, monkeypatch, expired, kept
+):
+    """In the first case, the repository does not answer."""
+    rotate(plain_home)
+    monkeypatch.setattr(applied, "read", lambda _cluster: None)
+
+    assert forget_expired(plain_home, monkeypatch, expired) == {name: KEYS[name] for name in kept}
+
+
+@pytest.mark.parametrize("etcd_answers", [True, False])
+def test_folder_that_may_be_behind_forgets_no_key(plain_home, monkeypatch, etcd_answers):
+    rotate(plain_home)
+
+    def read(_cluster):
+        if not etcd_answers:
+            raise CitadelleError("etcd ne répond pas.")
+        return applied.Record({}, [], {}, {}, version="999.0.0")
+
+    monkeypatch.setattr(applied, "read", read)
+
+    assert forget_expired(plain_home, monkeypatch, ("main",)) == KEYS

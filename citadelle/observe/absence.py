@@ -81,7 +81,7 @@ def stopped_services(topology: Topology, silent: Collection[str]) -> Iterator[st
     def move(node: str) -> str:
         return (
             f"Si {topology.machine(node).name} ne revient pas bientôt, donnez {node} à un autre "
-            "serveur dans machines.yml, puis « invoke certs up » (docs/machines.md)."
+            "serveur dans machines.yml, puis « invoke certs up » (docs/remplacement.md)."
         )
 
     for node in filter(is_lost, topology.backup):

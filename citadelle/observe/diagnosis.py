@@ -117,7 +117,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
         if (why := health.get("locked", "")) and keys.texts.get("leader") == node:
             text = (
                 f"{node} : les nouvelles connexions attendent un verrou, {why}. Attendez sa fin, "
-                "ou terminez ce processus (docs/reparation.md)"
+                "ou terminez ce processus (docs/moniteur.md)"
             )
             yield Problem(ProblemKind.STALLED, text, node)
         if why := health.get("refused", ""):

@@ -101,7 +101,7 @@ class Import:
             for table in filled.splitlines()
         ]
         if found.blocking:
-            head = "L'import n'est pas commencé, car il n'aboutirait pas (docs/migration.md) :"
+            head = "L'import n'est pas commencé, car il n'aboutirait pas (docs/import.md) :"
             raise CitadelleError("\n  ".join((head, *obstacles.abridged(found.blocking))))
         return obstacles.abridged(found.risks)
 

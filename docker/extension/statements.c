@@ -32,7 +32,8 @@ typedef struct Statement
 static MemoryContext context;
 static HTAB *statements;
 
-static Message last;			/* the message that PostgreSQL processes */
+/* The message that PostgreSQL processes. The one during which the pool is joined is never seen. */
+static Message last = {.body = ""};
 static bool skipping;			/* it ignores them until Sync */
 static bool name_freed;			/* a Close was injected before this Parse */
 static Statement *parsing, *binding;

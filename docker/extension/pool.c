@@ -42,9 +42,33 @@ before_input(const Message *message)
 	before_message(message);
 }
 
+/*
+ * PostgreSQL reports the changed settings before ReadyForQuery, and starts again after an error. It
+ * would do so for ever with a search_path that the client's encoding cannot express. Nothing else
+ * gives three errors before one ReadyForQuery, so the third ends the session.
+ */
+static void
+limit_errors(const Message *reply)
+{
+	static int	errors;
+
+	if (reply->type == PqMsg_ErrorResponse)
+	{
+		errors++;
+		if (errors == 2)
+			ExitOnAnyError = true;
+	}
+	else if (reply->type == PqMsg_ReadyForQuery)
+	{
+		errors = 0;
+		ExitOnAnyError = false;
+	}
+}
+
 static bool
 before_output(const Message *message)
 {
+	limit_errors(message);
 	if (sessions)
 	{
 		drain_before_reply(message);

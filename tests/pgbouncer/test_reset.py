@@ -15,8 +15,11 @@ import psycopg
 import pytest
 from psycopg.pq import ConnStatus, ExecStatus
 
+from citadelle.clients import connect
+from citadelle.model.cluster import Cluster
 from tests.pgbouncer.conftest import Connect
 from tests.pgbouncer.test_sessions import PID, TRACES, scalar, tolerate_refusal
+from tests.probes import wire_client
 
 Client = psycopg.Connection[Any]
 Pair = tuple[Client, Client]
@@ -289,6 +292,17 @@ def test_search_path_survives_another_encoding(open_session: Connect) -> None:
             ]
         latin.execute("SET TimeZone='Asia/Tokyo';")  # in the form of PgBouncer's own query
         assert scalar(other, "SHOW search_path") == path
+
+
+@pytest.mark.parametrize("service", ["pooled", "pooled_session"])
+def test_search_path_outside_the_encoding_ends_the_session(cluster: Cluster, service: str) -> None:
+    """PostgreSQL cannot report this value, and would otherwise try again for ever."""
+    with contextlib.closing(wire_client.Client(connect.parameters(cluster, service))) as client:
+        client.query("SET client_encoding = LATIN1")
+        answer = client.query(r'SET search_path = U&"\20AC"')
+
+    assert 'has no equivalent in encoding "LATIN1"' in answer.said[0]
+    assert answer.status == ""
 
 
 @pytest.mark.parametrize("order", ["RESET ALL", "DISCARD ALL", "RESET search_path"])

@@ -102,6 +102,14 @@ def query(text):
     return message(b"Q", text, b"\0")
 
 
+def execute_portal(portal):
+    """Return an Execute, which is never mutated and always follows the Bind of its portal.
+
+    The library does not read its body, and a stray one can crash PostgreSQL 17.12 by itself.
+    """
+    return message(b"E", portal, b"\0", bytes(4))
+
+
 def draw(seed, number):
     """Return the session that has this number in the run of this seed."""
     return Generator(f"{seed}:{number}").session()
@@ -235,7 +243,7 @@ class Generator:
             query(self.random.choice((b"", b"BEGIN"))),
             message(b"P", name, b"\0", text, b"\0", _counted("I", [])),
             self.bind(name, values, []),
-            message(b"E", "", bytes(4)),
+            execute_portal(b""),
         ]
 
     def sync(self):
@@ -260,10 +268,9 @@ class Generator:
         text = self.mutated(text) + self.padding()
         return self.message(b"P", b"%s\0%s\0%s" % (name, text, _counted("I", types)))
 
-    def bind(self, name, values, formats):
+    def bind(self, name, values, formats, portal=b""):
         sized = b"".join(len(value).to_bytes(4) + value for value in values)
         arguments = _counted("H", formats) + len(values).to_bytes(2) + sized
-        portal = self.random.choice(self.names) if self.chance(0.05) else b""
         return self.message(b"B", b"%s\0%s\0%s%s" % (portal, name, arguments, _counted("H", [])))
 
     def prepare(self):
@@ -285,10 +292,11 @@ class Generator:
             values = [b"1"] * count
             if values:
                 values[0] = self.setting()[1] if self.chance(0.2) else b"1" + self.padding()
-        messages.append(self.bind(name, values, formats))
+        portal = self.random.choice(self.names) if self.chance(0.05) else b""
+        messages.append(self.bind(name, values, formats, portal))
         if self.chance(0.6):
-            messages.append(self.message(b"D", b"P\0"))
-        messages.append(self.message(b"E", b"\0" + bytes(4)))
+            messages.append(self.message(b"D", b"P%s\0" % portal))
+        messages.append(execute_portal(portal))
         return messages + self.sync()
 
     def lone_message(self):
@@ -299,7 +307,6 @@ class Generator:
             b"B": b"\0" + name + _counted("H", [1, 1]),
             b"C": self.random.choice((b"S", b"P")) + name,
             b"D": self.random.choice((b"S", b"P")) + name,
-            b"E": name + bytes(4),
             b"F": (2026).to_bytes(4) + bytes(6),
             b"P": name + b"SELECT 1\0" + _counted("I", [23]),
             b"d": name,
@@ -326,7 +333,7 @@ class Generator:
         for sql in (b"SELECT 1", self.random.choice(MIGRATIONS)):
             messages.append(self.bind(name, [sql], []))
             messages.append(self.message(b"D", b"P\0"))
-            messages.append(self.message(b"E", b"\0" + bytes(4)))
+            messages.append(execute_portal(b""))
             messages += self.sync()
         return messages
 

@@ -129,7 +129,9 @@ TABLE = {
     "docker/pgbouncer/balancer.py": "chaos:chaos chaos:degraded",
     "docker/pgbouncer/lost_sessions.py": "chaos:degraded",
     "docker/pgbouncer/*": "pgbouncer clients databases:fifty",
-    "docker/extension/*": "patroni pgbouncer clients applications chaos:commit site:people",
+    "docker/extension/*": (
+        "patroni pgbouncer clients applications sanitizers chaos:commit site:people"
+    ),
     # Monitoring.
     "config/watch/*": "watch chaos:watch attacks:alerts",
     "docker/watch/*": "watch",

@@ -22,7 +22,7 @@ HARMLESS = (*LAYERS, "clients", "watch", "security")
 DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current", "site")
 # These start their own cluster, once the shared one is gone.
 APART = (
-    *("attacks", "lifecycle", "life", "compat", "applications", "machines"),
+    *("attacks", "lifecycle", "life", "compat", "applications", "sanitizers", "machines"),
     *("airgap_rpms", "airgap", "engine"),
 )
 STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)

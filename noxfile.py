@@ -183,6 +183,12 @@ def applications(session: nox.Session) -> None:
     _layer(session, "applications")
 
 
+@nox.session(default=False, tags=["cluster"])
+def sanitizers(session: nox.Session) -> None:
+    """Notre code C sous ASan et UBSan : tests du pooler sur un cluster à part, messages altérés."""
+    _layer(session, "sanitizers")
+
+
 @nox.session(default=False)
 def airgap_rpms(session: nox.Session) -> None:
     """RPM, roues, paquets Debian, images, bundle : vrais paquets faits sur place."""

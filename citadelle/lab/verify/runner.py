@@ -142,10 +142,12 @@ class Verification:
 
     def _stage(self, run: Run, environment: dict[str, str]) -> Result:
         """Run what is left of a stage, and keep its result."""
-        sources, results = Sources(), _results(run)
+        sources = Sources()
+        results = _results(run)
         if earlier := self._earlier(run, sources):
             return earlier
-        key, keys = sources.stage_key(run.stage), _module_keys(run, sources)
+        key = sources.stage_key(run.stage)
+        keys = _module_keys(run, sources)
         passed = _passed_modules(run, keys) if self._resumes(run) else {}
         left = {module: keys[module] for module in keys if module not in passed}
         if keys:
@@ -173,7 +175,9 @@ class Verification:
     def _session(self, run: Run, environment: dict[str, str]) -> Result:
         """Run the Nox session of a stage; keep the logs of its clusters if it fails."""
         console.rule(str(run))
-        start, junit, logs = time.monotonic(), _junit(run), _logs(run.stage)
+        start = time.monotonic()
+        junit = _junit(run)
+        logs = _logs(run.stage)
         logs = logs.with_name(f"{logs.name}-modules") if run.modules else logs
         logs = logs.with_name(f"{logs.name}-a-part") if run.disposable else logs
         shutil.rmtree(logs, ignore_errors=True)

@@ -115,9 +115,10 @@ class Selection:
     @property
     def minutes(self) -> int:
         """Roughly how long it all takes."""
-        return math.ceil(
-            sum(run.minutes for run in self.runs) + CLUSTER_MINUTES * bool(self.shared)
-        )
+        minutes = sum(run.minutes for run in self.runs)
+        if self.shared:
+            minutes += CLUSTER_MINUTES
+        return math.ceil(minutes)
 
 
 def select(argv: Sequence[str]) -> Selection:

@@ -22,8 +22,16 @@ HARMLESS = (*LAYERS, "clients", "watch", "security")
 DISRUPTIVE = ("chaos", "databases", "busy", "multidc", "backup", "current", "site")
 # These start their own cluster, once the shared one is gone.
 APART = (
-    *("attacks", "lifecycle", "life", "compat", "applications", "sanitizers", "machines"),
-    *("airgap_rpms", "airgap", "engine"),
+    "attacks",
+    "lifecycle",
+    "life",
+    "compat",
+    "applications",
+    "sanitizers",
+    "machines",
+    "airgap_rpms",
+    "airgap",
+    "engine",
 )
 STAGES = (*STATIC, *HARMLESS, *DISRUPTIVE, *APART)
 # These always run all their modules: each module continues from the state that the last one left.

@@ -2,16 +2,19 @@
 
 import shutil
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
+from citadelle.clients.patroni import Patroni
 from citadelle.machines import data_volumes
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import FORMER, Change, Stage
 from citadelle.recovery.upgrade import relaunch, upgrade
+from citadelle.recovery.upgrade.pg_upgrade import DataDirectory
 from tests.unit.fake_engines import Engines, with_machines, write
 
 # pg1 is on srv1, and pg2 on srv2.
@@ -111,3 +114,85 @@ def test_no_rollback_starts_from_data_that_were_being_deleted(engines):
     upgrade.keep(cluster)
     assert engines.files("srv2") == {"data-pg2": data("pgdata", "18")}
     assert upgrade_state.load(cluster.home) is None
+
+
+@pytest.fixture
+def service(engines, monkeypatch):
+    """Return the state of a cluster whose upgrade is recorded, and whose clients are paused."""
+    state = SimpleNamespace(leader="pg1", paused=True)
+    state.resume = lambda: setattr(state, "paused", False)
+    upgrade_state.save(engines.cluster.home, CHANGE)
+    bootstrap = SimpleNamespace(
+        start_primary=lambda _cluster, node: setattr(state, "leader", node), up=lambda _: None
+    )
+    monkeypatch.setattr(upgrade, "bootstrap", bootstrap)
+    monkeypatch.setattr(upgrade.containers, "unreachable", lambda *_: [])
+    monkeypatch.setattr(Patroni, "leader", lambda _self: state.leader)
+    monkeypatch.setattr(relaunch, "stop", lambda *_, **__: setattr(state, "leader", None))
+    monkeypatch.setattr(relaunch, "admit_clients", lambda *_: None)
+    return state
+
+
+def convert(engines, service):
+    """Run the step of an upgrade that converts pg1's data."""
+    old, new = (upgrade.with_version(engines.cluster, version) for version in ("17", "18"))
+    upgrade._upgrade(old, new, CHANGE, service, Steps())
+
+
+def test_failed_pg_upgrade_leaves_the_former_version_serving_all_its_data(
+    engines, converted, service, monkeypatch
+):
+    def fail(*_):
+        raise CitadelleError("No space left on device")
+
+    monkeypatch.setattr(DataDirectory, "upgrade", fail)
+
+    with pytest.raises(CitadelleError, match="No space left on device\nPostgreSQL 17 sert comme"):
+        convert(engines, service)
+
+    assert engines.files("srv1") == {"data-pg1": data("pgdata", "17")}
+    assert (service.leader, service.paused) == ("pg1", False)
+    assert upgrade_state.load(engines.cluster.home) is None
+
+
+def test_failure_after_the_switch_to_the_new_data_keeps_them_and_the_record(
+    engines, converted, service, monkeypatch
+):
+    """An earlier run made the switch, and only the record lets the next one finish."""
+
+    def fail(*_, **__):
+        raise CitadelleError("haproxy1 ne s'arrête pas.")
+
+    converted.take()
+    service.leader = None
+    monkeypatch.setattr(relaunch, "stop", fail)
+
+    with pytest.raises(CitadelleError, match=r"ne s'arrête pas\.$"):
+        convert(engines, service)
+
+    assert engines.files("srv1") == {"data-pg1": data("pgdata", "18")}
+    assert service.leader is None
+    assert upgrade_state.load(engines.cluster.home) == CHANGE
+
+
+def test_upgrade_that_never_stopped_the_former_version_starts_over(engines, service):
+    """Its record names pg1, whose data may now be behind those of the primary."""
+    service.leader = "pg2"
+
+    assert upgrade._interrupted(upgrade.with_version(engines.cluster, "17"), "18") is None
+    assert upgrade_state.load(engines.cluster.home) is None
+
+
+@pytest.mark.parametrize(
+    ("stage", "version", "leader"),
+    [(Stage.FORTH, "17", None), (Stage.FORTH, "18", "pg1"), (Stage.AHEAD, "17", "pg1")],
+)
+def test_upgrade_that_may_have_touched_the_data_keeps_its_record(
+    engines, service, stage, version, leader
+):
+    change = replace(CHANGE, stage=stage)
+    upgrade_state.save(engines.cluster.home, change)
+    service.leader = leader
+
+    assert upgrade._interrupted(upgrade.with_version(engines.cluster, version), "18") == change
+    assert upgrade_state.load(engines.cluster.home) == change

@@ -16,6 +16,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.pki import ca_rotation, policy, store
 from citadelle.pki.ca_rotation import Stage
 from tests.unit import factory
+from tests.unit.fake_engines import read
 
 PLANE = "server"
 
@@ -108,6 +109,26 @@ def test_unreadable_authority_is_said(cluster: Cluster) -> None:
     (cluster.home.pki / PLANE / "ca.crt").write_text("?")
     with pytest.raises(CitadelleError, match=r"ca\.crt illisible"):
         ca_rotation.stage(cluster.home, PLANE)
+
+
+@pytest.mark.parametrize("name", ["next.key", "next.crt"])
+def test_handover_to_an_unreadable_authority_changes_no_key(cluster: Cluster, name: str) -> None:
+    """The handover succeeds once the file is put back from the vault."""
+    ca_rotation.announce(cluster, PLANE)
+    folder = cluster.home.pki / PLANE
+    sound = (folder / name).read_bytes()
+    (folder / name).write_text("?")
+    before = read(folder)
+
+    with pytest.raises(CitadelleError, match=r"next\.\* : illisibles"):
+        ca_rotation.hand_over(cluster, PLANE)
+    assert read(folder) == before
+
+    (folder / name).write_bytes(sound)
+    ca_rotation.hand_over(cluster, PLANE)
+    assert (folder / "ca.key").read_text() != before["ca.key"]
+    assert [*folder.glob("next.*")] == []
+    assert pki.problems(cluster, 1) == []
 
 
 @pytest.mark.parametrize("writes", range(1, 12))

@@ -1,5 +1,6 @@
 """A restore that fails or is cancelled deletes what it has written, and never the site's data."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -8,14 +9,16 @@ import pytest
 from citadelle.backup.restore_source import Source
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
-from citadelle.clients import etcd
+from citadelle.clients import engine, etcd, locks
+from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import labels
 from citadelle.clients.oneoff.disk_volumes import ENGINE, Store
 from citadelle.clients.patroni import Patroni
+from citadelle.model.topology.roles import COPY
 from citadelle.observe.operations import restore_state
-from citadelle.recovery.restore import in_place, side_copy
+from citadelle.recovery.restore import in_place, side_copy, target
 from citadelle.recovery.restore.copies import Copy, Request, UnreachableTargetError
-from tests.unit.fake_engines import Engines, with_machines
+from tests.unit.fake_engines import Engines, with_machines, write
 
 SERVERS = {"pg1": "srv1", "pg2": "srv2", "pg3": "srv3"}
 RESTORED = {"pgdata/PG_VERSION": "17", "pgdata/table": "yesterday's rows"}
@@ -162,3 +165,79 @@ def test_failed_load_of_a_former_repository_removes_only_its_copy(
         side_copy.restore(engines.cluster, Request(export=Path(FORMER_REPOSITORY)), Steps())
 
     assert (engines.files("srv2"), engines.files("srv3")) == (before, REPOSITORY)
+
+
+# srv3 holds the repository and pg3, and receives the copy beside the cluster.
+SITE = REPOSITORY | {"data-pg3": today("pg3")}
+SIDE_COPY = f"backup1-{COPY}"
+
+
+@pytest.fixture
+def replay(engines, monkeypatch):
+    """Let a copy start beside the cluster, and return the list of its container's reports."""
+    for volume, files in SITE.items():
+        engines.add_volume("srv3", volume, files)
+    engines.add_container("srv3", "pg3", "data-pg3")
+    reports = []
+
+    def start(*_):
+        write(engines.folder("srv3", SIDE_COPY), RESTORED)
+        engines.add_container("srv3", SIDE_COPY, SIDE_COPY)
+
+    monkeypatch.setattr(Source, "prepare", lambda *_: None)
+    monkeypatch.setattr(target, "archive_pending_wal", lambda *_: None)
+    monkeypatch.setattr(target, "plan", lambda *_, **__: {"size": 0})
+    monkeypatch.setattr(target, "refuse_version", lambda *_: None)
+    monkeypatch.setattr(engine.networks, "create_closed", lambda *_: None)
+    monkeypatch.setattr(Copy, "refuse_full", lambda *_: None)
+    monkeypatch.setattr(Copy, "start", start)
+    monkeypatch.setattr(jobs, "log_reports", lambda *_, **__: nullcontext(iter(reports)))
+    return reports
+
+
+def test_side_copy_that_cannot_reach_its_target_is_removed_alone(engines, replay):
+    replay.append({"error": "le WAL s'arrête avant ce moment", "reached": None})
+
+    with pytest.raises(CitadelleError, match="La copie incomplète est supprimée"):
+        side_copy.restore(engines.cluster, REQUEST, Steps())
+
+    assert (engines.files("srv3"), engines.running("srv3")) == (SITE, {"pg3"})
+
+
+def test_side_copy_whose_replay_can_be_resumed_is_kept(engines, replay):
+    replay.append({"error": "le dépôt ne répond pas", "outage": True})
+
+    with pytest.raises(CitadelleError, match="La même commande reprend"):
+        side_copy.restore(engines.cluster, REQUEST, Steps())
+
+    assert engines.files("srv3") == SITE | {SIDE_COPY: RESTORED}
+
+
+def test_side_copy_that_is_interrupted_before_it_starts_leaves_no_volume(
+    engines, replay, monkeypatch
+):
+    def interrupt(*_):
+        assert side_copy.exists(engines.cluster)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(Copy, "start", interrupt)
+
+    with pytest.raises(KeyboardInterrupt):
+        side_copy.restore(engines.cluster, REQUEST, Steps())
+
+    assert engines.files("srv3") == SITE
+
+
+def test_restore_that_gave_way_at_its_question_spares_the_copy_of_the_other_command(
+    engines, replay
+):
+    def give_way(_plan):
+        engines.add_volume("srv3", SIDE_COPY, RESTORED)
+        engines.add_container("srv3", SIDE_COPY, SIDE_COPY)
+        raise locks.DisplacedError("Une autre commande est passée.")
+
+    with pytest.raises(locks.DisplacedError):
+        side_copy.restore(engines.cluster, REQUEST, Steps(), give_way)
+
+    assert engines.files("srv3") == SITE | {SIDE_COPY: RESTORED}
+    assert engines.running("srv3") == {"pg3", SIDE_COPY}

@@ -1,5 +1,7 @@
 """Removing a node, a cluster or what a move has left deletes those volumes, and no others."""
 
+from dataclasses import replace
+
 import pytest
 
 from citadelle import pki
@@ -163,3 +165,43 @@ def test_node_that_keeps_the_data_for_a_rollback_is_not_removed(engines, monkeyp
         leave.remove(engines.cluster, "pg4", lambda: pytest.fail("The removal was proposed."))
 
     assert engines.files(SERVER) == {"data-pg4": {"avant-version/PG_VERSION": "17"}}
+
+
+def mislabel(objects, name):
+    """Give a container or a volume of SERVER the authority of another folder."""
+    found = objects[SERVER, name]
+    objects[SERVER, name] = replace(found, labels={**found.labels, "ca": "another"})
+
+
+@pytest.fixture
+def stranger(engines, monkeypatch):
+    """Run pg2, and a haproxy1 that has the cluster's name and another authority."""
+    monkeypatch.setattr(engine.networks, "remove", lambda *_: None)
+    engines.add_container(SERVER, "pg2")
+    engines.add_container(SERVER, "haproxy1")
+    mislabel(engines.containers, "citadelle-haproxy1")
+
+
+def test_mislabelled_container_is_removed_without_any_volume_or_neighbour(engines, stranger):
+    engines.add_volume(SERVER, "data-pg2", ROWS)
+
+    teardown.remove_mislabelled(engines.cluster, Steps())
+
+    assert [*engines.containers] == [(SERVER, "citadelle-pg2")]
+    assert (engines.running(SERVER), engines.files(SERVER)) == ({"pg2"}, {"data-pg2": ROWS})
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs"), [(["data-pg2"], ["conf-haproxy1"]), ([], ["conf-haproxy1"]), ([], [])]
+)
+def test_container_that_may_belong_to_a_cluster_of_the_same_name_keeps_running(
+    engines, stranger, ours, theirs
+):
+    for volume in (*ours, *theirs):
+        engines.add_volume(SERVER, volume, ROWS)
+    for volume in theirs:
+        mislabel(engines.volumes, f"citadelle_{volume}")
+
+    teardown.remove_mislabelled(engines.cluster, Steps())
+
+    assert engines.running(SERVER) == {"pg2", "haproxy1"}

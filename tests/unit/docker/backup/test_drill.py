@@ -1,14 +1,19 @@
-"""Test when the automatic restore drill of the last backup is due."""
+"""Test when the automatic restore drill of the last backup is due, and what it erases."""
 
 from __future__ import annotations
 
+import json
 import os
 from datetime import datetime
 from pathlib import Path
+from unittest.mock import Mock
 from zoneinfo import ZoneInfo
 
 import pytest
 from backup import drill
+from backup.archives import ordering
+
+from tests.unit.fake_engines import read, write
 
 PARIS = ZoneInfo("Europe/Paris")
 MONDAY = "full 0 04:00"
@@ -64,3 +69,27 @@ def test_drill_that_cannot_start_is_not_a_failure(
     monkeypatch.setattr(drill, "room", lambda: free)
     with pytest.raises(drill.UntriedError, match=reason):
         drill.drill("postgres")
+
+
+def test_start_erases_the_copy_of_an_interrupted_drill_and_nothing_else(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its volume also holds the last result, and the archives that are not collected yet."""
+    volume, root = tmp_path / "drill", drill.DRILL_RESULT.parent
+    for module, names in ((drill, "DATA FOLDER SINCE DRILL_RESULT"), (ordering, "RESULTS")):
+        for name in names.split():
+            monkeypatch.setattr(module, name, volume / getattr(module, name).relative_to(root))
+    order = ordering.Order("dpi-1", "dpi", 0, 1, pitr=False)
+    monkeypatch.setattr(ordering, "ORDERS", tmp_path / "orders.json")
+    ordering.ORDERS.write_text(json.dumps({"orders": [order._asdict()]}))
+    kept = {"found.json": "{}", "since": "", "archives/dpi-1/dump": "encrypted rows"}
+    write(volume, kept | {"pgdata/base/table": "rows", "restore/state": "half done"})
+    os.utime(drill.SINCE, (1, 1))
+    monkeypatch.setattr("sys.argv", ["drill.py", "", "Europe/Paris", "postgres"])
+    monkeypatch.setattr(drill, "time", Mock(sleep=Mock(side_effect=KeyboardInterrupt)))
+
+    with pytest.raises(KeyboardInterrupt):
+        drill.main()
+
+    assert read(volume) == kept
+    assert drill.SINCE.stat().st_mtime == 1

@@ -15,6 +15,7 @@ def remaining(tmp_path, monkeypatch):
     """Return a function that takes a backup whose attempts end as told, and lists the folders.
 
     A backup's label is the number of its attempt. The retention would delete the one named OLD.
+    A disk that is ``full`` has no room for a backup until then.
     """
     backups, rows = tmp_path / "backups", []
     (backups / OLD).mkdir(parents=True)
@@ -24,15 +25,19 @@ def remaining(tmp_path, monkeypatch):
     monkeypatch.setattr(take, "state", lambda: {"backups": rows})
     monkeypatch.setattr(integrity, "check", Mock())
     monkeypatch.setattr(integrity, "missing", lambda _: None)
-    monkeypatch.setattr(retention, "full", lambda: False)
-    monkeypatch.setattr(retention, "expire", lambda: shutil.rmtree(backups / OLD))
+    monkeypatch.setattr(
+        retention, "expire", lambda: shutil.rmtree(backups / OLD, ignore_errors=True)
+    )
     monkeypatch.setattr(retention, "forget", lambda label: shutil.rmtree(backups / label))
 
-    def run(outcomes):
+    def run(outcomes, *, full=False):
         attempts = enumerate(outcomes, 1)
+        monkeypatch.setattr(retention, "full", lambda: full and (backups / OLD).exists())
 
         def attempt(*_):
             number, outcome = next(attempts)
+            if retention.full():
+                raise take.AttemptError("No space left on device")
             if outcome == FAILS:
                 raise take.AttemptError("le nœud ne répond pas")
             needs = [rows[-1]["label"]] if outcome == DEPENDENT else []
@@ -75,3 +80,8 @@ def test_backup_that_fails_deletes_no_earlier_one(remaining, outcomes, left, rea
 )
 def test_backup_with_damaged_pages_goes_only_once_another_replaces_it(remaining, outcomes, left):
     assert remaining(outcomes) == (left, "")
+
+
+def test_full_disk_is_freed_of_its_expired_backup_before_the_first_attempt(remaining):
+    """Otherwise no backup could succeed, and so none would ever expire."""
+    assert remaining([SOUND, SOUND, SOUND], full=True) == ({"1"}, "")

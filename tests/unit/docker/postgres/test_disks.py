@@ -1,7 +1,9 @@
 """Test copies between disks and the dedicated WAL disk (docker/postgres/disks.py)."""
 
 import errno
+import io
 import itertools
+import json
 import os
 import shutil
 import subprocess
@@ -9,6 +11,8 @@ from pathlib import Path
 
 import pytest
 from postgres import disks
+
+from tests.unit.fake_engines import read, write
 
 
 @pytest.fixture
@@ -176,3 +180,30 @@ def test_wal_stays_on_its_disk_when_its_copy_back_is_wrong(data, wal):
 
     assert [path.name for path in (data / "pgdata").iterdir()] == ["pg_wal"]
     assert (data / "pgdata/pg_wal/segment").read_text() == "commits"
+
+
+@pytest.mark.parametrize(
+    ("order", "names", "gone"),
+    [
+        ("remove", ["base", "base/1", "link", "missing", "table"], {"base/1", "base/2", "table"}),
+        ("remove", [], set()),
+        ("digest", ["table"], set()),
+        ("list", ["table"], set()),
+    ],
+)
+def test_transfer_removes_only_what_it_is_told_to_and_follows_no_link(
+    tmp_path, monkeypatch, capsys, order, names, gone
+):
+    top, elsewhere = tmp_path / "copy", tmp_path / "elsewhere"
+    files = dict.fromkeys(("base/1", "base/2", "base2/1", "table", "table.1"), "rows")
+    write(top, files)
+    write(elsewhere, {"segment": "commits"})
+    (top / "link").symlink_to(elsewhere)
+    monkeypatch.setattr("sys.stdin", io.StringIO(json.dumps(names)))
+
+    disks.main(order, top, top)
+
+    assert json.loads(capsys.readouterr().out)["error"] == ""
+    assert read(top).keys() == files.keys() - gone
+    assert (top / "link").is_symlink() is ("link" not in names)
+    assert read(elsewhere) == {"segment": "commits"}

@@ -87,7 +87,7 @@ def run(
     start = time.monotonic()
     takeover = require_takeover(cluster.home)
     _require_reachable(cluster)
-    recreated = takeover.recreated or quorum.is_sole_member(
+    recreated = takeover.recreated or quorum.has_own_quorum(
         cluster, assessment.remote_etcd_members(cluster.topology)[0]
     )
     if recreated:

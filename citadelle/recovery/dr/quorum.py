@@ -124,15 +124,30 @@ def recreate(cluster: Cluster, node: str, taken: int, margin: int) -> MemberStat
 
 
 def is_sole_member(cluster: Cluster, node: str) -> bool:
-    """Tell whether the node is the leader and the only member of its quorum."""
+    """Tell whether the node is known to be the leader and the only member of its quorum."""
+    try:
+        return has_own_quorum(cluster, node)
+    except CitadelleError:
+        return False
+
+
+def has_own_quorum(cluster: Cluster, node: str) -> bool:
+    """Tell whether the node leads a quorum of which it is the only member.
+
+    Raises:
+        CitadelleError: if it is a leader, and its members cannot be read.
+    """
     client = Etcd(cluster, (node,))
     if not client.member(node).leader:
         return False
     try:
         client.login("root", cluster.settings.etcd_root_password.reveal())
         names = [member["name"] for member in client.call("/cluster/member/list", {})["members"]]
-    except CitadelleError:
-        return False
+    except CitadelleError as error:
+        raise CitadelleError(
+            f"{node} ne dit pas s'il a son propre quorum, et aucune donnée n'a été remplacée : "
+            f"{error}\nVérifiez ETCD_ROOT_PASSWORD dans .env, puis relancez la même commande."
+        ) from None
     return names == [node]
 
 

@@ -135,7 +135,7 @@ def _prepare(cluster: Cluster, steps: Steps) -> None:
     bootstrap.prepare(cluster, steps)
     if operations.Kind.TAKEOVER in doubts and len(cluster.etcd) > 1:
         for member in assessment.remote_etcd_members(cluster.topology):
-            if quorum.is_sole_member(cluster, member):
+            if quorum.has_own_quorum(cluster, member):
                 raise CitadelleError(
                     f"{member} a encore son propre quorum, et aucune donnée n'a été remplacée : "
                     "lancez « invoke dr.promote », puis « invoke dr.failback »."

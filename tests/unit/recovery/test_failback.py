@@ -26,7 +26,7 @@ def fail_back(monkeypatch, home, restarting):
     monkeypatch.setattr(containers, "health", lambda _cluster: seen)
     monkeypatch.setattr(restart_stopped, "HEALTHY_SECONDS", 0)
     for module, name in (
-        (quorum, "is_sole_member"),
+        (quorum, "has_own_quorum"),
         (fence, "lift"),
         (readiness, "wait_settled"),
         (dynamic_config, "resume_strict"),

@@ -277,7 +277,7 @@ def refresh_state(copies: list[str]) -> State | None:
     if not _is_recent(stored(CHECKED).get("date", 0), time.time()):
         integrity.check()
     known = state()
-    ages = retention.ages(known["backups"])
+    ages = retention.ages(known)
     for backup in known["backups"]:
         backup["age"] = ages[backup["label"]]
     retention.record_earlier_expiry(known)

@@ -97,10 +97,10 @@ class History:
     def run_for(self, hours):
         """Let the keeper and the copy count this time, which leaves the dates as they are."""
         self.python(f"""
-            backups = contents.state()["backups"]
+            known = contents.state()
             copy = target.Target("sftp", target.own_folder(), "backups")
             for _ in range({hours} + 1):
-                retention.ages(backups)
+                retention.ages(known)
                 copy.purge_deleted(keep_days=1)
                 uptime += {HOUR}
         """)
@@ -161,7 +161,7 @@ class History:
         self.python(f"""
             integrity.check()
             take.attempt({kind!r}, [], lambda **_: None)
-            retention.ages(contents.state()["backups"])
+            retention.ages(contents.state())
         """)
 
     def backup(self, kind):

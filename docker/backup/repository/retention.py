@@ -27,21 +27,25 @@ def sound(backup: BackupRow) -> bool:
     return not (backup["damage"] or backup["error"] or backup["abandoned"])
 
 
-def ages(backups: Sequence[BackupRow]) -> dict[str, float]:
-    """Return the counted age of each backup, by label. keeper.py keeps the count going."""
-    dates = {backup["label"]: backup["stop"] for backup in backups}
-    return clocks.ages(stanzas.backups(stanzas.FIRST) / "ages.json", dates)
+def _dates(known: State) -> dict[str, float]:
+    """Return the end of each backup by label, and of each stanza that no key opens by name."""
+    return {backup["label"]: backup["stop"] for backup in known["backups"]} | known["locked"]
 
 
-def _older_than_retention(backups: Sequence[BackupRow]) -> set[str]:
-    """Return the labels of the backups that ended more than BACKUP_KEEP ago."""
+def ages(known: State) -> dict[str, float]:
+    """Return the counted age of those backups and stanzas. keeper.py keeps the count going."""
+    return clocks.ages(stanzas.backups(stanzas.FIRST) / "ages.json", _dates(known))
+
+
+def _older_than_retention(known: State) -> set[str]:
+    """Return those that ended more than BACKUP_KEEP ago."""
     settings = configparser.ConfigParser(interpolation=None)
     settings.read(stanzas.CONFIGURATION)
     seconds = settings.getint("global", "repo1-retention-full") * DAY_SECONDS
-    counted = ages(backups)
+    counted = ages(known)
     since = time.time() - seconds
-    dated_before = (backup["label"] for backup in backups if backup["stop"] < since)
-    return {label for label in dated_before if counted[label] >= seconds}
+    dated_before = (name for name, date in _dates(known).items() if date < since)
+    return {name for name in dated_before if counted[name] >= seconds}
 
 
 def _covers(backups: Sequence[BackupRow], old_labels: Collection[str]) -> bool:
@@ -73,13 +77,13 @@ def full() -> bool:
 def expire() -> None:
     """Delete what is beyond BACKUP_KEEP; the caller holds the write lock."""
     known = state()
-    old_labels = _older_than_retention(known["backups"])
+    old_labels = _older_than_retention(known)
     count = expired(known["backups"], old_labels)
     old, kept = known["backups"][:count], known["backups"][count:]
     if full():
         _free_space(known["backups"], old)
     if old:
-        for name in _unneeded(known, kept):
+        for name in _unneeded(known, kept, old_labels):
             _mark_expired(name)
     for name in stanzas.expired():
         _erase(name)
@@ -103,7 +107,7 @@ def record_earlier_expiry(known: State) -> None:
     if full() or expiry.read().label:
         return
     backups = known["backups"]
-    if _covers(backups, _older_than_retention(backups)):
+    if _covers(backups, _older_than_retention(known)):
         _record(known, backups)
 
 
@@ -147,14 +151,14 @@ def _mark_expired(name: str) -> None:
     marker.touch()
 
 
-def _unneeded(known: State, kept: Sequence[BackupRow]) -> set[str]:
+def _unneeded(known: State, kept: Sequence[BackupRow], old_labels: Collection[str]) -> set[str]:
     """Return the stanzas that hold nothing from the oldest kept backup on."""
     # A stanza after that backup's holds its WAL, even without a backup of its own.
     first_needed = min([known["stanza"], *(backup["stanza"] for backup in kept)])
     unneeded = {name for name in known["stanzas"] if name < first_needed}
     # Of a stanza that no key opens, only the arrival of its last segment is known, if it has one.
     for name, last_arrival in known["locked"].items():
-        if last_arrival and last_arrival < min(kept[0]["start"], kept[0]["taken"]):
+        if name in old_labels and 0 < last_arrival < min(kept[0]["start"], kept[0]["taken"]):
             unneeded.add(name)
     unneeded.discard(known["stanza"])
     return unneeded

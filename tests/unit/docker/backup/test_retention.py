@@ -171,6 +171,24 @@ def test_stanza_that_no_key_opens_is_erased_only_once_its_wal_is_of_no_use(
     assert locked & files() == (set() if erased else locked)
 
 
+def test_stanza_that_no_key_opens_is_not_erased_for_its_date_alone(repository, monkeypatch):
+    """Its last segment arrived yesterday, while the repository's clock was a year behind."""
+    locked = add_stanza(SECOND)
+    add_stanza(THIRD)
+    repository.add_backup(20)
+    repository.add_backup(10)
+    repository.state |= {"stanza": THIRD, "stanzas": {"main": 0, THIRD: 0}}
+    repository.state["locked"] = {SECOND: time.time() - 366 * DAY}
+    monkeypatch.setattr(
+        clocks, "ages", lambda _, dates: dict.fromkeys(dates, 99 * DAY) | {SECOND: DAY}
+    )
+
+    retention.expire()
+
+    assert locked <= files()
+    retention.run_expire.assert_called_once()
+
+
 def test_erasure_of_a_stanza_ends_at_the_next_expiry_and_spares_the_state(repository, monkeypatch):
     """The first stanza's folder also holds the files from which the copies take their name."""
     old = repository.add_backup(20)

@@ -166,12 +166,12 @@ class Patroni:
             return {}
         return status
 
-    def damaged(self, node: str) -> bool:
-        """Tell whether a node reports a page checksum failure."""
+    def damaged(self, node: str) -> bool | None:
+        """Tell whether a node reports a page checksum failure; None if it does not answer."""
         try:
             metrics = self.request(node, "GET", "/metrics").text
         except httpx.HTTPError:
-            return False
+            return None
         return bool(re.search(r"^citadelle_checksum_failures [1-9]", metrics, re.M))
 
     def leader(self) -> str | None:

@@ -58,7 +58,7 @@ def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
 
 
 def measured_warnings(cluster: Cluster, running: Collection[str]) -> list[str]:
-    """Return the nearly full disks of the repository and of etcd, if the monitoring answers."""
+    """Return the nearly full disks of the repository and of etcd, if the monitoring runs."""
     topology = cluster.topology
     monitor = next((node for node in topology.watch if node in running), None)
     if not monitor:
@@ -66,7 +66,10 @@ def measured_warnings(cluster: Cluster, running: Collection[str]) -> list[str]:
     try:
         rows = Prometheus(cluster, node=monitor).query(NEARLY_FULL)
     except CitadelleError:  # `status` must answer without it
-        return []
+        return [
+            f"la place libre d'etcd et du dépôt n'a pas pu être vérifiée : {monitor} ne donne pas "
+            "ses mesures (« invoke doctor »)"
+        ]
     # A node also measures the dedicated disks of the etcd members of its machine.
     owners = {
         node_of(row["mountpoint"]) if row["mountpoint"].startswith(GAUGES) else row["instance"]

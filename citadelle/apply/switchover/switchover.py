@@ -155,9 +155,8 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
         view, members, chosen = candidate.poll_members(cluster, leader, target)
 
     problems = candidate.cluster_problems(view) + etcd.alarms(cluster)
-    if chosen in cluster.pg and (
-        patroni.damaged(chosen) or chosen in pgbackrest.damaged_nodes(topology)
-    ):
+    damaged = patroni.damaged(chosen) if chosen in cluster.pg else False
+    if damaged or chosen in pgbackrest.damaged_nodes(topology):
         problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
     problems += candidate.target_problems(topology, members, leader, chosen)
     if misrouted := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
@@ -168,6 +167,8 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
         pause.pausable_databases(topology, consoles)  # this raises if a pooler cannot be paused
     if problems:
         raise _refused(problems)
+    if damaged is None:
+        warn(f"L'absence de pages abîmées sur {chosen} n'a pas pu être vérifiée.")
 
     slots.await_copies(topology, leader, chosen)
     return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))

@@ -215,6 +215,20 @@ def test_closed_route_changes_nothing(cluster: Cluster) -> None:
     assert cluster.scene.events == []
 
 
+def test_unread_checksum_failures_draw_a_warning(cluster, monkeypatch, capsys):
+    answer = cluster.request
+
+    def without_metrics(node, method, path, **options):
+        if path == "/metrics":
+            raise httpx.ReadTimeout("timed out")
+        return answer(node, method, path, **options)
+
+    monkeypatch.setattr(cluster, "request", without_metrics)
+
+    assert run(cluster).plan.target == NEW
+    assert f"pages abîmées sur {NEW} n'a pas pu être vérifiée" in capsys.readouterr().out
+
+
 def test_no_primary_changes_nothing(cluster: Cluster) -> None:
     """A failover may be in progress."""
     cluster.primary = ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from subprocess import CompletedProcess
 
 import pytest
@@ -43,7 +44,7 @@ def taken_port(cluster: Cluster) -> Iterator[int]:
 def test_port_taken_names_port_and_process(cluster: Cluster, taken_port: int) -> None:
     message = refused(invoke(cluster.home, "up"))
     assert str(taken_port) in message
-    assert "python" in message
+    assert Path("/proc/self/comm").read_text().strip() in message
     assert objects(cluster) == []
 
 

@@ -26,6 +26,7 @@ PROTECTED_PREFIXES = (
     "backup",
     "drill",
     "copies",
+    "silences",
     "copie",
     "bascule",
     "depart",

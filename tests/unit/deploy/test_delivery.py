@@ -8,6 +8,7 @@ import tarfile
 
 import pytest
 
+from citadelle.clients.oneoff import prune_guard
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.certificate_specs import TRUSTED
@@ -127,3 +128,9 @@ def test_selinux_label_is_not_delivered() -> None:
     copies = re.findall(r"\bcp((?: -\S+)*)", delivery.SCRIPT)
 
     assert copies == [" -dR --preserve=mode,ownership,timestamps"]
+
+
+def test_only_volumes_that_up_fills_again_are_left_to_a_prune() -> None:
+    kinds = {name.partition("-")[0] for name in delivery.volumes(factory.CLUSTER.topology)}
+
+    assert kinds - set(prune_guard.PROTECTED_PREFIXES) == {"conf"}

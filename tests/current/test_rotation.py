@@ -89,7 +89,7 @@ def test_every_password_is_new(arena: Cluster, rotated: Rotated) -> None:
     after = Cluster.load(arena.home).settings.secrets()
 
     assert {n for n in rotation.PASSWORDS if after[n] == rotated.secrets[n]} == set()
-    assert not rotation._patroni_accepts_password(Patroni(arena), arena.pg[0])  # the old password
+    assert not Patroni(arena).accepts_password(arena.pg[0])  # the old password
     with pytest.raises(EtcdError):
         Etcd(arena).login("root", rotated.secrets["ETCD_ROOT_PASSWORD"].reveal())
 

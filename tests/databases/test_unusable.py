@@ -11,8 +11,9 @@ from citadelle.audit.controls import roles
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
-from citadelle.databases import collations, drift, every_database, extensions, state
+from citadelle.databases import collations, every_database, extensions, state
 from citadelle.databases.drift import changes
+from citadelle.databases.drift.live import Live
 from citadelle.lab import restore_drill
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.observe import rights
@@ -112,7 +113,7 @@ def test_unread_database_does_not_hide_the_missing_audit_trigger_of_another(serv
         applied={(state.DATABASE, name): {"trace": ["t"]} for name in (BASE, "z")},
     )
 
-    catalog, [unknown] = changes._with_triggers(server, "pg1", drift.Live({}, {}, (), ()), found)
+    catalog, [unknown] = changes._with_triggers(server, "pg1", Live({}, {}, (), ()), found)
 
     assert "z" not in {fact.place for fact in catalog.facts}
     assert (unknown.name, unknown.found) == (BASE, "inconnu (no)")

@@ -47,7 +47,8 @@ def _execute(
     container: str, argv: Sequence[str], stdin: bytes | None, seconds: float, user: str
 ) -> tuple[int, bytes, bytes]:
     machine, deadline = hosts.where(container), time.monotonic() + seconds
-    streams = {"AttachStdin": stdin is not None, "AttachStdout": True, "AttachStderr": True}
+    # Docker can lose the end of an empty input, and the program then waits for ever.
+    streams = {"AttachStdin": bool(stdin), "AttachStdout": True, "AttachStderr": True}
     asked = {"Cmd": argv, "User": user, **streams}
     created = api.call(machine, f"/containers/{quote(container)}/exec", asked, seconds)
     path = f"/exec/{created['Id']}"
@@ -67,7 +68,7 @@ def _chunks(
     link: socket.socket, path: str, stdin: bytes | None, deadline: float
 ) -> Iterator[tuple[int, bytes]]:
     with api.send(link, f"{path}/start", {}, Connection="Upgrade", Upgrade="tcp") as response:
-        if stdin is not None:
+        if stdin:
             threading.Thread(target=_feed, args=(link.dup(), stdin), daemon=True).start()
         while len(header := response.fp.read(HEADER.size)) == HEADER.size:
             stream, size = HEADER.unpack(header)

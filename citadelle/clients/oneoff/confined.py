@@ -121,7 +121,7 @@ class Confined:
         show_stderr: bool = False,
     ) -> str:
         """Run a program and return its output. With ``show_stderr``, the operator sees stderr."""
-        argv = (*cli.options(interactive=stdin is not None), *self._argv(program, arguments))
+        argv = (*cli.options(interactive=bool(stdin)), *self._argv(program, arguments))
         return cli.docker(
             "run", "--rm", *argv, stdin=stdin, seconds=seconds, show_stderr=show_stderr
         )

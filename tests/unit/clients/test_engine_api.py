@@ -65,9 +65,17 @@ def test_output_excludes_standard_error(api):
     assert (asked["Cmd"], asked["User"], asked["AttachStdin"]) == (["echo", "a b"], "902", False)
 
 
-@pytest.mark.parametrize("size", [0, 2**21])
+def test_empty_input_is_not_attached(api):
+    """Docker can lose its end, which left psql waiting until the time-out."""
+    api.answers["/exec/1/start"] = lambda _: b""
+
+    assert engine.execute("pg1", "cat", stdin=b"") == ""
+    assert not json.loads(api.bodies["/containers/pg1/exec"])["AttachStdin"]
+
+
+@pytest.mark.parametrize("size", [1, 2**21])
 def test_input_is_read_to_its_end(api, size):
-    """The input is either empty or larger than a socket's buffer."""
+    """The input is either one byte or larger than a socket's buffer."""
     api.answers["/exec/1/start"] = lambda entry: frame(entry.read())
 
     assert engine.execute("pg1", "cat", stdin=b"x" * size) == "x" * size

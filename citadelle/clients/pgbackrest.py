@@ -79,17 +79,20 @@ def record_drill(
     engine.execute(jobs_container(topology), *KEEPER, *words, seconds=PROBE_SECONDS)
 
 
-def damaged_nodes(topology: Topology, seconds: float = PROBE_SECONDS) -> list[str]:
-    """Return the nodes on which a backup has read a damaged page, if the repository answers."""
-    try:
-        return [*state(topology, seconds).get("damaged_nodes", ())] if topology.backup else []
-    except CitadelleError:
+def damaged_nodes(topology: Topology, seconds: float = PROBE_SECONDS) -> list[str] | None:
+    """Return the nodes on which a backup has read a damaged page; None without an answer."""
+    if not topology.backup:
         return []
+    try:
+        return list(state(topology, seconds).get("damaged_nodes", ()))
+    except CitadelleError:
+        return None
 
 
 def record_rebuild(topology: Topology, node: str) -> None:
     """Record that a damaged node was rebuilt, so that backups may read from it again."""
-    if node in damaged_nodes(topology, READ_SECONDS):
+    damaged = damaged_nodes(topology, READ_SECONDS)
+    if damaged and node in damaged:
         engine.execute(jobs_container(topology), *KEEPER, "rebuilt", node, seconds=PROBE_SECONDS)
 
 

@@ -155,8 +155,8 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
         view, members, chosen = candidate.poll_members(cluster, leader, target)
 
     problems = candidate.cluster_problems(view) + etcd.alarms(cluster)
-    damaged = patroni.damaged(chosen) if chosen in cluster.pg else False
-    if damaged or chosen in pgbackrest.damaged_nodes(topology):
+    damaged = _has_damaged_pages(cluster, patroni, chosen)
+    if damaged:
         problems.append(f"{chosen} a des pages abîmées (« invoke node.rebuild {chosen} » d'abord)")
     problems += candidate.target_problems(topology, members, leader, chosen)
     if misrouted := haproxy.writes_elsewhere(Routing(cluster).routes(), leader):
@@ -172,6 +172,21 @@ def prepare(cluster: Cluster, target: str = "", *, end_readers: bool = False) ->
 
     slots.await_copies(topology, leader, chosen)
     return SwitchoverPlan(leader, chosen, int(members[leader]["timeline"]))
+
+
+def _has_damaged_pages(cluster: Cluster, patroni: Patroni, node: str) -> bool | None:
+    """Tell whether PostgreSQL or a backup has read a damaged page there; None if unknown."""
+    if node not in cluster.pg:
+        return False
+    seen_by_postgresql = patroni.damaged(node)
+    if seen_by_postgresql:
+        return True
+    seen_by_backups = pgbackrest.damaged_nodes(cluster.topology)
+    if seen_by_backups is None:
+        return None
+    if node in seen_by_backups:
+        return True
+    return seen_by_postgresql
 
 
 def _await_returning_standby(cluster: Cluster, patroni: Patroni, leader: str) -> None:

@@ -229,6 +229,13 @@ def test_unread_checksum_failures_draw_a_warning(cluster, monkeypatch, capsys):
     assert f"pages abîmées sur {NEW} n'a pas pu être vérifiée" in capsys.readouterr().out
 
 
+def test_a_silent_repository_draws_a_warning(cluster, monkeypatch, capsys):
+    monkeypatch.setattr(switchover.pgbackrest, "damaged_nodes", lambda _: None)
+
+    assert run(cluster).plan.target == NEW
+    assert f"pages abîmées sur {NEW} n'a pas pu être vérifiée" in capsys.readouterr().out
+
+
 def test_no_primary_changes_nothing(cluster: Cluster) -> None:
     """A failover may be in progress."""
     cluster.primary = ""

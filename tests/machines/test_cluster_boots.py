@@ -54,7 +54,7 @@ def test_drained_machine_stays_out(lab, cluster):
     assert "site distant" in invoke(cluster, "machines.drain", "srv1", "--plan")
     invoke(cluster, "machines.drain", "srv1")
     assert synchronous(cluster) == ["pg3"]
-    assert "pg1" in alerts._amtool(cluster, "silence", "query")
+    assert "pg1" in alerts._amtool(cluster, cluster.topology.watch, "silence", "query")
 
     lab.hosts["srv1"].reboot()
     lab.hosts["srv2"].sh(f"docker stop {cluster.name}-pg2-log")

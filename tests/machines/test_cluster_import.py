@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import pytest
 
 from citadelle.clients import connect
@@ -9,11 +11,22 @@ from citadelle.databases.imports import Import
 from citadelle.model.cluster import Cluster
 from tests.current._former import DATABASE, PASSWORD, PORT, running
 from tests.machines._cluster import ensure_primary, invoke
+from tests.machines._laboratory import Laboratory
 from tests.operator import change_env
 
 pytestmark = pytest.mark.slow
 
 
+@pytest.fixture
+def open_source_port(lab: Laboratory, cluster: Cluster) -> Iterator[None]:
+    """Open the source server's port in the firewall of its machine, as docs/migration.md says."""
+    host = lab.hosts[Cluster.load(cluster.home).topology.machine("former").name]
+    host.sh(f"firewall-cmd --add-port={PORT}/tcp")
+    yield
+    host.sh(f"firewall-cmd --remove-port={PORT}/tcp")
+
+
+@pytest.mark.usefixtures("open_source_port")
 def test_import_continues_after_a_switchover_to_another_machine(cluster: Cluster) -> None:
     cluster = Cluster.load(cluster.home)  # an earlier test may have replaced a machine
     ensure_primary(cluster, "pg1")

@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Sequence
 
 from citadelle.apply import applied, bootstrap, readiness
-from citadelle.apply.nodes import election, etcd_member, gateway_names
+from citadelle.apply.nodes import admission, election, etcd_member
 from citadelle.backup import backups
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -95,7 +95,9 @@ def add(cluster: Cluster, new: Sequence[str], steps: Steps) -> None:
             bootstrap.start_only(cluster, [name for name in own if name.endswith("-log")])
     _start_copies(cluster, steps, by_kind["pg"])
     if by_kind["haproxy"]:
-        gateway_names.admit(cluster.topology, cluster.topology.present(before.pg))
+        admission.admit_balancers(cluster.topology, cluster.topology.present(before.pg))
+    if by_kind["pgbouncer"]:
+        admission.admit_poolers(cluster.topology, cluster.topology.present(before.haproxy))
     for node in (n for kind in KINDS[2:] for n in by_kind[kind]):
         with steps.step(f"{node} : démarrage"):
             bootstrap.start_only(cluster, cluster.topology.services(node))

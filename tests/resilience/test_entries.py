@@ -115,6 +115,8 @@ def test_status_reports_a_pooler_whose_certificate_has_expired(scene):
     finally:
         install(valid)
     scene.task("status")
+    # The plan has no record of the reloads above, and `db.add` refuses while one is pending.
+    scene.task("up")
 
 
 def test_new_primary_knows_its_dead_rows(scene):

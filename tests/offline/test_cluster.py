@@ -248,4 +248,6 @@ def test_destroy_keeps_the_images_of_the_bundle(machine: Machine, running: str) 
     assert done.returncode == 0, done.stdout
     # Dangling images are ignored, because test_refreshed_image leaves one.
     left = images(machine, "--filter=dangling=false")
+    # `verify` keeps the images of its own cluster for its next run.
+    left = {name for name in left if not name.startswith("verify-")}
     assert left == {f"citadelle-airgap/{stage}" for stage in (*STAGES, "base")}

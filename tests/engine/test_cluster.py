@@ -16,7 +16,7 @@ from tests.probes import audit
 # This script commits a row, kills the primary's pod, and reads the row back through the pooler.
 FAILOVER = """
 import psycopg
-from citadelle.base.progress import wait_until
+from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import home
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni

@@ -1,14 +1,10 @@
 """Test the upgrade from 1.5.0: connection strings, monitoring, absent nodes and masks."""
 
-import configparser
 import json
-import shutil
 import subprocess
 import time
 from types import SimpleNamespace
-from urllib.parse import quote
 
-import psycopg
 import pytest
 
 from citadelle.base.waiting import wait_until
@@ -16,6 +12,7 @@ from citadelle.base.workspace import ROOT, version
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
+from tests.compat import _strings
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._dumps import loaded_rows, masked_dump
 from tests.jobs import ELSEWHERE, Jobs
@@ -73,28 +70,6 @@ def restrict_without_the_primary(release, jobs):
     return status["last_failover"]
 
 
-def connection_strings(release, folder):
-    """Return what an application was given: its URLs, and copies of the files that they need."""
-    server = release.home.pki / "server"
-    shutil.copy(server / "ca.crt", folder)
-    services = (server / "pg_service.conf").read_text()
-    (folder / "pg_service.conf").write_text(services.replace(str(server), str(folder)))
-    addresses = json.loads(release.invoke("db.show", "DPI-Prod", "--json"))["addresses"]
-    urls = {
-        (entry, form): forms[form].replace(quote(str(server)), quote(str(folder)))
-        for entry, forms in addresses.items()
-        for form in ("url", "one_host")
-    }
-    return SimpleNamespace(urls=urls, services=folder / "pg_service.conf")
-
-
-def read_through(conninfo, password, query):
-    """Return whether a connection leads to a replica, and the answer to a query."""
-    with psycopg.connect(conninfo, password=password.reveal()) as connection:
-        [(is_replica,)] = connection.execute("SELECT pg_is_in_recovery()").fetchall()
-        return is_replica, connection.execute(query).fetchone()
-
-
 @pytest.fixture(scope="module")
 def described(described):
     described.home.databases.write_text(FILE)
@@ -119,7 +94,8 @@ def before(old, new, reader, tmp_path_factory):
     found.failover = restrict_without_the_primary(old, found.jobs)
     found.groups = found.jobs.values(REFUSAL_GROUPS)
     found.secrets = secrets(home)
-    found.strings = connection_strings(old, tmp_path_factory.mktemp("application"))
+    application = tmp_path_factory.mktemp("application")
+    found.strings = _strings.given(old, application, forms=("url", "one_host"))
     found.last_scrape = time.time()
     found.said = new.invoke("certs", "up")
     return found
@@ -180,22 +156,11 @@ def test_single_monitoring_node_keeps_its_history_and_reads_every_source(new, be
 
 
 @pytest.mark.parametrize("tasks", [(), ("switchover",)], ids=["upgraded", "switched"])
-def test_former_connection_strings_still_work(new, before, monkeypatch, tasks):
+def test_former_connection_strings_still_work(new, before, tasks):
     if tasks:
         new.invoke(*tasks)
-    assert len(before.strings.urls) >= 8
-    for (entry, form), url in before.strings.urls.items():
-        answer = read_through(url, before.owner["app_password"], READ_PEOPLE)
-        assert answer == (entry.endswith("ro"), before.people), (entry, form)
-
-    monkeypatch.setenv("PGSERVICEFILE", str(before.strings.services))
-    services = configparser.ConfigParser()
-    services.read(before.strings.services)
-    password = Cluster.load(new.home).settings.app_password
-    assert len(services.sections()) >= 4
-    for name in services.sections():
-        answer = read_through(f"service={name}", password, READ)
-        assert answer == (name.endswith("-lecture"), before.rows), name
+    _strings.assert_urls_read(before.strings, before.owner, READ_PEOPLE, before.people)
+    _strings.assert_services_read(before.strings, new.home, READ, before.rows)
 
 
 def test_backup_from_before_the_failover_still_restores(new, before):

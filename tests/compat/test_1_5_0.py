@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle.base.waiting import wait_until
-from citadelle.base.workspace import ROOT, version
+from citadelle.base.workspace import version
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
@@ -18,8 +18,7 @@ from tests.compat._dumps import loaded_rows, masked_dump
 from tests.jobs import ELSEWHERE, Jobs
 from tests.operator import change_env
 
-RELEASE, VERSION = "17ec02d1", "1.5.0"
-NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
+RELEASE = "17ec02d1"
 FILE = """
 databases:
   DPI-Prod: {owner: dpi}
@@ -101,16 +100,6 @@ def before(old, new, reader, tmp_path_factory):
     return found
 
 
-def test_changed_product_has_a_new_version():
-    """Only version numbers are compared before a cluster is changed."""
-    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
-    changed = subprocess.check_output(
-        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
-    )
-
-    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
-
-
 def test_no_outage_and_nothing_left(new, before):
     plan = json.loads(new.invoke("plan", "--json"))
 
@@ -185,7 +174,6 @@ def test_mask_still_names_its_table_of_persons(new, before, reader):
     assert loaded_rows(new, reader, dump, "sejours", READ_STAYS) == (before.people[0], "100")
 
 
-@pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
     """It refuses even with --force."""
     assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)

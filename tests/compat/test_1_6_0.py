@@ -1,6 +1,7 @@
 """Test the upgrade from 1.6.0: two monitoring nodes, a silence, backups' ages, libpq's URIs."""
 
 import json
+import subprocess
 import time
 from types import SimpleNamespace
 
@@ -8,7 +9,7 @@ import pytest
 import yaml
 
 from citadelle.base.waiting import wait_until
-from citadelle.base.workspace import version
+from citadelle.base.workspace import ROOT, version
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.prometheus import Prometheus
 from citadelle.lab import sandbox
@@ -19,7 +20,8 @@ from tests.compat import _strings
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.operator import change_env
 
-RELEASE, VERSION = "ee969ad7", "1.6.0"
+RELEASE, VERSION = "91f51f08", "1.6.0"
+NOT_PRODUCT = ("tests", "docs", ".ci", ".github", "*.md")
 FILE = """
 databases:
   DPI-Prod: {owner: dpi}
@@ -78,6 +80,16 @@ def before(old, new, tmp_path_factory):
     found.last_scrape = time.time()
     found.said = new.invoke("certs", "up")
     return found
+
+
+def test_changed_product_has_a_new_version():
+    """Only version numbers are compared before a cluster is changed."""
+    paths = [f":(exclude){path}" for path in NOT_PRODUCT]
+    changed = subprocess.check_output(
+        ["git", "diff", "--name-only", RELEASE, "--", *paths], cwd=ROOT
+    )
+
+    assert version() != VERSION or changed.split() == [], "raise the version in pyproject.toml"
 
 
 def test_no_outage_and_nothing_left(new, before):

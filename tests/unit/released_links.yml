@@ -1,4 +1,4 @@
-# What the messages, alerts, comments and READMEs of releases 1.0.0 to 1.5.0 name in docs/.
+# What the messages, alerts, comments and READMEs of releases 1.0.0 to 1.6.0 name in docs/.
 links:
   - adresse-unique.md
   - airgap.md
@@ -28,7 +28,9 @@ links:
   - alertes.md#failoverimprevu
   - alertes.md#fichiersperdus
   - alertes.md#horlogefausse
+  - alertes.md#importbloque
   - alertes.md#memoireepuisee
+  - alertes.md#mesuresabsentes
   - alertes.md#multixactsages
   - alertes.md#noeudmuet
   - alertes.md#pagesabimees
@@ -64,8 +66,11 @@ links:
   - connexion.md
   - connexion.md#vieux-clients-en-tls-12
   - decisions.md
+  - declarations.md
+  - declarations.md#pools
   - delais.md
   - depannage.md
+  - depot.md
   - deux-centres.md
   - diagnostic.md
   - differences.md
@@ -73,12 +78,16 @@ links:
   - disques.md
   - ecarts.md
   - env.md
+  - environnement.md
+  - exigences.md
   - exploitation.md
   - exploitation.md#ajouter-ou-retirer-un-nœud
   - exploitation.md#vérifier-un-cluster-en-service
   - fencer.md
   - flux.md
   - flux.md#noms-dns
+  - import.md
+  - import.md#migrer-plus-de-trois-bases
   - index.md
   - index.md#conception-mesures-et-audit
   - index.md#guide-de-lexploitant
@@ -87,6 +96,7 @@ links:
   - installation.md#le-moteur
   - installation.md#versions-de-docker
   - machines.md
+  - machines.md#6-renouveler-les-certificats
   - machines.md#perte-dune-machine
   - masque.md
   - masque.md#les-plannings
@@ -95,8 +105,12 @@ links:
   - mises-a-jour.md
   - mises-a-jour.md#corrections-de-debian
   - mises-a-jour.md#mettre-à-niveau-citadelle
+  - moniteur.md
   - pannes.md
   - pannes.md#mesuré
+  - pannes.md#vu-des-applications
+  - paquets.md
+  - paquets.md#prendre-les-paquets-de-pgdg
   - parametres.md
   - parametres.md#ce-que-pgbouncer-garde-dun-client
   - parametres.md#réseau
@@ -111,6 +125,7 @@ links:
   - pooler.md#mode-session
   - pooler.md#sans-mode-transaction
   - recette.md
+  - remplacement.md
   - reparation.md
   - restauration-base.md
   - restauration.md
@@ -134,6 +149,7 @@ links:
 # Sections named in words, which the reader searches for in the page.
 titles:
   - [airgap.md, Machines RHEL]
+  - [depot.md, Réparer le dépôt]
   - [exploitation.md, Changer un mot de passe]
   - [mises-a-jour.md, Changer de version d'etcd]
   - [mises-a-jour.md, Une copie datée de Debian testing]

@@ -32,14 +32,30 @@ import json
 from backup.repository import contents, retention
 print(json.dumps(retention.ages(contents.state())))
 """
+READ_UNSEEN = """
+from backup import keeper
+from backup.repository import contents
+last = contents.state()["backups"][-1]
+metric = 'citadelle_backup_last_timestamp_seconds{{type="{type}"}} {stop}'.format_map(last)
+if metric not in keeper.MEASURES.read_text().splitlines():
+    print(last["label"])
+"""
 
 pytestmark = pytest.mark.disruptive
 
 
-def counted_ages(home):
-    """Return for how long the repository has kept each backup, in seconds, by label."""
+def run_in_repository(home, program):
     jobs = pgbackrest.jobs_container(Cluster.load(home).topology)
-    return json.loads(engine.execute(jobs, "/usr/bin/python3", "-c", READ_AGES))
+    return engine.execute(jobs, "/usr/bin/python3", "-c", program).strip()
+
+
+def counted_ages(home):
+    """Return for how long the repository has kept each backup, in seconds, by label.
+
+    The keeper starts the count again when it sees the first backups, up to one tick after them.
+    """
+    wait_until(lambda: run_in_repository(home, READ_UNSEEN) or None, "Sauvegarde comptée", 60)
+    return json.loads(run_in_repository(home, READ_AGES))
 
 
 def silences(home, node):

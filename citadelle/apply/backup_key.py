@@ -124,7 +124,7 @@ def _image(cluster: Cluster) -> str:
 
 def _deliver(cluster: Cluster) -> None:
     topology = cluster.topology
-    holders = [c for c in topology.consumers if backup_keys.CURRENT in credentials.held_by(c.role)]
+    holders = [c for c in topology.consumers if backup_keys.CURRENT in credentials.held_by(c)]
     delivery.deliver(cluster, _image(cluster), holders, reloadable.is_pgbackrest)
 
 

@@ -28,7 +28,12 @@ from citadelle.pki import ca_rotation
 from citadelle.pki.ca_rotation import Stage
 
 # The operators' own accounts: no application stops when they change.
-TEAM_PASSWORDS = ("MONITORING_PASSWORD", "HAPROXY_ADMIN_PASSWORD", "WATCH_PASSWORD")
+TEAM_PASSWORDS = (
+    "MONITORING_PASSWORD",
+    "PGBOUNCER_STATS_PASSWORD",
+    "HAPROXY_ADMIN_PASSWORD",
+    "WATCH_PASSWORD",
+)
 DURATION = (
     "Chaque nœud redémarre trois fois au plus : comptez dix minutes, plus une sauvegarde complète."
 )

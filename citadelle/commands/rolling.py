@@ -20,6 +20,7 @@ from citadelle.commands.shared import (
     YES,
     available_cluster,
     cluster_lock,
+    complete_env,
     confirm_on_terminal,
     confirm_outage,
     current_cluster,
@@ -186,7 +187,6 @@ def up(
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
     from citadelle.model.drift import Repair
-    from citadelle.model.env import env_file
     from citadelle.model.validation import inventory_rules
     from citadelle.observe import drift, operations, status
 
@@ -200,8 +200,6 @@ def up(
         work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn(*inventory_rules.warnings(cluster.topology), *ends)
-        if missing := ", ".join(env_file.outdated(cluster.home.env_file)[0]):
-            warn(f".env : valeur par défaut pour {missing} (« invoke env »).")
         teardown.remove_mislabelled(cluster, work.steps)
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             if revert_drift:
@@ -214,6 +212,8 @@ def up(
                     executor.run(work, approve=approve)
                     revert.run(cluster, work.steps)
             seen = executor.run(work, approve=approve)
+        # A refused `up` leaves .env as the earlier release can read it.
+        complete_env()
         operator_files.write_pg_service(cluster)
         warn(*work.notes)
         seen = seen or status.observe(cluster)

@@ -226,7 +226,8 @@ def test_table_of_passwords_matches_the_model() -> None:
             f"`{row.secret}`",
             f"`{row.user}`",
             " ; ".join(PASSWORD_LISTENERS[listener] for listener in row.listeners),
-            ", ".join(f"`{role}`" for role in row.holders) or "personne",
+            (", ".join(f"`{role}`" for role in row.holders) or "personne")
+            + (f" de `{row.node_kind}`" if row.node_kind else ""),
         )
         for row in CREDENTIALS
     ]

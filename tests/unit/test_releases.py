@@ -1,5 +1,6 @@
 """Test that the commands, JSON keys and ``.env`` files of earlier releases keep working."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,8 +14,9 @@ from citadelle.base.workspace import Home
 from citadelle.clients.etcd import Member
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file, migration
+from citadelle.model.env import encryption, env_file, migration
 from tasks import namespace
+from tests import team
 from tests.operator import change_env, invoke
 from tests.unit.observe.test_status import replica, status_with
 
@@ -23,6 +25,7 @@ RELEASES = {
     for path in sorted(Path(__file__).with_name("releases").glob("*.yml"))
 }
 FORMAT_1, FORMAT_2 = RELEASES["c34f391"], RELEASES["d460831"]
+FORMAT_9 = RELEASES["91f51f08"]
 
 every_release = pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES))
 
@@ -131,11 +134,31 @@ def test_missing_variable_can_be_changed(tmp_path):
     assert Cluster.load(home).settings.extra_databases == ("dossiers",)
 
 
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_console_statistics_get_their_own_password(tmp_path, monkeypatch, encrypted):
+    """A command that runs before .env is completed must deliver the password that it will hold."""
+    home = home_of(FORMAT_9, tmp_path)
+    if encrypted:
+        alice = team.with_age_key(tmp_path, "alice")
+        alice.acts(monkeypatch)
+        encryption.encrypt(home, [alice.recipient])
+    before = Cluster.load(home)
+    password = before.settings.pgbouncer_stats_password.reveal()
+
+    assert env.migrate(home) == ([migration.STATS_USER, migration.STATS_PASSWORD], [])
+
+    assert Cluster.load(home) == before
+    assert [one.reveal() for one in before.settings.secrets().values()].count(password) == 1
+    assert (password in home.env_file.read_text()) is not encrypted
+
+
 @pytest.mark.parametrize("name", env_file.NO_DEFAULT)
 def test_secret_in_use_is_never_drawn_again(tmp_path, name):
     """A missing secret or cluster name is an error, since a new one would not match the cluster."""
-    home = home_of(FORMAT_2, tmp_path, without=name)
-    text = home.env_file.read_text()
+    home = home_of(FORMAT_2, tmp_path)
+    env.migrate(home)
+    text = re.sub(rf"(?m)^{name}=.*\n", "", home.env_file.read_text())
+    home.env_file.write_text(text)
     for command in (Cluster.load, env.migrate):
         with pytest.raises(CitadelleError, match=f"il manque {name}, "):
             command(home)

@@ -135,7 +135,7 @@ def _accounts(cluster: Cluster) -> Mapping[str, str]:
         "auth_file": "/etc/citadelle/userlist.txt",
         "auth_user": s.pgbouncer_auth_user,
         "admin_users": s.pgbouncer_admin_user,
-        "stats_users": s.monitoring_user,
+        "stats_users": s.pgbouncer_stats_user,
         "unix_socket_mode": str(0o700),
     }
 

@@ -188,7 +188,7 @@ def secret_faults(
     """Yield each secret that a container's files hold but should not, or lack but should hold."""
     content = [(file.path, [file.content]) for file in files if file.regular]
     hits = secret_scan.search(content, canaries).hits
-    allowed = held_by(container.role)
+    allowed = held_by(container)
     for hit in hits:
         if hit.name.split()[0] not in allowed:
             yield f"{hit.name} en clair dans {container.name}:{hit.place}"

@@ -70,8 +70,9 @@ def _machines(changes: Mapping[str, object]) -> str:
 
 def needs_migration(home: Home) -> bool:
     """Tell whether ``.env`` has retired variables, or lacks one that has no default."""
-    missing, retired = env_file.outdated(home.env_file)
-    return bool(retired) or any(name in env_file.NO_DEFAULT for name in missing)
+    values = env_file.read(home.env_file).values
+    missing = {*env_file.NO_DEFAULT} - values.keys() - migration.derived_secrets(values).keys()
+    return bool(missing or migration.retired(values))
 
 
 def migrate(home: Home) -> tuple[list[str], list[str]]:
@@ -87,16 +88,20 @@ def migrate(home: Home) -> tuple[list[str], list[str]]:
     missing, retired = env_file.outdated(home.env_file)
     if not missing and not retired:
         return [], []
-    env_file.refuse_lost(home.env_file, missing)
+    lines = env_file.read(home.env_file)
+    values = lines.values
+    derived = migration.derived_secrets(env_file.clear_values(home, lines))
+    env_file.refuse_lost(home.env_file, {*missing} - derived.keys())
+    ring = keyring.load(home)
+    derived = {name: _stored(ring, name, value, None) for name, value in derived.items()}
     create_inventory(home)
     text = env_file.text(home.env_file)
-    values = env_file.read(home.env_file).values
     renewed = migration.outdated_defaults(values) if retired else []
     missing += renewed
     text = _without(text if text.endswith("\n") else text + "\n", [*retired, *renewed])
     if missing:
         example = _excerpt(EXAMPLE.read_text(encoding="utf-8"), missing)
-        text += ADDED + fill_example(example, env_file.with_defaults(values))
+        text += ADDED + fill_example(example, env_file.with_defaults(values) | derived)
     _rewrite(home, text)
     return missing, list(retired)
 
@@ -110,7 +115,7 @@ def change(home: Home, values: Mapping[str, str]) -> None:
     lines = env_file.read(home.env_file)
     found = env_file.clear_values(home, lines)
     text = _with_values(env_file.text(home.env_file), lines.values, values)
-    env_file.parse(env_file.with_defaults({**found, **values}))
+    env_file.parse(env_file.with_defaults({**migration.derived_secrets(found), **found, **values}))
     if ring := keyring.load(home):
         store(home, ring, values)
     else:

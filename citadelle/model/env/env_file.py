@@ -61,6 +61,7 @@ def load(env_file: Path) -> Settings:
     """
     found = read(env_file)
     values = clear_values(Home(env_file.parent), found)
+    values |= migration.derived_secrets(values)
     refuse_lost(env_file, FIELDS.keys() - values.keys())
     if migration.retired(values):
         # These placeholders are never delivered: that needs a CA, which `invoke certs` only issues

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import base64
 import re
 from collections.abc import Mapping
 
 from citadelle.base.workspace import Home
 from citadelle.model.settings.rules import BESIDE_MB, SESSION_MB
-from citadelle.model.topology import PUBLISHED
+from citadelle.model.topology import PUBLISHED, credentials
 
 # Format 1 had two load balancers and two poolers, each with its own variables.
 NUMBERS = (1, 2)
@@ -17,6 +18,8 @@ OLD_DEFAULTS = {"HAPROXY_CLIENTS_PER_ADDRESS": "50"}
 RETIRED = re.compile(r"FENCER|DATACENTERS|[A-Z]+\d_(DC|PRIORITY|((RW|RO|ADMIN)_)?PUBLISHED_PORT)")
 # Format 1 lacked these secrets; each maps to the plane whose CA was introduced with it.
 LATER_SECRETS = {"BACKUP_KEY": "backup", "WATCH_PASSWORD": "backup"}
+# Up to format 9, the statistics of PgBouncer's console had no account of their own.
+STATS_USER, STATS_PASSWORD = "PGBOUNCER_STATS_USER", "PGBOUNCER_STATS_PASSWORD"
 
 
 def retired(values: Mapping[str, str]) -> dict[str, str]:
@@ -59,6 +62,19 @@ def compatible_defaults(values: Mapping[str, str]) -> dict[str, str]:
     if users.count(values["WATCH_USER"]) > 1:
         found["WATCH_USER"] = f"{values['WATCH_USER']}_web"
     return found
+
+
+def derived_secrets(values: Mapping[str, str]) -> dict[str, str]:
+    """Return the password of the console's statistics, for a file that predates their account.
+
+    It derives one way from that of the console's administrator, who reads them too. Every command
+    and every copy of the folder thus agree on it, both before and after `up` has written it.
+    """
+    administrator = values.get("PGBOUNCER_ADMIN_PASSWORD")
+    if STATS_USER in values or STATS_PASSWORD in values or administrator is None:
+        return {}
+    digest = bytes.fromhex(credentials.salted(administrator, STATS_PASSWORD))
+    return {STATS_PASSWORD: base64.b32encode(digest).decode().rstrip("=")}
 
 
 def in_use(home: Home, variable: str) -> bool:

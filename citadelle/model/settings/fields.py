@@ -95,6 +95,8 @@ class Settings:
     pgbouncer_auth_password: Secret = variables.secret()
     pgbouncer_admin_user: str = variables.user()
     pgbouncer_admin_password: Secret = variables.secret()
+    pgbouncer_stats_user: str = variables.user()
+    pgbouncer_stats_password: Secret = variables.secret()
     patroni_rest_user: str = variables.user()
     patroni_rest_password: Secret = variables.secret()
     haproxy_admin_user: str = variables.user()

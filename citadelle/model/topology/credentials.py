@@ -14,7 +14,8 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import Settings
-from citadelle.model.topology.roles import Role
+from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.roles import Container, Role
 
 # Patroni logs in to etcd as this user, whose rights are limited to the cluster's prefix.
 PATRONI_USER = "patroni"
@@ -33,6 +34,7 @@ PASSWORD_LISTENERS = {
     "postgresql-application": "PostgreSQL, bases applicatives (5000, 5001, PgBouncer)",
     "pooler": "PgBouncer, bases mises en commun",
     "console": "PgBouncer, console d'administration",
+    "statistics": "PgBouncer, statistiques de la console",
     "rest": "API REST de Patroni, ce qui modifie l'état",
     "admin": "page d'administration de HAProxy",
     "watch": "page de supervision, et API de Prometheus derrière elle",
@@ -47,8 +49,8 @@ class Credential:
 
     ``user`` is a variable of ``.env``, or the name itself where etcd (``root``) or Patroni's
     configuration (``patroni``) fixes it. ``holders`` are the only roles whose delivered files may
-    hold the secret in clear. A ``rolling`` secret may change node by node, because machines do not
-    authenticate to each other with it.
+    hold the secret in clear; with a ``node_kind``, only on the nodes of that kind. A ``rolling``
+    secret may change node by node, because machines do not authenticate to each other with it.
     """
 
     user: str
@@ -56,6 +58,11 @@ class Credential:
     listeners: tuple[str, ...]
     holders: tuple[Role, ...]
     rolling: bool = False
+    node_kind: str | None = None
+
+    def is_held_by(self, container: Container) -> bool:
+        """Tell whether a container's delivered files hold the secret in clear."""
+        return container.role in self.holders and self.node_kind in (None, kind_of(container.node))
 
 
 CREDENTIALS = (
@@ -70,13 +77,13 @@ CREDENTIALS = (
         (Role.TOOLS,),
         rolling=True,
     ),
-    # It is in PgBouncer's user list because it reads the console's statistics.
     Credential(
         "MONITORING_USER",
         "MONITORING_PASSWORD",
-        ("postgresql-application", "pooler", "console"),
-        (Role.PGBOUNCER, Role.METRICS),
+        ("postgresql-application", "pooler"),
+        (Role.METRICS,),
         rolling=True,
+        node_kind="pg",
     ),
     Credential(
         "PGBOUNCER_AUTH_USER",
@@ -85,6 +92,14 @@ CREDENTIALS = (
         (Role.PGBOUNCER,),
     ),
     Credential("PGBOUNCER_ADMIN_USER", "PGBOUNCER_ADMIN_PASSWORD", ("console",), (Role.PGBOUNCER,)),
+    Credential(
+        "PGBOUNCER_STATS_USER",
+        "PGBOUNCER_STATS_PASSWORD",
+        ("statistics",),
+        (Role.PGBOUNCER, Role.METRICS),
+        rolling=True,
+        node_kind="pgbouncer",
+    ),
     Credential("PATRONI_REST_USER", "PATRONI_REST_PASSWORD", ("rest",), (Role.PG, Role.TOOLS)),
     # Hashed in haproxy.cfg.
     Credential("HAPROXY_ADMIN_USER", "HAPROXY_ADMIN_PASSWORD", ("admin",), (), rolling=True),
@@ -103,10 +118,10 @@ EXTERNAL_SECRETS = dict.fromkeys(
 ) | {"BACKUP_S3_SECRET": Role.S3, "LDAP_BIND_PASSWORD": Role.PG}
 
 
-def held_by(role: Role) -> frozenset[str]:
-    """Return the secrets that the delivered files of a role hold in clear."""
-    lent = (name for name, holder in EXTERNAL_SECRETS.items() if role is holder)
-    return frozenset((*(c.secret for c in CREDENTIALS if role in c.holders), *lent))
+def held_by(container: Container) -> frozenset[str]:
+    """Return the secrets that the delivered files of a container hold in clear."""
+    lent = (name for name, holder in EXTERNAL_SECRETS.items() if container.role is holder)
+    return frozenset((*(c.secret for c in CREDENTIALS if c.is_held_by(container)), *lent))
 
 
 # These secrets cannot be changed without the old value; each has what a new one would break.

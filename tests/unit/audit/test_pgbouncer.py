@@ -32,7 +32,7 @@ CONFIGURATION = {
     "auth_file": "/etc/citadelle/userlist.txt",
     "auth_user": S.pgbouncer_auth_user,
     "admin_users": S.pgbouncer_admin_user,
-    "stats_users": S.monitoring_user,
+    "stats_users": S.pgbouncer_stats_user,
     "unix_socket_mode": "448",  # decimal, as SHOW CONFIG writes it
 }
 DATABASES = (ROOT / "tests/unit/golden/pgbouncer1/databases.ini").read_text(encoding="utf-8")

@@ -302,4 +302,10 @@ def test_doors_are_known_and_all_used() -> None:
 @pytest.mark.parametrize("role", [Role.ETCD, Role.GATEWAY, Role.HAPROXY, Role.GUARD])
 def test_these_roles_hold_no_password(role: Role) -> None:
     """They authenticate with certificates, and HAProxy holds only a password's hash."""
-    assert held_by(role) == frozenset()
+    assert held_by(Container("pg1", role, "pg1")) == frozenset()
+
+
+def test_no_password_opens_both_postgresql_and_the_console() -> None:
+    for credential in CREDENTIALS:
+        if {"console", "statistics"} & {*credential.listeners}:
+            assert len(credential.listeners) == 1, credential.secret

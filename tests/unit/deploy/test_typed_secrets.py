@@ -23,6 +23,7 @@ from citadelle.deploy import compose, render, secret_scan
 from citadelle.model import env
 from citadelle.model.env import env_file
 from citadelle.model.topology.credentials import EXTERNAL_SECRETS, held_by
+from citadelle.model.topology.inventory import kind_of
 from citadelle.model.topology.roles import Role
 from tests.unit import factory
 from tests.unit.env_files import refusal, write_env
@@ -84,7 +85,7 @@ def test_pgbouncer_reads_its_list(typed: Typed) -> None:
 
     assert {user: password.replace('""', '"') for user, password in found} == {
         user: typed.secrets[f"{user.upper()}_PASSWORD"]
-        for user in ("pgbouncer_auth", "pgbouncer_admin", "monitoring")
+        for user in ("pgbouncer_auth", "pgbouncer_admin", "pgbouncer_stats")
     }
 
 
@@ -139,11 +140,13 @@ def test_hashes_are_those_of_the_passwords(typed: Typed) -> None:
 def test_audit_finds_each_secret_with_its_holders(typed: Typed) -> None:
     """A secret is found however it is escaped, and only where it belongs."""
     needles = secret_scan.of_settings(typed.cluster.settings)
-    for role in {one.role for one in typed.cluster.topology.consumers}:
-        places = [(name, [text.encode()]) for name, text in typed.files(role).items()]
+    topology = typed.cluster.topology
+    for container in {(one.role, kind_of(one.node)): one for one in topology.consumers}.values():
+        rendered = dict(render.files(topology, container, FINGERPRINT))
+        places = [(name, [text.encode()]) for name, text in rendered.items()]
         found = {hit.name for hit in secret_scan.search(places, needles).hits}
 
-        assert found == held_by(role) - EXTERNAL_SECRETS.keys(), role
+        assert found == held_by(container) - EXTERNAL_SECRETS.keys(), container.name
 
 
 def test_audit_masks_an_escaped_secret(typed: Typed) -> None:

@@ -120,7 +120,7 @@ def test_vault_outlives_every_identity(home, plain_template, tmp_path, monkeypat
 def test_audit_reads_the_encryption(home, plain_template):
     """LI-11 reports an unencrypted home, and both controls report a key left unencrypted."""
     checks = {one.identifier: one.check for one in CONTROLS}
-    assert "19 secrets et clés en clair" in checks["LI-11"](Cluster.load(plain_template)).seen
+    assert "20 secrets et clés en clair" in checks["LI-11"](Cluster.load(plain_template)).seen
     cluster = Cluster.load(home)
     assert [checks[name](cluster).ok for name in ("LI-11", "CE-04")] == [True, True]
     shutil.copy(plain_template.pki / "server" / "ca.key", home.pki / "server")

@@ -3,16 +3,21 @@
 from citadelle.clients import postgres
 from citadelle.deploy import containers as deployed
 from citadelle.lab.faults import containers
-from citadelle.lab.faults.fault import Fault
+from citadelle.lab.faults.fault import Check, Fault
 from tests.operator import invoke
 
 # This timeout only ends a test whose command hangs.
 COMMAND_SECONDS = 1200
 
 
-def operation(name, work, **expected):
+def operation(name, work, proof, **expected):
     """Return a fault that calls ``work`` with the context."""
-    return Fault(name, name, name, work, containers.revive, "", **expected)
+    return Fault(name, name, name, work, containers.revive, "", proof=proof, **expected)
+
+
+def asserted_by_the_test(_context):
+    """Stand for the proof of an operation whose effect the test itself reads and asserts."""
+    return [Check(lambda: None)]
 
 
 def succeed(cluster, *task, stdin=""):

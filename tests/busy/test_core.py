@@ -16,7 +16,14 @@ from citadelle.lab.faults.catalogue import named
 from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from tests.busy._operations import client_report, operation, shown, starts, succeed
+from tests.busy._operations import (
+    asserted_by_the_test,
+    client_report,
+    operation,
+    shown,
+    starts,
+    succeed,
+)
 from tests.operator import change_env
 
 pytestmark = pytest.mark.disruptive
@@ -50,7 +57,7 @@ def test_reload_cuts_nobody(mixed, under_load):
         succeed(cluster, "rotate", "--certificates")
 
     before = starts(cluster)
-    outcome = under_load(operation("reload", change))
+    outcome = under_load(operation("reload", change, asserted_by_the_test))
 
     assert outcome.failures() == []
     assert starts(cluster) == before
@@ -71,7 +78,7 @@ def test_rolling_change(mixed, under_load):
         change_env(cluster.home, PG_SETTINGS="wal_buffers=6MB")
         succeed(cluster, "up")
 
-    outcome = under_load(operation("up", change))
+    outcome = under_load(operation("up", change, asserted_by_the_test))
 
     assert outcome.failures() == []
     assert outcome.pooled.errors == client_report(outcome, "transaction").errors == {}

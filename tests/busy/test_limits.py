@@ -3,10 +3,11 @@
 import psycopg
 import pytest
 
+from citadelle.lab.faults import proofs
 from citadelle.lab.faults.catalogue import named, pressure
 from citadelle.lab.load import mixed_workload
 from citadelle.lab.load.mixed_databases import BATCHES
-from tests.busy._operations import client_report, operation
+from tests.busy._operations import asserted_by_the_test, client_report, operation
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
@@ -21,7 +22,9 @@ def insert(mixed, megabytes):
 def test_report_finishes(under_load):
     """Without any fault, a long query on a replica finishes without an error."""
     outcome = under_load(
-        operation("rien", lambda _: None, hold_seconds=mixed_workload.REPORT_SECONDS)
+        operation(
+            "rien", lambda _: None, asserted_by_the_test, hold_seconds=mixed_workload.REPORT_SECONDS
+        )
     )
     report = client_report(outcome, "report")
 
@@ -31,7 +34,8 @@ def test_report_finishes(under_load):
 
 def test_large_insert_leaves_no_gap(mixed, under_load):
     """The repository stays available throughout, so no WAL segment may be dropped."""
-    outcome = under_load(operation("insert", lambda _: insert(mixed, 3200)))
+    proof = proofs.wal_written(3 * 10**9)
+    outcome = under_load(operation("insert", lambda _: insert(mixed, 3200), proof))
 
     assert outcome.failures() == []
     assert [error for error in client_report(outcome, "report").errors if "requête" in error] == []

@@ -10,7 +10,7 @@ from citadelle.apply import readiness
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.faults import run
+from citadelle.lab.faults import proofs, run
 from citadelle.lab.faults.fault import REBUILD_SECONDS, FaultContext
 from citadelle.lab.load import mixed_databases
 from citadelle.lab.report import chaos_report
@@ -27,11 +27,12 @@ SERVERS = ("srv1", "srv2", "srv3")
 
 @pytest.fixture(scope="module")
 def under_load(cluster):
-    """A function that runs an operation under the mixed workload and asserts no failure."""
+    """A function that restarts the servers under the mixed workload and asserts no failure."""
     with mixed_databases.provisioned(Cluster.load(cluster.home)) as mixed:
 
         def play(name, work):
-            fault = operation(name, lambda _: work(), deadline_seconds=REBUILD_SECONDS)
+            proof = proofs.ended(lambda _: cluster.pg)
+            fault = operation(name, lambda _: work(), proof, deadline_seconds=REBUILD_SECONDS)
             outcome = run.once(
                 fault, FaultContext(mixed.cluster), run.instruments(mixed.cluster, mixed)
             )

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 import pytest
 
 from citadelle.clients import engine
-from citadelle.lab.faults import containers, processes, run
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault
+from citadelle.lab.faults import containers, processes, proofs, run
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Check, Fault
 from citadelle.lab.report import chaos_report
 from tests.resilience._scene import Scene
 
@@ -20,12 +20,26 @@ def host(*argv):
     subprocess.run(argv, check=True)
 
 
-def play(scene, name, inject, restore, **expected):
+def play(scene, name, inject, restore, proof, **expected):
     """Play a fault under the ledger's writes, and assert that the cluster survives it."""
-    fault = Fault(name, name, name, inject, restore, "", 30, REBUILD_SECONDS, **expected)
+    fault = Fault(
+        name, name, name, inject, restore, "", 30, REBUILD_SECONDS, proof=proof, **expected
+    )
     outcome = run.once(fault, scene, run.instruments(scene.cluster))
     chaos_report.show([outcome])
     assert outcome.failures() == []
+
+
+def frozen(place):
+    """Return the proof that a file system is frozen: the kernel refuses to freeze it again."""
+
+    def missing():
+        if subprocess.run(["fsfreeze", "-f", place], check=False).returncode:
+            return None
+        host("fsfreeze", "-u", place)
+        return f"{place} n'est pas figé"
+
+    return lambda _: [Check(missing, during=True)]
 
 
 @contextmanager
@@ -55,9 +69,17 @@ def test_frozen_disk(scene, tmp_path):
     """A frozen standby causes no failover. A frozen primary is replaced, and an alert fires."""
     with on_a_loop_device(scene, scene.standby, tmp_path) as place:
         freeze = (lambda _: host("fsfreeze", "-f", place), lambda _: host("fsfreeze", "-u", place))
-        play(Scene(scene.cluster), "disque du réplica", *freeze, promotes=False)
+        proof = frozen(place)
+        play(Scene(scene.cluster), "disque du réplica", *freeze, proof, promotes=False)
         scene.task("switchover")
-        play(Scene(scene.cluster), "disque du primaire", *freeze, promotes=True, succeeded=True)
+        play(
+            Scene(scene.cluster),
+            "disque du primaire",
+            *freeze,
+            proof,
+            promotes=True,
+            succeeded=True,
+        )
         scene.wait_alert("PrimaireBloque")
 
 
@@ -72,4 +94,4 @@ def test_frozen_walsender(scene):
     def thaw(_):
         processes.each(*senders, "kill", "-CONT", needed=False)
 
-    play(scene, "walsender", freeze, thaw, promotes=True, succeeded=True)
+    play(scene, "walsender", freeze, thaw, proofs.leader_changed, promotes=True, succeeded=True)

@@ -15,7 +15,7 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.lab.faults import run
 from citadelle.lab.faults.failover_times import Times
-from citadelle.lab.faults.fault import Fault, FaultContext
+from citadelle.lab.faults.fault import Check, Fault, FaultContext
 from citadelle.lab.faults.outcome import EndpointStats, Outcome, ProbeStats
 from citadelle.lab.faults.probes import Answer, Sample, SplitBrainDetector
 from citadelle.lab.load.ledger import Verdict
@@ -34,9 +34,10 @@ def nothing(_context: FaultContext) -> None:
 
 
 def fault(**changes: Any) -> Fault:  # noqa: ANN401  # fields of Fault
-    """Return a fault that does nothing, with ``changes`` applied to its fields."""
+    """Return a fault that does nothing and whose proof passes, with ``changes`` applied."""
     texts = {"name": "essai", "title": "Essai", "what": "Rien.", "expectation": "Rien."}
-    return Fault(**{**texts, "inject": nothing, "restore": nothing, **changes})
+    actions = {"inject": nothing, "restore": nothing, "proof": lambda _: [Check(lambda: None)]}
+    return Fault(**{**texts, **actions, **changes})
 
 
 def outcome(**changes: Any) -> Outcome:  # noqa: ANN401  # fields of Outcome

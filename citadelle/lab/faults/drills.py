@@ -10,7 +10,7 @@ from citadelle.base.numbers import decimal
 from citadelle.base.progress import Steps, console, warn
 from citadelle.base.waiting import wait_until
 from citadelle.clients.patroni import Patroni
-from citadelle.lab.faults import containers, partitions
+from citadelle.lab.faults import containers, partitions, proofs
 from citadelle.lab.faults.containers import pod
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
@@ -53,11 +53,18 @@ def _kill_node(context: FaultContext) -> None:
         raise CitadelleError(f"{leader} promu alors qu'un nœud du centre préféré était éligible")
 
 
+def _remote_nodes(context: FaultContext) -> list[str]:
+    topology = context.cluster.topology
+    return [node for node in topology.nodes if topology.is_remote(node)]
+
+
 def _cut_link(context: FaultContext) -> None:
     """Drop every packet between the sites, in both directions, on the remote nodes."""
     topology = context.cluster.topology
     there = [node for node in topology.nodes if not topology.is_remote(node)]
-    for node in (node for node in topology.nodes if topology.is_remote(node)):
+    if not _remote_nodes(context):
+        raise CitadelleError("Un seul centre dans .env : aucun lien à couper.")
+    for node in _remote_nodes(context):
         partitions.apply(context, node, partitions.from_nodes(topology, there))
 
 
@@ -118,6 +125,7 @@ REMOTE = Fault(
     what="Tous ses nœuds tués (-9), absents trente secondes.",
     inject=_kill_remote,
     restore=containers.revive,
+    proof=proofs.ended(lambda context: site(context.cluster.topology, remote=True)),
     expectation="Les écritures continuent dans le centre préféré.",
     hold_seconds=AWAY_SECONDS,
     max_gap_seconds=2,
@@ -129,6 +137,7 @@ NODE = Fault(
     what="Le pod du primaire tué (-9) jusqu'à ce qu'un autre serve.",
     inject=_kill_node,
     restore=containers.revive,
+    proof=proofs.ended(proofs.primary_pod),
     expectation="L'autre nœud du centre préféré est promu, jamais le site distant.",
     max_pooled_errors=IN_FLIGHT,
     promotes=True,
@@ -139,6 +148,7 @@ LINK = Fault(
     what="Tous les paquets entre les sites jetés pendant trente secondes.",
     inject=_cut_link,
     restore=partitions.heal,
+    proof=proofs.filtered(_remote_nodes),
     expectation="Les écritures continuent dans le centre préféré ; le site distant rattrape.",
     hold_seconds=AWAY_SECONDS,
     max_gap_seconds=2,
@@ -150,6 +160,7 @@ SITE = Fault(
     what="Tous ses nœuds tués (-9) ; invoke dr.promote, puis invoke dr.failback.",
     inject=_kill_preferred,
     restore=_fail_back,
+    proof=proofs.ended(lambda context: site(context.cluster.topology, remote=False)),
     expectation="Le site distant sert ; la perte reste dans la limite annoncée ; un seul primaire.",
     hold_seconds=10.0,
     deadline_seconds=REBUILD_SECONDS,

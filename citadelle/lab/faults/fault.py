@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from citadelle.base.errors import CitadelleError
@@ -55,6 +55,9 @@ class FaultContext:
         self.cut: set[str] = set()  # nodes whose packets are dropped or delayed
         self.limited: set[str] = set()  # nodes whose PostgreSQL cannot extend a file
         self.wiped: set[str] = set()  # etcd members without data
+        # By node, the packets that the kernel counted for the fault's rules until their removal.
+        self.packets: dict[str, int] = {}
+        self.stalled: set[str] = set()  # nodes whose postmaster the kernel showed briefly stopped
         self.endings: list[Callable[[], None]] = []  # these end the fault's background work
         self.notes: list[str] = []  # French, for the report
         self.missed: list[str] = []  # French: the targets that the fault checks itself, if missed
@@ -110,6 +113,23 @@ def _known(name: str | None, what: str) -> str:
 
 
 @dataclass(frozen=True)
+class Check:
+    """One sign that a fault took effect; ``missing`` says in French what is not seen yet.
+
+    With ``during``, it is awaited just after the injection; otherwise, once the cluster has
+    recovered. ``seconds`` replaces the usual time limit.
+    """
+
+    missing: Callable[[], str | None]
+    during: bool = False
+    seconds: float | None = None
+
+
+# It is called before the injection, so that its checks can compare with the earlier state.
+Proof = Callable[[FaultContext], Sequence[Check]]
+
+
+@dataclass(frozen=True)
 class Fault:
     """One fault: how to inject and undo it, and what is expected of the cluster.
 
@@ -119,7 +139,10 @@ class Fault:
     gap of pooled clients and ``max_pooled_errors`` their errors; None sets no target. Pooled
     clients must see no error from each mark in ``quiet`` to the next mark.
 
-    Other fields prove that the fault took effect, and are None where either result is fine.
+    ``proof`` reads from the struck component that the fault happened, however short it was. A
+    fault whose effect is not seen is not survived.
+
+    Other fields say how the cluster must respond, and are None where either result is fine.
     ``promotes`` says whether a new timeline starts, ``succeeded`` whether a standby takes the
     leader lock by fast failover (docs/succession.md), and ``min_gap_seconds`` is the shortest
     expected write gap. With ``watched``, the probes must have reached the old primary during the
@@ -135,6 +158,7 @@ class Fault:
     inject: Callable[[FaultContext], None]
     restore: Callable[[FaultContext], None]
     expectation: str
+    proof: Proof = field(kw_only=True)
     hold_seconds: float = 0.0
     deadline_seconds: float = HEALTH_SECONDS
     max_gap_seconds: float | None = None
@@ -160,7 +184,7 @@ class Fault:
         """Return the fault with the expectations that apply when it lasts ``seconds``.
 
         None means its own duration. A fault that is undone early may go unnoticed by the cluster,
-        so no effect is expected of it.
+        so no response is expected to it.
         """
         found = self
         if self.succeeded and self._leased(topology):

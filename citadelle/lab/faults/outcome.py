@@ -122,7 +122,8 @@ class Outcome:
     announced window of data loss, for a fault that may lose writes. ``old_primary`` is the primary
     that the fault struck, if any. ``succession_seconds`` runs from the fault to the fast failover,
     and is None without one. ``without_standby_seconds`` is the longest time without a synchronous
-    standby. ``alerts`` has the delay of each alert that fired.
+    standby. ``alerts`` has the delay of each alert that fired. ``unproven`` says, in French, what
+    the fault's proof did not see.
     """
 
     fault: Fault
@@ -140,6 +141,7 @@ class Outcome:
     without_standby_seconds: float | None = None
     alerts: Mapping[str, float] = field(default_factory=dict)
     mixed: MixedReport | None = None
+    unproven: tuple[str, ...] = ()
 
     def lost(self) -> list[str]:
         """Return the problems with writes: lost, phantom, not compared, or none acknowledged."""
@@ -185,11 +187,12 @@ class Outcome:
         ]
 
     def effect(self) -> list[str]:
-        """Return how the fault's effect differs from the one that it must have."""
-        fault, gap, found = self.fault, self.pooled.gap, []
+        """Return the effects that were not seen, and how the cluster's response was unexpected."""
+        fault, gap = self.fault, self.pooled.gap
+        found = [f"l'effet de la panne n'a pas été constaté : {why}" for why in self.unproven]
         if fault.promotes is not None and fault.promotes != self.watch.promoted:
             found.append(
-                "la panne n'a pas eu lieu : aucun primaire n'a été promu"
+                "aucun primaire n'a été promu"
                 if fault.promotes
                 else "un primaire a été promu, alors que rien ne devait l'être"
             )
@@ -202,7 +205,7 @@ class Outcome:
             )
         if fault.min_gap_seconds is not None and gap is not None and gap < fault.min_gap_seconds:
             found.append(
-                f"la panne n'a pas eu lieu : {decimal(gap)} s sans écriture "
+                f"les commits n'ont pas attendu : {decimal(gap)} s sans écriture "
                 f"(au moins {fault.min_gap_seconds:g} s attendues)"
             )
         return found

@@ -1,10 +1,12 @@
 """Partition or slow down a node's network, with an nftables table in its namespace.
 
-Packets are dropped and not rejected, as when a cable is cut. The restore deletes the table.
+Packets are dropped and not rejected, as when a cable is cut. The restore deletes the table. The
+container that deletes it first reads its counters, which prove that the fault took effect.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from citadelle.base.errors import CitadelleError
@@ -17,6 +19,9 @@ from citadelle.model.topology import Topology
 
 TABLE = "inet citadelle_chaos"
 CLEAR = namespace.drop_table(TABLE)
+# The table may be absent, so only the second command decides the exit code.
+LIST_THEN_LOAD = f"nft list table {TABLE} 2> /dev/null; nft --file -"
+COUNTER = re.compile(r"\bcounter packets (\d+)")
 # This tc class is distinct from the one that `invoke wan` uses.
 CLASS = "c4a:1"
 # A link between continents.
@@ -33,8 +38,8 @@ def isolation(topology: Topology) -> str:
     host, port = topology.gateway_address("pg"), topology.settings.pg_port
     return namespace.table(
         TABLE,
-        [f"ip saddr {host} tcp dport {port} accept", "drop"],
-        [f"ip daddr {host} tcp sport {port} accept", "drop"],
+        [f"ip saddr {host} tcp dport {port} accept", "counter drop"],
+        [f"ip daddr {host} tcp sport {port} accept", "counter drop"],
     )
 
 
@@ -46,17 +51,21 @@ def from_etcd(topology: Topology) -> str:
 def from_nodes(topology: Topology, nodes: Sequence[str]) -> str:
     """Cut a node from others, in both directions."""
     others = namespace.addresses(topology, nodes)
-    return namespace.table(TABLE, [f"ip saddr {others} drop"], [f"ip daddr {others} drop"])
+    return namespace.table(
+        TABLE, [f"ip saddr {others} counter drop"], [f"ip daddr {others} counter drop"]
+    )
 
 
 def towards(topology: Topology, node: str) -> str:
     """Drop the packets sent to a node; those that come from it still arrive."""
-    return namespace.table(TABLE, [], [f"ip daddr {namespace.addresses(topology, (node,))} drop"])
+    return namespace.table(
+        TABLE, [], [f"ip daddr {namespace.addresses(topology, (node,))} counter drop"]
+    )
 
 
 def lossy(percent: int) -> str:
     """Drop this share of the packets that a node receives, at random."""
-    return namespace.table(TABLE, [f"numgen random mod 100 < {percent} drop"], [])
+    return namespace.table(TABLE, [f"numgen random mod 100 < {percent} counter drop"], [])
 
 
 def without_large_packets(topology: Topology, nodes: Sequence[str]) -> str:
@@ -65,33 +74,34 @@ def without_large_packets(topology: Topology, nodes: Sequence[str]) -> str:
     They are dropped on arrival, since a sender's own filter would tell TCP that they never left.
     """
     others = namespace.addresses(topology, nodes)
-    return namespace.table(TABLE, [f"ip saddr {others} meta length > {LARGE_BYTES} drop"], [])
+    return namespace.table(
+        TABLE, [f"ip saddr {others} meta length > {LARGE_BYTES} counter drop"], []
+    )
 
 
 def delayed(topology: Topology, source: str) -> str:
     """Mark the packets that come from a primary, for the delay line."""
     came = namespace.addresses(topology, (source,))
-    return namespace.table(TABLE, [f"ip saddr {came} meta mark set {MARK}"], [])
+    return namespace.table(TABLE, [f"ip saddr {came} counter meta mark set {MARK}"], [])
 
 
 def classed(topology: Topology, source: str) -> str:
     """Put the packets sent to a primary into the class that netem delays."""
     left = namespace.addresses(topology, (source,))
-    return namespace.table(TABLE, [], [f"ip daddr {left} meta priority set {CLASS}"])
+    return namespace.table(TABLE, [], [f"ip daddr {left} counter meta priority set {CLASS}"])
 
 
 def apply(context: FaultContext, node: str, text: str) -> None:
     """Load a table into a node's namespace, in one transaction."""
     context.cut.add(node)
-    _nft(context, node, CLEAR + text)
+    _run(context, node, "nft", "--file", "-", stdin=CLEAR + text)
 
 
 def apply_briefly(context: FaultContext, node: str, text: str, seconds: float) -> None:
     """Load a table for an exact time; one container does it, since each takes a while to start."""
     context.cut.add(node)
-    script = f"nft --file - && sleep {seconds} && nft delete table {TABLE}"
-    container = namespace.owner(context.cluster.topology, node)
-    namespace.run(container, context.image, "sh", "-c", script, stdin=CLEAR + text)
+    script = f"nft --file - && sleep {seconds} && nft list table {TABLE}; nft delete table {TABLE}"
+    _record_packets(context, node, _run(context, node, "sh", "-c", script, stdin=CLEAR + text))
 
 
 def slow(context: FaultContext, node: str, source: str) -> None:
@@ -116,12 +126,20 @@ def heal(context: FaultContext) -> None:
     topology, lines = context.cluster.topology, delay_line.nodes(context.cluster, delay_line.CHAOS)
     for node in sorted(context.cut):
         if namespace.running(namespace.owner(topology, node)):
-            _nft(context, node, CLEAR + (delay_line.CLEARED if node in lines else ""))
+            removal = CLEAR + (delay_line.CLEARED if node in lines else "")
+            listing = _run(context, node, "sh", "-c", LIST_THEN_LOAD, stdin=removal)
+            _record_packets(context, node, listing)
             if node in topology.pg:
                 netem.restore(topology, node, context.image, CLASS)
     delay_line.remove(context.cluster, delay_line.CHAOS)
 
 
-def _nft(context: FaultContext, node: str, text: str) -> None:
+def _record_packets(context: FaultContext, node: str, listing: str) -> None:
+    """Record the sum of a table's counters, unless the node had no table."""
+    if counts := COUNTER.findall(listing):
+        context.packets[node] = sum(map(int, counts))
+
+
+def _run(context: FaultContext, node: str, *argv: str, stdin: str) -> str:
     container = namespace.owner(context.cluster.topology, node)
-    namespace.run(container, context.image, "nft", "--file", "-", stdin=text)
+    return namespace.run(container, context.image, *argv, stdin=stdin)

@@ -6,6 +6,7 @@ child (patroni/__main__.py). From inside, a kernel lets nobody kill or stop proc
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
@@ -14,6 +15,7 @@ from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
+from citadelle.lab.faults.fault import FaultContext
 from citadelle.machines.data_volumes import PGDATA
 
 # Basic regular expressions on a process's command line, its arguments separated by blanks.
@@ -26,19 +28,34 @@ POSTGRES = r"^\(postgres:\|/usr/lib/postgresql/[0-9]*/bin/postgres \)"
 HAPROXY = "^/usr/sbin/haproxy "
 
 EACH = shell.load(__file__, "each_process.sh")
+STOP_BRIEFLY = shell.load(__file__, "stop_briefly.sh")
+# The state of a process that a signal has stopped (proc_pid_stat(5)).
+STOPPED = "T"
+HAPROXY_INFO = "echo show info | socat - /run/haproxy/stats.sock"
 # Docker notices the end of a container in milliseconds, or in seconds on a busy machine.
 END_SECONDS = 10.0
 POSTMASTER = f'read -r pid < {PGDATA}/postmaster.pid && kill -KILL "$pid"'
 
 
-def each(container: str, pattern: str, *command: str, user: str = "", needed: bool = True) -> None:
-    """Run a command with the PID of each matching process as its last argument.
+def each(container: str, pattern: str, *command: str, user: str = "", needed: bool = True) -> str:
+    """Run a command with the PID of each matching process as its last argument; return the output.
 
     Raises:
         CitadelleError: when it succeeded for none although one is needed.
     """
     reached = "" if needed else "1"
-    engine.execute(container, "sh", "-c", EACH, "sh", pattern, reached, *command, user=user)
+    return engine.execute(container, "sh", "-c", EACH, "sh", pattern, reached, *command, user=user)
+
+
+def states(container: str, pattern: str) -> list[str]:
+    """Return the kernel's state letter for each matching process."""
+    output = each(container, pattern, "sh", "-c", 'cat "/proc/$1/stat"', "sh", needed=False)
+    return [_state(line) for line in output.splitlines()]
+
+
+def _state(stat: str) -> str:
+    """Return the letter that follows the program's name in /proc/PID/stat; empty without one."""
+    return stat.rpartition(")")[2].strip()[:1]
 
 
 @contextmanager
@@ -86,13 +103,14 @@ def thaw(container: str) -> None:
     each(container, PYTHON, "kill", "-CONT", needed=False)
 
 
-def stop_briefly(container: str, seconds: float) -> None:
-    """Stop every process of a container except its init for so many seconds.
+def stall(context: FaultContext, node: str, seconds: float) -> None:
+    """Stop every process of a node except its init for so many seconds, and record if it worked.
 
     One command does it from inside, because `docker pause` takes seconds more on a busy machine.
     """
-    command = f"kill -s STOP -- -1; sleep {seconds}; kill -s CONT -- -1"
-    engine.execute(container, "sh", "-c", command)
+    argv = ("sh", "-c", STOP_BRIEFLY, "sh", str(seconds), f"{PGDATA}/postmaster.pid")
+    if _state(engine.execute(context.container(node), *argv)) == STOPPED:
+        context.stalled.add(node)
 
 
 def crash_haproxy(container: str, user: str) -> None:
@@ -104,6 +122,14 @@ def crash_haproxy(container: str, user: str) -> None:
 def reload_haproxy(container: str) -> None:
     """Have HAProxy's master, through its init, read its files again and replace its worker."""
     engine.execute(container, "sh", "-c", "kill -USR2 1")
+
+
+def haproxy_worker(container: str) -> int:
+    """Return the PID of the HAProxy worker that takes new connections."""
+    found = re.search(r"^Pid: (\d+)$", engine.execute(container, "sh", "-c", HAPROXY_INFO), re.M)
+    if found is None:
+        raise CitadelleError(f"{container} : HAProxy ne dit pas quel processus sert")
+    return int(found[1])
 
 
 def limit_files(container: str, soft: int | None) -> None:
@@ -118,6 +144,5 @@ def limit_files(container: str, soft: int | None) -> None:
 
 
 def init_is_stopped(container: str) -> bool:
-    """Return whether process 1 is stopped by a signal (proc_pid_stat(5), state T)."""
-    fields = engine.execute(container, "cat", "/proc/1/stat").rpartition(")")[2].split()
-    return fields[0] == "T"
+    """Return whether process 1 is stopped by a signal."""
+    return _state(engine.execute(container, "cat", "/proc/1/stat")) == STOPPED

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Sized
+from collections.abc import Callable, Iterable, Sequence, Sized
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 import psycopg
@@ -18,8 +18,8 @@ from citadelle.base.waiting import wait_progressing, wait_until
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
-from citadelle.lab.faults import cleanup, failover_times, outcome
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
+from citadelle.lab.faults import cleanup, failover_times, outcome, proofs
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Check, Fault, FaultContext
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.probes import Answer, SplitBrainDetector, probing
@@ -59,6 +59,21 @@ class Instruments:
     alerts: Callable[[datetime], dict[str, float]]
     workload: Callable[[], AbstractContextManager[Workload | None]] = nullcontext
     progress: Callable[[], set[str]] = set
+
+
+@dataclass
+class _Injection:
+    """What is known of a fault once it has been injected and undone.
+
+    ``answers`` are those of the probes between the injection and the restore only, since a healthy
+    primary answers before and after. There are no ``checks`` if the injection failed.
+    """
+
+    struck: datetime
+    held_seconds: float = 0.0
+    answers: Counter[tuple[str, Answer]] = field(default_factory=Counter)
+    checks: Sequence[Check] = ()
+    unproven: list[str] = field(default_factory=list)
 
 
 def instruments(cluster: Cluster, mixed: Databases | None = None) -> Instruments:
@@ -143,21 +158,21 @@ def once(
         with tools.loading() as loads:
             _baseline(judge, loads)
             with tools.workload() as workload:
-                struck = datetime.now(UTC)
-                held, during = _inject_and_restore(fault, context, loads, judge, incidents, hold)
+                injection = _inject_and_restore(fault, context, loads, judge, incidents, hold)
                 # Crash recovery, pg_rewind and replay take longer under the workload.
                 seconds = max(fault.deadline_seconds, REBUILD_SECONDS if workload else 0)
                 healthy = _recover(seconds, tools, incidents)
                 loads.mark("cluster sain" if healthy is not None else "cluster malsain")
                 wait_for_seconds(TAIL_SECONDS, "Suite de la charge")
-        seen = outcome.probe_stats(judge, during)
-    times = tools.times(struck)
+        seen = outcome.probe_stats(judge, injection.answers)
+    unproven = (*injection.unproven, *proofs.unmet(injection.checks, during=False))
+    times = tools.times(injection.struck)
     fault = fault.held(hold, context.cluster.topology)
     (incidents if fault.has_targets else context.notes).extend(context.missed)
     return Outcome(
         fault=fault,
         started=started,
-        held_seconds=held,
+        held_seconds=injection.held_seconds,
         health_seconds=healthy,
         pooled=outcome.endpoint_stats(loads.pooled.result),
         direct=outcome.endpoint_stats(loads.direct.result),
@@ -165,11 +180,12 @@ def once(
         notes=tuple(context.notes),
         succession_seconds=times.lock_taken,
         without_standby_seconds=times.without_standby,
-        alerts=tools.alerts(struck),
+        alerts=tools.alerts(injection.struck),
         foretold=context.foretold,
         old_primary=context.old_primary,
         incidents=tuple(incidents),
         mixed=workload.report if workload else None,
+        unproven=unproven,
     )
 
 
@@ -180,31 +196,34 @@ def _inject_and_restore(
     judge: SplitBrainDetector,
     incidents: list[str],
     hold: float | None,
-) -> tuple[float, Counter[tuple[str, Answer]]]:
-    """Inject the fault, hold it, and undo it whatever happens.
-
-    Return its duration, and the probes' answers between the injection and the restore only, since a
-    healthy primary answers before and after.
-    """
-    start = time.monotonic()
+) -> _Injection:
+    """Inject the fault, look for its effect while holding it, and undo it whatever happens."""
+    seconds = fault.hold(context.cluster.topology) if hold is None else hold
     context.mark = loads.mark
-    loads.mark(fault.title)
+    injection = _Injection(datetime.now(UTC))
+    start = time.monotonic()
     before = judge.tally()
     try:
+        checks = proofs.prepare(fault.proof, context)
+        # The time that the proof took to read the earlier state is no part of the fault.
+        injection.struck = datetime.now(UTC)
+        start = time.monotonic()
+        loads.mark(fault.title)
         fault.inject(context)
         before = judge.tally()
-        wait_for_seconds(
-            fault.hold(context.cluster.topology) if hold is None else hold,
-            f"Panne « {fault.name} »",
-        )
+        end = time.monotonic() + seconds
+        injection.checks = checks
+        injection.unproven = proofs.unmet(checks, during=True)
+        wait_for_seconds(end - time.monotonic(), f"Panne « {fault.name} »")
     except (CitadelleError, psycopg.Error) as error:
         incidents.append(f"injection : {error}")
     finally:
         with uninterrupted():
-            during = judge.tally() - before
+            injection.answers = judge.tally() - before
             _restore(fault, context, incidents)
     loads.mark("fin de la panne")
-    return time.monotonic() - start, during
+    injection.held_seconds = time.monotonic() - start
+    return injection
 
 
 def _restore(fault: Fault, context: FaultContext, incidents: list[str]) -> None:
@@ -269,7 +288,7 @@ def wait_for_seconds(seconds: float, what: str) -> None:
         rest = end - time.monotonic()
         return f"encore {rest:.0f} s" if rest > 0 else None
 
-    wait_until(left, what, seconds + SLACK_SECONDS)
+    wait_until(left, what, max(seconds, 0) + SLACK_SECONDS)
 
 
 def campaign(

@@ -24,11 +24,11 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.base.progress import Steps, console
 from citadelle.base.signals import uninterrupted
-from citadelle.clients import connect, engine
+from citadelle.clients import connect, engine, pgbackrest
 from citadelle.lab import restore_drill
-from citadelle.lab.faults import containers, drills
-from citadelle.lab.faults.catalogue import FAULTS, planned
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
+from citadelle.lab.faults import containers, drills, processes, proofs
+from citadelle.lab.faults.catalogue import FAULTS, planned, storage
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Check, Fault, FaultContext, Proof
 from citadelle.lab.faults.loads import Loads, loading
 from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.run import wait_for_seconds
@@ -45,7 +45,7 @@ OWN_LINK = "reseau-lent"
 # After these faults, one replica has to be rebuilt.
 DAMAGING = ("replica-efface", "replica-abime")
 # These log lines show a rebuild: the monitor's decision, and the end of Patroni's copy.
-COPIED = re.compile("réparation : (restauration|copie)|replica has been created using")
+COPIED = re.compile(f"réparation : (restauration|copie)|{storage.RECREATED}")
 
 # These faults can come second, as they need neither a healthy standby nor the repository.
 SECOND_OF_PAIR = (
@@ -60,6 +60,10 @@ SECOND_OF_PAIR = (
     "passerelle-tuee",
 )
 SAVEPOINT = "SAVEPOINT s; SELECT pg_logical_emit_message(true, 'citadelle', '');"
+# Under load, an operation's plan, checkpoint and wait for transactions may take this long.
+START_SECONDS = REBUILD_SECONDS
+# The command line of a backup (docker/backup/repository), as `processes.each` matches it.
+BACKUP_PROCESS = "^pgbackrest .* backup $"
 
 
 def draw(
@@ -180,9 +184,25 @@ def _backup(context: FaultContext) -> None:
     _in_background(context, partial(backups.take, context.cluster, "full", lambda _: None))
 
 
+def _backing_up(context: FaultContext) -> list[Check]:
+    """Require that pgBackRest is taking a backup."""
+    container = pgbackrest.jobs_container(context.cluster.topology)
+
+    def missing() -> str | None:
+        return None if processes.states(container, BACKUP_PROCESS) else "aucune sauvegarde en cours"
+
+    return [Check(missing, during=True, seconds=START_SECONDS)]
+
+
 def _roll(context: FaultContext) -> None:
     scope = Scope(force=True, node=context.standby)
     _in_background(context, partial(executor.run, OperationContext(context.cluster), scope))
+
+
+def _rolling(context: FaultContext) -> list[Check]:
+    """Require that the roll has stopped the standby's gateway, with which its restart begins."""
+    (check,) = proofs.ended(lambda _: [f"{context.standby}-gw"])(context)
+    return [replace(check, during=True, seconds=START_SECONDS)]
 
 
 def _batch(context: FaultContext) -> None:
@@ -190,12 +210,13 @@ def _batch(context: FaultContext) -> None:
     batch = connect.connection(context.cluster, "rw")
     context.endings.append(batch.close)
     batch.execute(f"BEGIN; {SAVEPOINT * 100}".encode())
-    containers.stop(context, _last_replica(context))
+    containers.stop(context, *_last_replica(context))
     containers.revive(context)
 
 
-def _last_replica(context: FaultContext) -> str:
-    return [node for node in context.cluster.pg if node != context.primary][-1]
+def _last_replica(context: FaultContext) -> list[str]:
+    replicas = [node for node in context.cluster.pg if node != context.primary]
+    return [replicas[-1]]
 
 
 def _end(context: FaultContext) -> None:
@@ -204,38 +225,65 @@ def _end(context: FaultContext) -> None:
         context.endings.pop()()
 
 
-def _first(name: str, title: str, inject: Callable[[FaultContext], None], seconds: float) -> Fault:
-    return Fault(name, title, "", inject, _end, "", hold_seconds=seconds)
+def _first(
+    name: str, title: str, inject: Callable[[FaultContext], None], proof: Proof, seconds: float
+) -> Fault:
+    return Fault(name, title, "", inject, _end, "", proof=proof, hold_seconds=seconds)
 
 
-# These come first in a pair; the second fault strikes after their ``hold_seconds``.
+def _killed(name: str, title: str, subject: proofs.Subject, seconds: float) -> Fault:
+    def kill(context: FaultContext) -> None:
+        containers.kill(context, *subject(context))
+
+    return _first(name, title, kill, proofs.ended(subject), seconds)
+
+
+# These come first in a pair. The second fault strikes after their ``hold_seconds``, and never
+# before an operation is seen to have begun.
 FIRST_OF_PAIR = (
-    _first("roll", "pendant le roll d'un réplica", _roll, 8),
-    _first("long-lot", "pendant un lot de cent savepoints", _batch, 10),
-    _first("synchrone-tue", "sans réplica synchrone", lambda f: containers.kill(f, f.standby), 5),
+    _first("roll", "pendant le roll d'un réplica", _roll, _rolling, 8),
     _first(
-        "replica-tue", "sans son dernier réplica", lambda f: containers.kill(f, _last_replica(f)), 5
+        "long-lot", "pendant un lot de cent savepoints", _batch, proofs.ended(_last_replica), 10
     ),
+    _killed("synchrone-tue", "sans réplica synchrone", proofs.standby, 5),
+    _killed("replica-tue", "sans son dernier réplica", _last_replica, 5),
 )
 WITH_REPOSITORY = (
-    _first("sauvegarde", "pendant une sauvegarde", _backup, 4),
-    _first("depot-tue", "sans dépôt", lambda f: containers.kill(f, *f.cluster.topology.backup), 15),
+    _first("sauvegarde", "pendant une sauvegarde", _backup, _backing_up, 4),
+    _killed("depot-tue", "sans dépôt", lambda context: context.cluster.topology.backup, 15),
 )
 
 
 def overlap(first: Fault, second: Fault) -> Fault:
     """Combine two faults into one, to be played once; it expects no particular failover."""
     undo = ExitStack()
+    struck: list[Fault] = []
+    checks: list[Check] = []
+    unproven: list[str] = []
+
+    def strike(fault: Fault, context: FaultContext) -> float:
+        """Inject one of the two, and return when its own duration ends (monotonic clock)."""
+        own_checks = proofs.prepare(fault.proof, context)
+        undo.callback(fault.restore, context)
+        fault.inject(context)
+        end = time.monotonic() + fault.hold_seconds
+        struck.append(fault)
+        checks.extend(own_checks)
+        unproven.extend(proofs.unmet(own_checks, during=True))
+        return end
 
     def inject(context: FaultContext) -> None:
         earlier = FaultContext(context.cluster)
         earlier.notes = context.notes
-        undo.callback(first.restore, earlier)
-        first.inject(earlier)
-        wait_for_seconds(first.hold_seconds, first.title)
+        end = strike(first, earlier)
+        wait_for_seconds(end - time.monotonic(), first.title)
         readiness.wait_primary(context.cluster)
-        undo.callback(second.restore, context)
-        second.inject(context)
+        strike(second, context)
+
+    def missing() -> str | None:
+        if struck != [first, second]:
+            return "les deux pannes n'ont pas été provoquées"
+        return " ; ".join([*unproven, *proofs.unmet(checks, during=False)]) or None
 
     return Fault(
         name=f"{first.name}+{second.name}",
@@ -243,6 +291,8 @@ def overlap(first: Fault, second: Fault) -> Fault:
         what=second.what,
         inject=inject,
         restore=lambda _: undo.close(),
+        # Each of the two faults' checks has its own time limit.
+        proof=lambda _: [Check(missing, seconds=0)],
         expectation="Aucune écriture acquittée perdue, un seul primaire, retour à la santé.",
         hold_seconds=second.hold_seconds,
         leased=second.leased,

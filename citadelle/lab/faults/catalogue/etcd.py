@@ -5,9 +5,9 @@ from __future__ import annotations
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.waiting import wait_until
 from citadelle.clients.etcd import Etcd
-from citadelle.lab.faults import containers
+from citadelle.lab.faults import containers, proofs
 from citadelle.lab.faults.containers import pod
-from citadelle.lab.faults.fault import FAILOVER_HOLD_SECONDS, Fault, FaultContext
+from citadelle.lab.faults.fault import FAILOVER_HOLD_SECONDS, Check, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.cluster import Cluster
 
@@ -23,16 +23,16 @@ BOTH_GAP_SECONDS = 5.0
 QUORUM_SECONDS = 20.0
 
 
-def _kill_member(context: FaultContext) -> None:
-    containers.kill(context, context.etcd_leader)
+def _leader(context: FaultContext) -> list[str]:
+    return [context.etcd_leader]
 
 
-def _kill_both(context: FaultContext) -> None:
-    containers.kill(context, *pod(context.primary), context.etcd_leader)
+def _leader_and_primary(context: FaultContext) -> list[str]:
+    return [*pod(context.primary), context.etcd_leader]
 
 
-def _kill_quorum(context: FaultContext) -> None:
-    containers.kill(context, context.etcd_leader, context.etcd_followers[0])
+def _quorum(context: FaultContext) -> list[str]:
+    return [context.etcd_leader, context.etcd_followers[0]]
 
 
 def _wipe(context: FaultContext) -> None:
@@ -40,6 +40,17 @@ def _wipe(context: FaultContext) -> None:
     containers.kill(context, node)
     context.wiped.add(node)
     etcd_member.wipe(context.cluster, node)
+
+
+def _wiped(context: FaultContext) -> list[Check]:
+    """Require that the member's volume has lost its WAL."""
+    node = context.etcd_followers[0]
+
+    def missing() -> str | None:
+        has_data = etcd_member.has_data(context.cluster, node)
+        return f"{node} a encore ses données" if has_data else None
+
+    return [Check(missing, during=True)]
 
 
 def rejoin(context: FaultContext) -> None:
@@ -71,8 +82,9 @@ FAULTS = (
         name="etcd-membre-tue",
         title="Membre d'etcd tué (son leader)",
         what="Le leader etcd tué (-9), c'est le pire des trois membres ; absent dix secondes.",
-        inject=_kill_member,
+        inject=lambda context: containers.kill(context, *_leader(context)),
         restore=containers.revive,
+        proof=proofs.ended(_leader),
         expectation="Pas de bascule : les deux autres élisent un leader, et Patroni passe à eux.",
         hold_seconds=MEMBER_SECONDS,
         promotes=False,
@@ -83,8 +95,9 @@ FAULTS = (
         name="etcd-chef-et-primaire-tues",
         title="Leader etcd et pod du primaire tués ensemble",
         what="Les deux tués (-9) d'un coup ; absents douze secondes.",
-        inject=_kill_both,
+        inject=lambda context: containers.kill(context, *_leader_and_primary(context)),
         restore=containers.revive,
+        proof=proofs.ended(_leader_and_primary),
         expectation="Comme le pod tué, une fois qu'etcd s'est donné un autre leader.",
         hold_seconds=FAILOVER_HOLD_SECONDS + ELECTION_SECONDS,
         max_gap_seconds=BOTH_GAP_SECONDS,
@@ -96,8 +109,9 @@ FAULTS = (
         name="etcd-quorum-perdu",
         title="Quorum d'etcd perdu, puis revenu",
         what="Deux membres sur trois tués (-9), dont le leader, puis relancés.",
-        inject=_kill_quorum,
+        inject=lambda context: containers.kill(context, *_quorum(context)),
         restore=containers.revive,
+        proof=proofs.ended(_quorum),
         expectation="Le primaire se rétrograde : aucune écriture tant que le quorum manque.",
         hold_seconds=QUORUM_SECONDS,
         promotes=True,
@@ -108,6 +122,7 @@ FAULTS = (
         what="Un suiveur tué, ses données effacées ; le quorum l'oublie, puis le reprend.",
         inject=_wipe,
         restore=rejoin,
+        proof=_wiped,
         expectation="Pas de bascule : le membre recopie ses données, authentification comprise.",
         hold_seconds=MEMBER_SECONDS,
         promotes=False,

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from citadelle.lab.faults import containers, partitions
+from citadelle.clients import postgres
+from citadelle.lab.faults import containers, partitions, proofs
 from citadelle.lab.faults.fault import (
     FAILOVER_HOLD_SECONDS,
     FROZEN_GAP_SECONDS,
     SILENT_GAP_SECONDS,
+    Check,
     Fault,
     FaultContext,
     unreachable_delay,
@@ -19,6 +21,11 @@ SILENT_SECONDS = 20.0
 GIVEN_UP_SECONDS = 2.0
 # Long enough for a few hundred commits over the slow line.
 SLOW_SECONDS = 15.0
+# This is well below the shortest delay of the slow link, and well above that of a local network.
+LEAST_LAG_SECONDS = partitions.SLOW.latency_ms / 1000 / 2
+WRITE_LAG = """
+SELECT max(extract(epoch FROM write_lag)) FROM pg_stat_replication WHERE application_name = '{}'
+"""
 
 
 def _isolate(context: FaultContext) -> None:
@@ -39,6 +46,19 @@ def _slow(context: FaultContext) -> None:
     partitions.slow(context, context.standby, context.primary)
 
 
+def _lagging(context: FaultContext) -> list[Check]:
+    """Require that the primary measures the delay, since a dead delay line lets packets pass."""
+    primary, standby = context.primary, context.standby
+
+    def missing() -> str | None:
+        lag = postgres.run_sql(context.cluster.topology, primary, WRITE_LAG.format(standby)).strip()
+        if lag and float(lag) >= LEAST_LAG_SECONDS:
+            return None
+        return f"{primary} ne mesure pas ce retard dans les réponses de {standby}"
+
+    return [Check(missing, during=True)]
+
+
 FAULTS = (
     Fault(
         name="pod-isole",
@@ -46,6 +66,7 @@ FAULTS = (
         what="Tous ses paquets jetés, sauf ceux du veilleur qui l'interroge depuis la machine.",
         inject=_isolate,
         restore=partitions.heal,
+        proof=proofs.filtered(proofs.primary),
         expectation="L'ancien primaire n'acquitte plus rien ; le réplica lui succède.",
         delay=unreachable_delay,
         hold_seconds=FAILOVER_HOLD_SECONDS,
@@ -60,6 +81,7 @@ FAULTS = (
         what="Paquets entre le primaire et les trois membres d'etcd jetés, dans les deux sens.",
         inject=_from_etcd,
         restore=partitions.heal,
+        proof=proofs.filtered(proofs.primary),
         expectation="Il se rétrograde de lui-même ; le réplica lui succède alors.",
         hold_seconds=FAILOVER_HOLD_SECONDS,
         # Cut in the middle of a round, Patroni waits `retry_timeout` twice before it stops
@@ -74,6 +96,7 @@ FAULTS = (
         what="Ce qui va du primaire au réplica synchrone est jeté ; le retour passe.",
         inject=_one_way,
         restore=partitions.heal,
+        proof=proofs.filtered(proofs.primary),
         expectation="Pas de bascule : les commits attendent que Patroni renonce à ce réplica.",
         hold_seconds=SILENT_SECONDS,
         promotes=False,
@@ -87,6 +110,7 @@ FAULTS = (
         what="Tous les processus du pod gelés pendant vingt secondes.",
         inject=lambda context: containers.pause(context, *containers.pod(context.standby)),
         restore=containers.revive,
+        proof=proofs.paused(proofs.standby_pod),
         expectation="Pas de bascule : les commits attendent que Patroni renonce à ce réplica.",
         hold_seconds=SILENT_SECONDS,
         promotes=False,
@@ -101,6 +125,7 @@ FAULTS = (
         what="Retard de 100 ms entre eux, par netem ou par une ligne à retard.",
         inject=_slow,
         restore=partitions.heal,
+        proof=proofs.all_of(proofs.filtered(proofs.standby), _lagging),
         expectation="Pas de bascule : chaque commit attend le réplica, donc ralentit.",
         hold_seconds=SLOW_SECONDS,
         promotes=False,

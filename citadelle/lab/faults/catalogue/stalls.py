@@ -6,8 +6,14 @@ from functools import partial
 
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
-from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import FAILOVER_HOLD_SECONDS, REBUILD_SECONDS, Fault, FaultContext
+from citadelle.lab.faults import containers, processes, proofs
+from citadelle.lab.faults.fault import (
+    FAILOVER_HOLD_SECONDS,
+    REBUILD_SECONDS,
+    Check,
+    Fault,
+    FaultContext,
+)
 from citadelle.machines.data_volumes import PGDATA
 
 STALL_GAP_SECONDS, HOLD_SECONDS, READY_SECONDS = 20.0, 25.0, 60.0
@@ -29,6 +35,7 @@ if not os.fork():
     time.sleep(600)
 """
 LEASE_HOLDER = ("/usr/bin/python3", "-X", "lease", "-c")
+LEASE_PATTERN = f"^{' '.join(LEASE_HOLDER)}"
 NEXT = "SELECT pg_walfile_name(pg_current_wal_lsn() + (n << 24)) FROM generate_series(1, 4) n"
 TABLE = "public.citadelle_report"
 READ = f"BEGIN; LOCK {TABLE} IN ACCESS SHARE MODE; SELECT pg_sleep(240)"
@@ -51,6 +58,18 @@ def _block_wal(context: FaultContext) -> None:
     _in_background(context, context.primary, "SELECT pg_switch_wal()")
 
 
+def _wal_blocked(context: FaultContext) -> list[Check]:
+    """Require a lease that the kernel shows as breaking, which means that a writer waits for it."""
+    node = context.primary
+    read_locks = ("sh", "-c", 'cat "/proc/$1"/fdinfo/*', "sh")
+
+    def missing() -> str | None:
+        locks = processes.each(context.container(node), LEASE_PATTERN, *read_locks, needed=False)
+        return None if "BREAKING" in locks else f"aucune écriture du WAL n'attend sur {node}"
+
+    return [Check(missing, during=True)]
+
+
 def _freeze_postmaster(context: FaultContext) -> None:
     context.touched.add(context.primary)
     script = processes.POSTMASTER.replace("KILL", "STOP")
@@ -64,7 +83,7 @@ def _freeze_gateway(context: FaultContext) -> None:
 def unblock(context: FaultContext) -> None:
     """Release the file leases, and resume PostgreSQL."""
     for container in map(context.container, sorted(context.touched)):
-        processes.each(container, f"^{' '.join(LEASE_HOLDER)}", "kill", needed=False)
+        processes.each(container, LEASE_PATTERN, "kill", needed=False)
         processes.each(container, processes.POSTGRES, "kill", "-CONT", needed=False)
 
 
@@ -113,13 +132,21 @@ def _kill_behind_copy(context: FaultContext) -> None:
 
 
 STALLS = (
-    ("wal-bloque", "WAL du primaire bloqué", "Toute écriture du WAL attend.", _block_wal, unblock),
+    (
+        "wal-bloque",
+        "WAL du primaire bloqué",
+        "Toute écriture du WAL attend.",
+        _block_wal,
+        unblock,
+        _wal_blocked,
+    ),
     (
         "postmaster-fige",
         "Processus père de PostgreSQL figé",
         "SIGSTOP : les sessions ouvertes continuent, aucune ne s'ouvre plus.",
         _freeze_postmaster,
         unblock,
+        proofs.stopped(proofs.primary, processes.POSTGRES, "PostgreSQL"),
     ),
     (
         "passerelle-figee",
@@ -127,12 +154,18 @@ STALLS = (
         "Aucun client direct ne passe, et Patroni renouvelle son bail.",
         _freeze_gateway,
         containers.revive,
+        proofs.paused(proofs.primary_gateway),
     ),
 )
 FAULTS = (
     *(
         Fault(
-            *stall,
+            name,
+            title,
+            what,
+            inject,
+            restore,
+            proof=proof,
             expectation="Son moniteur le dit bloqué ; le réplica synchrone lui succède.",
             hold_seconds=HOLD_SECONDS,
             deadline_seconds=REBUILD_SECONDS,
@@ -140,7 +173,7 @@ FAULTS = (
             promotes=True,
             succeeded=True,
         )
-        for stall in STALLS
+        for name, title, what, inject, restore, proof in STALLS
     ),
     Fault(
         name="rapport-bloquant",
@@ -148,6 +181,7 @@ FAULTS = (
         what="Un lecteur du réplica synchrone garde un verrou que le rejeu attend.",
         inject=_kill_behind_reader,
         restore=containers.revive,
+        proof=proofs.ended(proofs.primary_pod),
         expectation="Le rapport est arrêté ; la promotion ne l'attend pas.",
         hold_seconds=FAILOVER_HOLD_SECONDS,
         deadline_seconds=REBUILD_SECONDS,
@@ -161,6 +195,7 @@ FAULTS = (
         what="Un client du réplica synchrone ne lit plus son COPY ; une autre base est supprimée.",
         inject=_kill_behind_copy,
         restore=containers.revive,
+        proof=proofs.ended(proofs.primary_pod),
         expectation="Sa session est terminée ; la promotion ne l'attend pas.",
         hold_seconds=FAILOVER_HOLD_SECONDS,
         deadline_seconds=REBUILD_SECONDS,

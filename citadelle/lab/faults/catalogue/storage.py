@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 from citadelle.backup import backups
 from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import size
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.clients.oneoff import volume_files
-from citadelle.lab.faults import containers, processes
-from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext, overload_delay
+from citadelle.lab.faults import containers, processes, proofs
+from citadelle.lab.faults.fault import REBUILD_SECONDS, Check, Fault, FaultContext, overload_delay
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.topology.roles import UID, Role
@@ -25,6 +28,10 @@ FILL = shell.load(__file__, "fill_disk.sh")
 FILLER = f"{PGDATA}/base/pgsql_tmp/pgsql_tmp.chaos"
 # With the default delay of a failover, the target is 30 s, and the disk stays full for longer.
 FULL_DATA_GAP_SECONDS, FULL_DATA_SECONDS = 22.0, 27.0
+# The monitor takes a disk with less free space for full (docker/monitor/space.py).
+LEAST_FREE_BYTES = 2**20
+# Patroni logs this at the end of a copy, whatever its method (postgresql/bootstrap.py).
+RECREATED = "replica has been created using"
 
 # This writes more segments than wal_keep_size keeps (patroni.yml), all nearly empty.
 SEGMENTS = "SELECT pg_logical_emit_message(false, 'citadelle', ''), pg_switch_wal();" * 20
@@ -37,12 +44,30 @@ SELECT count(*) FROM pg_ls_waldir() WHERE name = :'needed';"""
 LOAD = """
 SELECT count(pg_logical_emit_message(true, 'citadelle', repeat(md5(n::text), 32768)))
 FROM generate_series(1, 2048) AS n"""
+LOAD_BYTES = 2**31
 LOAD_SECONDS = 900
+CURRENT_SEGMENT = "SELECT pg_walfile_name(pg_current_wal_lsn())"
+KEPT = "SELECT count(*) FROM pg_ls_waldir() WHERE name = '{}'"
 
 
 def _wipe(context: FaultContext) -> None:
     containers.kill(context, context.standby)
     volume_files.wipe(context.cluster, context.standby, DATA, UID[Role.PG])
+
+
+def _recreated(context: FaultContext) -> list[Check]:
+    """Require that the standby had to be copied again.
+
+    Reading its volume during the fault would keep it down, and commits waiting, for longer.
+    """
+    node, since = context.standby, datetime.now(UTC).isoformat()
+
+    def missing() -> str | None:
+        if RECREATED in engine.logs(context.container(node), since):
+            return None
+        return f"{node} n'a pas eu à refaire ses données"
+
+    return [Check(missing)]
 
 
 def _fill(context: FaultContext) -> None:
@@ -81,6 +106,17 @@ def _fill_data(context: FaultContext) -> None:
     engine.execute(context.container(context.primary), "sh", "-c", FILL, "sh", FILLER)
 
 
+def _full(context: FaultContext) -> list[Check]:
+    """Require that the primary's data disk has no free space."""
+    node = context.primary
+
+    def missing() -> str | None:
+        left = int(engine.execute(context.container(node), "sh", "-c", data_volumes.FREE))
+        return None if left < LEAST_FREE_BYTES else f"il reste {size(left)} sur le disque de {node}"
+
+    return [Check(missing, during=True)]
+
+
 def free(context: FaultContext) -> None:
     """Give the running nodes their disk space back, and lift their file size limit."""
     for node in sorted(context.limited):
@@ -96,6 +132,7 @@ FAULTS = (
         what="Le réplica synchrone tué, ses données effacées ; il est relancé vide.",
         inject=_wipe,
         restore=containers.revive,
+        proof=_recreated,
         expectation="Les commits attendent que Patroni renonce à lui ; il se recopie seul.",
         deadline_seconds=REBUILD_SECONDS,
     ),
@@ -105,6 +142,7 @@ FAULTS = (
         what="Taille des fichiers bornée (RLIMIT_FSIZE) : aucun segment de WAL de plus.",
         inject=_fill,
         restore=free,
+        proof=proofs.postgres_restarted,
         expectation="PostgreSQL s'arrête (PANIC) plutôt que de perdre ; le réplica est promu.",
         hold_seconds=FULL_SECONDS,
     ),
@@ -115,6 +153,7 @@ FULL_DATA = Fault(
     what="Son disque dédié est rempli. Cette panne n'est jouée que si --fault la nomme.",
     inject=_fill_data,
     restore=free,
+    proof=_full,
     expectation="Son moniteur le dit bloqué ; le réplica synchrone lui succède.",
     hold_seconds=FULL_DATA_SECONDS,
     max_gap_seconds=FULL_DATA_GAP_SECONDS,
@@ -132,12 +171,24 @@ def _lose_wal(context: FaultContext) -> None:
 
     primary = context.primary
     containers.kill(context, context.standby)
-    needed = ask("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    needed = ask(CURRENT_SEGMENT)
     ask(SEGMENTS)
     if context.cluster.topology.backup:
         backups.flush(context.cluster)
     drop = f"\\set node {context.standby}\n\\set needed {needed}{DROP_SLOTS}"
     wait_until(lambda: None if ask(drop) == "0" else needed, "WAL recyclé", REBUILD_SECONDS)
+
+
+def _recycled(context: FaultContext) -> list[Check]:
+    """Require that the primary no longer has the segment that it was writing before the fault."""
+    topology, node = context.cluster.topology, context.primary
+    segment = postgres.run_sql(topology, node, CURRENT_SEGMENT).strip()
+
+    def missing() -> str | None:
+        kept = int(postgres.run_sql(topology, node, KEPT.format(segment)))
+        return f"{node} a encore le segment {segment}" if kept else None
+
+    return [Check(missing)]
 
 
 def _damage(context: FaultContext) -> None:
@@ -160,6 +211,7 @@ REPLICA_FAULTS = (
         what="Le réplica synchrone tué, son slot supprimé ; le primaire recycle ce qui lui manque.",
         inject=_lose_wal,
         restore=containers.revive,
+        proof=proofs.all_of(proofs.ended(proofs.standby), _recycled),
         expectation="Pas de bascule ; il prend ce WAL au dépôt, sans se recopier.",
         deadline_seconds=REBUILD_SECONDS,
         promotes=False,
@@ -170,6 +222,7 @@ REPLICA_FAULTS = (
         what="Le réplica synchrone tué, son fichier pg_control supprimé.",
         inject=_damage,
         restore=containers.revive,
+        proof=_recreated,
         expectation="Pas de bascule ; il se refait seul, par une restauration delta.",
         deadline_seconds=2 * REBUILD_SECONDS,
         promotes=False,
@@ -180,6 +233,7 @@ REPLICA_FAULTS = (
         what="Il revient trente secondes plus tard, quand son successeur a recyclé ce WAL.",
         inject=_kill_after_load,
         restore=containers.revive,
+        proof=proofs.all_of(proofs.wal_written(LOAD_BYTES), proofs.ended(proofs.primary_pod)),
         expectation="Il passe par pg_rewind, prend au dépôt le WAL qui manque, et suit.",
         hold_seconds=30,
         deadline_seconds=2 * REBUILD_SECONDS,

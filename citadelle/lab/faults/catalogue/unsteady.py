@@ -14,7 +14,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, etcd, haproxy, postgres
-from citadelle.lab.faults import background, containers, partitions, processes
+from citadelle.lab.faults import background, containers, partitions, processes, proofs
 from citadelle.lab.faults.fault import FROZEN_GAP_SECONDS, REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.wan import cross_site, emulation
 from citadelle.lab.wan.link import Link
@@ -28,6 +28,8 @@ BULK = """
 CREATE TABLE IF NOT EXISTS public.citadelle_bulk (t text);
 INSERT INTO public.citadelle_bulk SELECT repeat(md5(n::text), 30) FROM generate_series(1, 100000) n;
 DROP TABLE public.citadelle_bulk;"""
+# The text of its rows alone takes this much WAL.
+BULK_BYTES = 100_000 * 960
 STALL_SECONDS, STALL_EVERY_SECONDS = 3.5, 12.0
 # The highest share of the time during which no standby could be promoted.
 UNPROMOTABLE_SHARE = 0.05
@@ -76,7 +78,7 @@ def _catch_up_delay(s: Settings) -> float:
 
 
 def _stall_standby(context: FaultContext) -> None:
-    container = context.container(context.standby)
+    standby = context.standby
     samples: list[bool] = []
     has_substitute = _has_substitute(context)
 
@@ -95,7 +97,7 @@ def _stall_standby(context: FaultContext) -> None:
     background.repeat(
         context,
         STALL_EVERY_SECONDS - STALL_SECONDS,
-        lambda: processes.stop_briefly(container, STALL_SECONDS),
+        lambda: processes.stall(context, standby, STALL_SECONDS),
     )
     context.endings.append(judge)
 
@@ -130,7 +132,11 @@ def _end_then_heal(context: FaultContext) -> None:
 
 def _silence_primary(context: FaultContext) -> None:
     cluster = context.cluster
-    seconds = max(cluster.settings.silent_machine_seconds - SILENCE_MARGIN_SECONDS, 0)
+    seconds = cluster.settings.silent_machine_seconds - SILENCE_MARGIN_SECONDS
+    if seconds <= 0:
+        raise CitadelleError(
+            f"Cette panne demande que SILENT_MACHINE_SECONDS dépasse {SILENCE_MARGIN_SECONDS}."
+        )
     with ExitStack() as stack:
         sessions = []
         for _ in range(IDLE_SESSIONS):
@@ -159,6 +165,11 @@ def _drop_large_packets(context: FaultContext) -> None:
         partitions.apply(context, end.node, partitions.without_large_packets(topology, end.peers))
 
 
+def _link_ends(context: FaultContext) -> list[str]:
+    topology = context.cluster.topology
+    return [end.node for end in cross_site.both_ends(topology, cross_site.sites(topology))]
+
+
 def _heal_and_await_routes(context: FaultContext) -> None:
     partitions.heal(context)
     routing = haproxy.Routing(context.cluster)
@@ -182,6 +193,7 @@ FAULTS = (
         what="Lien à 20 Mbit/s entre les centres ; 100 Mo sont chargés juste avant la panne.",
         inject=_kill_standby_after_bulk,
         restore=_end_then_revive,
+        proof=proofs.all_of(proofs.wal_written(BULK_BYTES), proofs.ended(proofs.standby_pod)),
         delay=_catch_up_delay,
         expectation="Pas de bascule : les commits n'attendent pas que le réplica distant rattrape.",
         hold_seconds=75.0,
@@ -196,6 +208,7 @@ FAULTS = (
         what="Patroni et PostgreSQL du réplica figés puis réveillés, encore et encore.",
         inject=_stall_standby,
         restore=background.end,
+        proof=proofs.stalled(proofs.standby),
         expectation="Pas de bascule : son remplaçant garde la place, et reste promouvable.",
         hold_seconds=8 * STALL_EVERY_SECONDS,
         promotes=False,
@@ -207,6 +220,7 @@ FAULTS = (
         what="Un cinquième des paquets qu'il reçoit est jeté, au hasard.",
         inject=_lose_packets,
         restore=_end_then_heal,
+        proof=proofs.filtered(proofs.standby),
         expectation="Pas de bascule : son remplaçant garde la place, et la cause est nommée.",
         hold_seconds=60.0,
         promotes=False,
@@ -218,6 +232,7 @@ FAULTS = (
         what="Tous ses paquets jetés, deux secondes de moins que SILENT_MACHINE_SECONDS.",
         inject=_silence_primary,
         restore=partitions.heal,
+        proof=proofs.filtered(proofs.primary),
         expectation="Pas de bascule, aucune session inactive coupée.",
         promotes=False,
         succeeded=False,
@@ -228,6 +243,7 @@ FAULTS = (
         what="Les paquets de plus de 1 000 octets sont jetés entre les sites ; les autres passent.",
         inject=_drop_large_packets,
         restore=_heal_and_await_routes,
+        proof=proofs.filtered(_link_ends),
         expectation="Pas de bascule ; réparé, le lien sert les répartiteurs en dix secondes.",
         hold_seconds=45.0,
         promotes=False,

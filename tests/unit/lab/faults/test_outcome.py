@@ -79,7 +79,7 @@ def test_primary_without_etcd_is_replaced_either_way(seconds: float | None) -> N
     run = chaos_lab.outcome(fault=fault, succession_seconds=seconds)
 
     assert replace(run, watch=PROMOTED).effect() == []
-    assert run.effect() == ["la panne n'a pas eu lieu : aucun primaire n'a été promu"]
+    assert run.effect() == ["aucun primaire n'a été promu"]
 
 
 def test_no_effect_in_one_run_of_many() -> None:
@@ -87,7 +87,7 @@ def test_no_effect_in_one_run_of_many() -> None:
     runs = [chaos_lab.outcome(fault=PROMOTES, watch=w) for w in (PROMOTED, SEEN, PROMOTED)]
     (line,) = summarise(runs)
 
-    assert line.problems == ("essai 2 : la panne n'a pas eu lieu : aucun primaire n'a été promu",)
+    assert line.problems == ("essai 2 : aucun primaire n'a été promu",)
     assert not chaos_report.survived(runs)
 
 

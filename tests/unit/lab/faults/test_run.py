@@ -178,11 +178,10 @@ def test_explicit_duration_overrides_the_default() -> None:
     assert 0.01 <= found.held_seconds < 60
 
 
-def test_an_injection_that_does_nothing() -> None:
-    """If an expected promotion is not seen, the fault did not happen and the run fails."""
+def test_missing_promotion_fails_the_run() -> None:
     found = run.once(chaos_lab.fault(promotes=True), chaos_lab.context(), Lab([]).tools())
 
-    assert found.problems() == ["la panne n'a pas eu lieu : aucun primaire n'a été promu"]
+    assert found.problems() == ["aucun primaire n'a été promu"]
 
 
 def test_a_promotion_of_the_judge_is_told() -> None:
@@ -221,8 +220,8 @@ def test_answers_while_the_fault_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("hold", "promotes"), [(0.01, None), (0.02, True), (0.03, True)])
-def test_shortened_fault_expects_no_effect(hold: float, promotes: bool | None) -> None:
-    """With a shorter `--duration` the lease may not expire, so no effect is expected."""
+def test_shortened_fault_expects_no_response(hold: float, promotes: bool | None) -> None:
+    """With a shorter `--duration` the lease may not expire, so no failover is expected."""
     fault = chaos_lab.fault(promotes=True, min_gap_seconds=1, watched=True, hold_seconds=0.02)
     judged = run.once(fault, chaos_lab.context(), Lab([]).tools(), hold).fault
 

@@ -72,6 +72,13 @@ def no_answer(name: str, cause: str) -> CitadelleError:
     )
 
 
+def nothing_read(name: str, subject: str) -> CitadelleError:
+    """Return the error that makes a control unverifiable because a read came back empty."""
+    return CitadelleError(
+        f"{name} : rien n'a été lu ({subject}). Voyez « invoke status », puis relancez l'audit."
+    )
+
+
 def http_status(node: str, response: httpx.Response) -> int:
     """Return a response's status; raise CitadelleError if the service was unavailable."""
     if response.status_code in UNAVAILABLE:
@@ -96,9 +103,17 @@ def on_each(nodes: Iterable[str], faults: Callable[[str], Iterable[str]]) -> lis
     return found
 
 
-@cached
 def inside(cluster: Cluster, name: str, *argv: str) -> str:
-    """Run a read-only command in a container; raise CitadelleError if it fails."""
+    """Run a read-only command in a container; raise CitadelleError if it fails or is silent."""
+    output = inside_or_empty(cluster, name, *argv)
+    if not output.strip():
+        raise nothing_read(name, " ".join(argv))
+    return output
+
+
+@cached
+def inside_or_empty(cluster: Cluster, name: str, *argv: str) -> str:
+    """Run a read-only command whose empty output is an answer; raise CitadelleError if it fails."""
     return engine.execute(cluster.topology.container(name), *argv)
 
 
@@ -137,11 +152,11 @@ def conclude_databases(
     """Conclude a control that goes over databases, and name those that were not read.
 
     Raises:
-        CitadelleError: if the others have no fault, so that the result depends on an unread one.
+        CitadelleError: if one of those has data; the message includes the faults that were seen.
     """
     named = [*map(str, unread)]
-    if not faults and any(one.has_data for one in unread):
-        raise CitadelleError("\n".join(named))
+    if any(one.has_data for one in unread):
+        raise CitadelleError("\n".join([*named, *faults[:SHOWN_FAULTS]]))
     found = conclude(faults, good, command)
     return replace(found, seen="\n".join([found.seen, *named]))
 
@@ -156,6 +171,8 @@ def sql_command(cluster: Cluster, node: str, query: str, database: str = "postgr
 def parameters(cluster: Cluster, node: str) -> Mapping[str, str]:
     """Return every effective setting of a node, in PostgreSQL's own unit."""
     rows = sql(cluster, node, "SELECT name || '=' || setting FROM pg_settings;")
+    if not rows:
+        raise nothing_read(node, "pg_settings")
     return {name: value for name, _, value in (row.partition("=") for row in rows)}
 
 

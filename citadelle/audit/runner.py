@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tarfile
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -28,7 +29,15 @@ from citadelle.model.parsing import passwords
 from citadelle.model.topology import Topology
 
 # These errors mean that a component did not answer, or that its answer was malformed.
-UNANSWERED = (CitadelleError, OSError, psycopg.Error, httpx.HTTPError, LookupError, ValueError)
+UNANSWERED = (
+    CitadelleError,
+    OSError,
+    psycopg.Error,
+    httpx.HTTPError,
+    tarfile.TarError,
+    LookupError,
+    ValueError,
+)
 
 
 class State(StrEnum):

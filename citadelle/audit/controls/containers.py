@@ -13,7 +13,7 @@ from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import confinement, isolation
 from citadelle.audit.inspection.confinement import KernelRule, Rule
 from citadelle.audit.inspection.privileges import expected_containers
-from citadelle.audit.reads import conclude, inside, inside_command, on_each
+from citadelle.audit.reads import conclude, inside, inside_command, inside_or_empty, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.deploy import disk_checks
@@ -95,12 +95,8 @@ def _faults(
     cluster: Cluster, rules: tuple[Rule, ...], kernels: tuple[KernelRule, ...]
 ) -> Iterator[str]:
     for row in expected_containers(cluster.topology):
-        if row.name not in confinement.inspected(cluster):
-            yield f"{row.name} : absent"
-            continue
-        found = [
-            fault for rule in rules for fault in rule(row, confinement.inspected(cluster)[row.name])
-        ]
+        described = confinement.described(cluster, row.name)
+        found = [fault for rule in rules for fault in rule(row, described)]
         if kernels:
             read = confinement.proc_states(cluster)[row.name]
             found += [fault for rule in kernels for fault in rule(row, read)]
@@ -170,21 +166,22 @@ def _selinux(cluster: Cluster) -> Finding:
 
 def _images(cluster: Cluster) -> Finding:
     """Check that no image defines an unexpected variable or label."""
-    accounts = {row.image: row for row in expected_containers(cluster.topology)}
-    found = {tag: engine.images.get(tag) for tag in accounts}
+    found = confinement.running_images(cluster)
+    names = sorted({one.name for one in found})
 
     def faults() -> Iterator[str]:
-        for tag, image in found.items():
-            yield from (f"{tag} : {fault}" for fault in confinement.unexpected_metadata(image))
+        for one in found:
+            yield from (f"{one} : {fault}" for fault in confinement.unexpected_metadata(one.image))
 
-    good = f"{len(found)} images : ni variable ni étiquette inattendue"
-    return conclude(faults(), good, f"docker image inspect {' '.join(accounts)}")
+    good = f"{len(names)} images : ni variable ni étiquette inattendue"
+    return conclude(faults(), good, f"docker image inspect {' '.join(names)}")
 
 
 def _bases(cluster: Cluster) -> Finding:
     """Check that the images' labels all name the same base image, pinned by digest."""
-    names = sorted({row.image for row in expected_containers(cluster.topology)})
-    found = {engine.images.get(name).labels.get("base", "base inconnue") for name in names}
+    running = confinement.running_images(cluster)
+    names = sorted({one.name for one in running})
+    found = {one.image.labels.get("base", "base inconnue") for one in running}
     faults = sorted(base for base in found if len(found) > 1 or "@sha256:" not in base)
     command = f"docker image inspect --format '{{{{json .Config.Labels}}}}' {' '.join(names)}"
     return conclude(faults, f"{len(names)} images faites de {', '.join(found)}", command)
@@ -381,7 +378,7 @@ def _virtual_address(cluster: Cluster) -> Finding:
     machines = [
         topology.machine(node).name
         for node in topology.vip_nodes
-        if inside(cluster, vip.container(node), *address_command(topology)).strip()
+        if inside_or_empty(cluster, vip.container(node), *address_command(topology)).strip()
     ]
     found = [*filter(None, [problem(topology, machines)]), *on_each(topology.vip_nodes, faults)]
     good = (

@@ -9,7 +9,7 @@ import httpx
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import versions
-from citadelle.audit.inspection.probes import answer_in_clear, startup
+from citadelle.audit.inspection.probes import answer_in_clear, published_endpoint, startup
 from citadelle.audit.reads import conclude, http_status, inside, inside_command, no_answer, on_each
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
@@ -196,8 +196,8 @@ def _rejects_cleartext(cluster: Cluster) -> Finding:
 
     def faults(node: str) -> Iterator[str]:
         for service in ("rw", "ro"):
-            point = cluster.topology.endpoint(service, node)
-            if answer_in_clear(point.host, point.port, packet):
+            published = cluster.topology.endpoint(service, node)
+            if answer_in_clear(cluster, published_endpoint(published), packet):
                 yield f"{service} : réponse à un démarrage en clair"
 
     point = cluster.topology.endpoint("rw", cluster.haproxy[0])

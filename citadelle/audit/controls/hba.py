@@ -1,7 +1,7 @@
 """Controls on client authentication in PostgreSQL: hba rules, LDAP, and the limits of roles.
 
-pg_hba_file_rules shows the file, not the loaded rules (manual, 52.10). PG-01 to PG-06 therefore
-also check that the file has not changed since it was loaded.
+pg_hba_file_rules shows the file, not the loaded rules (manual, 52.10). The controls that read it
+therefore also check that the file has not changed since it was loaded.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.reads import cached, conclude, inside, on_each, sql, sql_command
+from citadelle.audit.reads import cached, conclude, inside, nothing_read, on_each, sql, sql_command
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import ldap_auth
 from citadelle.model.topology import Topology
@@ -79,7 +79,10 @@ class HbaRule:
 @cached
 def rules(cluster: Cluster, node: str) -> tuple[HbaRule, ...]:
     """Return a node's hba rules in the order in which PostgreSQL tries them."""
-    return tuple(_rule(row) for row in sql(cluster, node, QUERY) if row)
+    found = tuple(_rule(row) for row in sql(cluster, node, QUERY) if row)
+    if not found:
+        raise nothing_read(node, "pg_hba.conf")
+    return found
 
 
 def _rule(row: str) -> HbaRule:
@@ -113,10 +116,12 @@ def _has_pattern(words: tuple[str, ...]) -> bool:
     return any(word.startswith(("/", "+", "same")) for word in words)
 
 
+def _not_reloaded(cluster: Cluster, node: str) -> list[str]:
+    return [row for row in sql(cluster, node, NOT_RELOADED) if row]
+
+
 def _conclude(cluster: Cluster, good: str, faults: list[str]) -> Finding:
-    unread = on_each(
-        cluster.pg, lambda node: (row for row in sql(cluster, node, NOT_RELOADED) if row)
-    )
+    unread = on_each(cluster.pg, lambda node: _not_reloaded(cluster, node))
     command = sql_command(cluster, cluster.pg[0], SHOWN_QUERY)
     return conclude([*unread, *faults], f"{', '.join(cluster.pg)} : {good}", command)
 
@@ -143,15 +148,16 @@ def _auth_methods(cluster: Cluster) -> Finding:
     return _conclude(cluster, good, on_each(cluster.pg, faults))
 
 
-def _databases(topology: Topology) -> tuple[str, ...]:
-    return ("postgres", *topology.settings.databases, "replication")
+def _databases(cluster: Cluster, node: str) -> list[str]:
+    """Return the databases that a node's rules name; ``all`` stands for any other one."""
+    return sorted({name for rule in rules(cluster, node) for name in rule.databases})
 
 
 def _superuser(cluster: Cluster) -> Finding:
     user = cluster.settings.postgres_user
 
     def faults(node: str) -> Iterator[str]:
-        for database in _databases(cluster.topology):
+        for database in _databases(cluster, node):
             for rule in admitted(rules(cluster, node), user, database):
                 if (rule.address, rule.mask) != ("127.0.0.1", HOST_MASK):
                     yield f"{rule} laisse entrer {user} ({database})"
@@ -165,7 +171,7 @@ def _internal_roles(cluster: Cluster) -> Finding:
 
     def faults(node: str) -> Iterator[str]:
         for user, addresses in sources.items():
-            for database in _databases(cluster.topology):
+            for database in _databases(cluster, node):
                 for rule in admitted(rules(cluster, node), user, database):
                     exact = rule.address in addresses and rule.mask == HOST_MASK
                     if not exact or "clientcert=verify-full" not in rule.options:
@@ -201,7 +207,7 @@ def _default_reject(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         found = rules(cluster, node)
         yield from (f"{rule} : {rule.error}" for rule in found if rule.error)
-        if not found or not (found[-1].for_all and found[-1].method == "reject"):
+        if not (found[-1].for_all and found[-1].method == "reject"):
             yield "la dernière ligne ne refuse pas tout"
 
     good = "aucune ligne en erreur, la dernière refuse tout"
@@ -233,6 +239,7 @@ def _ldap(cluster: Cluster) -> Finding:
     wanted = {f"{key}={value}" for key, value in ldap_auth.hba_options(s).items()}
 
     def faults(node: str) -> Iterator[str]:
+        yield from _not_reloaded(cluster, node)
         found = [rule for rule in rules(cluster, node) if rule.method == "ldap"]
         for rule in found:
             if undeclared := sorted({*rule.users} - {*people}):

@@ -22,6 +22,7 @@ from citadelle.audit.reads import (
     conclude,
     inside,
     inside_command,
+    inside_or_empty,
     leader,
     on_each,
     parameters,
@@ -58,7 +59,8 @@ def _encryption_at_rest(cluster: Cluster) -> Finding:
     }
 
     def faults(name: str) -> Iterator[str]:
-        output = inside(cluster, name, "sh", "-c", LIST_UNENCRYPTED, "sh", "/sys", *folders[name])
+        argv = ("sh", "-c", LIST_UNENCRYPTED, "sh", "/sys", *folders[name])
+        output = inside_or_empty(cluster, name, *argv)
         rows = map(str.split, output.splitlines())
         if clear := ", ".join(f"{folders[name][folder]} ({device})" for folder, device in rows):
             yield f"sans dm-crypt sur {topology.container(name).machine.name} : {clear}"
@@ -149,10 +151,14 @@ def _user_enumeration(cluster: Cluster) -> Finding:
 
 
 def _channel_binding(cluster: Cluster) -> Finding:
+    """Log in with channel binding required. The known limit covers no other cause of a refusal."""
+
     def faults(node: str) -> Iterator[str]:
         reason = refused(cluster, node, channel_binding="require")
-        if reason:
+        if "channel binding" in reason:
             yield reason
+        elif reason:
+            raise CitadelleError(f"{node} refuse la connexion pour une autre raison ({reason})")
 
     command = login_command(cluster, "sslmode=require channel_binding=require")
     return conclude(

@@ -9,7 +9,8 @@ encrypted() (
 )
 sys=$1; shift
 for folder; do
-  [ -e "$folder" ] || continue
+  # This folder exists only where the WAL has its own volume. Any other missing one is an error.
+  if [ "$folder" = /var/lib/wal ] && [ ! -e "$folder" ]; then continue; fi
   device=$(stat --format=%Hd:%Ld "$folder") || exit
   encrypted "$sys/dev/block/$device" || echo "$folder $device"
 done

@@ -58,7 +58,7 @@ nodes = {
     for key, value in said.items()
 }
 found = get_dcs(config | {'patronictl': True})._cluster_from_nodes(nodes)
-print(found if 'audit' in str(found) else '')
+print(found if 'audit' in str(found) else 'rien')
 """
 
 
@@ -149,7 +149,10 @@ def _shared_configuration(cluster: Cluster) -> Finding:
 def _ignores_hostile_keys(cluster: Cluster) -> Finding:
     def faults(node: str) -> Iterator[str]:
         container = cluster.topology.container(node)
-        if output := engine.execute(container, PYTHON, "-", stdin=HOSTILE.encode()).strip():
+        output = engine.execute(container, PYTHON, "-", stdin=HOSTILE.encode()).strip()
+        if not output:
+            raise no_answer(node, "l'essai du client etcd de Patroni n'a rien rendu")
+        if output != "rien":
             yield f"retient d'etcd : {output}"
 
     good = "ni commande ni adresse retenue d'une configuration et d'un membre hostiles"

@@ -9,7 +9,16 @@ import psycopg
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import versions
-from citadelle.audit.reads import cached, conclude, inside, inside_command, no_answer, on_each, sql
+from citadelle.audit.reads import (
+    cached,
+    conclude,
+    inside,
+    inside_command,
+    no_answer,
+    nothing_read,
+    on_each,
+    sql,
+)
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect
 from citadelle.deploy.images import PGBOUNCER_MINIMUM
@@ -193,7 +202,10 @@ def _rejects_cleartext(cluster: Cluster) -> Finding:
 def databases(cluster: Cluster, node: str) -> list[str]:
     """Return the lines of a pooler's databases.ini that define a pool."""
     lines = inside(cluster, node, "cat", DATABASES).splitlines()
-    return [line for line in lines if "host=" in line and not line.startswith(";")]
+    pool_lines = [line for line in lines if "host=" in line and not line.startswith(";")]
+    if not pool_lines:
+        raise nothing_read(node, f"bases de {DATABASES}")
+    return pool_lines
 
 
 def resets(cluster: Cluster, node: str) -> str:

@@ -6,14 +6,20 @@ import re
 import ssl
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
-from typing import cast
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.inspection import probes
 from citadelle.audit.inspection.probes import ClientCert, TlsEndpoint
-from citadelle.audit.reads import cached, conclude, inside, inside_command, no_answer, on_each
+from citadelle.audit.reads import (
+    conclude,
+    inside,
+    inside_command,
+    inside_or_empty,
+    no_answer,
+    on_each,
+)
 from citadelle.machines import dns
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names, listeners
@@ -60,9 +66,8 @@ def _dns_egress(cluster: Cluster) -> Finding:
                     yield f"{server.name} mène à {address}"
             seen[f"{server.name}:{server.port} → {', '.join(addresses)}"] = None
         # This lookup does not run as the resolver's user, so the filter must refuse it at once.
-        if inside(
-            cluster, container, "sh", "-c", dns.LOOKUP, "ask", found[container][0].name
-        ).strip():
+        lookup = ("sh", "-c", dns.LOOKUP, "ask", found[container][0].name)
+        if inside_or_empty(cluster, container, *lookup).strip():
             yield "un autre compte que celui du résolveur interroge le DNS"
 
     wrong = on_each(found, faults)
@@ -75,17 +80,6 @@ def _set_addresses(rules: str, number: int) -> list[str]:
     """Return a server's addresses from nft's listing (see docker/pod/resolver.py)."""
     body = re.search(rf"set adresses{number} \{{([^}}]*)\}}", rules)
     return re.findall(r"\d+(?:\.\d+){3}", body[1]) if body else []
-
-
-@cached
-def _negotiated(cluster: Cluster, endpoint: TlsEndpoint) -> tuple[str, str, bytes]:
-    """Return the TLS version, the suite and the certificate (DER) that an endpoint negotiates."""
-    tls = probes.context(
-        cluster, endpoint.listener, probes.client_cert(cluster.topology, endpoint.listener)
-    )
-    with probes.session(endpoint, tls) as found:
-        suite = cast("tuple[str, str, int]", found.cipher())[0]
-        return str(found.version()), suite, found.getpeercert(binary_form=True) or b""
 
 
 def _legacy_context(cluster: Cluster, endpoint: TlsEndpoint, suites: str = "ALL") -> ssl.SSLContext:
@@ -113,7 +107,7 @@ def _command(cluster: Cluster, option: str) -> str:
 
 
 def _tls13(cluster: Cluster) -> Finding:
-    seen = {endpoint: _negotiated(cluster, endpoint)[:2] for endpoint in _all(cluster)}
+    seen = {endpoint: probes.negotiated(cluster, endpoint)[:2] for endpoint in _all(cluster)}
     faults = [
         f"{endpoint} : {version}, {suite}"
         for endpoint, (version, suite) in seen.items()
@@ -238,7 +232,7 @@ def _served_certificates(cluster: Cluster) -> Finding:
     def faults() -> Iterator[str]:
         for endpoint in _all(cluster):
             listener = endpoint.listener
-            served = _negotiated(cluster, endpoint)[2]
+            served = probes.negotiated(cluster, endpoint)[2]
             wanted = [
                 (listener.server_plane, name)
                 for name in listener.server_certificates(cluster.topology, endpoint.place.node)
@@ -255,13 +249,7 @@ def _rejects_cleartext(cluster: Cluster) -> Finding:
 
     def faults() -> Iterator[str]:
         for endpoint in found:
-            place = endpoint.place
-            try:
-                answer = probes.answer_in_clear(place.host, place.port, probes.HTTP_REQUEST)
-            except TimeoutError:
-                if endpoint.listener.hangs_up:
-                    raise
-                continue
+            answer = probes.answer_in_clear(cluster, endpoint, probes.HTTP_REQUEST)
             # etcd may answer in cleartext that it requires TLS, which is only an error.
             if answer and b" 400 " not in answer.partition(b"\r\n")[0]:
                 yield f"{endpoint} : réponse en clair"
@@ -307,7 +295,7 @@ def _connection_limits(cluster: Cluster) -> Finding:
     """Check that the nftables rules in force limit the connections to each listener of a pod."""
 
     def faults(name: str) -> Iterator[str]:
-        rules = inside(cluster, name, *RULES)
+        rules = inside_or_empty(cluster, name, *RULES)
         node = name.removesuffix("-net")
         for listener in (
             one for one in listeners_of(cluster.topology) if one.kind == kind_of(node)

@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
 from citadelle.audit.inspection.privileges import CAPABILITIES, Expected, expected_containers
-from citadelle.audit.reads import cached
+from citadelle.audit.reads import cached, nothing_read
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.engine import security
 from citadelle.clients.engine.images import Image
@@ -32,7 +33,7 @@ VARIABLES = {"PATH", "LANG", "DEBIAN_FRONTEND", "OPENSSL_CONF", "PGHOST", "PGCON
 VARIABLES |= {"OUTSIDE_NAMES"}
 
 # One command reads everything. A process that exits between the listing and the read is skipped;
-# `process_capabilities` checks that process 1 was read.
+# `parse_proc` checks that process 1 was read.
 READ_PROC = (
     'for file in /proc/[0-9]*/status; do cat "$file" 2>/dev/null; done; '
     "echo ===; cat /proc/self/mounts"
@@ -200,6 +201,41 @@ def inspected(cluster: Cluster) -> dict[str, Confinement]:
     return by_name(cluster.topology, security.find(*names))
 
 
+def described(cluster: Cluster, name: str) -> Confinement:
+    """Return the engine's description of one container; raise CitadelleError if it is absent."""
+    if name not in inspected(cluster):
+        raise CitadelleError(f"{name} est absent, et n'a pas été examiné : lancez « invoke up ».")
+    return inspected(cluster)[name]
+
+
+@dataclass(frozen=True)
+class RunningImage:
+    """An image that containers run; ``identifier`` carries the machine that has it."""
+
+    name: str
+    identifier: str
+    image: Image
+
+    def __str__(self) -> str:
+        return f"{self.name} ({engine.where(self.identifier).name})"
+
+
+@cached
+def running_images(cluster: Cluster) -> list[RunningImage]:
+    """Return the images that the containers run, once for each machine.
+
+    The operator's own images of the same names may differ from them.
+    """
+    found = {}
+    for row in expected_containers(cluster.topology):
+        container = described(cluster, row.name).container
+        key = engine.where(container.image_id), container.image_id
+        if key not in found:
+            image = engine.images.get(container.image_id)
+            found[key] = RunningImage(container.image, container.image_id, image)
+    return list(found.values())
+
+
 def by_name(topology: Topology, found: list[Confinement]) -> dict[str, Confinement]:
     """Index containers by name, and replace the container ID in their network mode by a name."""
     names = {item.container.id: topology.short(item.container.name) for item in found}
@@ -225,7 +261,8 @@ def proc_states(cluster: Cluster) -> dict[str, ProcState]:
     ]
 
     def read(name: str) -> ProcState:
-        return parse_proc(engine.execute(cluster.topology.container(name), "sh", "-c", READ_PROC))
+        text = engine.execute(cluster.topology.container(name), "sh", "-c", READ_PROC)
+        return parse_proc(name, text)
 
     with ThreadPoolExecutor(len(names) or 1) as pool:
         return dict(zip(names, pool.map(read, names), strict=True))
@@ -251,16 +288,25 @@ class ProcState:
 KernelRule = Callable[[Expected, ProcState], Iterator[str]]
 
 
-def parse_proc(text: str) -> ProcState:
-    """Parse the output of the ``READ_PROC`` script."""
-    statuses, mounts = text.split("===\n")
+def parse_proc(name: str, text: str) -> ProcState:
+    """Parse the output of ``READ_PROC`` in a container.
+
+    Raises:
+        CitadelleError: when it lacks process 1 or the root's mount.
+    """
+    statuses, _, mounts = text.partition("===\n")
     rows = (line.split() for line in mounts.splitlines())
-    return ProcState(
+    found = ProcState(
         _descendants_of_init(
             [_status_fields(part) for part in f"\n{statuses}".split("\nName:")[1:]]
         ),
         tuple(Mount(row[1], row[2], frozenset(row[3].split(","))) for row in rows),
     )
+    if not any(process["Pid"] == "1" for process in found.processes):
+        raise nothing_read(name, "processus 1")
+    if not any(mount.place == "/" for mount in found.mounts):
+        raise nothing_read(name, "montage de la racine")
+    return found
 
 
 def _status_fields(text: str) -> dict[str, str]:
@@ -309,8 +355,6 @@ def process_capabilities(expected: Expected, found: ProcState) -> Iterator[str]:
         for kind, wanted in rest.items():
             if (mask := int(process[kind], 16)) != wanted:
                 yield f"processus {process['Name']} : {kind} = {mask:#x} au lieu de {wanted:#x}"
-    if not any(process["Pid"] == "1" for process in found.processes):
-        yield "processus 1 non lu"
 
 
 def no_new_privileges(_: Expected, found: ProcState) -> Iterator[str]:
@@ -338,8 +382,6 @@ def writable_mounts(expected: Expected, found: ProcState) -> Iterator[str]:
                 yield f"{mount.place} sans {', '.join(sorted(missing))}"
         elif mount.place not in data:
             yield f"{mount.place} inscriptible"
-    if not any(mount.place == "/" for mount in found.mounts):
-        yield "montage de la racine non lu"
 
 
 def _capability_mask(names: frozenset[str]) -> int:

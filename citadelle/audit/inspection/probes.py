@@ -8,6 +8,7 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Address
+from typing import cast
 
 from citadelle.audit.reads import cached, inside, no_answer
 from citadelle.base.errors import CitadelleError
@@ -15,13 +16,14 @@ from citadelle.clients import https
 from citadelle.clients.postgres import SSL_ACCEPTED, SSL_REQUEST
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.listeners import (
+    LISTENERS,
     ClientAuth,
     ListenAddress,
     Listener,
     Protocol,
     listeners_of,
 )
-from citadelle.model.topology import Topology
+from citadelle.model.topology import Endpoint, Topology
 from citadelle.pki import trust_file
 
 # A refusal takes milliseconds, so this timeout is ample.
@@ -64,6 +66,12 @@ def endpoints(topology: Topology) -> tuple[TlsEndpoint, ...]:
     )
 
 
+def published_endpoint(point: Endpoint) -> TlsEndpoint:
+    """Return the TLS endpoint of a published port."""
+    (listener,) = [one for one in LISTENERS if one.service == point.service]
+    return TlsEndpoint(listener, ListenAddress(point.node, point.host, point.port))
+
+
 def mutual(topology: Topology) -> tuple[TlsEndpoint, ...]:
     """Return the endpoints that require a client certificate."""
     return tuple(e for e in endpoints(topology) if e.listener.client_auth is ClientAuth.REQUIRED)
@@ -104,6 +112,22 @@ def session(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> Iterator[ssl.SSLSocke
             yield found
 
 
+@cached
+def negotiated(cluster: Cluster, endpoint: TlsEndpoint) -> tuple[str, str, bytes]:
+    """Return the TLS version, the suite and the certificate (DER) that an endpoint negotiates.
+
+    Raises:
+        CitadelleError: when the endpoint does not answer.
+    """
+    tls = context(cluster, endpoint.listener, client_cert(cluster.topology, endpoint.listener))
+    try:
+        with session(endpoint, tls) as found:
+            suite = cast("tuple[str, str, int]", found.cipher())[0]
+            return str(found.version()), suite, found.getpeercert(binary_form=True) or b""
+    except UNANSWERED as error:
+        raise no_answer(str(endpoint), str(error)) from error
+
+
 def refusal(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> str:
     """Return the TLS alert with which an endpoint refuses, or an empty string if it accepts.
 
@@ -133,15 +157,27 @@ def refusal(endpoint: TlsEndpoint, tls: ssl.SSLContext) -> str:
     return ""
 
 
-def answer_in_clear(host: str, port: int, payload: bytes) -> bytes:
-    """Return a listener's answer to a cleartext request, or empty bytes if it hangs up."""
-    with (
-        https.connection(host, port, ANSWER_SECONDS) as raw,
-        contextlib.suppress(ConnectionError),
-    ):
-        raw.sendall(payload)
-        return raw.recv(4096)
-    return b""
+def answer_in_clear(cluster: Cluster, endpoint: TlsEndpoint, payload: bytes) -> bytes:
+    """Return an endpoint's answer to a cleartext request, or empty bytes if it gives none.
+
+    An SSH tunnel or the engine's proxy also hangs up when nothing listens behind it, so the lack of
+    an answer counts only from an endpoint that negotiates TLS.
+
+    Raises:
+        CitadelleError: when the endpoint answers neither in clear nor in TLS.
+    """
+    answer = b""
+    with https.connection(endpoint.place.host, endpoint.place.port, ANSWER_SECONDS) as raw:
+        try:
+            with contextlib.suppress(ConnectionError):
+                raw.sendall(payload)
+                answer = raw.recv(4096)
+        except TimeoutError as error:
+            if endpoint.listener.hangs_up:
+                raise no_answer(str(endpoint), str(error)) from error
+    if not answer:
+        negotiated(cluster, endpoint)
+    return answer
 
 
 def startup(user: str, database: str) -> bytes:

@@ -56,8 +56,16 @@ def _ask(cluster: Cluster, component: str, name: str) -> str:
 
 @cached
 def reported(cluster: Cluster, component: str) -> dict[str, str]:
-    """Return the version that a component reports in each of its containers."""
-    return {name: _ask(cluster, component, name) for name in _containers(cluster, component)}
+    """Return the version that a component reports in each of its containers.
+
+    Raises:
+        CitadelleError: when an answer holds no version number.
+    """
+    found = {name: _ask(cluster, component, name) for name in _containers(cluster, component)}
+    for name, text in found.items():
+        if not numbers(text):
+            raise CitadelleError(f"{name} : la version de {component} est illisible (« {text} »).")
+    return found
 
 
 def all_reported(cluster: Cluster) -> dict[str, str]:

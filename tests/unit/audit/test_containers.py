@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from dataclasses import replace
 from datetime import timedelta
 from itertools import cycle
 from typing import Any
@@ -270,8 +271,12 @@ def test_base_of_the_images(
     """All images need the same base, pinned by digest, since a tag can point to anything."""
     found = cycle(Image("sha256:1", {"base": base} if base else {}) for base in bases)
     monkeypatch.setattr(engine.images, "get", lambda _: next(found))
+    described = {name: security.parse(compliant_container(row)) for name, row in ROWS.items()}
+    for name, one in described.items():
+        described[name] = replace(one, container=replace(one.container, image_id=name))
+    monkeypatch.setattr(confinement, "inspected", lambda _: described)
 
-    assert containers._bases(factory.CLUSTER).ok is conforming
+    assert containers._bases(factory.cluster()).ok is conforming
 
 
 def fixes_control_passes() -> bool:

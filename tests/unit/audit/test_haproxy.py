@@ -7,6 +7,7 @@ import pytest
 
 from citadelle.audit.controls import haproxy
 from citadelle.audit.inspection import versions
+from citadelle.audit.inspection.probes import TlsEndpoint
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, https
 from citadelle.deploy import render
@@ -149,10 +150,10 @@ class Readings:
         assert (argv[1] == "POST") == (auth is not None)
         return httpx.Response(self.codes[server_name, str(argv[1])])
 
-    def answer_in_clear(self, host: str, port: int, payload: bytes) -> bytes:
+    def answer_in_clear(self, _cluster: Cluster, endpoint: TlsEndpoint, payload: bytes) -> bytes:
         """Return an endpoint's answer to a PostgreSQL startup packet sent without TLS."""
         assert TOPOLOGY.settings.app_user.encode() in payload
-        return self.in_clear.get((host, port), b"")
+        return self.in_clear.get((endpoint.place.host, endpoint.place.port), b"")
 
 
 @pytest.fixture
@@ -238,15 +239,13 @@ def test_answer_in_clear_is_seen(readings: Readings, node: str, service: str) ->
         ("will stop", "no"),
         ("deb13u5", "deb13u4"),
         ("+deb13u5", ""),
-        (VERSION, ""),
     ],
 )
 def test_version_without_corrections_is_seen(
     readings: Readings, name: str, old: str, new: str
 ) -> None:
     """The branch must be a long-term one that is still supported, with Debian's latest fixes."""
-    # The answer keeps one line, because the finding quotes the first line of the version.
-    readings.versions[name] = VERSION.replace(old, new) or "\n"
+    readings.versions[name] = VERSION.replace(old, new)
 
     assert failing_live() == {"HA-07"}
 

@@ -7,6 +7,7 @@ import json
 import pytest
 
 from citadelle.audit.controls import hba
+from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from tests.laboratory import PG
 from tests.unit import factory
@@ -77,6 +78,8 @@ def test_our_file_passes(monkeypatch: pytest.MonkeyPatch) -> None:
         (f"hostssl|postgres|{S.postgres_user}|{POD}|{PROVEN}", 2, "PG-03"),
         (f"hostssl|replication|{S.postgres_user}|{POD}|{PROVEN}", 5, "PG-03"),
         ("hostssl|all|+admins|all||scram-sha-256|", 0, "PG-03"),
+        (f"hostssl|undeclared|{S.postgres_user}|all||scram-sha-256|", 0, "PG-03"),
+        (f"hostssl|undeclared|{S.rewind_user}|all||scram-sha-256|", 0, "PG-04"),
         (f"hostssl|postgres|{S.rewind_user}|all||scram-sha-256|", 0, "PG-04"),
         (f"hostssl|all|{S.replicator_user}|{POD}|{HOST}|scram-sha-256|", 0, "PG-04"),
         (f"hostssl|postgres|{S.rewind_user}|{POD}|255.255.255.0|scram-sha-256|", 0, "PG-04"),
@@ -110,11 +113,13 @@ def test_line_in_error_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_file_that_was_not_read_is_seen(monkeypatch: pytest.MonkeyPatch, node: str) -> None:
     """A correct file proves nothing if the server still runs with the previous one."""
     assert faults(monkeypatch, GOOD, unread=node) == {c.identifier for c in hba.CONTROLS}
+    assert not hba.LDAP_CONTROL.check(factory.cluster()).ok
 
 
 def test_empty_file_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
     """A control that read nothing must not pass."""
-    assert "PG-06" in faults(monkeypatch, [])
+    with pytest.raises(CitadelleError, match="rien n'a été lu"):
+        faults(monkeypatch, [])
 
 
 def test_each_node_is_read(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,6 +14,7 @@ from citadelle.audit.inspection.privileges import (
     Expected,
     expected_containers,
 )
+from citadelle.base.errors import CitadelleError
 from citadelle.model.topology.roles import UID, Role
 from tests.laboratory import HOLDERS
 from tests.unit import factory
@@ -61,7 +62,7 @@ def healthy(row: Expected) -> str:
 
 def kernel_faults(row: Expected, text: str) -> list[str]:
     """Return the faults that all the kernel rules report."""
-    found = confinement.parse_proc(text)
+    found = confinement.parse_proc(row.name, text)
     return [fault for rule in KERNEL_RULES for fault in rule(row, found)]
 
 
@@ -83,7 +84,6 @@ ALTERED = {
     "writable root": ("overlay / overlay ro", "overlay / overlay rw", "/ inscriptible"),
     "writable configuration": ("/etc/citadelle ext4 ro", "/etc/citadelle ext4 rw", "/etc/cit"),
     "programs in a tmpfs": ("nosuid,nodev,noexec", "nosuid,nodev", "sans noexec"),
-    "no process 1": ("Pid:\t1\nPPid:\t0", "Pid:\t3\nPPid:\t2", "processus 1 non lu"),
 }
 
 
@@ -94,6 +94,19 @@ def test_altered_inside_is_reported(before: str, after: str, words: str) -> None
     assert before in text
 
     assert any(words in fault for fault in kernel_faults(ROWS["pg1"], text.replace(before, after)))
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "words"),
+    [
+        ("Pid:\t1\nPPid:\t0", "Pid:\t3\nPPid:\t2", "processus 1"),
+        ("overlay / overlay ro,relatime 0 0\n", "", "montage de la racine"),
+    ],
+)
+def test_incomplete_read_is_unverifiable(before: str, after: str, words: str) -> None:
+    """The rules on seccomp and on new privileges find no fault in an empty list of processes."""
+    with pytest.raises(CitadelleError, match=words):
+        kernel_faults(ROWS["pg1"], healthy(ROWS["pg1"]).replace(before, after))
 
 
 def test_gateway_s_worker_may_not_keep_the_master_s_powers() -> None:

@@ -31,7 +31,7 @@ class Readings:
         self.codes = {(n, m): c for n in PG for m, c in (("PATCH", 401), ("GET", 403))}
         self.versions = dict.fromkeys(PG, "4.1.5")
         self.shared = copy.deepcopy(SHARED)
-        self.believed = dict.fromkeys(PG, "\n")
+        self.believed = dict.fromkeys(PG, "rien\n")
 
     def execute(self, container: str, *_argv: str, stdin: bytes) -> str:
         """Return a pod's TLS alert to an unknown client, or the settings it accepts from etcd."""

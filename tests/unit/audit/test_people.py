@@ -28,6 +28,7 @@ def test_ldap_line_passes_only_when_secure(monkeypatch, user, options, demand, o
     rule = hba.HbaRule("1", "", "hostssl", ("app",), (user,), "all", "", "ldap", words)
     settings = render.ldap_configuration(cluster.topology).replace("demand", demand)
     monkeypatch.setattr(hba, "rules", lambda *_: (rule,))
+    monkeypatch.setattr(hba, "sql", lambda *_: ())
     monkeypatch.setattr(hba, "inside", lambda *_: settings)
 
     found = hba.LDAP_CONTROL.check(cluster)

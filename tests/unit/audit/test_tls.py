@@ -246,7 +246,7 @@ def test_listener_without_a_connection_limit_is_reported(
         text = render.files(cluster.topology, readers[name], "")["nftables.conf"]
         return "\n".join(line for line in text.splitlines() if lost not in line)
 
-    monkeypatch.setattr(tls, "inside", rules)
+    monkeypatch.setattr(tls, "inside_or_empty", rules)
     (bounded,) = [control for control in tls.CONTROLS if control.identifier == "TL-08"]
     said = bounded.check(certified_cluster)
 

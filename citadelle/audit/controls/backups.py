@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from citadelle.audit.control import Control, Finding
@@ -24,7 +25,10 @@ from citadelle.model.parsing import backup_keys
 KEY_DAYS = 730
 # The audit waits longer than `status` does, because its other controls load the machine.
 ANSWER_SECONDS = 60
+# `repository.observe` gives the primary only a few seconds, so a silent one is asked again.
+ATTEMPTS = 3
 NO_REPOSITORY = "aucun dépôt dans machines.yml"
+PUSH_PROGRAM = "/usr/local/lib/citadelle/backup/pgbackrest-push"
 
 
 @cached
@@ -32,12 +36,17 @@ def _repository(cluster: Cluster, primary: str | None = None) -> repository.Repo
     """Return the repository's state, or None if the cluster has no repository.
 
     Raises:
-        CitadelleError: when the repository does not answer.
+        CitadelleError: when the repository does not answer, or the primary that is given.
     """
-    found = repository.observe(cluster.topology, primary, ANSWER_SECONDS)
-    if found is None and cluster.topology.backup:
-        raise no_answer(cluster.topology.backup[0], "l'état du dépôt n'a pas pu être lu")
-    return found
+    if not cluster.topology.backup:
+        return None
+    for _ in range(ATTEMPTS):
+        found = repository.observe(cluster.topology, primary, ANSWER_SECONDS)
+        if found is None:
+            raise no_answer(cluster.topology.backup[0], "l'état du dépôt n'a pas pu être lu")
+        if not found.silent_primary:
+            return found
+    raise no_answer(str(primary), "l'état de l'archivage n'a pas pu être lu")
 
 
 def _archiving(cluster: Cluster) -> Finding:
@@ -45,6 +54,8 @@ def _archiving(cluster: Cluster) -> Finding:
         found = parameters(cluster, node)
         if found["archive_mode"] == "off":
             yield "archive_mode = « off » : ni archivage des WAL, ni retour à un instant donné"
+        elif PUSH_PROGRAM not in found["archive_command"]:
+            yield f"archive_command = « {found['archive_command']} » : rien ne part au dépôt"
         if int(found["archive_timeout"]) != cluster.settings.backup_archive_seconds:
             yield f"archive_timeout = {found['archive_timeout']} s"
 
@@ -64,9 +75,15 @@ def _restorable(cluster: Cluster) -> Finding:
 
 def _restore_drill(cluster: Cluster) -> Finding:
     found = _repository(cluster)
-    return conclude(
-        backups.drill_warnings(found), backups.drill_summary(found), "invoke drill.restore"
-    )
+    command = "invoke drill.restore"
+    if found is None:
+        return conclude([NO_REPOSITORY], "", command)
+    if not found.backups:
+        return conclude(["aucune sauvegarde à restaurer : « invoke backup »"], "", command)
+    if found.since is None:
+        # The first month is counted from the repository's creation, or else from its oldest backup.
+        found = replace(found, since=found.backups[0].start)
+    return conclude(backups.drill_warnings(found), backups.drill_summary(found), command)
 
 
 def _key_age(cluster: Cluster) -> Finding:

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from citadelle.audit.control import Control, Finding
 from citadelle.audit.controls import secrets
 from citadelle.audit.reads import cached, conclude
+from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring
 from citadelle.model.topology.certificate_specs import PLANES
@@ -33,13 +34,21 @@ def _disk(cluster: Cluster) -> DiskState:
 
 
 def _certificates(cluster: Cluster) -> list[tuple[Stored, x509.Certificate]]:
+    """Return every certificate of the inventory; raise CitadelleError if one cannot be read."""
+    _require_readable(cluster)
     return [(s, s.certificate) for s in _disk(cluster).all if s.certificate]
+
+
+def _require_readable(cluster: Cluster) -> None:
+    for stored in _disk(cluster).all:
+        if stored.certificate is None:
+            raise CitadelleError(f"{stored.base}.crt est absent ou illisible : voyez « {CHECK} ».")
 
 
 def _valid(cluster: Cluster) -> Finding:
     """Check chains, names, usages and dates with the same code as ``invoke up``."""
     found = checks.find_problems(_disk(cluster), 0, 0)
-    good = f"{len(_certificates(cluster))} certificats : chaîne, noms, usages et dates conformes"
+    good = f"{len(_disk(cluster).all)} certificats : chaîne, noms, usages et dates conformes"
     return conclude(map(str, found), good, CHECK)
 
 
@@ -59,7 +68,7 @@ def _algorithms(cluster: Cluster) -> Finding:
 
 def _openssl(cluster: Cluster) -> str:
     folder = cluster.home.pki.relative_to(cluster.home.path)
-    return f"openssl x509 -noout -text -in {folder}/server/pg1.crt"
+    return f"openssl x509 -noout -text -in {folder}/server/{cluster.pg[0]}.crt"
 
 
 def _short_lived(cluster: Cluster) -> Finding:
@@ -117,6 +126,7 @@ def _separate_authorities(cluster: Cluster) -> Finding:
 
 
 def _serials(cluster: Cluster) -> Finding:
+    _require_readable(cluster)
     found: dict[int, str] = {}
     faults = []
     for plane in PLANES:
@@ -130,6 +140,7 @@ def _serials(cluster: Cluster) -> Finding:
 
 def _no_etcd_login(cluster: Cluster) -> Finding:
     """Check that no client has a CN: etcd 3.5 logs it in without a password (AuthInfoFromTLS)."""
+    _require_readable(cluster)
     faults = [
         f"dcs-client/{name} : sujet {policy.subject(certificate)}"
         for name, certificate in certificates(cluster.home, "dcs-client")

@@ -14,11 +14,13 @@ from citadelle.audit.reads import (
     sql,
     sql_command,
 )
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import postgres
 from citadelle.databases import drift as catalog_drift
 from citadelle.databases.drift import internal
 from citadelle.model.catalog import DBA, DBA_PREDEFINED_ROLES
 from citadelle.model.cluster import Cluster
-from citadelle.model.drift import Effect
+from citadelle.model.drift import Drift, Effect
 from citadelle.model.settings import Settings
 from citadelle.model.topology.credentials import BACKUP_ROLE
 from citadelle.observe import drift
@@ -272,17 +274,42 @@ def _administrators(cluster: Cluster) -> Finding:
             f"choix de databases.yml : {', '.join(catalog.dba_accounts)}, dans "
             f"{', '.join(DBA_PREDEFINED_ROLES)} seulement ; tous leurs ordres sont tracés"
         )
-    command = sql_command(cluster, node, " ".join(ADMINISTRATORS.split()))
-    return conclude((f"en trop : {row}" for row in sorted(found - allowed)), good, command)
+    faults = [f"en trop : {row}" for row in sorted(found - allowed)]
+    members = {row.rpartition(" : ")[0] for row in found}
+    faults += [f"absent : {name}" for name in catalog.dba_accounts if name not in members]
+    return conclude(faults, good, sql_command(cluster, node, " ".join(ADMINISTRATORS.split())))
+
+
+def _catalog_drift(cluster: Cluster) -> list[Drift]:
+    """Return the drift in the primary's catalog.
+
+    Raises:
+        CitadelleError: until `up` has applied this version, as the comparison is then incomplete.
+    """
+    node = leader(cluster)
+    reading = catalog_drift.parse(postgres.run_sql(cluster.topology, node, catalog_drift.QUERY))
+    digest, _, state = reading
+    if digest != internal.schema_digest(cluster.settings) or not state.applied:
+        raise CitadelleError(
+            "Les rôles et les objets du cluster ne sont pas à jour, et n'ont pas été comparés. "
+            "Lancez « invoke up », puis relancez l'audit."
+        )
+    return catalog_drift.of(cluster.topology, node, reading)
 
 
 def _no_wider_access(cluster: Cluster) -> Finding:
     runtime = drift.runtime(cluster.topology)
-    found = [*catalog_drift.read(cluster.topology, leader(cluster)), *runtime.drift]
+    for node in cluster.pgbouncer:
+        if node in runtime.silent:
+            raise no_answer(node, runtime.silent[node])
+    for pooler in runtime.poolers:
+        if pooler.held:
+            raise CitadelleError(
+                f"Une commande tient {pooler.name} en pause, et ses réglages n'ont pas été "
+                "comparés. Relancez l'audit quand elle aura fini."
+            )
+    found = [*_catalog_drift(cluster), *runtime.drift]
     faults = [str(one) for one in found if one.effect is Effect.WIDENS]
-    silent = [node for node in cluster.pgbouncer if node in runtime.silent]
-    if silent and not faults:
-        raise no_answer(silent[0], runtime.silent[silent[0]])
     good = "rôles, bases et PgBouncer ne donnent rien de plus que ce qui est déclaré"
     return conclude(faults, good, "invoke plan")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import socket
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,14 +12,22 @@ from pathlib import Path
 from citadelle.audit.control import Finding
 from citadelle.audit.inspection import confinement
 from citadelle.audit.inspection.privileges import Expected, expected_containers
-from citadelle.audit.reads import cached, conclude, inside_command, no_answer
-from citadelle.clients import engine
+from citadelle.audit.reads import (
+    cached,
+    conclude,
+    inside_command,
+    inside_or_empty,
+    no_answer,
+    nothing_read,
+)
+from citadelle.base.errors import CitadelleError
+from citadelle.clients import engine, ssh
 from citadelle.clients.engine.networks import Network
 from citadelle.clients.oneoff import namespace, prune_guard
 from citadelle.clients.oneoff.confined import owned
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import NETWORKS, Topology
-from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.inventory import Machine, kind_of
 
 PUBLISHED, OUTGOING = "front", "out"
 # A nearby host accepts or refuses a connection within milliseconds.
@@ -45,6 +54,8 @@ BRIDGE_RULES = (
     'iifname != "ctdi*" oifname "ctdi*" drop',
     'iifname "ctdc*" oifname != "ctdc*" ct state new drop',
 )
+# docker/log/keep sets this policy in the containers that have only the outgoing network.
+CLOSED_OUTPUT = "hook output priority filter; policy drop;"
 
 Target = tuple[str, int]
 
@@ -83,8 +94,10 @@ def described(cluster: Cluster) -> list[tuple[str, Network]]:
 
 
 def inspected(cluster: Cluster) -> dict[str, Network]:
-    """Return each network as one of the machines has it; raise KeyError if none does."""
+    """Return each network as one of the machines has it; raise CitadelleError if none does."""
     found = dict(described(cluster))
+    if absent := [network for network in NETWORKS if network not in found]:
+        raise nothing_read(cluster.name, f"réseaux {', '.join(absent)}")
     return {network: found[network] for network in NETWORKS}
 
 
@@ -95,6 +108,23 @@ def outside_target() -> Target | None:
     with ThreadPoolExecutor(len(targets) or 1) as pool:
         answered = pool.map(lambda target: _answers(*target), targets)
         return next((target for target, yes in zip(targets, answered, strict=True) if yes), None)
+
+
+def server_target(topology: Topology, machine: Machine) -> Target:
+    """Return an SSH port that answers a server: the last server's, or else its own.
+
+    Raises:
+        CitadelleError: when neither answers, because a container's silence would prove nothing.
+    """
+    for host in dict.fromkeys((topology.machines[-1].address, machine.address)):
+        command = shlex.join(("env", "LC_ALL=C", *_probe((host, SSH_PORT))))
+        output = ssh.run(machine, command).strip()
+        if output.endswith(COMPLETED) and got_out(output):
+            return host, SSH_PORT
+    raise CitadelleError(
+        f"{machine.name} ne joint pas son propre port {SSH_PORT} ({output}) : sans adresse qui lui "
+        "réponde, les sorties de ses conteneurs n'ont pas pu être essayées."
+    )
 
 
 def has_default_route() -> bool:
@@ -198,7 +228,9 @@ def check_networks(cluster: Cluster) -> Finding:
         yield from unfiltered(cluster)
 
     good = f"internes : {', '.join(n for n, item in found.items() if item.internal)} ; "
-    good += f"{PUBLISHED} sans traduction d'adresse ; aucun attaché inconnu"
+    if not cluster.topology.several:
+        good += f"{PUBLISHED} sans traduction d'adresse ; "
+    good += "aucun attaché inconnu"
     names = " ".join(item.name for item in found.values())
     return conclude(faults(), good, f"docker network inspect {names}")
 
@@ -206,41 +238,59 @@ def check_networks(cluster: Cluster) -> Finding:
 def filter_faults(cluster: Cluster) -> Iterator[str]:
     """Yield the containers of the outgoing network that can reach more than their own server.
 
-    The test connects to the host's own address on that network, which the filter must block.
+    The test connects to the host's own address on that network, which the filter must block. The
+    host's firewall may block it too, so the filter is also read where no other test is made.
     """
     target = (str(cluster.topology.gateway_address(OUTGOING)), REFUSED_PORT)
-    names = [row.name for row in expected_containers(cluster.topology) if OUTGOING in row.networks]
-    for name, output in probe_from(cluster, names, target).items():
+    rows = [row for row in expected_containers(cluster.topology) if OUTGOING in row.networks]
+    for name, output in probe_from(cluster, (row.name for row in rows), target).items():
         if got_out(output):
             yield f"{name} : {target[0]} répond ({output})"
+    for name in (row.name for row in rows if row.networks == {OUTGOING}):
+        if CLOSED_OUTPUT not in inside_or_empty(cluster, name, "nft", "list", "ruleset"):
+            yield f"{name} : aucun filtre ne ferme ses sorties"
 
 
 def check_egress(cluster: Cluster) -> Finding:
     """Check egress with test connections if an outside host answers, or else by the settings."""
     topology = cluster.topology
     rows = [row for row in expected_containers(topology) if row.networks - {OUTGOING}]
-    target = outside_target()
     if topology.several:
-        # The target is another machine's SSH port, which the operator uses. The load balancers are
-        # skipped: they have no filter on several machines (docs/machines.md).
-        target = topology.machines[-1].address, SSH_PORT
-        rows = [row for row in rows if kind_of(row.name) != "haproxy"]
-    if target is None:
-        faults = [
-            *unproven(rows, inspected(cluster)),
-            *unfiltered(cluster),
-            *filter_faults(cluster),
-        ]
-        why = "muette" if has_default_route() else "inexistante (aucune route par défaut)"
-        good = f"aucun essai : la sortie de la machine est {why} ; réseaux fermés selon le moteur"
-        names = [item.name for item in inspected(cluster).values()]
-        return conclude(faults, good, f"docker network inspect {' '.join(names)}")
-    where = f"{target[0]}:{target[1]}"
-    output = probe_from(cluster, (row.name for row in rows), target)
-    good = f"{where} répond à la machine, et à aucun des {len(output)} espaces réseau du cluster"
-    faults = [f"{n} : {where} répond ({s})" for n, s in output.items() if got_out(s)]
-    return conclude(
-        [*faults, *filter_faults(cluster)],
-        good,
-        inside_command(cluster, rows[0].name, *_probe(target)),
-    )
+        # The load balancers have no filter on several machines (docs/machines.md).
+        names = [row.name for row in rows if kind_of(row.name) != "haproxy"]
+        machines = dict.fromkeys(topology.container(name).machine for name in names)
+        targets = {machine: server_target(topology, machine) for machine in machines}
+        return _egress_by_trial(cluster, names, targets)
+    (machine,) = topology.machines
+    if machine.ssh:
+        # What answers the operator's machine may be out of the server's reach.
+        return _egress_by_settings(cluster, rows, "le cluster n'est pas sur ce poste")
+    if target := outside_target():
+        return _egress_by_trial(cluster, [row.name for row in rows], {machine: target})
+    why = "muette" if has_default_route() else "inexistante (aucune route par défaut)"
+    return _egress_by_settings(cluster, rows, f"la sortie de la machine est {why}")
+
+
+def _egress_by_trial(cluster: Cluster, names: list[str], targets: dict[Machine, Target]) -> Finding:
+    """Try, from each container, the target that answers its machine."""
+    by_target: dict[Target, list[str]] = {}
+    for name in names:
+        by_target.setdefault(targets[cluster.topology.container(name).machine], []).append(name)
+    faults, good = [], []
+    for target, own in by_target.items():
+        where = f"{target[0]}:{target[1]}"
+        for name, output in probe_from(cluster, own, target).items():
+            if got_out(output):
+                faults.append(f"{name} : {where} répond ({output})")
+        good.append(
+            f"{where} répond à la machine, et à aucun des {len(own)} espaces réseau essayés"
+        )
+    command = inside_command(cluster, names[0], *_probe(next(iter(by_target))))
+    return conclude([*faults, *filter_faults(cluster)], "\n".join(good), command)
+
+
+def _egress_by_settings(cluster: Cluster, rows: list[Expected], why: str) -> Finding:
+    faults = [*unproven(rows, inspected(cluster)), *unfiltered(cluster), *filter_faults(cluster)]
+    good = f"aucun essai : {why} ; réseaux fermés selon le moteur"
+    names = [item.name for item in inspected(cluster).values()]
+    return conclude(faults, good, f"docker network inspect {' '.join(names)}")

@@ -15,9 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from citadelle.audit.control import Control, Finding
-from citadelle.audit.inspection import volume_files
+from citadelle.audit.inspection import confinement, volume_files
 from citadelle.audit.inspection.privileges import Expected, expected_containers
-from citadelle.audit.reads import conclude
+from citadelle.audit.reads import conclude, nothing_read
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
 from citadelle.base.workspace import SITE
@@ -28,6 +28,9 @@ from citadelle.deploy.secret_scan import Haystack
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import encryption, keyring, repository
 from citadelle.model.env.keyring import Form
+from citadelle.model.topology import kept_logs
+from citadelle.model.topology.certificate_specs import PLANES
+from citadelle.model.topology.roles import UID, Role
 
 CIS = "CIS Docker v1.3.1, 4.10"
 OBJECTS = ("container", "image", "volume", "network")
@@ -40,14 +43,27 @@ READ_PROCESSES = (
     'elif [ -e "$file" ]; then echo "=== caché $file"; fi; done'
 )
 MARKER = re.compile(r"=== (lu|caché) (\S+)")
+# The services' standard output is in their keeper's journal, and not in the engine's log.
+READ_JOURNAL = (
+    "find",
+    kept_logs.JOURNAL,
+    "-type",
+    "f",
+    "-name",
+    "*.json",
+    "-exec",
+    "cat",
+    "{}",
+    "+",
+)
 
 
 def _search(cluster: Cluster, what: Iterable[Haystack], kind: str, command: str) -> Finding:
-    """Search for every secret and private key; having read nothing is a fault too."""
+    """Search for every secret and private key; raise CitadelleError if nothing was read."""
     found = secret_scan.search(what, secret_scan.of_cluster(cluster))
-    faults = [str(hit) for hit in found.hits]
     if not found.size:
-        faults.append(f"rien n'a été lu : {kind}")
+        raise nothing_read(cluster.name, kind)
+    faults = [str(hit) for hit in found.hits]
     good = f"{found.places} {kind}, {decimal(found.size / 1e6)} Mo lus : aucun secret, aucune clé"
     return conclude(faults, good, command)
 
@@ -58,17 +74,34 @@ def _names(cluster: Cluster, kind: str) -> list[str]:
     Images are listed by name, not by label: the label holds the fingerprint of a CA, and an image
     can outlive that CA.
     """
-    if kind == "image":
-        return [*images.available(cluster.topology).values()]
-    return owned(cluster, kind)
+    names = _images(cluster) if kind == "image" else owned(cluster, kind)
+    if not names:
+        raise nothing_read(cluster.name, f"docker {kind} ls")
+    return names
+
+
+def _images(cluster: Cluster) -> list[str]:
+    """Return the operator's images by name, then by ID those that run with other layers."""
+    names = [*images.available(cluster.topology).values()]
+    listed = {engine.images.get(name).layers for name in names}
+    for running in confinement.running_images(cluster):
+        if running.image.layers not in listed:
+            listed.add(running.image.layers)
+            names.append(running.identifier)
+    return names
 
 
 def _layers(cluster: Cluster) -> Finding:
     names = _names(cluster, "image")
-    with streams.command(engine.images.save_command(*names)) as stream:
-        command = f"docker save {' '.join(names)} | grep -a -F -f SECRETS"
-        kind = f"fichiers et couches de {len(names)} images"
-        return _search(cluster, secret_scan.archive(stream), kind, command)
+
+    def files() -> Iterator[Haystack]:
+        for machine in dict.fromkeys(map(engine.where, names)):
+            own = [name for name in names if engine.where(name) == machine]
+            with streams.command(engine.images.save_command(*own)) as stream:
+                yield from secret_scan.archive(stream)
+
+    command = f"docker save {' '.join(names)} | grep -a -F -f SECRETS"
+    return _search(cluster, files(), f"fichiers et couches de {len(names)} images", command)
 
 
 def _descriptions(cluster: Cluster) -> Finding:
@@ -108,6 +141,11 @@ def _logs(cluster: Cluster) -> Finding:
             argv = engine.exec_command(name, "sh", "-c", "cat /var/log/citadelle/*")
             with streams.command(argv) as stream:
                 yield f"journal de {node}", streams.blocks(stream)
+        for node in cluster.topology.keepers:
+            name = cluster.topology.container(f"{node}-log")
+            argv = engine.exec_command(name, *READ_JOURNAL, user=str(UID[Role.LOG]))
+            with streams.command(argv) as stream:
+                yield f"journaux gardés par {node}-log", streams.blocks(stream)
 
     return _search(cluster, texts(), "journaux", f"docker logs {names[0]} 2>&1")
 
@@ -188,7 +226,7 @@ def _distribution(cluster: Cluster) -> Finding:
 
 def _data(cluster: Cluster) -> Finding:
     faults = [str(hit) for hit in volume_files.secrets_in_data(cluster)]
-    good = "données d'etcd et de PostgreSQL lues en entier : aucun secret, aucune clé"
+    good = "données d'etcd et de PostgreSQL (fichiers de 64 Mio au plus) : aucun secret, aucune clé"
     return conclude(faults, good, _volumes(cluster))
 
 
@@ -231,6 +269,12 @@ def _leaf_keys(cluster: Cluster) -> Finding:
 
 def _authority_keys(cluster: Cluster) -> Finding:
     canaries = {f: n for f, n in secret_scan.of_keys(cluster.home).items() if n.endswith("/ca")}
+    for plane in PLANES:
+        if f"clé {plane}/ca" not in canaries.values():
+            raise CitadelleError(
+                f"La clé de l'autorité {plane} manque sur ce poste, et n'a pas pu être cherchée : "
+                "voyez « invoke certs.check »."
+            )
     volumes = volume_files.delivered(cluster).items()
     what = [(f"{name}:{f.path}", [f.content]) for name, found in volumes for f in found]
     hits = [*secret_scan.search(what, canaries).hits, *volume_files.secrets_in_data(cluster)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -15,6 +16,8 @@ from citadelle.audit.reads import fresh
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
 from citadelle.model.cluster import Cluster
+from citadelle.model.topology import kept_logs
+from citadelle.model.topology.roles import UID, Role
 from tests.unit.factory import CLUSTER
 
 NAME = "APP_PASSWORD"
@@ -44,12 +47,32 @@ def test_secret_in_a_log_turns_red(
     assert VALUE.decode() not in str(finding)
 
 
-def test_empty_logs_turn_red(
+def test_empty_logs_are_unverifiable(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster
 ) -> None:
     """A control that read nothing must not pass."""
     set_docker_output(monkeypatch, tmp_path / "log", b"")
-    assert "rien n'a été lu" in secrets._logs(cluster).seen
+    with pytest.raises(CitadelleError, match="rien n'a été lu"):
+        secrets._logs(cluster)
+
+
+def test_secret_in_a_kept_log_turns_red(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster: Cluster
+) -> None:
+    """The output of Patroni, etcd, HAProxy and PgBouncer is in their keeper's journal only."""
+    (tmp_path / "pgbouncer1").mkdir()
+    (tmp_path / "pgbouncer1" / "2027-01-01T000000.json").write_bytes(VALUE)
+
+    def exec_command(_container: str, *argv: str, user: str = "") -> list[str]:
+        if kept_logs.JOURNAL not in argv:
+            return ["echo", "LOG: database system is ready"]
+        assert user == str(UID[Role.LOG])
+        return [word.replace(kept_logs.JOURNAL, str(tmp_path)) for word in argv]
+
+    monkeypatch.setattr(engine, "exec_command", exec_command)
+    monkeypatch.setattr(engine.containers, "log_command", lambda _: ["true"])
+
+    assert f"{NAME} trouvé dans journaux gardés par pg1-log" in secrets._logs(cluster).seen
 
 
 def test_clean_log_is_green(
@@ -65,7 +88,7 @@ def test_secret_in_a_description_turns_red(
     """`docker inspect` shows a container's environment to any user of the engine."""
     described = [{"Config": {"Env": [f"PGPASSWORD={VALUE.decode()}"]}}]
     monkeypatch.setattr(engine.api, "inspect", lambda *_: described)
-    monkeypatch.setattr(engine.images, "identifiers", lambda _: {})
+    monkeypatch.setattr(secrets, "_images", lambda _: ["image"])
     monkeypatch.setattr(engine.images, "history", lambda _: [])
     monkeypatch.setattr("citadelle.clients.engine.names", lambda *_argv, **_labels: ["objet"])
     assert f"{NAME} trouvé dans docker container inspect" in secrets._descriptions(cluster).seen
@@ -152,6 +175,20 @@ def test_secret_in_data_turns_red(volumes: Path, cluster: Cluster) -> None:
     """The rewind role can read any file in the data directory."""
     (volumes / "data-pg1" / "base").write_bytes(b"\0\1" + VALUE + b"\0")
     assert secrets._data(cluster).seen == f"{NAME} trouvé dans data-pg1/base"
+
+
+def test_search_that_is_killed_is_not_clean(
+    monkeypatch: pytest.MonkeyPatch, volumes: Path, cluster: Cluster
+) -> None:
+    """A grep that is killed after finding the canaries leaves the next files unread."""
+    grep = volumes / "bin" / "grep"
+    grep.parent.mkdir()
+    grep.write_text(f'#!/bin/sh\n{shutil.which("grep")} "$@"\nkill -KILL $$\n')
+    grep.chmod(0o700)
+    monkeypatch.setenv("PATH", str(grep.parent), prepend=os.pathsep)
+
+    with pytest.raises(CitadelleError, match="a échoué"):
+        secrets._data(cluster)
 
 
 def test_empty_volume_is_not_clean(volumes: Path, cluster: Cluster) -> None:

@@ -140,12 +140,20 @@ class Lab:
         self.judge = SplitBrainDetector()
         # The probe of this name, if any, never gets an answer.
         self.blind = ""
+        # The probe of this name, if any, gets no answer once the cluster has recovered.
+        self.blinded = ""
         self.loads = SimpleNamespace(
-            mark=lambda _text: None,
-            unheard=list,
+            mark=self._mark,
+            acknowledged=dict,
+            unheard=lambda _since=None: [],
             pooled=SimpleNamespace(result=result()),
             direct=SimpleNamespace(result=result()),
         )
+
+    def _mark(self, text: str) -> None:
+        if text == "cluster sain":
+            for probe in {*PG, *HAPROXY} - {self.blinded}:
+                self.judge.add(Sample(probe, 0, 0.1, Answer.REFUSED))
 
     def tools(self) -> run.Instruments:
         """Return the instruments in the form that the runner takes."""

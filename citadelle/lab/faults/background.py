@@ -18,7 +18,7 @@ def repeat(context: FaultContext, seconds: float, action: Callable[[], object]) 
             while not over.wait(seconds):
                 action()
         except CitadelleError as error:
-            context.notes.append(f"interrompu : {error}")
+            context.missed.append(f"la panne ou sa mesure s'est interrompue : {error}")
 
     thread = threading.Thread(target=work, daemon=True)
     thread.start()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -28,10 +28,15 @@ class Loads:
     pooled: Load
     direct: Load
 
-    def unheard(self) -> list[str]:
-        """Return the French names of the endpoints that have acknowledged no write yet."""
+    def acknowledged(self) -> dict[str, int]:
+        """Return the number of acknowledged writes so far, by the endpoint's French name."""
         sides = (("pooler", self.pooled), ("direct", self.direct))
-        return [name for name, load in sides if not load.recorder.acknowledged]
+        return {name: load.recorder.acknowledged for name, load in sides}
+
+    def unheard(self, since: Mapping[str, int] | None = None) -> list[str]:
+        """Return the endpoints without an acknowledged write, at all or ``since`` these counts."""
+        before = since or {}
+        return [name for name, count in self.acknowledged().items() if count == before.get(name, 0)]
 
     def mark(self, text: str) -> None:
         """Record an event on both timelines."""

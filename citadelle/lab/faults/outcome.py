@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any
@@ -88,7 +88,8 @@ def _lost_at(verdict: Verdict) -> tuple[float, float] | None:
 class ProbeStats:
     """What the probes saw: attempts, acknowledged writes, split brains and any promotion.
 
-    ``during`` counts the answers of each probe while the fault lasted.
+    ``during`` counts the answers of each probe while the fault lasted. ``unanswered`` names the
+    probes that got no answer once the cluster was healthy again.
     """
 
     samples: int
@@ -97,9 +98,12 @@ class ProbeStats:
     examples: tuple[str, ...] = ()
     promoted: bool = False
     during: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    unanswered: tuple[str, ...] = ()
 
 
-def probe_stats(judge: SplitBrainDetector, during: Counter[tuple[str, Answer]]) -> ProbeStats:
+def probe_stats(
+    judge: SplitBrainDetector, during: Counter[tuple[str, Answer]], unanswered: Sequence[str]
+) -> ProbeStats:
     """Summarise the detector's findings, and the probes' answers during the fault."""
     examples = tuple(str(violation) for violation in judge.violations)
     probes = sorted({probe for probe, _ in during})
@@ -110,6 +114,7 @@ def probe_stats(judge: SplitBrainDetector, during: Counter[tuple[str, Answer]]) 
         examples,
         judge.promoted,
         {name: {a.value: during[name, a] for a in Answer} for name in probes},
+        tuple(unanswered),
     )
 
 
@@ -174,6 +179,9 @@ class Outcome:
         """Return why two primaries might have gone unseen; empty when they could not."""
         if not self.watch.acknowledged:
             return ["le veilleur n'a vu aucune écriture acquittée"]
+        if self.watch.unanswered:
+            names = ", ".join(self.watch.unanswered)
+            return [f"veilleur aveugle : aucune réponse de {names} après la panne"]
         if not self.fault.watched:
             return []
         seen = self.watch.during.get(self.old_primary, {})

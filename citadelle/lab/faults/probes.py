@@ -284,9 +284,13 @@ class SplitBrainDetector:
     @property
     def blind(self) -> list[str]:
         """The probes whose writes no server has acknowledged or refused yet."""
+        return self.blind_since(Counter())
+
+    def blind_since(self, earlier: Counter[tuple[str, Answer]]) -> list[str]:
+        """Return the probes without an acknowledged or refused write since an earlier `tally`."""
         answered = (Answer.ACKNOWLEDGED, Answer.REFUSED)
-        with self._lock:
-            return sorted(self.probes - {probe for probe, what in self.counts if what in answered})
+        recent = self.tally() - earlier
+        return sorted(self.probes - {probe for probe, what in recent if what in answered})
 
     def tally(self) -> Counter[tuple[str, Answer]]:
         """Return how often each probe had each answer so far."""

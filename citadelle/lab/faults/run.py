@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 
 import psycopg
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.signals import terminated_as_interrupted, uninterrupted
@@ -25,6 +26,7 @@ from citadelle.lab.faults.outcome import Outcome
 from citadelle.lab.faults.probes import Answer, SplitBrainDetector, probing
 from citadelle.lab.load.mixed_databases import SIMPLE, Databases, Profile
 from citadelle.lab.load.mixed_workload import Workload, running_if_mixed
+from citadelle.lab.load.session import ANSWER_SECONDS
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe import node_progress, status
@@ -38,6 +40,8 @@ PROGRESS_SECONDS = 3600.0
 BASELINE_SECONDS = 30.0
 # How long to wait for each load's first acknowledged write; a pool connects within this.
 FIRST_WRITE_SECONDS = 30.0
+# After the recovery, a client may first have to give up a request that was never answered.
+RESUME_SECONDS = ANSWER_SECONDS + FIRST_WRITE_SECONDS
 # How long the loads go on after the recovery, to catch late errors.
 TAIL_SECONDS = 3.0
 # A plain pause must never time out, so its deadline is this much later.
@@ -162,9 +166,8 @@ def once(
                 # Crash recovery, pg_rewind and replay take longer under the workload.
                 seconds = max(fault.deadline_seconds, REBUILD_SECONDS if workload else 0)
                 healthy = _recover(seconds, tools, incidents)
-                loads.mark("cluster sain" if healthy is not None else "cluster malsain")
-                wait_for_seconds(TAIL_SECONDS, "Suite de la charge")
-        seen = outcome.probe_stats(judge, injection.answers)
+                unanswered = _tail(judge, loads, incidents, is_healthy=healthy is not None)
+        seen = outcome.probe_stats(judge, injection.answers, unanswered)
     unproven = (*injection.unproven, *proofs.unmet(injection.checks, during=False))
     times = tools.times(injection.struck)
     fault = fault.held(hold, context.cluster.topology)
@@ -246,6 +249,30 @@ def _recover(seconds: float, tools: Instruments, incidents: list[str]) -> float 
         incidents.append(str(error))
         return None
     return time.monotonic() - start
+
+
+def _tail(
+    judge: SplitBrainDetector, loads: Loads, incidents: list[str], *, is_healthy: bool
+) -> list[str]:
+    """Let the loads go on, until they and the probes work again on a healthy cluster.
+
+    A load that does not write again is an incident. Return the probes that get no answer.
+    """
+    answers = judge.tally()
+    writes = loads.acknowledged()
+    loads.mark("cluster sain" if is_healthy else "cluster malsain")
+    wait_for_seconds(TAIL_SECONDS, "Suite de la charge")
+    if not is_healthy:
+        return []
+
+    def idle() -> str | None:
+        return ", ".join([*judge.blind_since(answers), *loads.unheard(writes)]) or None
+
+    with ignoring(CitadelleError):  # what is still idle is reported below
+        wait_until(idle, "Reprise des charges et du veilleur", RESUME_SECONDS)
+    for name in loads.unheard(writes):
+        incidents.append(f"aucune écriture acquittée ({name}) après le retour à la santé")
+    return judge.blind_since(answers)
 
 
 def await_health(tools: Instruments, seconds: float, advice: str) -> None:

@@ -296,5 +296,6 @@ def overlap(first: Fault, second: Fault) -> Fault:
         expectation="Aucune écriture acquittée perdue, un seul primaire, retour à la santé.",
         hold_seconds=second.hold_seconds,
         leased=second.leased,
+        watched=second.watched,
         deadline_seconds=2 * REBUILD_SECONDS,
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 
 from citadelle.base.numbers import quantity
 from citadelle.clients import engine, postgres
@@ -58,7 +59,7 @@ def _looping(containers: int) -> Proof:
             return None
         return f"les boucles ne tournent que dans {quantity(running, 'conteneur')} sur {wanted}"
 
-    return lambda context: [Check(lambda: missing(context), during=True)]
+    return lambda context: [Check(partial(missing, context), during=True)]
 
 
 def _stutter(context: FaultContext) -> None:
@@ -70,7 +71,8 @@ def _stutter(context: FaultContext) -> None:
 
 def _write(context: FaultContext) -> None:
     topology, node = context.cluster.topology, context.primary
-    background.repeat(context, BULK_EVERY_SECONDS, lambda: postgres.run_sql(topology, node, BULK))
+    write = partial(postgres.run_sql, topology, node, BULK, seconds=postgres.CHECKPOINT_SECONDS)
+    background.repeat(context, BULK_EVERY_SECONDS, write)
 
 
 FAULTS = (

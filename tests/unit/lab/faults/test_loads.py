@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -40,3 +41,13 @@ def test_strict_pooling_is_refused() -> None:
     """With strict pooling the probes cannot bypass the poolers, so they would prove nothing."""
     with pytest.raises(CitadelleError, match="POOLING=strict"):
         run.require(factory.topology(POOLING="strict"))
+
+
+def test_load_is_unheard_until_it_writes_again() -> None:
+    pooled = SimpleNamespace(recorder=SimpleNamespace(acknowledged=40))
+    direct = SimpleNamespace(recorder=SimpleNamespace(acknowledged=40))
+    both = loads.Loads(pooled, direct)
+    before = both.acknowledged()
+    direct.recorder.acknowledged += 1
+
+    assert (both.unheard(), both.unheard(before)) == ([], ["pooler"])

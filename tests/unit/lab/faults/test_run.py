@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 from collections.abc import Callable
 from contextlib import nullcontext
 
@@ -11,7 +12,7 @@ import pytest
 
 from citadelle.base import signals, waiting
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.faults import cleanup, run
+from citadelle.lab.faults import background, cleanup, run
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.faults.probes import Answer, Sample, SplitBrainDetector
 from tests.unit import chaos_lab, factory
@@ -92,6 +93,47 @@ def test_a_load_that_does_not_write_provokes_nothing(monkeypatch: pytest.MonkeyP
     with pytest.raises(CitadelleError, match=r"Charges à l'œuvre.*écriture acquittée \(pooler\)"):
         run.once(fault, chaos_lab.context(), lab.tools())
     assert "panne" not in lab.journal
+
+
+def test_probe_that_stays_blind_after_the_fault_fails_the_run(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Its answers before the fault cannot show that its server accepted no write afterwards."""
+    monkeypatch.setattr(run, "RESUME_SECONDS", 0.01)
+    lab = Lab([])
+    lab.blinded = "pg1"
+    found = run.once(chaos_lab.fault(), chaos_lab.context(), lab.tools())
+
+    assert found.blind() == ["veilleur aveugle : aucune réponse de pg1 après la panne"]
+    assert found.problems() == found.blind()
+
+
+def test_load_that_never_writes_again_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without a target for the outage, the writes of before the fault would be enough."""
+    monkeypatch.setattr(run, "RESUME_SECONDS", 0.01)
+    lab = Lab([])
+    lab.loads.unheard = lambda since=None: [] if since is None else ["pooler"]
+    found = run.once(chaos_lab.fault(), chaos_lab.context(), lab.tools())
+
+    assert found.problems() == ["aucune écriture acquittée (pooler) après le retour à la santé"]
+
+
+def test_background_work_that_stops_early_is_a_missed_target() -> None:
+    """The fault, or the samples on which it is judged, would cover only a part of its duration."""
+    tried = threading.Event()
+
+    def refused() -> None:
+        tried.set()
+        raise CitadelleError("le moteur refuse")
+
+    def inject(context: FaultContext) -> None:
+        background.repeat(context, 0.0, refused)
+        tried.wait()
+
+    fault = chaos_lab.fault(inject=inject, restore=background.end)
+    found = run.once(fault, chaos_lab.context(), Lab([]).tools())
+
+    assert found.problems() == ["la panne ou sa mesure s'est interrompue : le moteur refuse"]
 
 
 def test_restored_when_the_injection_fails() -> None:

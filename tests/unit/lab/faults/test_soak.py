@@ -3,6 +3,7 @@
 from itertools import islice
 
 from citadelle.lab.faults import soak
+from citadelle.lab.faults.catalogue import named
 
 
 def drawn_faults(seed, seconds=3600):
@@ -17,3 +18,11 @@ def test_a_seed_gives_one_order_of_every_fault():
     first = {name.partition("+")[0] for name in drawn_faults(1)[1::2]}
     assert first == {fault.name for fault in (*soak.FIRST_OF_PAIR, *soak.WITH_REPOSITORY)}
     assert len(drawn_faults(1, -1)) == 1
+
+
+def test_pair_requires_that_the_probes_reach_an_isolated_primary():
+    """A second primary would otherwise go unseen in a pair, and not in the fault alone."""
+    first = soak.FIRST_OF_PAIR[0]
+
+    assert soak.overlap(first, *named("pod-isole")).watched
+    assert not soak.overlap(first, *named("pod-tue")).watched

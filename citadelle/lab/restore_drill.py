@@ -19,6 +19,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal, duration, quantity
 from citadelle.base.pages import REPORTS, Head
 from citadelle.base.progress import Steps
+from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, pgbackrest
 from citadelle.clients.oneoff import jobs
 from citadelle.clients.oneoff.confined import labels
@@ -34,6 +35,10 @@ from citadelle.recovery.restore.copies import REPLAYED, RESTORED, Copy
 
 # The load is light, because the cluster goes on serving its applications.
 LOAD = LoadPlan(threads=2, rate=50)
+# A pool connects within this time.
+FIRST_WRITE_SECONDS = 30.0
+# The loss may be this many times BACKUP_ARCHIVE_SECONDS, because WAL also has to travel.
+TOLERANCE = 2
 # pg_amcheck reads the tables and indexes of every database.
 AMCHECK = jobs.program_command("backup/restore/amcheck.py")
 CHECK_SECONDS = 7 * 24 * 3600
@@ -72,7 +77,8 @@ class Written:
 def run(cluster: Cluster, steps: Steps, writing_seconds: float | None = None) -> Drill:
     """Write, restore into an isolated container, check the copy, and remove it.
 
-    Unless a duration is given, clients write for longer than WAL archiving may lag.
+    Unless a duration is given, clients write for as long as the largest tolerated loss, so that
+    some of their writes must be restored.
 
     Raises:
         CitadelleError: when there is no repository, no free space, or the cluster takes no writes.
@@ -80,7 +86,7 @@ def run(cluster: Cluster, steps: Steps, writing_seconds: float | None = None) ->
     backups.require(cluster.topology)
     bound = cluster.settings.backup_archive_seconds
     with isolated_copy(cluster) as copy:
-        written = _write(cluster, steps, writing_seconds or 1.5 * bound)
+        written = _write(cluster, steps, writing_seconds or TOLERANCE * bound)
         drill = Drill(written.moment, len(written.entries))
         try:
             _restore(copy, written, drill, steps)
@@ -122,6 +128,12 @@ def _write(cluster: Cluster, steps: Steps, seconds: float) -> Written:
     title = f"Écritures pendant {duration(seconds)}"
     # The rows are kept: their DELETE could be archived, and replayed in the copy.
     with steps.step(title), running(cluster, LOAD, erase=False) as load:
+        wait_until(
+            lambda: None if load.recorder.acknowledged else "aucune écriture acquittée",
+            "Écritures de l'essai",
+            FIRST_WRITE_SECONDS,
+            "Voir « invoke status ».",
+        )
         load.wait(seconds)
         moment = datetime.now(UTC)
         load.ledger.flush()
@@ -139,7 +151,9 @@ def _restore(copy: Copy, written: Written, drill: Drill, steps: Steps) -> None:
         last = _last(copy)
         drill.loss_seconds = max(0.0, drill.moment.timestamp() - last)
         drill.size = int(copy.sql(SIZE))
-        drill.problems += _missing(written.entries, rows(copy, written.run))
+        restored = rows(copy, written.run)
+        drill.problems += _uncompared(written.entries, restored)
+        drill.problems += _missing(written.entries, restored)
         drill.problems += _late(drill.loss_seconds, s.backup_archive_seconds)
     with steps.step("Tables et index relus (pg_amcheck)"):
         where = ("--host=/run/postgresql", f"--port={s.pg_port}", f"--username={s.postgres_user}")
@@ -165,6 +179,16 @@ def rows(copy: Copy, run: UUID) -> set[tuple[int, int]]:
     return {(int(a), int(b)) for a, b in (line.split("|") for line in output.splitlines() if line)}
 
 
+def _uncompared(entries: Sequence[Entry], rows: set[tuple[int, int]]) -> Iterator[str]:
+    """Yield a problem unless the copy has at least one of the acknowledged writes."""
+    if not any((entry.client, entry.sequence) in rows for entry in entries):
+        sent = quantity(len(entries), "acquittée")
+        yield (
+            f"aucune écriture de l'essai n'est revenue, sur {sent} : « invoke backup.check » "
+            "essaie l'archivage du WAL"
+        )
+
+
 def _missing(entries: Sequence[Entry], rows: set[tuple[int, int]]) -> Iterator[str]:
     """Yield a problem if acknowledged writes are missing before a client's last restored one.
 
@@ -179,8 +203,8 @@ def _missing(entries: Sequence[Entry], rows: set[tuple[int, int]]) -> Iterator[s
 
 
 def _late(loss: float, bound: int) -> Iterator[str]:
-    """Yield a problem if the loss exceeds twice the bound in .env; WAL also has to travel."""
-    if loss > 2 * bound:
+    """Yield a problem if the loss exceeds what is tolerated for the bound in .env."""
+    if loss > TOLERANCE * bound:
         yield f"{decimal(loss)} s d'écritures perdues ; BACKUP_ARCHIVE_SECONDS en promet {bound}"
 
 

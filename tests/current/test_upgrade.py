@@ -110,7 +110,7 @@ def test_version_changes_under_load(
     assert (writers.result.verdict.lost, writers.result.verdict.phantom) == (0, 0)
     assert read(arena) == (*filled[:-1], 18)
     assert status.observe(after).problems() == []
-    assert restore_drill.run(after, Steps(), writing_seconds=1).problems == []
+    assert restore_drill.run(after, Steps()).problems == []
 
 
 def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:
@@ -149,4 +149,4 @@ def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:
     after = Cluster.load(arena.home)
     assert read(arena) == filled
     assert status.observe(after).problems() == []
-    assert restore_drill.run(after, Steps(), writing_seconds=1).problems == []
+    assert restore_drill.run(after, Steps()).problems == []

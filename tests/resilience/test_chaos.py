@@ -9,11 +9,12 @@ The short set is in every verification; the others, and the targets of all, are 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.lab.faults import cleanup, outcome, run
+from citadelle.lab.faults import cleanup, outcome, proofs, run
 from citadelle.lab.faults.catalogue import FAULTS, SHORT, named
 from citadelle.lab.faults.fault import Fault, FaultContext
 from citadelle.lab.faults.outcome import Outcome
@@ -43,6 +44,27 @@ def _marks(name: str) -> Iterator[pytest.MarkDecorator]:
 
 
 EVERY = [pytest.param(fault, id=fault.name, marks=[*_marks(fault.name)]) for fault in FAULTS]
+# One fault for each proof, with what that proof says when nothing has happened.
+UNSEEN = {
+    "postgres-tue": "PostgreSQL n'a pas redémarré",
+    "patroni-tue": "ne s'est pas arrêté",
+    "pod-gele": "n'est pas figé",
+    "patroni-gele": "Patroni n'est pas figé",
+    "primaire-saccade": "n'a jamais été figé",
+    "pod-isole": "les règles de filtrage manquaient",
+    "bascule-planifiee": "est toujours le primaire",
+    "ecritures-en-masse": "le WAL n'a avancé que de",
+    "patroni-tue-postgres-vivant": "l'init de",
+    "wal-bloque": "aucune écriture du WAL n'attend",
+    "etcd-membre-efface": "a encore ses données",
+    "repartiteur-recharge": "n'a pas changé de processus",
+    "replica-efface": "n'a pas eu à refaire ses données",
+    "processeur-sature": "les boucles ne tournent que dans 0 conteneur",
+    "disque-donnees-plein": "il reste",
+    # These two have a second check, which is read too, but which the load alone may satisfy.
+    "reseau-lent": "les règles de filtrage manquaient",
+    "wal-recycle": "ne s'est pas arrêté",
+}
 
 
 @pytest.fixture(scope="module")
@@ -105,3 +127,27 @@ def test_pooled_clients_see_no_error_where_none_is_due(played: Outcome) -> None:
 def test_meets_its_targets(played: Outcome) -> None:
     """Only pooled clients' errors are checked here; `invoke chaos.run --runs 5` checks times."""
     assert outcome.missed(played.fault, None, played.pooled.error_count) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=[] if name == "postgres-tue" else [pytest.mark.variant])
+        for name in UNSEEN
+    ],
+)
+def test_fault_that_does_nothing_is_not_survived(
+    arena: Cluster, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    """The cluster stays healthy and loses nothing, so only the proof can fail the run."""
+    monkeypatch.setattr(proofs, "EFFECT_SECONDS", 0.0)
+    (fault,) = named(name)
+    harmless = replace(fault, inject=lambda _: None, require=None)
+
+    found = run.once(harmless, FaultContext(arena), run.instruments(arena), hold=0.0)
+
+    assert UNSEEN[name] in found.unproven[0]
+    assert not any("lecture impossible" in reason for reason in found.unproven)
+    assert (found.lost(), found.dual(), found.incidents) == ([], [], ())
+    assert not chaos_report.survived([found])

@@ -49,6 +49,7 @@ CACHES_CERTIFICATES = (Role.PG, Role.GATEWAY, Role.HAPROXY, Role.PGBOUNCER, Role
 POOLER_AT_START = re.compile(
     rb"^(?:listen_|unix_socket_|pkt_buf|so_reuseport|track_extra_).*$", re.MULTILINE
 )
+POOLER_USERS = re.compile(rb'^"[^"]*"', re.MULTILINE)
 
 
 def is_leaf(path: str) -> bool:
@@ -74,6 +75,9 @@ def at_start(role: Role, path: str, content: bytes) -> bytes:
     """Return the part of a file that only a restart applies."""
     if path == "pgbouncer.ini":
         return b"\n".join(POOLER_AT_START.findall(content))
+    if path == "userlist.txt":
+        # After RELOAD, a user who has left this file is kept, and cannot reach PostgreSQL.
+        return b"\n".join(POOLER_USERS.findall(content))
     if role is Role.BACKUP and path == "pgbackrest.conf":
         # Its server reads the rest again for each connection.
         return b"\n".join(line for line in content.splitlines() if line.startswith(b"tls-"))

@@ -144,6 +144,14 @@ def test_connection_strings_still_work(new, before):
     _strings.assert_services_read(before.strings, new.home, READ, before.rows)
 
 
+def test_monitoring_role_still_passes_through_pgbouncer(new, before):
+    """It was in userlist.txt, which now has the console's own account instead."""
+    s = Cluster.load(new.home).settings
+    login = {"app_user": s.monitoring_user, "app_password": s.monitoring_password}
+
+    assert sql(new.home, "SELECT current_user", **login) == (s.monitoring_user,)
+
+
 def test_backup_still_restores(new, before):
     assert restore_table(new, before.moment) == before.rows
 

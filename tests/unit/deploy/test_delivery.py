@@ -63,6 +63,18 @@ def test_pg_hba_alone_replaces_no_container(certified_cluster: Cluster) -> None:
     assert delivery.tar(other, READERS) != delivery.tar(certified_cluster, READERS)
 
 
+def test_pooler_restarts_for_another_user_but_not_for_another_password(certified_cluster):
+    """After RELOAD, PgBouncer keeps a user who has left userlist.txt."""
+
+    def restarted(**variables):
+        after = delivery.digests(factory.cluster(certified_cluster.home, **variables))
+        changed = dict(after.items() - delivery.digests(certified_cluster).items())
+        return changed.keys() & {*certified_cluster.topology.pgbouncer}
+
+    assert restarted(PGBOUNCER_STATS_USER="lecteur") == {"pgbouncer1", "pgbouncer2"}
+    assert restarted(PGBOUNCER_STATS_PASSWORD="un-autre-mot-de-passe-assez-long") == set()
+
+
 @every_reader
 def test_files_are_read_only_by_their_account(
     members: list[tarfile.TarInfo], reader: Container

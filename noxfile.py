@@ -1,7 +1,7 @@
 """Sessions Nox de Citadelle : ce qui se vérifie sans Docker, chaque couche, puis l'ensemble.
 
 `nox` seul : lint, types, unit (sans Docker). `nox -s etcd patroni haproxy pgbouncer` : les couches
-du cluster en marche. `nox -s verify` : le cœur de tout, sur ce cluster ou sur un cluster à part.
+du cluster en marche. `nox -s verify` : le cœur de tout, sur le cluster de ce dossier.
 """
 
 from __future__ import annotations
@@ -233,7 +233,7 @@ def life(session: nox.Session) -> None:
 
 @nox.session(default=False)
 def verify(session: nox.Session) -> None:
-    """Le cœur de tout ; après « -- » : --ci, --changed COMMIT ou --complet, et --resume."""
+    """Le cœur de tout ; après « -- » : --ci, --changed COMMIT ou --complet, --sandbox, --resume."""
     _python(session, "citadelle.lab.verify.runner", *session.posargs)
 
 

@@ -284,6 +284,11 @@ def adopt(cluster: Cluster) -> None:
     _remember(cluster.home, _identity(inputs(cluster)))
 
 
+def forget(home: Home) -> None:
+    """Record that the folder has no cluster any more."""
+    home.applied.unlink(missing_ok=True)
+
+
 def note_local(home: Home) -> None:
     """Note that this workstation's Compose files go with the record that git shares."""
     if keyring.exists(home) and home.applied.is_file():

@@ -72,7 +72,7 @@ class Home:
 
     @property
     def applied(self) -> Path:
-        """The digest of the files that were last applied from here."""
+        """The digest of the files that were last applied from here; `destroy` removes it."""
         return self.build / "applique"
 
     @property

@@ -71,9 +71,8 @@ def request(  # noqa: PLR0913  # one HTTP request
     """
     arguments: dict[str, Any] = {"json": body} if body is not None else {}
     with call_log.call("HTTP", f"{server_name} {method} {path.partition('?')[0]}") as logged:
-        way = httpx.HTTPTransport(verify=tls, trust_env=False, uds=_tunnel_socket(address, port))
-        with httpx.Client(transport=way, timeout=seconds, trust_env=False) as client:
-            response = client.request(
+        with client(tls, address, port, seconds) as opened:
+            response = opened.request(
                 method,
                 f"https://{address}:{port}{path}",
                 headers={"Host": f"{server_name}:{port}", **(headers or {})},
@@ -83,6 +82,14 @@ def request(  # noqa: PLR0913  # one HTTP request
             )
         logged.outcome = f"code {response.status_code}"
     return response
+
+
+def client(
+    tls: ssl.SSLContext, address: IPv4Address | str, port: int, seconds: float
+) -> httpx.Client:
+    """Return a client for one address, which it reaches from its own machine if it has one."""
+    way = httpx.HTTPTransport(verify=tls, trust_env=False, uds=_tunnel_socket(address, port))
+    return httpx.Client(transport=way, timeout=seconds, trust_env=False)
 
 
 def connection(address: str, port: int, seconds: float) -> socket.socket:

@@ -119,7 +119,7 @@ def down(_c: Context, yes: bool = False) -> None:
 def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") -> None:
     """Supprimer le cluster ET SES DONNÉES, après confirmation."""
     from citadelle import pki
-    from citadelle.apply import teardown
+    from citadelle.apply import applied, teardown
     from citadelle.observe.operations import dr_state, upgrade_state
 
     with handle_errors(), cluster_lock("destroy"):
@@ -134,6 +134,8 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
             removed += teardown.remove_images(name, authority, machines)
         dr_state.forget(cluster.home)
         upgrade_state.forget(cluster.home)
+        if not ca:
+            applied.forget(cluster.home)
         console.print(f"{quantity(len(removed), 'objet supprimé')}.")
 
 

@@ -26,7 +26,7 @@ from citadelle.clients import engine
 from citadelle.machines import coexistence
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file
+from citadelle.model.env import encrypted_values, env_file
 from citadelle.model.settings import FIELDS
 from citadelle.observe.operations import dr_state, upgrade_state
 
@@ -104,9 +104,13 @@ def prepare(
 
 
 def build_settings(site: Home) -> dict[str, str]:
-    """Return a site's base image and package sources, which may be the only ones within reach."""
+    """Return a site's base image and package sources, which may be the only ones within reach.
+
+    An encrypted one is left out, since a sandbox would hold its password in clear.
+    """
     values = env_file.read(site.env_file).values if site.env_file.is_file() else {}
-    found = {name: value for name in BUILD_VARIABLES if (value := values.get(name))}
+    given = {name: value for name in BUILD_VARIABLES if (value := values.get(name))}
+    found = {name: one for name, one in given.items() if not encrypted_values.is_encrypted(one)}
     if "PGDG_KEY" in found:
         found["PGDG_KEY"] = str(site.path / found["PGDG_KEY"])
     return found

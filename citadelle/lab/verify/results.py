@@ -26,6 +26,10 @@ class Result:
     problem: str = ""
     # The result comes from an earlier run on the same inputs.
     resumed: bool = False
+    # The cluster that the stage examined, in French; empty if it needs none.
+    cluster: str = ""
+    # The stage could not run, and ``problem`` says why.
+    left_out: bool = False
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Run the stages of `nox -s verify`, going on after a failure, and write the report.
 
-The harmless tests use this checkout's cluster if it is running, and leave it as they found it. All
-the others get a sandbox beside whatever else runs, which is removed afterwards.
+If a cluster was deployed from this folder, it must be sound, and the harmless tests examine it and
+leave it as they found it. All the others get a sandbox, which is removed afterwards.
 """
 
 from __future__ import annotations
@@ -14,36 +14,34 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field, replace
-from datetime import UTC, datetime
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from xml.etree import ElementTree
 
 from citadelle.apply import bootstrap
-from citadelle.base import pages, progress
 from citadelle.base.call_log import ignoring
 from citadelle.base.environment import prepare as prepare_environment
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration, quantity
-from citadelle.base.pages import REPORTS, Head
+from citadelle.base.pages import REPORTS
 from citadelle.base.progress import console, plain, warn
-from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, PACKAGE, SITE, Home
+from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, PACKAGE, SITE
 from citadelle.base.workspace import home as current_home
-from citadelle.deploy import containers, images
+from citadelle.clients import engine
+from citadelle.deploy import images
 from citadelle.lab import sandbox
-from citadelle.lab.verify import selection, watchdog
+from citadelle.lab.verify import own_cluster, report, selection, watchdog
+from citadelle.lab.verify.report import Failures
 from citadelle.lab.verify.results import MODULES_VARIABLE, Result, Results
 from citadelle.lab.verify.selection import Run, Selection
 from citadelle.lab.verify.stages import SEQUENTIAL, STATIC, WITHOUT_TESTS, Sources
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file
 
-# The last lines of each failure that are repeated at the end; the report has them all.
-FAILURE_LINES = 25
-# The name of each failed test, with pytest's explanation.
-Failures = list[tuple[str, str]]
+SANDBOX = "cluster à part"
+# The files of a stage end in one of these, by the part of its tests that ran (`Run.disposable`).
+SUFFIXES = {None: "", True: "-a-part", False: "-en-service"}
 
 
 def main(argv: list[str]) -> int:
@@ -61,16 +59,20 @@ def main(argv: list[str]) -> int:
         f"Soit {quantity(len(wanted.runs), 'étape')}, en {wanted.minutes} min environ sur deux "
         "cœurs, sans la construction des images."
     )
+    if wanted.dry_run:
+        for name, need in wanted.impossible.items():
+            warn(f"Sans l'étape {name} : elle demande {need}.")
+        return 0
     verification = Verification(wanted)
     try:
-        stages = [] if wanted.dry_run else verification.run()
+        stages = verification.run()
     except KeyboardInterrupt:
         console.print("Interrompu ; avec --resume, la même commande reprend à cette étape.")
         return 130
-    for name, reason in wanted.impossible.items():
-        warn(f"Sans l'étape {name} : elle demande {reason}.")
-    if not wanted.dry_run:
-        _report(stages, verification.failures)
+    for name, need in wanted.impossible.items():
+        stages += _left_out([name], f"il faut {need}")
+    page = report.write(REPORTS, stages, verification.failures, verification.remark)
+    report.show(page.relative_to(SITE), stages, verification.failures, verification.remark)
     return 1 if any(stage.problem for stage in stages) else 0
 
 
@@ -82,52 +84,75 @@ class Verification:
     failures: Failures = field(default_factory=list)
     # The digest of the product from which the shared cluster was made.
     shared_product: str = ""
+    # Why the folder's own cluster is not examined, in French.
+    remark: str = ""
 
     def run(self) -> list[Result]:
-        """Run every stage, and return the results."""
+        """Run every stage and return the results; run none if the folder's cluster is not sound."""
+        start = time.monotonic()
+        try:
+            own = self._own_cluster()
+        except CitadelleError as error:
+            seconds = time.monotonic() - start
+            self.remark = f"Pour ne tester que Citadelle, ajoutez « -- {selection.SANDBOX} »."
+            failed = Result("cluster", seconds, problem=str(error), cluster="cluster de ce dossier")
+            return [failed, *_left_out(self.wanted.runs, "le cluster de ce dossier est en échec")]
+        seconds = time.monotonic() - start
         # The tests run hundreds of commands; under PYTHONDONTWRITEBYTECODE, each would compile
         # the package again.
         compileall.compile_dir(PACKAGE, quiet=2)
         stages = [self._stage(run, {}) for run in self.wanted.static]
-        stages += self._shared_stages()
-        return stages + [self._stage(run, {}) for run in self.wanted.apart]
+        sandboxed = self.wanted.shared
+        if own:
+            harmless, sandboxed = selection.split(self.wanted)
+            found = [Result("cluster", seconds), *self._on_own_cluster(own, harmless)]
+            stages += _examining(f"cluster « {own.name} » de ce dossier", found)
+        stages += _examining(SANDBOX, self._on_sandbox(sandboxed))
+        return stages + _examining(SANDBOX, [self._stage(run, {}) for run in self.wanted.apart])
 
-    def _shared_stages(self) -> list[Result]:
-        """Run the stages that share one cluster; start none if they have all passed."""
+    def _own_cluster(self) -> Cluster | None:
+        """Return the folder's cluster if it is to be examined; raise CitadelleError if unsound."""
+        if not (self.wanted.shared or self.wanted.apart):
+            return None
+        if self.wanted.sandbox_only:
+            self.remark = f"Avec {selection.SANDBOX}, le cluster de ce dossier n'est pas examiné."
+            return None
+        if not own_cluster.is_deployed(current_home()):
+            self.remark = "Aucun cluster n'est déployé depuis ce dossier."
+            return None
+        return own_cluster.load_sound(current_home())
+
+    def _on_own_cluster(self, cluster: Cluster, runs: Sequence[Run]) -> list[Result]:
+        console.print(f"Cluster de ce dossier : « {cluster.name} ».")
+        environment = {HOME_VARIABLE: str(cluster.home.path), DISPOSABLE_VARIABLE: ""}
+        with own_cluster.secrets_opened(cluster.home) as identity:
+            return [self._stage(run, environment | identity) for run in runs]
+
+    def _on_sandbox(self, runs: Sequence[Run]) -> list[Result]:
+        """Run the stages that share one sandbox; start none if they have all passed."""
         sources = Sources()
-        earlier = [*filter(None, (self._earlier(run, sources) for run in self.wanted.shared))]
-        if len(earlier) == len(self.wanted.shared):
+        earlier = [*filter(None, (self._earlier(run, sources) for run in runs))]
+        if len(earlier) == len(runs):
             return earlier
         self.shared_product = sources.product_key()
-        mine = current_home()
-        if self.wanted.sandbox_only or not _accepts_tests(mine):
-            return self._on_cluster(None, self.wanted.shared)
-        harmless, others = selection.split(self.wanted.shared)
-        return self._on_cluster(mine, harmless) + self._on_cluster(None, others)
-
-    def _on_cluster(self, place: Home | None, runs: Sequence[Run]) -> list[Result]:
-        """Run stages on the running cluster of a home, or else on a new sandbox."""
-        if not runs:
-            return []
         stages: list[Result] = []
         start = time.monotonic()
         try:
-            with _cluster(place, quick=self.wanted.is_quick) as environment:
+            with _sandbox(quick=self.wanted.is_quick) as environment:
                 stages.append(Result("cluster", time.monotonic() - start))
                 for run in runs:
                     stages.append(self._stage(run, environment))
                 start = time.monotonic()  # a failure from now on is that of the removal
         except CitadelleError as error:
-            console.print(f"[red]✘[/] {error}")
+            console.print(f"[red]✘[/] {plain(str(error))}")
+            unplayed = [] if stages else runs
             stages.append(Result("cluster", time.monotonic() - start, problem=str(error)))
+            stages += _left_out(unplayed, f"ce poste n'a pas pu démarrer un {SANDBOX}")
         return stages
 
     def _resumes(self, run: Run) -> bool:
         """Tell whether earlier passes count; they never do for the operator's own cluster."""
-        if not self.wanted.resume or run.disposable is not None:
-            return False
-        may_be_operators = run in self.wanted.shared and not self.wanted.sandbox_only
-        return not (may_be_operators and _running(current_home()))
+        return self.wanted.resume and run.disposable is None
 
     def _earlier(self, run: Run, sources: Sources) -> Result | None:
         """Return the result of a stage that has nothing left to run."""
@@ -179,7 +204,7 @@ class Verification:
         junit = _junit(run)
         logs = _logs(run.stage)
         logs = logs.with_name(f"{logs.name}-modules") if run.modules else logs
-        logs = logs.with_name(f"{logs.name}-a-part") if run.disposable else logs
+        logs = logs.with_name(logs.name + SUFFIXES[run.disposable])
         shutil.rmtree(logs, ignore_errors=True)
         argv = [sys.executable, "-m", "nox", "--session", run.stage]
         if run.stage not in WITHOUT_TESTS:
@@ -211,13 +236,18 @@ class Verification:
         return _counted(result, junit)
 
 
+def _examining(cluster: str, stages: Iterable[Result]) -> list[Result]:
+    return [replace(stage, cluster=cluster) for stage in stages]
+
+
+def _left_out(stages: Iterable[Run | str], reason: str) -> list[Result]:
+    return [Result(str(stage), 0, problem=reason, left_out=True) for stage in stages]
+
+
 @contextmanager
-def _cluster(place: Home | None, *, quick: bool) -> Iterator[dict[str, str]]:
-    """Yield the variables that lead the tests to a home's running cluster, or to a sandbox."""
-    if place:
-        console.print(f"Cluster en marche : « {env_file.load(place.env_file).cluster_name} ».")
-        yield {HOME_VARIABLE: str(place.path), DISPOSABLE_VARIABLE: ""}
-        return
+def _sandbox(*, quick: bool) -> Iterator[dict[str, str]]:
+    """Start a sandbox, and yield the variables that lead the tests to it."""
+    engine.require()
     # The quick tests run in a new site's replication mode.
     mode = {"REMOTE_REPLICATION": "secours"} if quick else {}
     # A restore drill has to write for longer than this delay.
@@ -231,29 +261,6 @@ def _cluster(place: Home | None, *, quick: bool) -> Iterator[dict[str, str]]:
         raise
     finally:
         sandbox.remove(cluster.home)
-
-
-def _accepts_tests(place: Home) -> bool:
-    """Tell whether the harmless tests can use this checkout's own cluster."""
-    if not _running(place):
-        return False
-    if env_file.load(place.env_file).pooling != "souple":
-        console.print("POOLING=strict ferme 5000 et 5001 aux tests : le cluster reste à l'écart.")
-        return False
-    return True
-
-
-def _running(place: Home) -> bool:
-    """Tell whether this checkout's own cluster runs: same name, same authority."""
-    if place.keyring.exists():  # the tests read keys as plain files, so they need a sandbox
-        return False
-    if not place.env_file.is_file() or not (place.pki / "server" / "ca.crt").is_file():
-        return False
-    try:
-        containers.require_running(Cluster.load(place))
-    except CitadelleError:
-        return False
-    return True
 
 
 def _results(run: Run) -> Results:
@@ -292,6 +299,8 @@ def _judged(run: Run, result: Result) -> Result:
         return result
     if run.disposable and not result.skipped:  # the stage has no such test at this level
         return result
+    if run.disposable is False and result.skipped:  # the site lacks this component
+        return result
     if not run.modules:
         return replace(result, problem="aucun test n'a tourné")
     advice = f"« nox -s {run.stage} -- -m variant » joue les variantes"
@@ -300,8 +309,7 @@ def _judged(run: Run, result: Result) -> Result:
 
 
 def _junit(run: Run) -> Path:
-    suffix = "-a-part" if run.disposable else ""
-    return REPORTS / "junit" / f"{run.stage}{suffix}.xml"
+    return REPORTS / "junit" / f"{run.stage}{SUFFIXES[run.disposable]}.xml"
 
 
 def _logs(stage: str) -> Path:
@@ -328,43 +336,6 @@ def _failures(junit: Path) -> Iterator[tuple[str, str]]:
     for case in ElementTree.parse(junit).getroot().iter("testcase"):  # noqa: S314  # our own
         for found in (*case.findall("failure"), *case.findall("error")):
             yield f"{case.get('classname')}.{case.get('name')}", found.text or ""
-
-
-def _report(stages: list[Result], failures: Failures) -> None:
-    numbers = ("Réussis", "Échoués", "Sautés", "Durée (s)")
-    grid = progress.table("Vérification", "Étape", "Résultat", *numbers, numbers=numbers)
-    for s in stages:
-        verdict = f"[red]✘ {plain(s.problem)}[/]" if s.problem else "[green]✔[/]"
-        verdict += " (déjà réussie)" if s.resumed else ""
-        counts = (str(s.passed), str(s.failed), str(s.skipped))
-        grid.add_row(s.name, verdict, *counts, f"{s.seconds:.0f}")
-    console.print(grid)
-    _write(stages, failures)
-    total = duration(sum(s.seconds for s in stages))
-    console.print(f"Durée : {total}. Rapport : {(REPORTS / 'verify.html').relative_to(SITE)}")
-    for name, text in failures:
-        said = [line for line in text.splitlines() if line.startswith("E ")] or text.splitlines()
-        console.print(f"[red]✘[/] {plain(name)}", soft_wrap=True)
-        console.print(plain("\n".join(said[-FAILURE_LINES:])), soft_wrap=True)
-    for s in (s for s in stages if s.problem):
-        console.print(f"[red]✘[/] Étape {s.name} : {plain(s.problem)}", soft_wrap=True)
-    console.print(f"{sum(s.passed for s in stages)} passed, {sum(s.failed for s in stages)} failed")
-
-
-def _write(stages: list[Result], failures: Failures) -> None:
-    broken = [stage.name for stage in stages if stage.problem]
-    seconds = sum(stage.seconds for stage in stages)
-    head = Head(
-        title="vérification",
-        date=datetime.now(UTC),
-        kept=not broken,
-        verdict=f"En échec : {', '.join(broken)}."
-        if broken
-        else f"{quantity(len(stages), 'étape')}, toutes réussies en {duration(seconds)}.",
-    )
-    template = "lab/templates/verify.html.j2"
-    page = pages.render(template, head, stages=stages, failures=failures)
-    pages.write(REPORTS, "verify", page, [asdict(stage) for stage in stages])
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ from citadelle.lab.verify.stages import (
 )
 
 CI, COMPLETE, CHANGED = "--ci", "--complet", "--changed"
-RESUME, DRY_RUN = "--resume", "--dry-run"
+RESUME, DRY_RUN, SANDBOX = "--resume", "--dry-run", "--sandbox"
 TIMEOUT = re.compile(r"--timeout=([1-9]\d{0,3})")
 # A stage hangs when no test has ended for so long; the first may have to build every image.
 SILENT_MINUTES = 30
@@ -95,7 +95,8 @@ class Selection:
     impossible: Mapping[str, str]
     # The changed paths that the table lacks, and which therefore select everything.
     unlisted: Sequence[str]
-    # Slow tests load the cluster for minutes, so they never use the operator's own.
+    has_slow_tests: bool
+    # The folder's own cluster is left alone.
     sandbox_only: bool
     resume: bool
     dry_run: bool
@@ -110,7 +111,7 @@ class Selection:
     def is_quick(self) -> bool:
         """Whether the shared cluster gets no slow test, and no whole stage that causes failures."""
         whole = (run.stage in DISRUPTIVE and run.marker is None for run in self.shared)
-        return not (self.sandbox_only or any(whole))
+        return not (self.has_slow_tests or any(whole))
 
     @property
     def minutes(self) -> int:
@@ -125,8 +126,9 @@ def select(argv: Sequence[str]) -> Selection:
     """Return what a command line asks for: a level, some stages, or what has changed."""
     words, revision = _without_revision(argv)
     minutes = {word: int(found[1]) for word in words if (found := TIMEOUT.fullmatch(word))}
-    if unknown := sorted({*words} - {*LEVELS, RESUME, DRY_RUN, *minutes, *STAGES}):
-        known = (*LEVELS, f"{CHANGED} COMMIT", RESUME, DRY_RUN, "--timeout=MINUTES", *STAGES)
+    flags = (*LEVELS, SANDBOX, RESUME, DRY_RUN)
+    if unknown := sorted({*words} - {*flags, *minutes, *STAGES}):
+        known = (*flags, f"{CHANGED} COMMIT", "--timeout=MINUTES", *STAGES)
         raise CitadelleError(
             f"Étape inconnue : {', '.join(unknown)} (connues : {', '.join(known)})."
         )
@@ -160,18 +162,23 @@ def select(argv: Sequence[str]) -> Selection:
         apart=[run for run in runs if run not in (*static, *shared)],
         impossible=impossible,
         unlisted=[path for path in paths if not changes.is_listed(path)],
-        sandbox_only=bool(full),
+        has_slow_tests=bool(full),
+        sandbox_only=SANDBOX in words,
         resume=RESUME in words,
         dry_run=DRY_RUN in words,
         silent_minutes=max(minutes.values(), default=SILENT_MINUTES),
     )
 
 
-def split(runs: Sequence[Run]) -> tuple[list[Run], list[Run]]:
-    """Return what may run on the operator's cluster, and what needs a disposable one."""
-    harmless = [run for run in runs if run.stage in HARMLESS]
+def split(wanted: Selection) -> tuple[list[Run], list[Run]]:
+    """Divide the shared stages between the folder's own cluster and a disposable one."""
+    harmless = [run for run in wanted.shared if run.stage in HARMLESS]
+    if wanted.has_slow_tests:
+        # These load a cluster for minutes, so the folder's own only gets the quick tests.
+        stages = dict.fromkeys(run.stage for run in harmless)
+        return [Run(name, QUICK[name], disposable=False) for name in stages], [*wanted.shared]
     marked = [replace(run, disposable=True) for run in harmless]
-    disruptive = [run for run in runs if run not in harmless]
+    disruptive = [run for run in wanted.shared if run not in harmless]
     return [replace(run, disposable=False) for run in harmless], marked + disruptive
 
 

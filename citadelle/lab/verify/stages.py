@@ -45,7 +45,11 @@ FOLDERS = {
     "airgap": "offline",
 }
 # The stages that a stage runs again on a machine of its own.
-NESTED = {"airgap": (*HARMLESS, "chaos"), "engine": ("etcd", "patroni", "haproxy")}
+NESTED = {
+    "machines": (*HARMLESS, "chaos"),
+    "airgap": (*HARMLESS, "chaos"),
+    "engine": ("etcd", "patroni", "haproxy"),
+}
 # The pages of the manual that tests execute, with the stages that do.
 PAGES = {
     "docs/compatibilite.md": ("clients",),

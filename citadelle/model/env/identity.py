@@ -13,8 +13,8 @@ import re
 import shlex
 import subprocess
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, PublicFormat
 
-from citadelle.base import environment
+from citadelle.base import environment, memory_file
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.model.parsing import public_keys
@@ -78,6 +78,8 @@ class Identity:
 
     source: str
     keys: dict[Recipient, Any] = field(repr=False)
+    # The same keys as a file without a passphrase would hold them.
+    unlocked: bytes = field(repr=False)
 
 
 def parse_recipient(text: str) -> Recipient | None:
@@ -133,6 +135,15 @@ def current() -> Identity:
     if isinstance(found := _loaded[source], str):
         raise CitadelleError(found)
     return found
+
+
+@contextmanager
+def lent() -> Iterator[dict[str, str]]:
+    """Yield the variables with which a child process reads the identity from this one's memory."""
+    with os.fdopen(memory_file.create("identite"), "wb") as memory:
+        memory.write(current().unlocked)
+        memory.flush()
+        yield {FILE_VARIABLE: f"/proc/{os.getpid()}/fd/{memory.fileno()}", COMMAND_VARIABLE: ""}
 
 
 def unattended(path: Path) -> Identity:
@@ -210,10 +221,10 @@ def _parse(source: str, content: bytes, ask: Callable[[str], str]) -> Identity:
             raise _wrong_passphrase(source) from None
     try:
         if b"PRIVATE KEY-----" in content:
-            return Identity(source, _ssh_key(source, content.replace(b"\r\n", b"\n"), ask))
+            return _ssh_key(source, content.replace(b"\r\n", b"\n"), ask)
         keys = map(pyrage.x25519.Identity.from_str, AGE_SECRET.findall(content.decode()))
         if found := {Recipient(str(key.to_public())): key for key in keys}:
-            return Identity(source, found)
+            return Identity(source, found, content)
     except (ValueError, UnsupportedAlgorithm, pyrage.IdentityError):
         pass
     raise CitadelleError(
@@ -222,7 +233,7 @@ def _parse(source: str, content: bytes, ask: Callable[[str], str]) -> Identity:
     )
 
 
-def _ssh_key(source: str, content: bytes, ask: Callable[[str], str]) -> dict[Recipient, Any]:
+def _ssh_key(source: str, content: bytes, ask: Callable[[str], str]) -> Identity:
     """Open the key with cryptography, since pyrage takes no passphrase for an SSH key."""
     openssh = b"OPENSSH PRIVATE KEY" in content
     load = serialization.load_ssh_private_key if openssh else serialization.load_pem_private_key
@@ -241,9 +252,8 @@ def _ssh_key(source: str, content: bytes, ask: Callable[[str], str]) -> dict[Rec
     public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     bare = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, serialization.NoEncryption())
     one = Recipient(public.decode())
-    return {
-        replace(one, name=_comment(source, content, one)): pyrage.ssh.Identity.from_buffer(bare)
-    }
+    named = replace(one, name=_comment(source, content, one))
+    return Identity(source, {named: pyrage.ssh.Identity.from_buffer(bare)}, bare)
 
 
 def _comment(source: str, content: bytes, public: Recipient) -> str:

@@ -283,10 +283,15 @@ WATCH_PAIR_LISTENERS = (
 
 
 def listeners_of(topology: Topology) -> tuple[Listener, ...]:
-    """Return the listeners of a cluster: LISTENERS, and those between its monitoring nodes."""
+    """Return the listeners of a cluster: those of LISTENERS whose container it has.
+
+    With two monitoring nodes, the listeners between them are added.
+    """
+    roles = {container.role for container in topology.containers}
+    found = tuple(listener for listener in LISTENERS if listener.guard in roles)
     if len(topology.watch) > 1:
-        return (*LISTENERS, *WATCH_PAIR_LISTENERS)
-    return LISTENERS
+        return (*found, *WATCH_PAIR_LISTENERS)
+    return found
 
 
 def allows_tls12(s: Settings) -> bool:

@@ -22,8 +22,9 @@ from citadelle.apply import bootstrap
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import DISPOSABLE_VARIABLE, HOME_VARIABLE, ROOT, Home
+from citadelle.clients import engine
 from citadelle.lab import sandbox
-from citadelle.lab.verify import changes, runner, selection, stages, watchdog
+from citadelle.lab.verify import changes, own_cluster, runner, selection, stages, watchdog
 from citadelle.lab.verify.results import MODULES_VARIABLE, Result, Results
 from citadelle.lab.verify.stages import Sources
 from tests.unit import factory
@@ -93,7 +94,7 @@ class Nox:
 def test_short_set_runs_the_essential_tests_only(monkeypatch, reports):
     """This applies to the long stages, unless one is asked for by name."""
     nox = Nox()
-    monkeypatch.setattr(runner, "_cluster", lambda _, **__: nullcontext({}))
+    monkeypatch.setattr(runner, "_sandbox", lambda **_: nullcontext({}))
     play(monkeypatch, nox)
     play(monkeypatch, nox, "security")
 
@@ -115,7 +116,7 @@ def test_complete_run_leaves_no_test_out(monkeypatch, reports):
             getattr(noxfile, argv[argv.index("--session") + 1])(session)
         return 0
 
-    monkeypatch.setattr(runner, "_cluster", lambda _, **__: nullcontext({}))
+    monkeypatch.setattr(runner, "_sandbox", lambda **_: nullcontext({}))
     monkeypatch.setattr(selection, "_impossible", dict)
     monkeypatch.setattr(watchdog, "run", nox)
     runner.main(["--complet"])
@@ -155,7 +156,7 @@ def test_output_ends_with_failures_then_counts_tests_only(monkeypatch, reports, 
         "pourquoi a[/b]",
         "✘ Étape types : code 1",
         "✘ Étape unit : code 1",
-        "0 passed, 1 failed",
+        "0 passed, 1 failed, 0 skipped",
     ]
 
 
@@ -248,7 +249,7 @@ def test_failures_of_this_run_only(monkeypatch: pytest.MonkeyPatch, reports: Pat
 def fake_sandbox(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Simulate a sandbox cluster that starts at once."""
     place = Home(tmp_path / "apart")
-    monkeypatch.setattr(runner, "_running", lambda _place: False)
+    monkeypatch.setattr(engine, "require", lambda: None)
     monkeypatch.setattr(sandbox, "prepare", lambda _purpose, **_: factory.cluster(place))
     monkeypatch.setattr(bootstrap, "up", lambda *_: None)
     monkeypatch.setattr(sandbox, "remove", lambda _place: [])
@@ -288,7 +289,10 @@ def test_cluster_that_does_not_come_up(monkeypatch: pytest.MonkeyPatch, reports:
     nox = Nox(etcd=junit(tests=3))
 
     assert play(monkeypatch, nox, "etcd") == 1
-    assert rows(reports) == [("cluster", "réseau encore occupé")]
+    assert rows(reports) == [
+        ("cluster", "réseau encore occupé"),
+        ("etcd", "ce poste n'a pas pu démarrer un cluster à part"),
+    ]
     assert nox.ran == []
 
 
@@ -332,11 +336,12 @@ def test_resume_raises_no_cluster_for_nothing(monkeypatch, reports):
 
 
 @pytest.fixture
-def operator_s_cluster(monkeypatch, fake_sandbox):
-    """Simulate a running cluster in this checkout."""
-    settings = factory.topology().settings
-    monkeypatch.setattr(runner, "_running", lambda _: True)
-    monkeypatch.setattr(runner.env_file, "load", lambda _: settings)
+def operator_s_cluster(monkeypatch, fake_sandbox, tmp_path):
+    """Simulate a sound cluster that was deployed from this checkout."""
+    cluster = factory.cluster(Home(tmp_path))
+    files.replace(cluster.home.applied, b"digest")
+    monkeypatch.setattr(own_cluster, "load_sound", lambda _: cluster)
+    return cluster
 
 
 @pytest.mark.usefixtures("operator_s_cluster")
@@ -360,21 +365,61 @@ def test_only_harmless_tests_run_on_the_operator_s_cluster(monkeypatch, reports,
     ]
 
 
+def test_last_lines_and_report_name_the_cluster_of_each_stage(
+    monkeypatch, reports, capsys, operator_s_cluster
+):
+    nox = Nox(etcd=junit(tests=3, skipped=1), chaos=junit(tests=1))
+    lines = [
+        f"Sur le cluster « {operator_s_cluster.name} » de ce dossier : cluster, etcd.",
+        "Sur le cluster à part : cluster, etcd (cluster à part), chaos.",
+    ]
+
+    assert play(monkeypatch, nox, "lint", "etcd", "chaos") == 0
+    assert capsys.readouterr().out.splitlines()[-3:] == [*lines, "5 passed, 0 failed, 2 skipped"]
+    page = (reports / "verify.html").read_text().replace("\N{NO-BREAK SPACE}", " ")
+    assert [line for line in lines if line not in page] == []
+
+
+@pytest.mark.usefixtures("operator_s_cluster")
+@pytest.mark.parametrize("stage", ["etcd", "chaos", "lifecycle"])
+def test_unsound_cluster_fails_and_no_sandbox_replaces_it(monkeypatch, reports, capsys, stage):
+    monkeypatch.setattr(own_cluster, "load_sound", refuse)
+
+    assert play(monkeypatch, nox := Nox(**{stage: junit(tests=3)}), stage) == 1
+    assert nox.ran == []
+    assert "✘ Étape cluster : réseau encore occupé" in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("operator_s_cluster")
+def test_sandbox_option_leaves_the_folder_s_cluster_alone(monkeypatch, reports, capsys):
+    monkeypatch.setattr(own_cluster, "load_sound", refuse)
+
+    assert play(monkeypatch, nox := Nox(etcd=junit(tests=3)), "etcd", "--sandbox") == 0
+    assert nox.ran == ["etcd"]
+    assert "le cluster de ce dossier n'est pas examiné" in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("operator_s_cluster")
+def test_workstation_without_an_engine_says_what_it_left_out(monkeypatch, reports, capsys):
+    """The folder's cluster is still examined."""
+    monkeypatch.setattr(engine, "require", refuse)
+
+    assert play(monkeypatch, nox := Nox(etcd=junit(tests=3)), "etcd", "chaos") == 1
+    assert nox.ran == ["etcd"]
+    assert "incomplète, sans etcd (cluster à part), chaos : ce poste" in capsys.readouterr().out
+
+
 @pytest.mark.usefixtures("operator_s_cluster")
 def test_half_of_a_stage_does_not_count_for_the_whole(monkeypatch, reports):
     play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
-    monkeypatch.setattr(runner, "_running", lambda _: False)
 
-    assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume") == 1
+    assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume", "--sandbox") == 1
 
 
 @pytest.mark.usefixtures("operator_s_cluster")
 def test_operator_s_cluster_is_never_taken_for_tested(monkeypatch, reports):
     """The earlier pass was on a sandbox."""
-    monkeypatch.setattr(runner, "_running", lambda _: False)
-    play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd")
-    monkeypatch.setattr(runner, "_running", lambda _: True)
-    monkeypatch.setattr(runner, "_cluster", lambda _, **__: nullcontext({}))
+    play(monkeypatch, Nox(etcd=junit(tests=3)), "etcd", "--sandbox")
 
     assert play(monkeypatch, Nox({"etcd": 1}), "etcd", "--resume") == 1
 
@@ -507,9 +552,9 @@ def test_plugin_orders_and_records_modules(tmp_path):
         ("docs/tutoriel.md", {"lifecycle"}),
         ("tests/compat/test_format1.py", {"compat"}),
         ("tests/site/_dns_servers.py", {"site"}),
-        ("tests/etcd/test_login.py", {"etcd", "airgap", "engine"}),
+        ("tests/etcd/test_login.py", {"etcd", "machines", "airgap", "engine"}),
         ("tests/databases/_transfers.sql", {"databases"}),
-        ("tests/site/_loops.py", {"site", "compat", "life", "chaos", "airgap"}),
+        ("tests/site/_loops.py", {"site", "compat", "life", "chaos", "machines", "airgap"}),
         ("tests/conftest.py", {*stages.STAGES}),
         ("docker/Dockerfile", {*stages.STAGES}),
         (".env.example", {*stages.STAGES}),
@@ -594,7 +639,7 @@ def test_changed_adds_what_is_concerned_to_the_quick_stages(monkeypatch, sources
 
     assert [*map(str, wanted.runs)] == QUICK + more
     assert all("not variant" in run.marker for run in wanted.runs[len(QUICK) :])
-    assert wanted.sandbox_only == bool(more)
+    assert wanted.has_slow_tests == bool(more)
 
 
 @pytest.mark.parametrize(

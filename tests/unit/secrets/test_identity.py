@@ -5,6 +5,7 @@ import pty
 import shlex
 import subprocess
 import sys
+from pathlib import Path
 
 import pyrage
 import pytest
@@ -33,6 +34,18 @@ def test_ssh_key_with_a_passphrase(home, plain_template, tmp_path, monkeypatch, 
 
     assert (read_secrets(home), asked) == (read_secrets(plain_template), [str(denis.file)])
     assert keyring.operator(home).fingerprint == shown.split()[1]
+
+
+def test_child_process_opens_the_secrets_with_a_lent_identity(home, tmp_path, monkeypatch):
+    """It has no terminal on which to ask for the passphrase, and the loan ends with the block."""
+    denis = team.with_ssh_key(tmp_path, "denis", "-N", PHRASE, "-a", "1")
+    encryption.add(home, [identity.recipient(denis.recipient.line)])
+    denis.acts(monkeypatch)
+    monkeypatch.setattr(identity, "_ask", lambda _: PHRASE)
+
+    with identity.lent() as variables:
+        assert operator.invoke(home, "secrets.list", **variables).returncode == 0
+    assert not Path(variables[identity.FILE_VARIABLE]).exists()
 
 
 def test_wrong_passphrase_is_not_asked_again(home, tmp_path, monkeypatch):

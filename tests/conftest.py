@@ -8,12 +8,11 @@ from __future__ import annotations
 import functools
 import os
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
+from unittest import mock
 
 import pluggy
 import pytest
-import testinfra
-from testinfra.host import Host
 
 from citadelle.base import environment
 from citadelle.base.errors import CitadelleError
@@ -21,11 +20,14 @@ from citadelle.base.workspace import DISPOSABLE_VARIABLE, Home
 from citadelle.base.workspace import home as current_home
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers
+from citadelle.lab.verify import own_cluster
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import env_file
 from citadelle.model.parsing import passwords
 from citadelle.model.topology import Topology
+from tests.probes.containers import Containers
+
+LEFT_TO_A_SANDBOX = pytest.StashKey[int]()
 
 
 @functools.cache
@@ -45,11 +47,23 @@ def pytest_configure() -> None:
     environment.prepare()
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Keep the tests marked ``disposable``, and their fixtures, off the operator's cluster."""
-    if item.get_closest_marker("disposable") and os.environ.get(DISPOSABLE_VARIABLE) != "1":
-        reason = "demande un cluster jetable, que « nox -s verify -- ÉTAPE » démarre"
-        item.add_marker(pytest.mark.skip(reason=reason))
+    if os.environ.get(DISPOSABLE_VARIABLE) != "1":
+        marked = [item for item in items if item.get_closest_marker("disposable")]
+        items[:] = [item for item in items if not item.get_closest_marker("disposable")]
+        config.hook.pytest_deselected(items=marked)
+        config.stash[LEFT_TO_A_SANDBOX] = len(marked)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Count those tests apart from the skipped ones, which do not apply to the cluster."""
+    if count := terminalreporter.config.stash.get(LEFT_TO_A_SANDBOX, 0):
+        terminalreporter.write_line(
+            f"Tests qui demandent un cluster jetable : {count}. « nox -s verify -- ÉTAPE » en "
+            "démarre un, et les y joue."
+        )
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -72,14 +86,14 @@ def home() -> Home:
 
 
 @pytest.fixture(scope="session")
-def cluster(home: Home) -> Cluster:
-    """The cluster under test. The session stops with a message if it is not running."""
+def cluster(home: Home) -> Iterator[Cluster]:
+    """The cluster under test. The session stops with the cause if it is not sound."""
     try:
-        found = Cluster.load(home)
-        containers.require_running(found)
+        found = own_cluster.load_sound(home)
     except CitadelleError as error:
         pytest.exit(str(error), returncode=2)
-    return found
+    with own_cluster.secrets_opened(home) as variables, mock.patch.dict(os.environ, variables):
+        yield found
 
 
 @pytest.fixture(scope="session")
@@ -104,21 +118,6 @@ def needs_forgotten(cluster: Cluster) -> Generator[None, None, None]:
     for node in cluster.pg:
         order = f"SET citadelle.forget_needs = {time.monotonic() - start + 2:.0f};"
         postgres.run_sql(cluster.topology, node, order)
-
-
-class Containers:
-    """Testinfra hosts, by the name that the topology gives a container."""
-
-    def __init__(self, topology: Topology) -> None:
-        self.topology = topology
-
-    def __call__(self, name: str, account: int | None = None) -> Host:
-        """Return the container ``name`` (``etcd1``, ``pg1-gw``, ...) as a testinfra host.
-
-        Commands run as the image's default account, unless another is given.
-        """
-        who = "" if account is None else f"{account}@"
-        return testinfra.get_host(f"docker://{who}{self.topology.container(name)}")
 
 
 @pytest.fixture(scope="session")

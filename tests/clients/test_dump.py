@@ -14,7 +14,12 @@ from citadelle.model.cluster import Cluster
 from tests.clients._plain import DUMPED, RESTORED, Plain
 from tests.laboratory import HAPROXY
 
-pytestmark = pytest.mark.essential
+pytestmark = [
+    pytest.mark.essential,
+    pytest.mark.disposable(
+        reason="They start a PostgreSQL beside the cluster, and lock its tables."
+    ),
+]
 
 # The objects have their own schema, because the application's database may hold real data.
 SCHEMA = f"throwaway_{uuid.uuid4().hex}"
@@ -83,7 +88,6 @@ def test_dump_restores_to_the_cluster_and_back(databases: Databases, options: st
     assert databases.sql(f"{databases.plain}{RESTORED}", ROWS) == EXPECTED
 
 
-@pytest.mark.disposable(reason="It locks every table, and another role may own some.")
 def test_application_role_can_dump_the_schema_of_its_whole_database(databases: Databases) -> None:
     saved = f"pg_dump --schema-only --file=/tmp/definitions '{databases.cluster}'"
     assert databases.run(saved) == ""

@@ -15,6 +15,7 @@ import pytest
 from citadelle.base.workspace import ROOT
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
+from tests.probes import application
 
 pytestmark = pytest.mark.essential
 
@@ -36,20 +37,20 @@ def example() -> ModuleType:
 @pytest.fixture
 def bills(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
     """A connection, and a test table whose unique column prevents duplicates."""
-    with connect.connection(cluster, "rw") as connection:
+    with connect.connection(cluster, application.service(cluster)) as connection:
         connection.execute(f"CREATE TABLE {TABLE} (operation int UNIQUE)")
         yield connection
         connection.execute(f"DROP TABLE {TABLE}")
 
 
 @pytest.mark.parametrize("committed", [False, True])
-@pytest.mark.parametrize("service", ["rw", "pooled"])
+@pytest.mark.parametrize("pooled", [False, True])
 def test_lost_transaction_counts_once(
     cluster: Cluster,
     example: ModuleType,
     bills: psycopg.Connection[Any],
-    service: str,
     *,
+    pooled: bool,
     committed: bool,
 ) -> None:
     """The connection is lost either before the commit or just after it."""
@@ -64,6 +65,7 @@ def test_lost_transaction_counts_once(
             connection.execute(END)
         return len(tries)
 
+    service = "pooled" if pooled else application.service(cluster)
     enter = partial(psycopg.connect, **connect.parameters(cluster, service))
     assert example.replay(enter, bill) == 2  # the first attempt is lost
     assert bills.execute(f"SELECT count(*) FROM {TABLE}").fetchone() == (1,)  # noqa: S608  # a name of ours
@@ -71,6 +73,6 @@ def test_lost_transaction_counts_once(
 
 def test_error_of_the_work_itself_is_raised(cluster: Cluster, example: ModuleType) -> None:
     """Retrying a syntax error would not help."""
-    enter = partial(psycopg.connect, **connect.parameters(cluster, "rw"))
+    enter = partial(psycopg.connect, **connect.parameters(cluster, application.service(cluster)))
     with pytest.raises(psycopg.errors.SyntaxError):
         example.replay(enter, lambda connection: connection.execute("SELEC 1"))

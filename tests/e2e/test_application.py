@@ -18,6 +18,10 @@ from citadelle.model.catalog import Extension
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 
+pytestmark = pytest.mark.disposable(
+    reason="They need a default cluster, and change its extensions."
+)
+
 MANY_ROWS = 100_000
 PROGRAM_SECONDS = 120
 
@@ -61,7 +65,6 @@ def test_prepared_statements_survive_pooling(seen: dict[str, Any]) -> None:
     "name",
     ["pg_trgm", "pgcrypto", "unaccent", "citext", "hstore", "btree_gin", "uuid-ossp"],
 )
-@pytest.mark.disposable(reason="The site may already have these extensions.")
 def test_application_creates_its_extensions(cluster: Cluster, name: str) -> None:
     """These are trusted extensions, which need no superuser."""
     with (
@@ -71,7 +74,6 @@ def test_application_creates_its_extensions(cluster: Cluster, name: str) -> None
         session.execute(f'CREATE EXTENSION "{name}"'.encode())
 
 
-@pytest.mark.disposable(reason="It drops an extension from the application's database.")
 def test_application_uses_a_superuser_s_extension(cluster: Cluster, leader: str) -> None:
     """The extension is created as `invoke db.extension` does, and the audit must accept it."""
     database = cluster.settings.app_database
@@ -88,7 +90,6 @@ def test_application_uses_a_superuser_s_extension(cluster: Cluster, leader: str)
         postgres.run_sql(cluster.topology, leader, drop, database=database)
 
 
-@pytest.mark.disposable(reason="A site may choose another locale.")
 def test_default_collation_is_french(cluster: Cluster) -> None:
     order = "SELECT array_agg(n ORDER BY n) FROM unnest(ARRAY['Zoé', 'emma', 'zèbre', 'Élodie']) n"
     with connect.connection(cluster, "pooled") as connection:

@@ -15,6 +15,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Repair
 from citadelle.observe import drift
 from tests.operator import invoke
+from tests.probes import application
 
 SCHEMA = f"throwaway_{uuid.uuid4().hex[:8]}"
 NEGLECT = f"""
@@ -35,7 +36,7 @@ SELECT setval('{SCHEMA}.patient_id_seq', 2147000000), setval('{SCHEMA}.counter',
 @pytest.fixture
 def neglected(cluster: Cluster) -> Iterator[None]:
     """A serial column that is nearly exhausted, and an invalid index left by a failed build."""
-    with connect.connection(cluster, "rw") as connection:
+    with connect.connection(cluster, application.service(cluster)) as connection:
         connection.execute(NEGLECT)
         try:
             with pytest.raises(psycopg.errors.UniqueViolation):
@@ -61,7 +62,7 @@ def test_names_a_nearly_exhausted_sequence_and_an_invalid_index(cluster: Cluster
 @pytest.mark.ci
 def test_names_narrow_columns(cluster: Cluster) -> None:
     """One int refers to a bigint key, and another is fed by a sequence that it does not own."""
-    with connect.connection(cluster, "rw") as connection:
+    with connect.connection(cluster, application.service(cluster)) as connection:
         connection.execute(NARROW)
         try:
             said = " ".join(invoke(cluster.home, "doctor").stdout.split())

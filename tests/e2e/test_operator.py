@@ -15,12 +15,12 @@ from citadelle.clients import engine
 from citadelle.deploy import delivery
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import NETWORKS, Topology
-from tests.laboratory import NAMES, PG
 from tests.objects import named
 from tests.operator import change_env, invoke
+from tests.target import NAMES, PG
 
 PROMOTABLE = "promotable_without_loss"
-# The cluster is idle and on one machine, so a greater lag would be a measurement error.
+# The cluster is idle, so a greater lag would be a measurement error.
 AT_REST_SECONDS = 5
 # A lag may be briefly unknown (citadelle/clients/postgres.py), either before the first measurement
 # while WAL remains to replay, or when a busy primary answers late.
@@ -69,6 +69,9 @@ def test_status_json_keys(cluster: Cluster) -> None:
 
 
 @pytest.mark.lengthy
+@pytest.mark.disposable(
+    reason="A site may have several synchronous standbys, or a replica that lags."
+)
 def test_status_knows_who_could_take_over(cluster: Cluster) -> None:
     """Only the synchronous standby can be promoted without loss, and each node has a lag."""
     members = json.loads(invoke(cluster.home, "status", "--json").stdout)["members"]
@@ -114,6 +117,7 @@ def test_render_shows_no_secret(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("path", ["pooled", "pooled_ro", "rw", "ro", "superuser"])
 @pytest.mark.lengthy
+@pytest.mark.disposable(reason="A site may close these entries to the application.")
 def test_psql_connects(cluster: Cluster, path: str) -> None:
     """Every path but `superuser` logs in as the application's role."""
     orders = "\\pset format unaligned\n\\t\nSELECT 'je suis ' || current_user;\n"
@@ -151,6 +155,7 @@ def expected_objects(cluster: Cluster) -> dict[str, list[str]]:
 
 
 @pytest.mark.parametrize("kind", ["container", "network", "volume"])
+@pytest.mark.disposable(reason="A site may have restored copies, or data set aside.")
 def test_everything_carries_the_labels(cluster: Cluster, kind: str) -> None:
     """A search by name and a search by label must both find exactly the expected objects."""
     ca = pki.fingerprint(cluster.home)
@@ -160,7 +165,7 @@ def test_everything_carries_the_labels(cluster: Cluster, kind: str) -> None:
 
 
 def test_no_secret_in_containers_definitions(cluster: Cluster) -> None:
-    names = engine.names("container", cluster=cluster.name)
-    shown = json.dumps(engine.api.inspect("container", *names))
+    shown = engine.described("container", *map(cluster.topology.container, NAMES))
+    assert all(f"{cluster.name}-{name}" in shown for name in NAMES)
     secrets = cluster.settings.secrets()
     assert not [name for name, secret in secrets.items() if secret.reveal() in shown]

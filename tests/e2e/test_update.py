@@ -14,7 +14,9 @@ from citadelle.deploy import images
 from citadelle.deploy.images import packages
 from citadelle.deploy.images.packages import Package, Update
 from citadelle.model.cluster import Cluster
-from tests.conftest import Containers
+from tests.probes.containers import Containers
+
+pytestmark = pytest.mark.disposable(reason="They build images beside those of the default nodes.")
 
 LATER = "99:1"
 # This script builds a one-package archive that apt takes for Debian's security archive.

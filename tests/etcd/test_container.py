@@ -11,9 +11,9 @@ from cryptography.x509.oid import NameOID
 
 from citadelle.model.topology import Topology
 from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME
-from tests.conftest import Containers
-from tests.laboratory import ETCD
 from tests.probes import kernel
+from tests.probes.containers import Containers
+from tests.target import ETCD
 
 pytestmark = pytest.mark.parametrize("node", ETCD)
 

@@ -7,9 +7,9 @@ import pytest
 
 from citadelle.clients import etcd
 from citadelle.model.topology import Topology
-from tests.laboratory import ETCD
 from tests.probes import https
 from tests.probes.etcd import Caller
+from tests.target import ETCD
 
 # The refusal depends on the Accept header, by which etcd recognises the calls of its gateway.
 WITHOUT_TOKEN = {
@@ -28,9 +28,8 @@ def test_no_token_is_refused(
     nobody: Caller, topology: Topology, accept: str | None, node: str
 ) -> None:
     """Without Accept, the gateway's call uses the server's own certificate (CVE-2018-16886)."""
-    address, port = topology.address(node, "dcs"), topology.settings.etcd_client_port
-    tls = nobody.etcd.tls
-    with httpx.Client(verify=tls, timeout=https.SECONDS, trust_env=False) as client:
+    address, port = topology.inside(node, "dcs"), topology.settings.etcd_client_port
+    with https.client(nobody.etcd.tls, address, port) as client:
         request = client.build_request(
             "POST",
             f"https://{address}:{port}/v3/kv/range",
@@ -63,5 +62,5 @@ def test_invented_token_is_refused(nobody: Caller, topology: Topology) -> None:
 def test_profiler_is_off(nobody: Caller, topology: Topology) -> None:
     """The profiler would disclose details of etcd's memory to any holder of a certificate."""
     path = "/debug/pprof/heap"
-    answer = nobody.etcd._request("etcd1", "GET", path, seconds=https.SECONDS)
+    answer = nobody.etcd._request(ETCD[0], "GET", path, seconds=https.SECONDS)
     assert answer.status_code == httpx.codes.NOT_FOUND

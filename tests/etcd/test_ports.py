@@ -12,9 +12,9 @@ import pytest
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.conftest import Containers
-from tests.laboratory import ETCD
 from tests.probes import tls
+from tests.probes.containers import Containers
+from tests.target import ETCD, needs_etcd_peer
 
 # The `dcs` network has no DNS server, so each name lookup takes etcd five seconds.
 LOOKUP_SECONDS = 60.0
@@ -29,7 +29,7 @@ def _get(
 ) -> str:
     """Request /version, which both listeners serve after TLS, and return the status line."""
     request = f"GET /version HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n\r\n".encode()
-    place = str(topology.address(node, "dcs"))
+    place = topology.inside(node, "dcs")
     answer = tls.answer(place, port, request, context, node, seconds)
     return answer.decode(errors="replace").partition("\r\n")[0]
 
@@ -42,6 +42,7 @@ def test_client_certificate_is_served(cluster: Cluster, node: str) -> None:
     assert _get(cluster.topology, port, context, node) == "HTTP/1.1 200 OK"
 
 
+@needs_etcd_peer
 @pytest.mark.parametrize("node", ETCD)
 def test_member_is_served_by_another_member(
     container: Containers, topology: Topology, node: str
@@ -63,7 +64,7 @@ def test_stolen_member_certificate_is_useless_elsewhere(cluster: Cluster) -> Non
     gives the caller's address. The client sees an end of file or a reset. A closed port or a
     timeout does not count as a refusal.
     """
-    context = tls.context(cluster.home, "dcs-peer", cluster.home.pki / "dcs-peer" / ETCD[1])
+    context = tls.context(cluster.home, "dcs-peer", cluster.home.pki / "dcs-peer" / ETCD[-1])
     try:
         port = cluster.settings.etcd_peer_port
         served = _get(cluster.topology, port, context, ETCD[0], LOOKUP_SECONDS)

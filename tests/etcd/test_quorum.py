@@ -1,17 +1,17 @@
-"""Test that etcd has three healthy members, one leader and settings that protect its data."""
+"""Test that etcd has healthy members, one leader and settings that protect its data."""
 
 from __future__ import annotations
 
 import json
-import subprocess
 
 import pytest
 
+from citadelle.clients import engine
 from citadelle.clients.etcd import Etcd
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import ETCD
 from tests.probes.etcd import Caller
+from tests.target import ETCD
 
 # etcd 3.5.30 fixed the last known RBAC bypass for reads (its CHANGELOG-3.5).
 OLDEST_SAFE = (3, 5, 30)
@@ -63,9 +63,8 @@ def logged_settings(topology: Topology) -> dict[str, dict[str, object]]:
 
 
 def _last_start(container: str) -> dict[str, object]:
-    """Return the fields of etcd's start-up line; etcd logs on standard error."""
-    argv = ["docker", "logs", container]
-    log = subprocess.run(argv, capture_output=True, text=True, check=True).stderr
+    """Return the fields of etcd's start-up line."""
+    log = engine.logs(container)
     lines = [line for line in log.splitlines() if '"starting an etcd server"' in line]
     assert lines, "la ligne de démarrage n'est plus dans le journal (rotation)"
     fields: dict[str, object] = json.loads(lines[-1])

@@ -5,7 +5,7 @@ import pytest
 from citadelle.apply.nodes import etcd_version
 from citadelle.deploy import compose
 from citadelle.observe import etcd_checks
-from tests.laboratory import ETCD
+from tests.target import ETCD
 
 
 @pytest.mark.parametrize("node", ETCD)

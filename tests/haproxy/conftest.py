@@ -1,4 +1,4 @@
-"""Fixtures that connect to each load balancer endpoint as an application does."""
+"""Fixtures that connect to each endpoint of each load balancer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ import pytest
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Endpoint, Topology
-from tests.laboratory import HAPROXY
+from tests.probes import application
+from tests.target import HAPROXY
 
 Connect = Callable[..., psycopg.Connection[Any]]
 
@@ -36,10 +37,10 @@ def entrance(topology: Topology, balancer: str, service: str) -> Endpoint:
 
 @pytest.fixture
 def open_session(cluster: Cluster, entrance: Endpoint) -> Connect:
-    """A function that connects as the application through this endpoint, with libpq overrides."""
+    """A function that connects through this endpoint, with libpq overrides."""
 
     def opened(**changes: str) -> psycopg.Connection[Any]:
-        common = connect.parameters(cluster, entrance.service)
+        common = connect.parameters(cluster, entrance.service) | application.monitoring(cluster)
         here = {"host": entrance.host, "port": str(entrance.port)}
         return psycopg.connect(**(common | here | changes), autocommit=True)
 

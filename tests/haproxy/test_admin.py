@@ -16,6 +16,7 @@ from testinfra.host import Host
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from tests.probes import admin
+from tests.target import PG
 
 SOCKET = "/run/haproxy/stats.sock"
 Ask = Callable[..., httpx.Response]
@@ -54,6 +55,7 @@ def test_the_password_opens_for_its_user_only(
     ask: Ask, credentials: tuple[str, str], user: str
 ) -> None:
     """The page must have no second or default account."""
+    user = f"{user}2" if user == credentials[0] else user
     assert ask(auth=(user, credentials[1])).status_code == 401
 
 
@@ -75,7 +77,12 @@ def test_file_holds_a_hash_only(
 
 @pytest.mark.parametrize(
     "order",
-    ["disable server rw/pg1", "set server rw/pg1 state maint", "shutdown frontend rw", "show env"],
+    [
+        f"disable server rw/{PG[0]}",
+        f"set server rw/{PG[0]} state maint",
+        "shutdown frontend rw",
+        "show env",
+    ],
 )
 def test_stats_socket_only_reads(
     container: Callable[[str], Host], balancer: str, order: str

@@ -14,8 +14,8 @@ from citadelle.clients import connect
 from citadelle.clients.haproxy import REFUSED_ADDRESS
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
-from tests.laboratory import HAPROXY
 from tests.probes import cancel, frontends, logs, postgres
+from tests.target import HAPROXY
 
 # The short verification often runs beside the operator's cluster. With two clusters on two cores,
 # these bursts can keep Patroni from answering for long enough to cause a failover.
@@ -28,7 +28,7 @@ pytestmark = [
 ANSWER_SECONDS = 20.0
 # HAProxy counts a closed session until its PostgreSQL process has exited.
 FREED_SECONDS = 20.0
-BALANCER = HAPROXY[1]
+BALANCER = HAPROXY[-1]
 
 
 def _remaining_sessions(cluster: Cluster) -> str | None:

@@ -16,8 +16,8 @@ import pytest
 
 from citadelle.model.topology import Endpoint, Topology
 from tests.haproxy.conftest import Connect
-from tests.laboratory import HAPROXY
 from tests.probes import postgres, proxy, tls
+from tests.target import HAPROXY
 
 # HAProxy's inspect-delay is 5 s, and the rest is a margin for a slow machine.
 CUT_SECONDS = 8.0

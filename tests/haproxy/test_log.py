@@ -8,6 +8,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import processes
 from citadelle.model.topology.kept_logs import SPOOL
 from citadelle.model.topology.roles import UID, Role
+from tests.target import HAPROXY
 
 pytestmark = [pytest.mark.ci, pytest.mark.disposable(reason="They stop processes of HAProxy.")]
 
@@ -15,7 +16,7 @@ COPIER = "^perl -e"
 SESSIONS = 20
 
 
-@pytest.mark.parametrize(("balancer", "service"), [("haproxy1", "rw")])
+@pytest.mark.parametrize(("balancer", "service"), [(HAPROXY[0], "rw")])
 def test_stalled_log_stops_no_session_and_loses_no_line(topology, balancer, open_session):
     """A stopped process stands for one whose write waits for the disk."""
     container = topology.container(balancer)

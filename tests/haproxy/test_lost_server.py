@@ -6,6 +6,7 @@ import pytest
 
 from citadelle.clients import engine
 from tests.confined import Confined
+from tests.probes.containers import image_of
 
 pytestmark = pytest.mark.ci
 
@@ -53,8 +54,7 @@ def test_session_that_is_still_connecting_ends_with_its_server(cluster, service)
     backend = text.partition(f"\nbackend {service}_pool\n")[2].partition("\nbackend ")[0]
     settings = re.findall(r"^ +(?!server |#)\S.*", backend, re.M)
     file = FILE.format(settings="\n".join(settings))
-    image = cluster.topology.there(engine.api.inspect("container", balancer)[0]["Image"], node)
-    apart = Confined(image, options=["--tmpfs=/tmp:mode=1777"])
+    apart = Confined(image_of(cluster.topology, node), options=["--tmpfs=/tmp:mode=1777"])
 
     said = apart.run("sh", "-euc", SCRIPT, POOLER, stdin=file.encode())
 

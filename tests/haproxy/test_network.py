@@ -8,9 +8,9 @@ from __future__ import annotations
 import pytest
 
 from citadelle.model.topology import Topology
-from tests.conftest import Containers
-from tests.laboratory import ETCD, GATEWAYS, HAPROXY, PG
 from tests.probes import kernel, network
+from tests.probes.containers import Containers
+from tests.target import ETCD, GATEWAYS, HAPROXY, PG
 
 
 def test_load_balancer_listens_only_where_intended(
@@ -31,8 +31,11 @@ def test_pod_listens_only_where_intended(
     """A pod listens on loopback and on the `pg` network, never on the `dcs` network."""
     s, address = topology.settings, str(topology.address(pod, "pg"))
     inner = {("127.0.0.1", s.pg_port), ("127.0.0.1", s.patroni_rest_port)}
-    ports = {s.pg_port, s.patroni_rest_port, s.gateway_port, s.backup_agent_port}
-    ports |= {s.pg_metrics_port, s.machine_metrics_port}
+    ports = {s.pg_port, s.patroni_rest_port, s.gateway_port}
+    if topology.backup:
+        ports.add(s.backup_agent_port)
+    if topology.watch:
+        ports |= {s.pg_metrics_port, s.machine_metrics_port}
     assert kernel.listeners(container(f"{pod}-gw")) == inner | {(address, p) for p in ports}
 
 
@@ -44,12 +47,10 @@ def test_nothing_listens_in_ipv6(container: Containers, name: str) -> None:
 
 @pytest.mark.lengthy
 def test_load_balancer_reaches_the_pods_alone(topology: Topology, balancer: str) -> None:
-    """HAProxy faces the applications, so it must not reach etcd, which controls the cluster.
-
-    It does reach PostgreSQL's own port, where pg_hba.conf controls access.
-    """
-    found = network.reached(topology, balancer, network.listeners(topology, "etcd", "pg"))
-    assert found == network.listeners(topology, "pg")
+    """HAProxy faces the applications, so it must not reach etcd, which controls the cluster."""
+    ports = (topology.settings.patroni_rest_port, topology.settings.gateway_port)
+    pods = {(str(topology.address(node, "pg")), port) for node in PG for port in ports}
+    assert network.reached(topology, balancer, network.listeners(topology, "etcd") | pods) == pods
 
 
 @pytest.mark.parametrize("pod", PG)

@@ -3,9 +3,9 @@
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.deploy import images
+from citadelle.deploy import compose
 from tests.confined import Confined
-from tests.laboratory import HAPROXY
+from tests.target import HAPROXY
 
 LOGIN = 'read -r PGPASSWORD; export PGPASSWORD; exec psql -wXAt "$1" -c "SELECT 1"'
 
@@ -20,14 +20,18 @@ LOGIN = 'read -r PGPASSWORD; export PGPASSWORD; exec psql -wXAt "$1" -c "SELECT 
         ("monitoring", "postgres", "pg_hba.conf rejects connection"),
     ],
 )
-def test_right_password_is_not_enough(topology, balancer, account, database, words):
+def test_right_password_is_not_enough(cluster, balancer, account, database, words):
     """The client shares HAProxy's network namespace and, like HAProxy, has no certificate."""
-    s, network = topology.settings, f"container:{topology.container(balancer)}"
+    topology, s = cluster.topology, cluster.settings
+    direct = [node for node in topology.pg if topology.skips_tunnel(balancer, node)]
+    if not direct:
+        pytest.skip("POOLED_PATH_BETWEEN_MACHINES=tunnel : ce HAProxy ne prend que le tunnel")
     target = (
-        f"host={topology.address(topology.pg[0], 'pg')} port={s.pg_port} sslmode=require "
+        f"host={topology.address(direct[0], 'pg')} port={s.pg_port} sslmode=require "
         f"user={getattr(s, f'{account}_user')} dbname={database or s.app_database}"
     )
     password = getattr(s, f"{account}_password").reveal()
-    beside = Confined(images.name(topology, "pg"), network)
+    image = compose.tools_image(cluster, topology.machine(balancer))
+    beside = Confined(image, f"container:{topology.container(balancer)}")
     with pytest.raises(CitadelleError, match=words):
         beside.run("sh", "-c", LOGIN, "sh", target, stdin=f"{password}\n".encode())

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Callable
-from ipaddress import ip_address
 
 import psycopg
 import pytest
 from testinfra.host import Host
 
-from citadelle.model.topology import Topology
+from citadelle.clients import connect
+from citadelle.model.cluster import Cluster
+from citadelle.model.topology import Endpoint, Topology
 from tests.haproxy.conftest import Connect
-from tests.laboratory import PG
+from tests.probes import application, sqlstate, workstation
+from tests.target import PG
 
 STATS = "echo 'show stat' | socat - /run/haproxy/stats.sock"
 
@@ -64,20 +66,33 @@ def test_ro_prefers_its_own_datacentre(
     assert first == set(topology.reads_first(balancer)) - {leader}
 
 
-def test_postgresql_sees_the_clients_own_address(open_session: Connect, topology: Topology) -> None:
+def test_application_enters_unless_the_settings_forbid_it(
+    cluster: Cluster, entrance: Endpoint
+) -> None:
+    """POOLING=strict closes this endpoint to it, and so do networks that exclude this machine."""
+    here = {"host": entrance.host, "port": entrance.port}
+    answer = sqlstate.attempt(connect.parameters(cluster, entrance.service) | here)
+    admitted = application.enters_directly(cluster, workstation.address(cluster, entrance.node))
+    assert answer.code == (sqlstate.ENTERED if admitted else sqlstate.NOT_ALLOWED)
+
+
+def test_postgresql_sees_the_clients_own_address(
+    open_session: Connect, cluster: Cluster, balancer: str
+) -> None:
     """pg_hba.conf and the audit trail would otherwise see HAProxy instead of the client."""
     with open_session() as connection:
-        row = connection.execute("SELECT inet_client_addr()").fetchone()
-    assert row == (topology.gateway_address("front"),)
+        row = connection.execute("SELECT host(inet_client_addr())").fetchone()
+    assert row == (workstation.address(cluster, balancer),)
 
 
-def test_activity_shows_the_clients_own_address(open_session: Connect, topology: Topology) -> None:
+def test_activity_shows_the_clients_own_address(
+    open_session: Connect, cluster: Cluster, balancer: str
+) -> None:
     """A DBA needs to see which client is connected, rather than which proxy it used."""
     query = "SELECT host(client_addr) FROM pg_stat_activity WHERE pid = pg_backend_pid()"
     with open_session() as connection:
         row = connection.execute(query).fetchone()
-    assert row is not None
-    assert ip_address(row[0]) == topology.gateway_address("front")
+    assert row == (workstation.address(cluster, balancer),)
 
 
 @pytest.mark.skipif(psycopg.pq.version() < 170000, reason="sslnegotiation: libpq 17")

@@ -6,6 +6,7 @@ import pytest
 
 from citadelle.clients import engine
 from tests.confined import Confined
+from tests.probes.containers import image_of
 
 NODE = """
 frontend {name}
@@ -52,8 +53,7 @@ def served(cluster):
     checks = "\n".join(re.findall(r"^ +(?:option httpchk|http-check) .*", backend, re.M))
     nodes = NODE.format(name="new", port=8001, timeline=10)
     nodes += NODE.format(name="old", port=8002, timeline=9)
-    image = cluster.topology.there(engine.api.inspect("container", balancer)[0]["Image"], node)
-    apart = Confined(image, options=["--tmpfs=/tmp:mode=1777"])
+    apart = Confined(image_of(cluster.topology, node), options=["--tmpfs=/tmp:mode=1777"])
     file = FILE.format(nodes=nodes, checks=checks)
     return apart.run("sh", "-euc", SCRIPT, stdin=file.encode()).split("\n")[:2]
 

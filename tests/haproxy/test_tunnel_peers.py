@@ -7,15 +7,14 @@ tests/security (test_certificates.py, test_protocols.py, test_clear_text.py).
 from __future__ import annotations
 
 import contextlib
-import socket
 
 import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.clients import https
 from citadelle.model.topology import Topology
-from tests.laboratory import HAPROXY, PG
 from tests.probes import minted, postgres, proxy, tls
+from tests.target import HAPROXY, PG
 
 # An external client as a load balancer would announce it, with an address from RFC 5737.
 OUTSIDE = proxy.claim("203.0.113.7") + postgres.SSL_REQUEST
@@ -32,7 +31,7 @@ def pod(request: pytest.FixtureRequest) -> str:
 @pytest.fixture
 def gateway(topology: Topology, pod: str) -> tuple[str, int]:
     """The address and port on which the pod's gateway listens to the load balancers."""
-    return str(topology.address(pod, "pg")), topology.settings.gateway_port
+    return topology.inside(pod, "pg"), topology.settings.gateway_port
 
 
 @pytest.mark.parametrize("balancer", HAPROXY)
@@ -76,7 +75,9 @@ def test_unfinished_handshake_is_cut(topology: Topology) -> None:
     """Unauthenticated peers would otherwise use up a gateway's connection slots."""
     port = topology.settings.gateway_port
     with contextlib.ExitStack() as stack:
-        opened = [socket.create_connection((str(topology.address(pod, "pg")), port)) for pod in PG]
-        for client in opened:
-            stack.enter_context(client).settimeout(HANDSHAKE_CUT_SECONDS)
+        addresses = [topology.inside(pod, "pg") for pod in PG]
+        opened = [
+            stack.enter_context(https.connection(address, port, HANDSHAKE_CUT_SECONDS))
+            for address in addresses
+        ]
         assert [client.recv(1) for client in opened] == [b""] * len(PG)

@@ -15,8 +15,8 @@ import pytest
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import ETCD, HAPROXY, PG
 from tests.probes import postgres, proxy, tls
+from tests.target import ETCD, HAPROXY, PG
 
 # Some IPv4 addresses appear twice, because IPv6 has its own notations for them.
 FORGED = (
@@ -61,7 +61,7 @@ class Attacker:
     """An attacker who presents a load balancer's stolen key to one pod's gateway."""
 
     def __init__(self, topology: Topology, context: ssl.SSLContext, pod: str) -> None:
-        self.place = str(topology.address(pod, "pg")), topology.settings.gateway_port
+        self.place = topology.inside(pod, "pg"), topology.settings.gateway_port
         self.context, self.pod = context, pod
 
     def says(self, header: bytes) -> bytes:
@@ -71,7 +71,7 @@ class Attacker:
 
 @pytest.fixture
 def attacker(cluster: Cluster, pod: str) -> Attacker:
-    """An attacker with haproxy1's key, at each pod's gateway in turn."""
+    """An attacker with a load balancer's key, at each pod's gateway in turn."""
     context = https.context(cluster.home, "tunnel", HAPROXY[0])
     return Attacker(cluster.topology, context, pod)
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import PG
 from tests.probes import postgres
+from tests.target import PG
 
 
 def _roles(cluster: Cluster) -> dict[str, str]:
@@ -26,7 +28,7 @@ def test_only_the_leader_is_out_of_recovery(topology: Topology, leader: str, nod
     assert recovery == ["f" if node == leader else "t"]
 
 
-def test_both_replicas_stream(topology: Topology, leader: str) -> None:
+def test_every_replica_streams(topology: Topology, leader: str) -> None:
     """Replication uses TLS 1.3 and the replication role; logical consumers are not replicas."""
     sql = (
         "SELECT r.application_name, r.state, s.version, r.usename FROM pg_stat_replication r"
@@ -38,26 +40,30 @@ def test_both_replicas_stream(topology: Topology, leader: str) -> None:
     assert postgres.rows(topology, leader, sql) == expected
 
 
-def test_one_synchronous_standby(cluster: Cluster) -> None:
+def _standbys(cluster: Cluster) -> set[str]:
+    return {name for name, role in _roles(cluster).items() if role == "sync_standby"}
+
+
+def test_synchronous_standbys_are_as_many_as_env_says(cluster: Cluster) -> None:
     """Every acknowledged commit must be on a second node."""
-    assert list(_roles(cluster).values()).count("sync_standby") == 1
+    assert len(_standbys(cluster)) == cluster.topology.synchronous_nodes
 
 
-def test_synchronous_standby_is_not_remote(cluster: Cluster) -> None:
-    """While the preferred site is whole, commits must not wait for the other site."""
-    if cluster.settings.remote_replication == "synchrone":
-        pytest.skip("REMOTE_REPLICATION=synchrone")
-    standby = next(n for n, r in _roles(cluster).items() if r == "sync_standby")
-    assert cluster.topology.datacenter(standby) == cluster.topology.preferred_datacenter
+def test_synchronous_standbys_have_the_highest_priority(cluster: Cluster, leader: str) -> None:
+    """Commits wait for the other site only if the preferred one has too few replicas."""
+    topology = cluster.topology
+    priorities = sorted(topology.sync_priority(node) for node in PG if node != leader)
+    chosen = sorted(map(topology.sync_priority, _standbys(cluster)))
+    assert chosen == priorities[-topology.synchronous_nodes :]
 
 
-def test_postgresql_and_patroni_agree_on_the_synchronous_standby(
+def test_postgresql_and_patroni_agree_on_the_synchronous_standbys(
     cluster: Cluster, leader: str
 ) -> None:
-    standby = next(n for n, r in _roles(cluster).items() if r == "sync_standby")
     sql = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync';"
-    names = postgres.rows(cluster.topology, leader, "SHOW synchronous_standby_names;")
-    assert (names, postgres.rows(cluster.topology, leader, sql)) == ([standby], [standby])
+    (setting,) = postgres.rows(cluster.topology, leader, "SHOW synchronous_standby_names;")
+    named = set(re.findall(r"pg\d", setting))
+    assert named == set(postgres.rows(cluster.topology, leader, sql)) == _standbys(cluster)
 
 
 @pytest.mark.parametrize("node", PG)

@@ -1,4 +1,4 @@
-"""Test that the application can log in to PostgreSQL at the pod's address, over TLS only.
+"""Test that a client can log in to PostgreSQL at the pod's address, over TLS only.
 
 Other roles, here and through HAProxy, are tested in tests/security (test_passwords.py,
 test_superuser.py, test_internal_roles.py), and older TLS versions in its test_protocols.py.
@@ -10,14 +10,15 @@ import psycopg
 import pytest
 
 from citadelle.model.cluster import Cluster
-from tests.laboratory import PG
-from tests.probes import postgres
+from tests.probes import application, postgres
+from tests.target import PG
 
 
 @pytest.mark.parametrize("node", PG)
-def test_application_logs_in_over_tls_13(cluster: Cluster, node: str) -> None:
+def test_client_logs_in_over_tls_13(cluster: Cluster, node: str) -> None:
     """This shows that the refusals below do not come from a dead port."""
-    with psycopg.connect(**postgres.direct(cluster, node), autocommit=True) as found:
+    options = postgres.direct(cluster, node) | application.monitoring(cluster)
+    with psycopg.connect(**options, autocommit=True) as found:
         sql = "SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
         assert found.execute(sql).fetchone() == ("TLSv1.3",)
 

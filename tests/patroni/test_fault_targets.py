@@ -14,7 +14,7 @@ pytestmark = pytest.mark.ci
 def test_fault_finds_its_process_and_the_thaw_finds_it_again(topology, pattern):
     def found(expression):
         argv = ("sh", "-c", processes.EACH, "sh", expression, "1", "echo")
-        return set(engine.execute(topology.container("pg1"), *argv).split())
+        return set(engine.execute(topology.container(topology.pg[0]), *argv).split())
 
     assert len(found(pattern)) == 1
     assert found(pattern) <= found(processes.PYTHON)

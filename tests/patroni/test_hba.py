@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.model.topology import Topology
-from tests.laboratory import PG
 from tests.probes import postgres
+from tests.target import PG
 
 pytestmark = pytest.mark.parametrize("node", PG)
 # The allowed line types and methods: SCRAM over TLS, peer on the socket, or a rejection.

@@ -12,9 +12,9 @@ import pytest
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import PG
 from tests.patroni import _hostile
 from tests.probes import etcd
+from tests.target import PG
 
 pytestmark = pytest.mark.lengthy
 

@@ -7,8 +7,8 @@ import pytest
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
-from citadelle.deploy import compose
 from tests.confined import Confined
+from tests.probes.containers import image_of
 
 pytestmark = pytest.mark.ci
 
@@ -25,7 +25,10 @@ def test_case(topology, case):
     """Each case runs in its own process, beside the node's Patroni."""
     argv = ("/opt/patroni/bin/python3", "-", case)
 
-    assert engine.execute(topology.container("pg1"), *argv, stdin=CASES.encode()) == "passed\n"
+    assert (
+        engine.execute(topology.container(topology.pg[0]), *argv, stdin=CASES.encode())
+        == "passed\n"
+    )
 
 
 @pytest.mark.parametrize(
@@ -40,7 +43,7 @@ def test_case(topology, case):
 )
 def test_another_patroni_is_refused(cluster, file, change, said):
     """The overrides refuse to load if a name is gone, or if a replaced function has changed."""
-    image = Confined(compose.image(cluster, "pg"), options=["--tmpfs=/tmp"])
+    image = Confined(image_of(cluster.topology, cluster.pg[0]), options=["--tmpfs=/tmp"])
 
     with pytest.raises(CitadelleError, match=said):
         image.run("sh", "-ec", CHANGED, "sh", file, change)

@@ -11,10 +11,12 @@ import pytest
 
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
-from tests.laboratory import HAPROXY, PG
+from citadelle.model.topology.certificate_specs import watch_client
 from tests.probes import rest, tls
+from tests.target import HAPROXY, PG, WATCH
 
 PEER = PG[1]
+WATCHERS = [watch_client(node) for node in WATCH]
 
 
 class Guard:
@@ -95,16 +97,18 @@ def test_gateway_certificate_opens_no_guard(guard: Guard, order: str) -> None:
     assert guard.denies(f"gateway.{PEER}", order)
 
 
-def test_monitoring_reads_the_metrics(guard: Guard) -> None:
-    assert guard.ask("watch", "GET /metrics").status_code == httpx.codes.OK
+@pytest.mark.parametrize("name", WATCHERS)
+def test_monitoring_reads_the_metrics(guard: Guard, name: str) -> None:
+    assert guard.ask(name, "GET /metrics").status_code == httpx.codes.OK
 
 
 @pytest.mark.parametrize(
     "order", [*(f"GET {path}" for path in READS if path != "/metrics"), *CHANGES, *CLOSED]
 )
-def test_monitoring_reads_nothing_else(guard: Guard, order: str) -> None:
+@pytest.mark.parametrize("name", WATCHERS)
+def test_monitoring_reads_nothing_else(guard: Guard, name: str, order: str) -> None:
     """A compromised monitoring node must learn no more than its own page shows."""
-    assert guard.denies("watch", order)
+    assert guard.denies(name, order)
 
 
 @pytest.mark.parametrize("order", CLOSED)
@@ -117,6 +121,6 @@ def test_unused_endpoints_are_closed_even_to_the_operator(guard: Guard, order: s
 def test_unknown_method_reaches_no_function(cluster: Cluster, name: str, method: str) -> None:
     """Patroni calls `do_` plus the method name, so POST_mpp would run /mpp on any path."""
     request = f"{method} /health HTTP/1.1\r\nHost: {PEER}\r\nContent-Length: 0\r\n\r\n"
-    place = str(cluster.topology.address(PEER, "pg")), cluster.settings.patroni_rest_port
+    place = cluster.topology.inside(PEER, "pg"), cluster.settings.patroni_rest_port
     answer = tls.answer(*place, request.encode(), https.context(cluster.home, "rest", name), PEER)
     assert answer.startswith(b"HTTP/1.1 403")

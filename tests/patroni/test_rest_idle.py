@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import time
 from contextlib import ExitStack
 
@@ -11,8 +10,8 @@ import pytest
 
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
-from tests.laboratory import HAPROXY, PG
 from tests.probes import rest
+from tests.target import HAPROXY, PG
 
 NODE = PG[0]
 # The guard closes an unfinished handshake or request after 5 s, and the rest is a margin. Its next
@@ -28,9 +27,9 @@ FREE_SECONDS = 4.0
 @pytest.mark.lengthy
 def test_idle_connection_is_cut(cluster: Cluster, handshaken: bool) -> None:
     """A silent peer must not keep its connection, either before or after the TLS handshake."""
-    address = (str(cluster.topology.address(NODE, "pg")), cluster.settings.patroni_rest_port)
+    address = (cluster.topology.inside(NODE, "pg"), cluster.settings.patroni_rest_port)
     with ExitStack() as stack:
-        connection = stack.enter_context(socket.create_connection(address))
+        connection = stack.enter_context(https.connection(*address, CUT_SECONDS))
         if handshaken:
             tls = https.context(cluster.home, "rest", "operator")
             connection = stack.enter_context(tls.wrap_socket(connection, server_hostname=NODE))
@@ -43,10 +42,10 @@ def test_idle_connection_is_cut(cluster: Cluster, handshaken: bool) -> None:
 
 def test_idle_connections_freeze_nothing(cluster: Cluster) -> None:
     """Anyone on the network could otherwise stop all health checks, hence all writes."""
-    address = (str(cluster.topology.address(NODE, "pg")), cluster.settings.patroni_rest_port)
+    address = (cluster.topology.inside(NODE, "pg"), cluster.settings.patroni_rest_port)
     with ExitStack() as stack:
         for _ in range(IDLE):
-            stack.enter_context(socket.create_connection(address))
+            stack.enter_context(https.connection(*address, CUT_SECONDS))
         certificate, order = HAPROXY[0], "GET /health"
         answer = rest.ask(cluster, certificate, order, node=NODE, seconds=FREE_SECONDS)
     assert answer.status_code == httpx.codes.OK

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from citadelle.model.topology import Topology
-from tests.conftest import Containers
-from tests.laboratory import PG
+from tests.probes.containers import Containers
+from tests.target import PG
 
 CURL = "curl --silent --max-time 3 --cacert /etc/citadelle/tls/ca-rest.crt"
 KEYS = "--cert /etc/citadelle/tls/rest-client.crt --key /etc/citadelle/tls/rest-client.key"

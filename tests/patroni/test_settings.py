@@ -9,8 +9,8 @@ from citadelle.audit.controls.parameters import CONTROLS
 from citadelle.audit.reads import fresh
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import PG
 from tests.probes import postgres
+from tests.target import PG, TOPOLOGY
 
 # The audit's controls, which run first in this module, do not check these settings.
 PINNED = {
@@ -29,6 +29,9 @@ PINNED = {
     "log_min_messages": "warning",
     "pgaudit.role": "citadelle_audit",
 }
+if not TOPOLOGY.backup:
+    # PostgreSQL shows this word for the command while archive_mode is off.
+    PINNED |= {"archive_mode": "off", "archive_command": "(disabled)"}
 TUNABLE = ("default_text_search_config",)
 DEFAULT = pytest.mark.disposable(reason="A site may choose another value.")
 

@@ -7,8 +7,8 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
-from tests.laboratory import PG
 from tests.probes import postgres
+from tests.target import PG
 
 TLS = "SELECT current_user, version FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
 

@@ -14,7 +14,8 @@ from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.model.topology import Topology
-from tests.laboratory import PGBOUNCER
+from tests.probes import application
+from tests.target import PGBOUNCER
 
 Connect = Callable[..., psycopg.Connection[Any]]
 
@@ -27,11 +28,15 @@ def pooler(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def open_session(cluster: Cluster, pooler: str) -> Connect:
-    """A function that connects as the application through this pooler, with libpq overrides."""
+    """A function that connects through this pooler, with libpq overrides.
+
+    It logs in as the application or, if the site keeps that off this machine, as the monitoring.
+    """
+    login = application.monitoring(cluster) if application.obstacle(cluster) else {}
 
     def opened(service: str = "pooled", **changes: Any) -> psycopg.Connection[Any]:  # noqa: ANN401  # passed on
         point = cluster.topology.endpoint("pooled", pooler)
-        common = connect.parameters(cluster, service)
+        common = connect.parameters(cluster, service) | login
         here = {"host": point.host, "port": str(point.port)}
         return psycopg.connect(**(common | here | changes), autocommit=True)
 

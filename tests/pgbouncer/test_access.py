@@ -11,8 +11,11 @@ from collections.abc import Callable
 import psycopg
 import pytest
 
+from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from tests.pgbouncer.conftest import Connect
+from tests.probes import application
+from tests.target import HAPROXY, PG
 
 Credentials = Callable[[str], dict[str, str]]
 
@@ -20,9 +23,11 @@ Credentials = Callable[[str], dict[str, str]]
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro"])
 @pytest.mark.parametrize("account", ["app", "monitoring"])
 def test_right_password_is_accepted(
-    open_session: Connect, credentials: Credentials, service: str, account: str
+    cluster: Cluster, open_session: Connect, credentials: Credentials, service: str, account: str
 ) -> None:
     """This shows that the refusals below do not come from a dead pooler."""
+    if account == "app":
+        application.require(cluster)
     with open_session(service, **credentials(account)) as connection:
         row = connection.execute("SELECT current_user").fetchone()
     assert row == (credentials(account)["user"],)
@@ -46,14 +51,14 @@ def test_unknown_database_is_refused(open_session: Connect, database: str) -> No
 def test_pooler_certificate_is_valid_for_its_own_name(
     open_session: Connect, topology: Topology, pooler: str
 ) -> None:
-    with open_session(host=pooler, hostaddr=topology.settings.bind_address) as connection:
+    with open_session(host=pooler, hostaddr=topology.endpoint("pooled", pooler).host) as connection:
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
 
-@pytest.mark.parametrize("name", ["pgbouncer", "haproxy1", "pg1", "example.org"])
+@pytest.mark.parametrize("name", ["pgbouncer", HAPROXY[0], PG[0], "example.org"])
 def test_pooler_certificate_is_valid_for_no_other_name(
-    open_session: Connect, topology: Topology, name: str
+    open_session: Connect, topology: Topology, pooler: str, name: str
 ) -> None:
     """A compromised pooler must not be able to impersonate PostgreSQL or a load balancer."""
     with pytest.raises(psycopg.OperationalError, match="does not match host name"):
-        open_session(host=name, hostaddr=topology.settings.bind_address)
+        open_session(host=name, hostaddr=topology.endpoint("pooled", pooler).host)

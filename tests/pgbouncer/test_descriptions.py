@@ -10,9 +10,9 @@ import pytest
 
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, pgbouncer
-from tests.laboratory import PGBOUNCER
 from tests.pgbouncer._differential import await_replay
 from tests.probes.wire_client import DESCRIBE_PORTAL, EXECUTE, SYNC, Client, bind, parse
+from tests.target import PGBOUNCER
 
 FIVE, REAL_FIVE = struct.pack("!i", 5), struct.pack("!f", 5)
 DOSE, TO_REAL = "SELECT dose FROM t", "ALTER TABLE t ALTER dose TYPE real"

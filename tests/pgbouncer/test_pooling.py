@@ -9,16 +9,21 @@ import psycopg
 import pytest
 from psycopg import sql
 
+from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from tests.pgbouncer.conftest import Connect
+from tests.probes import application, postgres, workstation
 
 PID = "SELECT pg_backend_pid()"
 OWN_TLS = "SELECT ssl, version, client_dn, issuer_dn FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+STARTED = "SELECT extract(epoch FROM pg_postmaster_start_time())::text"
+ENDS = f"SELECT inet_client_addr(), inet_server_addr(), ({STARTED})"
 # This is more clients than the server connections that they need when they take turns.
 CLIENTS = 12
 
 
-def test_rw_database_writes(open_session: Connect) -> None:
+def test_rw_database_writes(cluster: Cluster, open_session: Connect) -> None:
+    application.require(cluster)
     table = sql.Identifier(f"throwaway_{uuid.uuid4().hex}")
     with open_session() as connection:
         connection.execute(sql.SQL("CREATE TABLE {} AS SELECT 42 AS answer").format(table))
@@ -60,22 +65,32 @@ def test_server_connection_is_proven_by_certificate(
 
 
 @pytest.mark.parametrize("service", ["pooled", "pooled_ro"])
-def test_postgresql_is_reached_without_the_gateway(
+def test_postgresql_is_reached_without_the_gateway_where_it_can_be(
     open_session: Connect, topology: Topology, pooler: str, service: str
 ) -> None:
-    """Through the gateway, the connection would go from the pooler's address to loopback."""
-    (balancer,) = (
-        n for n in topology.haproxy if topology.datacenter(n) == topology.datacenter(pooler)
-    )
+    """Through the gateway, the connection goes from the pooler's address to loopback."""
     with open_session(service) as connection:
-        row = connection.execute("SELECT inet_client_addr(), inet_server_addr()").fetchone()
-    assert row[0] == topology.address(balancer, "pg")
-    assert row[1] in [topology.address(node, "pg") for node in topology.pg]
+        *ends, started = connection.execute(ENDS).fetchone()
+    (node,) = [n for n in topology.pg if postgres.rows(topology, n, STARTED) == [started]]
+    # After a load balancer's restart, the pooler keeps its connections through another one.
+    possible = [_ends(topology, pooler, balancer, node) for balancer in topology.haproxy]
+    assert tuple(map(str, ends)) in possible
+
+
+def _ends(topology: Topology, pooler: str, balancer: str, node: str) -> tuple[str, str]:
+    """Return the client's and the server's address of a pooled connection through a balancer."""
+    machine = topology.machine(balancer)
+    if machine != topology.machine(pooler) or not topology.skips_tunnel(balancer, node):
+        return str(topology.seen(pooler, "pool", balancer)), "127.0.0.1"
+    client = balancer
+    if machine != topology.machine(node):
+        client = next((n for n in topology.pg if topology.machine(n) == machine), balancer)
+    return str(topology.address(client, "pg")), str(topology.address(node, "pg"))
 
 
 @pytest.mark.usefixtures("transaction_pooling")
 def test_application_name_carries_the_clients_address(
-    open_session: Connect, topology: Topology
+    open_session: Connect, cluster: Cluster, pooler: str
 ) -> None:
     """PostgreSQL's logs then name the client's machine, which only the pooler sees.
 
@@ -83,7 +98,7 @@ def test_application_name_carries_the_clients_address(
     """
     with open_session(application_name="probe") as connection:
         row = connection.execute("SHOW application_name").fetchone()
-    assert row == (f"probe - {topology.gateway_address('front')}",)
+    assert row == (f"probe - {workstation.address(cluster, pooler)}",)
 
 
 def test_pool_mode_is_transaction(configuration: dict[str, str]) -> None:

@@ -10,6 +10,7 @@ from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from tests.pgbouncer.conftest import Connect
+from tests.probes import application
 
 SERVICES = ("pooled", "pooled_session")
 HONOURED = {
@@ -110,10 +111,9 @@ def test_role_setting_reaches_new_clients(cluster: Cluster, open_session: Connec
 
 def test_reused_session_forgets_its_startup_values(cluster: Cluster) -> None:
     """The client sends the queries that PgBouncer sends for a database with reuse_sessions."""
-    if cluster.settings.pooling == "strict":
-        pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     entry = next(one for one in pools.entries(cluster.topology) if one.session)
-    with connect.connection(cluster, "rw") as pooler:
+    direct = connect.parameters(cluster, "rw") | application.monitoring(cluster)
+    with psycopg.connect(**direct, autocommit=True) as pooler:
         pooler.prepare_threshold = None
         default = pooler.execute("SHOW search_path").fetchone()
         pooler.execute(entry.connect_query.encode())

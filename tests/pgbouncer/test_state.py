@@ -11,9 +11,9 @@ import pytest
 from citadelle.clients import connect, postgres
 from citadelle.model.network import pools
 from citadelle.observe import pooling
-from tests.laboratory import PGBOUNCER
 from tests.probes import logs
 from tests.probes.wire_client import Client
+from tests.target import PGBOUNCER
 
 LOCK, UNLOCK = "SELECT pg_try_advisory_lock(46)", "SELECT pg_advisory_unlock(46)"
 ROLE = "SELECT set_config('role', session_user, false)"

@@ -17,6 +17,7 @@ def ask(
     *,
     auth: tuple[str, str] | None = None,
     page: str = "admin",
+    path: str = "/",
 ) -> httpx.Response:
     """Send one request to the page, on its published port."""
     point, context = (
@@ -24,5 +25,5 @@ def ask(
         tls.context(cluster.home, LISTENER.server_plane),
     )
     return https.request(
-        context, method, point.host, point.port, "/", server_name=balancer, auth=auth
+        context, method, point.host, point.port, path, server_name=balancer, auth=auth
     )

@@ -11,7 +11,6 @@ import httpx
 from citadelle.clients.etcd import Etcd, prefix
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.credentials import PATRONI_USER
-from tests.laboratory import ETCD
 from tests.probes import https
 
 # The status and message with which etcd refuses a user who lacks a permission.
@@ -31,10 +30,10 @@ class Caller:
         return https.request(
             self.etcd.tls,
             "POST",
-            topology.address(ETCD[0], "dcs"),
+            topology.inside(topology.etcd[0], "dcs"),
             topology.settings.etcd_client_port,
             f"/v3{path}",
-            server_name=ETCD[0],
+            server_name=topology.etcd[0],
             body=body,
             headers=token | headers,
         )

@@ -11,3 +11,4 @@ from citadelle.clients import https
 SECONDS = 10.0
 
 request = partial(https.request, seconds=SECONDS)
+client = partial(https.client, seconds=SECONDS)

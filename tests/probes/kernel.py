@@ -11,7 +11,7 @@ from ipaddress import IPv4Address
 
 from testinfra.host import Host
 
-from tests.conftest import Containers
+from tests.probes.containers import Containers
 
 Place = tuple[str, int]
 

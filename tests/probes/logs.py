@@ -2,26 +2,34 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.model.topology import Topology
+from citadelle.model.topology.inventory import Machine
 from citadelle.observe import show
 
 # The engine usually logs a line within milliseconds, but may take seconds on a busy machine.
 SECONDS = 10.0
 
 
-def since(topology: Topology, container: str, start: datetime) -> list[str]:
-    """Return a container's log lines since ``start``, as `invoke logs` shows them.
+@functools.cache
+def _clock_offset(machine: Machine) -> timedelta:
+    """Return by how much, at least, a server's clock is ahead of this machine's."""
+    if not machine.ssh:
+        return timedelta()
+    there = datetime.fromisoformat(engine.api.call(machine, "/info")["SystemTime"])
+    return there - datetime.now(UTC)
 
-    Compose is used because it merges stdout and stderr, which `docker logs` does not.
-    """
-    options = ["--no-color", "--no-log-prefix", "--since", start.isoformat()]
-    argv = ["compose", "--project-name", topology.settings.cluster_name]
-    said = engine.cli.docker(*argv, "logs", *options, *show.log_containers(container))
+
+def since(topology: Topology, container: str, start: datetime) -> list[str]:
+    """Return a container's log lines since ``start``, as `invoke logs` shows them."""
+    names = [topology.container(name) for name in show.log_containers(container)]
+    there = start + _clock_offset(engine.where(names[0]))
+    said = "".join(engine.logs(name, there.isoformat()) for name in names)
     return [show.log_line(line) for line in said.split("\n")]
 
 

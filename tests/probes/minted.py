@@ -6,19 +6,17 @@ because some of these names would grant real access.
 
 from __future__ import annotations
 
-import os
 import ssl
 from datetime import UTC, datetime
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from citadelle.base import memory_file
 from citadelle.base.workspace import Home
 from citadelle.model.topology.certificate_specs import CertificateSpec
 from citadelle.pki import policy, store
 from citadelle.pki.policy import Pair, Validity
-from tests.probes import tls
+from tests.probes import keys, tls
 
 
 def client(
@@ -55,9 +53,5 @@ def pem(pair: Pair) -> bytes:
 def context(home: Home, trusted: str, pair: Pair) -> ssl.SSLContext:
     """Return a TLS context that trusts one plane and presents a forged certificate."""
     found = tls.context(home, trusted)
-    # The ssl module loads keys only from files, so the key goes to a file in memory.
-    with os.fdopen(memory_file.create("minted"), "wb") as stream:
-        stream.write(pem(pair))
-        stream.flush()
-        found.load_cert_chain(f"/proc/self/fd/{stream.fileno()}")
+    found.load_cert_chain(keys.in_memory(pem(pair)))
     return found

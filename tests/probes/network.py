@@ -7,10 +7,9 @@ from ipaddress import ip_network
 
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined
-from citadelle.deploy import images
-from citadelle.model.network.listeners import LISTENERS
+from citadelle.model.network.listeners import listeners_of
 from citadelle.model.topology import Topology
-from tests.laboratory import HAPROXY, PGBOUNCER
+from tests.probes import containers
 from tests.probes.kernel import Place
 
 NOBODY = 65534
@@ -37,29 +36,42 @@ asyncio.run(main())
 def reached(topology: Topology, container: str, listen_addresses: Iterable[Place]) -> set[Place]:
     """Return the addresses that accept a TCP connection from a container's network namespace."""
     network = f"container:{topology.container(container)}"
-    inside = Confined(images.name(topology, "log"), network, user=NOBODY)
+    keeper = f"{topology.keeper(container.partition('-')[0])}-log"
+    inside = Confined(containers.image_of(topology, keeper), network, user=NOBODY)
     words = (f"{address}:{port}" for address, port in listen_addresses)
     lines = inside.run("/usr/bin/python3", "-c", SCRIPT, *words).split()
     return {(address, int(port)) for address, port in (line.split(":") for line in lines)}
 
 
 def listeners(topology: Topology, *kinds: str) -> set[Place]:
-    """Return the listeners of some node kinds: ``etcd``, ``pg``, ``haproxy``, ``pgbouncer``."""
-    chosen = [listener for listener in LISTENERS if listener.kind in kinds]
-    return {
-        (place.host, place.port)
-        for listener in chosen
-        for place in listener.listen_addresses(topology)
-    }
+    """Return the addresses of the listeners of some node kinds, such as ``etcd`` and ``pg``."""
+    found = set()
+    for listener in listeners_of(topology):
+        if listener.kind in kinds:
+            port = getattr(topology.settings, listener.port.lower())
+            for node in topology.of(listener.kind):
+                found |= _addresses(topology, node, listener.network, port)
+    return found
+
+
+def _addresses(topology: Topology, node: str, network: str, port: int) -> set[Place]:
+    """Return a node's own address and, on several machines, the port that its server publishes."""
+    own = (str(topology.address(node, network)), port)
+    return {own, (topology.machine(node).address, port)} if topology.several else {own}
 
 
 def entrances(topology: Topology) -> set[Place]:
-    """Return every port that applications and PgBouncer use, on each of its node's networks."""
+    """Return every port that applications and PgBouncer use, at each address of its node."""
     s = topology.settings
     balancers = (s.haproxy_rw_port, s.haproxy_ro_port, s.haproxy_admin_port)
-    rows = [(node, n, p) for node in HAPROXY for n in ("pool", "front") for p in balancers]
-    rows += [(node, n, s.pgbouncer_port) for node in PGBOUNCER for n in ("pool", "front")]
-    return {(str(topology.address(node, network)), port) for node, network, port in rows}
+    rows = [(node, port) for node in topology.haproxy for port in balancers]
+    rows += [(node, s.pgbouncer_port) for node in topology.pgbouncer]
+    return {
+        place
+        for node, port in rows
+        for network in ("pool", "front")
+        for place in _addresses(topology, node, network, port)
+    }
 
 
 def bridge() -> str:

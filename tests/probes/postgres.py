@@ -10,6 +10,7 @@ from typing import Any
 
 from citadelle.clients import connect, engine
 from citadelle.clients.postgres import run_sql
+from citadelle.clients.ssh import tunnel
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing import passwords
 from citadelle.model.topology import Topology
@@ -35,9 +36,13 @@ def startup(user: str, database: str, options: str = "") -> bytes:
 
 def direct(cluster: Cluster, node: str) -> dict[str, Any]:
     """Return libpq's parameters for a direct connection to a node, bypassing HAProxy."""
-    port = cluster.settings.pg_port
-    place = {"host": node, "hostaddr": str(cluster.topology.address(node, "pg")), "port": port}
-    return connect.parameters(cluster, "rw") | place
+    place = reaching(cluster.topology.inside(node, "pg"), cluster.settings.pg_port)
+    return connect.parameters(cluster, "rw") | {"host": node} | place
+
+
+def reaching(address: str, port: int) -> dict[str, str]:
+    """Return libpq's parameters for an address, which is called from its machine if it has one."""
+    return tunnel.libpq(engine.where(address), str(address), port)
 
 
 def rows(topology: Topology, node: str, sql: str, *, database: str = "postgres") -> list[str]:

@@ -6,7 +6,6 @@ import httpx
 
 from citadelle.clients import https as clients_https
 from citadelle.model.cluster import Cluster
-from tests.laboratory import PG
 from tests.probes import https
 
 # These words are in the 403 page of the gateway's HAProxy, and never in Patroni's.
@@ -18,17 +17,18 @@ def ask(
     certificate: str,
     order: str,
     *,
-    node: str = PG[0],
+    node: str = "",
     body: object = None,
     auth: tuple[str, str] | None = None,
     seconds: float = https.SECONDS,
 ) -> httpx.Response:
-    """Send a request such as ``POST /path`` to a node's gateway."""
+    """Send a request such as ``POST /path`` to a node's gateway, by default the first."""
+    node = node or cluster.pg[0]
     method, path = order.split()
     return https.request(
         clients_https.context(cluster.home, "rest", certificate),
         method,
-        cluster.topology.address(node, "pg"),
+        cluster.topology.inside(node, "pg"),
         cluster.settings.patroni_rest_port,
         path,
         server_name=node,

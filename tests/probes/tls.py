@@ -38,7 +38,7 @@ def context(home: Home, trusted: str, shown: Path | None = None) -> ssl.SSLConte
     """
     tls = https.context(home, trusted, None)
     if shown is not None:
-        tls.load_cert_chain(f"{shown}.crt", f"{shown}.key")
+        https.present(tls, home, shown.parent.name, shown.name)
     return tls
 
 
@@ -57,7 +57,7 @@ def answer(
         TimeoutError: when the connection stays open without an answer.
     """
     with (
-        socket.create_connection((host, port), seconds) as raw,
+        https.connection(host, port, seconds) as raw,
         tls.wrap_socket(raw, server_hostname=server_name) if tls else raw as connection,
     ):
         connection.sendall(payload)
@@ -69,7 +69,7 @@ def answer(
 @contextlib.contextmanager
 def reached(listener: Listener, place: ListenAddress) -> Iterator[socket.socket]:
     """Yield a connected socket that is ready for the TLS handshake."""
-    with socket.create_connection((place.host, place.port), ANSWER_SECONDS) as raw:
+    with https.connection(place.host, place.port, ANSWER_SECONDS) as raw:
         if listener.protocol is Protocol.POSTGRES:
             raw.sendall(postgres.SSL_REQUEST)
             assert raw.recv(1) == b"S", f"{listener.name} ({place.node}) ne propose pas TLS"
@@ -83,7 +83,7 @@ def inside(
     """Yield a TLS connection whose server certificate was verified against the node's name."""
     with (
         reached(listener, place) as raw,
-        tls.wrap_socket(raw, server_hostname=place.node) as connection,
+        tls.wrap_socket(raw, server_hostname=listener.server_name(place.node)) as connection,
     ):
         yield connection
 

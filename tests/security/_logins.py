@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
 import httpx
 
@@ -17,9 +16,9 @@ from citadelle.clients import https as clients_https
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
 from citadelle.model.topology.credentials import PATRONI_USER
-from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
-from tests.probes import admin, https, postgres, rest, sqlstate
+from tests.probes import admin, application, https, postgres, rest, sqlstate, workstation
 from tests.probes.sqlstate import Answer
+from tests.target import ETCD, HAPROXY, PG, PGBOUNCER, WATCH
 
 # The accounts are named as in the settings. etcd's two have no variable for their user name.
 ACCOUNTS = (
@@ -30,6 +29,7 @@ ACCOUNTS = (
     "monitoring",
     "pgbouncer_auth",
     "pgbouncer_admin",
+    "pgbouncer_stats",
     "patroni_rest",
     "haproxy_admin",
     "watch",
@@ -38,11 +38,6 @@ ACCOUNTS = (
 )
 ETCD_USERS = {"etcd_root": "root", "etcd_patroni": PATRONI_USER}
 CONSOLE = "pgbouncer"
-
-
-def certificate(stem: Path) -> dict[str, str]:
-    """Return the libpq parameters that present a client certificate."""
-    return {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "sslcertmode": "allow"}
 
 
 def login(settings: Settings, account: str) -> tuple[str, str]:
@@ -74,7 +69,7 @@ LISTENERS = (
         for service in ("pooled", "pooled_ro")
         for node in PGBOUNCER
     ),
-    *(Listener("console", node, ("pgbouncer_admin", "monitoring")) for node in PGBOUNCER),
+    *(Listener("console", node, ("pgbouncer_admin", "pgbouncer_stats")) for node in PGBOUNCER),
     *(Listener("etcd", node, tuple(ETCD_USERS)) for node in ETCD),
     *(Listener("rest", node, ("patroni_rest",)) for node in PG),
     *(Listener("admin", node, ("haproxy_admin",)) for node in HAPROXY),
@@ -85,17 +80,33 @@ LISTENERS = (
 def parameters(cluster: Cluster, listener: Listener) -> dict[str, object]:
     """Return libpq's parameters to log the application in at a PostgreSQL or PgBouncer listener.
 
-    A console is PgBouncer's own database, and a pod is reached directly, bypassing HAProxy.
+    A console is PgBouncer's own database, which is reached from its machine, as its administrator
+    must. A pod is reached directly, bypassing HAProxy.
     """
+    topology, node = cluster.topology, listener.node
     if listener.service == "pod":
-        return postgres.direct(cluster, listener.node)
-    service = {"console": "pooled"}.get(listener.service, listener.service)
-    found = connect.parameters(cluster, service)
-    point = cluster.topology.endpoint(
-        "pooled" if service.startswith("pooled") else service, listener.node
-    )
-    database = {"dbname": CONSOLE} if listener.service == "console" else {}
-    return found | {"host": point.host, "port": point.port} | database
+        return postgres.direct(cluster, node)
+    if listener.service == "console":
+        place = postgres.reaching(topology.inside(node, "front"), cluster.settings.pgbouncer_port)
+        return connect.parameters(cluster, "pooled") | place | {"host": node, "dbname": CONSOLE}
+    point = topology.endpoint(listener.service.partition("_")[0], node)
+    return connect.parameters(cluster, listener.service) | {"host": point.host, "port": point.port}
+
+
+def source(cluster: Cluster, listener: Listener) -> str:
+    """Return the address from which a listener sees these logins come."""
+    network = {"pod": "pg", "rest": "pg", "etcd": "dcs", "console": "front"}.get(listener.service)
+    if network:
+        return str(cluster.topology.gateway_address(network))
+    return workstation.address(cluster, listener.node)
+
+
+def is_closed(cluster: Cluster, listener: Listener, account: str) -> bool:
+    """Tell whether the site closes a listener to an account that it usually admits."""
+    if account != "app":
+        return False
+    admits = application.enters_directly if listener.direct else application.is_admitted
+    return not admits(cluster, source(cluster, listener))
 
 
 def try_login(cluster: Cluster, listener: Listener, user: str, password: str) -> Answer:
@@ -122,7 +133,7 @@ def _etcd(cluster: Cluster, node: str, pair: tuple[str, str]) -> Answer:
     answer = https.request(
         clients_https.context(cluster.home, "dcs-client"),
         "POST",
-        cluster.topology.address(node, "dcs"),
+        cluster.topology.inside(node, "dcs"),
         cluster.settings.etcd_client_port,
         "/v3/auth/authenticate",
         server_name=node,

@@ -8,20 +8,23 @@ from pathlib import Path
 
 import pytest
 
+from citadelle import pki
 from citadelle.base.workspace import Home
-from citadelle.model.network.listeners import LISTENERS, ListenAddress, Listener
+from citadelle.model.network.listeners import ListenAddress, Listener, listeners_of
 from citadelle.model.topology.certificate_specs import CertificateSpec, certificates
+from citadelle.model.topology.inventory import possible_names
 from citadelle.model.topology.roles import Role
-from tests.probes import https, sqlstate, tls
+from tests.probes import https, postgres, sqlstate, tls
 from tests.probes.sqlstate import Answer
-from tests.unit import factory
+from tests.target import TOPOLOGY
 
-# Names, planes and usages depend on no setting, so the matrix can be built without a .env.
-CERTIFICATES = certificates(factory.topology())
+CERTIFICATES = certificates(TOPOLOGY)
+LISTENERS = listeners_of(TOPOLOGY)
 # These listeners answer the operator's machine. The others accept only certain addresses.
 OPEN = tuple(listener for listener in LISTENERS if listener.sources is None)
+ABSENT_BALANCER = next(name for name in possible_names("haproxy") if name not in TOPOLOGY.haproxy)
 # These components use Go's TLS, whose alerts and answer to clear-text HTTP differ from OpenSSL's.
-IN_GO = (Role.ETCD, Role.METRICS, Role.DISK, Role.WATCH)
+IN_GO = (Role.ETCD, Role.METRICS, Role.DISK, Role.WATCH, Role.ALERTS)
 
 
 def parameter_id(value: object) -> str | None:
@@ -56,10 +59,9 @@ def login(home: Home, listener: Listener, place: ListenAddress, **changes: objec
     return sqlstate.attempt(
         {
             "host": place.node,
-            "hostaddr": place.host,
-            "port": place.port,
+            **postgres.reaching(place.host, place.port),
             "sslmode": "verify-full",
-            "sslrootcert": home.pki / listener.server_plane / "ca.crt",
+            "sslrootcert": pki.trust_file(home, listener.server_plane),
             "gssencmode": "disable",
             **changes,
         }

@@ -15,8 +15,7 @@ from pathlib import Path
 
 from citadelle.clients import connect, https
 from citadelle.model.cluster import Cluster
-from tests.laboratory import HAPROXY
-from tests.probes import proxy, sqlstate
+from tests.probes import keys, proxy, sqlstate
 from tests.probes.tls import ANSWER_SECONDS
 from tests.security import _logins
 
@@ -38,7 +37,7 @@ def attempt(
     The answer is CUT when the gateway refuses the claim.
     """
     user, password = _logins.login(cluster.settings, account)
-    own = _logins.certificate(shown) if shown else {}
+    own = keys.stored(cluster.home, shown) if shown else {}
     with _relay(cluster, pod, claimed) as port:
         place = {"host": pod, "hostaddr": "127.0.0.1", "port": port}
         login = {"user": user, "password": password}
@@ -48,11 +47,11 @@ def attempt(
 @contextlib.contextmanager
 def _relay(cluster: Cluster, pod: str, claimed: str) -> Iterator[int]:
     """Yield a local port that relays one connection into a pod's tunnel."""
-    tls = https.context(cluster.home, "tunnel", HAPROXY[0])
-    place = str(cluster.topology.address(pod, "pg")), cluster.settings.gateway_port
+    tls = https.context(cluster.home, "tunnel", cluster.haproxy[0])
+    place = cluster.topology.inside(pod, "pg"), cluster.settings.gateway_port
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        socket.create_connection(place, ANSWER_SECONDS) as raw,
+        https.connection(*place, ANSWER_SECONDS) as raw,
         tls.wrap_socket(raw, server_hostname=pod) as tunnel,
     ):
         listener.settimeout(ANSWER_SECONDS)

@@ -17,9 +17,9 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.haproxy import SOCKET, Routing
 from citadelle.model.cluster import Cluster
-from tests.laboratory import HAPROXY, PG
 from tests.probes import tls
 from tests.security import _logins
+from tests.target import HAPROXY, PG
 
 # The page's connection limit for one address (config/haproxy/haproxy.cfg.j2).
 PLACES = 10

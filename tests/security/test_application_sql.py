@@ -16,12 +16,12 @@ import pytest
 from citadelle.clients import connect
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import HAPROXY
-from tests.probes import sqlstate
+from tests.probes import application, sqlstate
 from tests.probes.sqlstate import DENIED
 from tests.security import _application, _logins
 from tests.security._application import ALL, ALONE
 from tests.security._logins import Listener
+from tests.target import HAPROXY
 
 # Some statements need these objects, which disappear with the transaction.
 PROPS = """
@@ -49,12 +49,6 @@ def _cases(statements):
     return [pytest.param(sql, marks=marks.get(sql, ())) for sql in statements]
 
 
-def _entrance(topology: Topology, *, read_only: bool = False) -> str:
-    """Return the application's service: with POOLING=strict, only the poolers let it in."""
-    strict = topology.settings.pooling == "strict"
-    return ("pooled_" if strict else "") + "ro" if read_only else "pooled" if strict else "rw"
-
-
 @functools.cache
 def _users(topology: Topology) -> dict[str, str]:
     s = topology.settings
@@ -70,18 +64,19 @@ def _opened(cluster: Cluster, service: str) -> Iterator[psycopg.Connection[Any]]
 @pytest.fixture(scope="module")
 def primary(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
     """The application's session on the primary."""
-    yield from _opened(cluster, _entrance(cluster.topology))
+    yield from _opened(cluster, application.service(cluster))
 
 
 @pytest.fixture(scope="module")
 def replica(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
     """The application's session on a replica."""
-    yield from _opened(cluster, _entrance(cluster.topology, read_only=True))
+    yield from _opened(cluster, application.service(cluster, read_only=True))
 
 
 @pytest.fixture(scope="module")
 def pooled(cluster: Cluster) -> Iterator[psycopg.Connection[Any]]:
     """The application's session through a pooler."""
+    application.require(cluster)
     yield from _opened(cluster, "pooled")
 
 
@@ -203,13 +198,12 @@ OPTIONS = {
 
 @pytest.mark.parametrize("options", OPTIONS)
 def test_option_is_refused(cluster: Cluster, options: str) -> None:
-    """PgBouncer refuses all these options, which its own tests check."""
-    if cluster.settings.pooling == "strict":
-        pytest.skip("POOLING=strict : l'application n'entre pas en direct")
+    """Where the application cannot bypass PgBouncer, it is refused before its options are read."""
     listener = Listener("rw", HAPROXY[0], ("app",))
     said = {"options": options.format(**_users(cluster.topology))}
     answer = sqlstate.attempt(_logins.parameters(cluster, listener) | said)
-    assert answer.code == OPTIONS[options]
+    is_closed = _logins.is_closed(cluster, listener, "app")
+    assert answer.code == (sqlstate.NOT_ALLOWED if is_closed else OPTIONS[options])
 
 
 @pytest.mark.parametrize("database", ["postgres", "template1", "template0"])

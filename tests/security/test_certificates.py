@@ -11,11 +11,12 @@ import pytest
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.listeners import ClientAuth, Listener
 from citadelle.model.topology.certificate_specs import CertificateSpec, certificates
-from tests.laboratory import PG
+from tests.probes import keys
 from tests.probes.sqlstate import NOT_ALLOWED, WRONG_PASSWORD
 from tests.probes.tls import at_once, judgement, passes
 from tests.security import _matrix
 from tests.security._matrix import CERTIFICATES, IN_GO, OPEN, for_each_listener, parameter_id
+from tests.target import PG, PGBOUNCER
 
 pytestmark = pytest.mark.essential
 
@@ -27,7 +28,7 @@ CROSSED = [
     if listener.client_auth is not ClientAuth.NEVER and not listener.passes(certificate)
 ]
 # One certificate for each role that PostgreSQL authenticates with one.
-ROLES = ["replicator.pg1", "rewind.pg1", "pgbouncer1"]
+ROLES = [f"replicator.{PG[0]}", f"rewind.{PG[0]}", PGBOUNCER[0]]
 UNAUTHORIZED, FORBIDDEN = 401, 403
 
 
@@ -68,7 +69,9 @@ def test_own_certificates_pass(cluster: Cluster) -> None:
 
     found = at_once(taken, [(d, name) for d in REQUIRED for name in d.served(cluster.topology)])
 
-    assert {listener for listener, _ in found} == {*REQUIRED}
+    # Without a monitoring node, no certificate is meant for the listeners that only it calls.
+    wanted = {d for d in REQUIRED if cluster.topology.watch or d.accepts != ("watch",)}
+    assert {listener for listener, _ in found} == wanted
     assert [(listener.name, name) for (listener, name), passed in found.items() if not passed] == []
 
 
@@ -104,7 +107,7 @@ def test_certificate_of_a_role_opens_nothing_elsewhere(
     """A stolen certificate passes TLS, but pg_hba.conf refuses its role from this address."""
     stem = cluster.home.pki / "pg-client" / name
     role = next(c.common_name for c in certificates(cluster.topology) if c.name == name)
-    shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "user": role, "dbname": "postgres"}
+    shown = keys.stored(cluster.home, stem) | {"user": role, "dbname": "postgres"}
     listen_addresses = listener.listen_addresses(cluster.topology)
     found = {
         place: _matrix.login(cluster.home, listener, place, **shown).code
@@ -114,11 +117,11 @@ def test_certificate_of_a_role_opens_nothing_elsewhere(
 
 
 @for_each_listener(lambda listener: listener.client_plane == "pg-client")
-def test_certificate_is_no_application_s_password(cluster: Cluster, listener: Listener) -> None:
-    """PgBouncer's certificate does not replace the application's password."""
-    stem, s = cluster.home.pki / "pg-client" / "pgbouncer1", cluster.settings
-    shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key"}
-    wrong = {"user": s.app_user, "password": "not-the-password-at-all", "dbname": s.app_database}
+def test_certificate_is_no_client_s_password(cluster: Cluster, listener: Listener) -> None:
+    """PgBouncer's certificate does not replace the password of an account that it carries."""
+    shown = keys.stored(cluster.home, cluster.home.pki / "pg-client" / PGBOUNCER[0])
+    s = cluster.settings
+    wrong = {"user": s.monitoring_user, "password": "not-the-password", "dbname": s.app_database}
     listen_addresses = listener.listen_addresses(cluster.topology)
     found = {
         place: _matrix.login(cluster.home, listener, place, **shown, **wrong).code

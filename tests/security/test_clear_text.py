@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import socket
 
 import pytest
 
-from citadelle.model.network.listeners import LISTENERS, ListenAddress, Listener, Protocol
+from citadelle.clients import https
+from citadelle.model.network.listeners import ListenAddress, Listener, Protocol
 from citadelle.model.topology import Topology
 from citadelle.model.topology.roles import Role
 from tests.probes.postgres import SSL_REQUEST, startup
 from tests.probes.tls import ANSWER_SECONDS, SILENCE_SECONDS, at_once
-from tests.security._matrix import OPEN, for_each_listener, parameter_id
+from tests.security._matrix import LISTENERS, OPEN, for_each_listener, parameter_id
 
 pytestmark = pytest.mark.essential
 
@@ -32,8 +32,10 @@ SQLSTATE = {
 }
 # Go's HTTP server answers with this explanation.
 WHY = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"
-SPOKEN = SQLSTATE | {(role, "HTTP"): WHY for role in (Role.METRICS, Role.DISK, Role.WATCH)}
-DIRECT = [(d, what) for d in OPEN for what in CLEAR if (d.guard, what) != WAITED]
+SPOKEN = SQLSTATE | {
+    (role, "HTTP"): WHY for role in (Role.METRICS, Role.DISK, Role.WATCH, Role.ALERTS)
+}
+DIRECT = [(d, what) for d in OPEN for what in CLEAR if d.hangs_up and (d.guard, what) != WAITED]
 
 
 def _answer(place: ListenAddress, payload: bytes, seconds: float) -> tuple[bytes, bool]:
@@ -44,7 +46,7 @@ def _answer(place: ListenAddress, payload: bytes, seconds: float) -> tuple[bytes
     said = b""
     with (
         contextlib.suppress(ConnectionResetError),
-        socket.create_connection((place.host, place.port), ANSWER_SECONDS) as connection,
+        https.connection(place.host, place.port, ANSWER_SECONDS) as connection,
     ):
         connection.sendall(payload)
         connection.settimeout(seconds)

@@ -15,9 +15,9 @@ from citadelle.audit.inspection import confinement, isolation
 from citadelle.audit.inspection.privileges import expected_containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role
-from tests.conftest import Containers
-from tests.laboratory import CONTAINERS, ETCD, HOLDERS, PG
 from tests.probes import audit, kernel
+from tests.probes.containers import Containers
+from tests.target import CONTAINERS, ETCD, HOLDERS, PG
 
 
 @pytest.mark.parametrize("control", CONTROLS, ids=lambda control: control.identifier)
@@ -35,14 +35,14 @@ def test_kernel_was_asked_in_every_container(audited: Cluster) -> None:
 
 def test_egress_probe_detects_an_open_port(audited: Cluster) -> None:
     """This is the probe's positive control, aimed at a member that must be reachable."""
-    neighbour = (str(audited.topology.address(ETCD[1], "dcs")), audited.settings.etcd_client_port)
+    neighbour = (str(audited.topology.address(ETCD[-1], "dcs")), audited.settings.etcd_client_port)
     said = isolation.probe_from(audited, ETCD[:1], neighbour)
     assert isolation.got_out(said[ETCD[0]])
 
 
 def test_egress_probe_detects_a_refused_connection(audited: Cluster) -> None:
-    """A refusal shows that packets reach the other machine and come back."""
-    closed = (str(audited.topology.address(ETCD[1], "dcs")), audited.settings.pgbouncer_port)
+    """A refusal shows that packets reach their target and come back."""
+    closed = (str(audited.topology.address(ETCD[0], "dcs")), audited.settings.pgbouncer_port)
     said = isolation.probe_from(audited, ETCD[:1], closed)
     assert isolation.got_out(said[ETCD[0]])
 
@@ -52,15 +52,20 @@ def test_egress_probe_detects_a_refused_connection(audited: Cluster) -> None:
 GATEWAYS = [c.name for c in CONTAINERS if c.role is Role.GATEWAY]
 # These use PostgreSQL's image. pgBackRest keeps its locks in /tmp, a noexec tmpfs.
 SAVERS = [c.name for c in CONTAINERS if c.role in (Role.AGENT, Role.BACKUP, Role.JOBS, Role.COPY)]
+COPIERS = [c.name for c in CONTAINERS if c.role in (Role.MIRROR, Role.S3)]
+KEEPALIVED = [c.name for c in CONTAINERS if c.role is Role.VIP]
 ACCOUNTS = {c.name: UID[c.role] for c in CONTAINERS if c.role in UID}
-ACCOUNTS |= dict.fromkeys(HOLDERS, 65534)  # they sleep as the user nobody
+# These read their files as root, then sleep as the user nobody.
+SLEEPERS = [*HOLDERS, *(c.name for c in CONTAINERS if c.role is Role.IMPORT)]
+ACCOUNTS |= dict.fromkeys(SLEEPERS, 65534)
 ROOT = 0
 # From linux/capability.h. The master needs SETGID and SETUID to start an unprivileged worker.
-NET_RAW, SETTERS = 1 << 13, 1 << 6 | 1 << 7
+NET_ADMIN, NET_RAW, SETTERS = 1 << 12, 1 << 13, 1 << 6 | 1 << 7
 PROGRAMS = ("/", "/var/tmp", "/etc/citadelle", "/usr/bin", "/usr/sbin")
 
 # Root cannot read the delivered files in these containers, so the tests use the service's account.
-ENTERED = {c.name: UID[c.role] for c in CONTAINERS if c.role is Role.LOG}
+STARTED_AS_ROOT = (Role.LOG, Role.MIRROR, Role.S3, Role.VIP)
+ENTERED = {c.name: UID[c.role] for c in CONTAINERS if c.role in STARTED_AS_ROOT}
 
 everywhere = pytest.mark.parametrize("name", ACCOUNTS)
 
@@ -72,7 +77,7 @@ def test_serves_from_its_own_account(container: Containers, name: str) -> None:
     assert set(serving["Uid"].split()) == {str(ACCOUNTS[name])}
 
 
-@pytest.mark.parametrize("name", [name for name in ACCOUNTS if name not in GATEWAYS])
+@pytest.mark.parametrize("name", [name for name in ACCOUNTS if name not in GATEWAYS + KEEPALIVED])
 @pytest.mark.parametrize("kind", kernel.CAPABILITIES)
 def test_has_no_capability(container: Containers, name: str, kind: str) -> None:
     """An exploit must gain no kernel capability, even through a set-uid program."""
@@ -86,11 +91,11 @@ def test_gateway_s_worker_has_net_raw_alone(container: Containers, name: str, ki
     assert int(kernel.processes(container, name)[-1][kind], 16) == NET_RAW
 
 
-@pytest.mark.parametrize("name", GATEWAYS)
-def test_gateway_can_never_have_more(container: Containers, name: str) -> None:
-    """Even the root master's bounding set excludes NET_ADMIN and access to others' files."""
+@pytest.mark.parametrize("name", GATEWAYS + KEEPALIVED)
+def test_can_never_have_more(container: Containers, name: str) -> None:
+    """Even a gateway's root master lacks NET_ADMIN, and keepalived cannot change its user."""
     bounds = {int(status["CapBnd"], 16) for status in kernel.processes(container, name)}
-    assert bounds == {NET_RAW | SETTERS}
+    assert bounds == {NET_RAW | (SETTERS if name in GATEWAYS else NET_ADMIN)}
 
 
 @everywhere
@@ -104,11 +109,13 @@ def test_kernel_confines_it(container: Containers, name: str, field: str, value:
 def test_file_system_is_read_only(container: Containers, name: str) -> None:
     """An attacker must not be able to install a program or change the configuration."""
     more = ("/usr/lib/postgresql", "/opt/patroni") if name in (*PG, *SAVERS) else ("/tmp",)
+    if name in COPIERS:  # rclone has a tmpfs there too
+        more = ()
     assert kernel.writable(container(name, ENTERED.get(name)), (*PROGRAMS, *more)) == []
 
 
 @pytest.mark.parametrize("name", [c.name for c in CONTAINERS])
 def test_delivered_files_are_its_own_only(container: Containers, name: str) -> None:
     """The files have mode 0400, and belong to root where the service must not read its keys."""
-    owner = ROOT if name in (*GATEWAYS, *HOLDERS) else ACCOUNTS[name]
+    owner = ROOT if name in (*GATEWAYS, *SLEEPERS) else ACCOUNTS[name]
     assert kernel.strays(container(name, ENTERED.get(name)), owner) == []

@@ -125,15 +125,16 @@ def test_hidden_operation_is_refused(patroni: Caller, name: str, depth: int) -> 
 def _watch(patroni: Caller, wanted: Body) -> str:
     """Create a watch, and return etcd's reason for cancelling it, or "" if it is accepted."""
     topology = patroni.etcd.topology
-    place = f"{topology.address('etcd1', 'dcs')}:{topology.settings.etcd_client_port}"
+    member, port = topology.etcd[0], topology.settings.etcd_client_port
+    address = topology.inside(member, "dcs")
     with (
-        httpx.Client(verify=patroni.etcd.tls, timeout=https.SECONDS, trust_env=False) as client,
+        https.client(patroni.etcd.tls, address, port) as client,
         client.stream(
             "POST",
-            f"https://{place}/v3/watch",
+            f"https://{address}:{port}/v3/watch",
             json={"create_request": wanted},
             headers={"Authorization": patroni.etcd.token},
-            extensions={"sni_hostname": "etcd1"},
+            extensions={"sni_hostname": member},
         ) as answer,
     ):
         # A watch's stream never ends, and its first line says whether it was accepted.

@@ -13,16 +13,16 @@ import pytest
 
 from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
-from tests.laboratory import PG, PGBOUNCER
-from tests.probes import logs, sqlstate
+from tests.probes import keys, logs, sqlstate
 from tests.probes.sqlstate import DENIED, ENTERED, NOT_ALLOWED, WRONG_PASSWORD
 from tests.security import _logins, _tunnel
 from tests.security._logins import LISTENERS, Listener
+from tests.target import PG, PGBOUNCER
 
 # This maps each role to the pg-client certificate that an attacker would present.
 CERTIFICATES = {
-    "replicator": "replicator.pg1",
-    "rewind": "rewind.pg1",
+    "replicator": f"replicator.{PG[0]}",
+    "rewind": f"rewind.{PG[0]}",
     "pgbouncer_auth": PGBOUNCER[0],
 }
 DIRECT = [listener for listener in LISTENERS if listener.direct]
@@ -47,22 +47,24 @@ def test_role_is_refused_outside(cluster: Cluster, listener: Listener, role: str
     """The password and certificate are right, but the address is an application's."""
     user, password = _logins.login(cluster.settings, role)
     stem = _stem(cluster.home, role)
-    proofs = {"user": user, "password": password} | _logins.certificate(stem)
+    proofs = {"user": user, "password": password} | keys.stored(cluster.home, stem)
     answer = sqlstate.attempt(_logins.parameters(cluster, listener) | proofs | WAYS[way])
     assert (answer.code, "rejects" in answer.words) == (NOT_ALLOWED, True)
 
 
 @pytest.mark.parametrize("way", ["replication", "logical replication"])
 @pytest.mark.parametrize(
-    "listener", DIRECT[:4], ids=lambda listener: f"{listener.service}@{listener.node}"
+    "listener",
+    [one for one in DIRECT if one.service != "pod"],
+    ids=lambda listener: f"{listener.service}@{listener.node}",
 )
 def test_application_does_not_replicate(cluster: Cluster, listener: Listener, way: str) -> None:
     """An application's password must not allow copying the cluster or decoding its WAL."""
     answer = sqlstate.attempt(_logins.parameters(cluster, listener) | WAYS[way])
     # pg_hba.conf refuses physical replication. Logical replication needs an attribute that it
     # lacks.
-    strict = cluster.settings.pooling == "strict"
-    denied = NOT_ALLOWED if way == "replication" or strict else DENIED
+    is_closed = _logins.is_closed(cluster, listener, "app")
+    denied = NOT_ALLOWED if way == "replication" or is_closed else DENIED
     assert answer.code == denied
 
 

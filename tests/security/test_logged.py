@@ -14,16 +14,18 @@ from datetime import UTC, datetime
 import pytest
 
 from citadelle.base.workspace import Home
+from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.listeners import ListenAddress, Listener, Protocol
 from citadelle.model.topology.roles import Role
 from tests.probes import logs, minted, tls
 from tests.probes.postgres import startup
 from tests.security import _matrix, _minted, _tls_hello
-from tests.security._matrix import OPEN, for_each_listener, parameter_id
+from tests.security._matrix import ABSENT_BALANCER, OPEN, for_each_listener, parameter_id
+from tests.target import PG, TOPOLOGY
 
 # No listener trusts this certificate's authority for clients.
-STRANGER = ("server", "pg1")
+STRANGER = ("server", PG[0])
 OPENSSL_LISTENER = {
     "old version": "SSL handshake failure (error:0A000102:SSL routines::unsupported protocol)",
     "stranger": "SSL client certificate not trusted",
@@ -68,7 +70,7 @@ ROWS = [
 
 
 def _hello(_: ssl.SSLContext, __: ListenAddress, raw: socket.socket) -> None:
-    raw.sendall(_tls_hello.hello(_tls_hello.OLD_SUITES, _tls_hello.TLS_1_2))
+    raw.sendall(_tls_hello.hello(_tls_hello.OLD_SUITES, _tls_hello.TLS_1_1))
     raw.recv(4096)
 
 
@@ -85,24 +87,31 @@ def _be_refused(home: Home, listener: Listener, place: ListenAddress, kind: str)
     attempt = _hello if kind == "old version" else _shake
     shown = home.pki.joinpath(*STRANGER) if kind == "stranger" else None
     with tls.reached(listener, place) as raw:
-        source = raw.getsockname()
+        source = _logged_source(raw, listener)
         attempt(_matrix.context(home, listener, shown), place, raw)
-    return _logged_source(source, listener)
+    return source
 
 
 def _send_clear_text(listener: Listener, place: ListenAddress) -> str:
     """Connect without TLS, and return the source address as the component logs it."""
     postgres = listener.protocol is Protocol.POSTGRES
     payload = startup("app_owner", "app") if postgres else b"GET / HTTP/1.1\r\n\r\n"
-    with socket.create_connection((place.host, place.port), tls.ANSWER_SECONDS) as raw:
+    with https.connection(place.host, place.port, tls.ANSWER_SECONDS) as raw:
         raw.sendall(payload)
         raw.recv(4096)
-        return _logged_source(raw.getsockname(), listener)
+        return _logged_source(raw, listener)
 
 
-def _logged_source(source: tuple[str, int], listener: Listener) -> str:
-    """Format a source as it is logged: PostgreSQL omits the port, and the others add it."""
-    return source[0] if listener.guard is Role.PG else f"{source[0]}:{source[1]}"
+def _logged_source(connection: socket.socket, listener: Listener) -> str:
+    """Format a source as it is logged: PostgreSQL omits the port, and the others add it.
+
+    The port is unknown if the connection goes through SSH, since the server then opens it.
+    """
+    address = str(TOPOLOGY.gateway_address(listener.network))
+    if listener.guard is Role.PG:
+        return address
+    port = connection.getsockname()[1] if connection.family == socket.AF_INET else ""
+    return f"{address}:{port}"
 
 
 @pytest.mark.parametrize(("listener", "kind"), ROWS, ids=parameter_id)
@@ -130,7 +139,7 @@ def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     with tls.inside(context, listener, place) as connection:
         connection.sendall(b"GET /config HTTP/1.1\r\nHost: x\r\n\r\n")
         connection.recv(4096)
-        source = _logged_source(connection.getsockname(), listener)
+        source = _logged_source(connection, listener)
     assert "GET /config" in logs.wait(
         cluster.topology,
         listener.logging_containers(cluster.topology, place.node),
@@ -144,10 +153,10 @@ def test_forbidden_name_is_logged(cluster: Cluster, listener: Listener) -> None:
 def test_cut_name_is_logged(cluster: Cluster, listener: Listener) -> None:
     """The tunnel logs its refusal of a certificate of its own plane that has the wrong name."""
     place, since = listener.listen_addresses(cluster.topology)[0], datetime.now(UTC)
-    spec = replace(_minted.accepted_spec(cluster.topology, listener), common_name="haproxy3")
+    spec = replace(_minted.accepted_spec(cluster.topology, listener), common_name=ABSENT_BALANCER)
     context = _minted.client_context(cluster.home, listener, minted.issued(cluster.home, spec))
     with tls.inside(context, listener, place) as connection:
-        source = _logged_source(connection.getsockname(), listener)
+        source = _logged_source(connection, listener)
         connection.recv(1)
     assert "<NOSRV>" in logs.wait(
         cluster.topology,

@@ -11,20 +11,17 @@ tests/etcd/test_minted.py and test_etcd_names.py.
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 import httpx
 import pytest
 
-from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from citadelle.model.network.listeners import Listener
-from citadelle.pki import store
-from tests.probes import minted
+from tests.probes import keys, minted
 from tests.probes.sqlstate import NOT_ALLOWED
 from tests.probes.tls import at_once, judgement, passes
 from tests.security import _matrix, _minted
-from tests.security._matrix import IN_GO, OPEN, for_each_listener
+from tests.security._matrix import ABSENT_BALANCER, IN_GO, OPEN, for_each_listener
 from tests.security._minted import FAULTS
 
 # Go uses fewer alerts than OpenSSL (crypto/tls, processCertsFromClient). It reports a forged
@@ -43,7 +40,7 @@ GO = OPENSSL | {
     "server's usage": "BAD_CERTIFICATE",
 }
 # None of these is exactly the name of a load balancer, a member or the operator.
-OTHER_NAMES = ["haproxy3", "haproxy", "patroni.pg10", "OPERATOR", "operator ", "pg1", ""]
+OTHER_NAMES = [ABSENT_BALANCER, "haproxy", "patroni.pg10", "OPERATOR", "operator ", "pg1", ""]
 
 
 def test_minted_certificate_passes(cluster: Cluster) -> None:
@@ -91,25 +88,17 @@ def test_other_name_is_forbidden_by_the_guard(
 
 
 @for_each_listener(lambda listener: listener.client_plane == "pg-client")
-def test_superuser_s_name_opens_nothing(
-    cluster: Cluster, listener: Listener, tmp_path: Path
-) -> None:
+def test_superuser_s_name_opens_nothing(cluster: Cluster, listener: Listener) -> None:
     """PostgreSQL must not accept a certificate in the superuser's name as a login."""
     user = cluster.settings.postgres_user
     spec = replace(
         _minted.accepted_spec(cluster.topology, listener), name="probe", common_name=user
     )
-    thief = Home(tmp_path)  # libpq reads keys only from files
     pair = minted.issued(cluster.home, spec)
-    store.write(thief, spec.plane, spec.name, pair)
-    stem = thief.pki / spec.plane / spec.name
-    shown = {"sslcert": f"{stem}.crt", "sslkey": f"{stem}.key", "user": user, "dbname": "postgres"}
-    try:
-        listen_addresses = listener.listen_addresses(cluster.topology)
-        found = {
-            place: _matrix.login(cluster.home, listener, place, **shown).code
-            for place in listen_addresses
-        }
-    finally:
-        stem.with_suffix(".key").unlink()
+    shown = keys.for_libpq(minted.pem(pair)) | {"user": user, "dbname": "postgres"}
+    listen_addresses = listener.listen_addresses(cluster.topology)
+    found = {
+        place: _matrix.login(cluster.home, listener, place, **shown).code
+        for place in listen_addresses
+    }
     assert found == dict.fromkeys(listen_addresses, NOT_ALLOWED)

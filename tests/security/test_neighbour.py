@@ -14,10 +14,11 @@ import pytest
 
 from citadelle.clients import engine
 from citadelle.clients.oneoff import namespace
-from citadelle.deploy import images
+from citadelle.deploy import compose
+from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from tests.confined import Confined
-from tests.laboratory import HAPROXY, PGBOUNCER
+from tests.target import HAPROXY, PGBOUNCER
 
 SCRIPT = Path(__file__).with_name("_neighbour.py")
 LIFE_SECONDS = 120
@@ -40,15 +41,15 @@ ip route add default via {ROUTER}
 
 
 @pytest.fixture
-def neighbour(topology: Topology) -> Iterator[str]:
+def neighbour(cluster: Cluster, topology: Topology) -> Iterator[str]:
     """A container outside the engine's networks, linked to the host by a veth pair."""
     if topology.only_from is None:
-        pytest.skip("BIND_ADDRESS publie pour d'autres machines")
+        pytest.skip("le cluster publie ses ports pour d'autres machines")
     name, pod = topology.container("voisin"), namespace.image(topology)
     options = ["--detach", f"--name={name}"]
     # It runs as root without capabilities, so that the next container can reach its namespace in
     # /proc.
-    machine = Confined(images.name(topology, "tools"), user=0, options=options)
+    machine = Confined(compose.tools_image(cluster, topology.machines[0]), user=0, options=options)
     machine.run("sleep", str(LIFE_SECONDS))
     try:
         pid = str(engine.api.inspect("container", name)[0]["State"]["Pid"])

@@ -13,10 +13,10 @@ import pytest
 from citadelle.clients import engine
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import PG
 from tests.probes.sqlstate import ENTERED, NOT_ALLOWED, WRONG_PASSWORD, Answer
 from tests.security import _logins
 from tests.security._logins import ACCOUNTS, LISTENERS, Listener
+from tests.target import PG
 
 pytestmark = pytest.mark.essential
 
@@ -75,11 +75,6 @@ def _borrowed() -> list[object]:
     ]
 
 
-def _closed(topology: Topology, listener: Listener, account: str) -> bool:
-    """Tell whether POOLING=strict closes this listener to an account that it usually admits."""
-    return topology.settings.pooling == "strict" and listener.direct and account == "app"
-
-
 @pytest.mark.disposable(reason="A site may have optional secrets, such as that of its mail.")
 def test_matrix_holds_every_secret(topology: Topology) -> None:
     """A password added to .env must be added here too. BACKUP_KEY only encrypts files."""
@@ -91,10 +86,10 @@ def test_matrix_holds_every_secret(topology: Topology) -> None:
 def test_right_password_is_accepted(cluster: Cluster, listener: Listener, account: str) -> None:
     """This shows that the refusals below do not come from a dead listener."""
     answer = _logins.try_login(cluster, listener, *_logins.login(cluster.settings, account))
-    expected = WELCOME.get(listener.service, ENTERED)
-    assert answer.code == (
-        NOT_ALLOWED if _closed(cluster.topology, listener, account) else expected
-    )
+    if _logins.is_closed(cluster, listener, account):
+        _expect(answer, STRANGER[listener.service])
+    else:
+        assert answer.code == WELCOME.get(listener.service, ENTERED)
 
 
 # This script checks the credentials with Patroni's own code and configuration, so that the right
@@ -138,7 +133,7 @@ def test_password_is_refused_for_another_user(
     user, _ = _logins.login(cluster.settings, owner)
     _, password = _logins.login(cluster.settings, account)
     answer = _logins.try_login(cluster, listener, user, password)
-    words = STRANGER if _closed(cluster.topology, listener, owner) else WRONG
+    words = STRANGER if _logins.is_closed(cluster, listener, owner) else WRONG
     _expect(answer, words[listener.service])
 
 

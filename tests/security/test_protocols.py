@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.model.network.listeners import Listener
+from citadelle.model.network.listeners import Listener, Protocol, allows_tls12
 from citadelle.model.topology import Topology
 from tests.security import _tls_hello
 from tests.security._matrix import for_each_listener
@@ -43,14 +43,15 @@ REFUSED = {
 def test_old_version_is_refused(
     topology: Topology, listener: Listener, versions: tuple[int, ...]
 ) -> None:
-    """Accepting an older version would allow a downgrade."""
+    """An older version would allow a downgrade; CLIENT_TLS_MIN=1.2 opens that one to clients."""
     listen_addresses = listener.listen_addresses(topology)
     offered = _tls_hello.hello(OLD_SUITES, *versions)
     found = {place: _tls_hello.alert(listener, place, offered) for place in listen_addresses}
     # pgBackRest 2.60 refuses for lack of a common suite instead (config/backup/agent.conf.j2).
     bare = listener.server_plane == "backup"
     refusals = {_tls_hello.PROTOCOL_VERSION, *([_tls_hello.HANDSHAKE_FAILURE] if bare else [])}
-    assert set(found.values()) <= refusals
+    opened = allows_tls12(topology.settings) and listener.protocol is Protocol.POSTGRES
+    assert set(found.values()) <= ({None} if opened and TLS_1_2 in versions else refusals)
 
 
 @pytest.mark.parametrize("suite", TAKEN.values(), ids=TAKEN)

@@ -1,6 +1,5 @@
 """Test that every refusal is logged with its source address, so that an attack can be traced.
 
-The client is the host itself, so the cluster sees the bridge address of the network that it uses.
 Refused certificates are tested in test_logged.py.
 """
 
@@ -13,11 +12,11 @@ import pytest
 
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER
-from tests.probes import admin, logs, postgres, rest, tls
+from tests.probes import admin, logs, postgres, rest, tls, workstation
 from tests.probes.sqlstate import ENTERED
 from tests.security import _logins, _tunnel
 from tests.security._logins import LISTENERS, Listener
+from tests.target import ETCD, HAPROXY, PG, PGBOUNCER
 
 WRONG = "wrong-password-of-a-test"
 DIRECT = {service: next(d for d in LISTENERS if d.service == service) for service in ("rw", "ro")}
@@ -25,15 +24,6 @@ POD = Listener("pod", PG[0], ("app",))
 # HAProxy logs this termination state when one of its rules refuses a request (configuration manual,
 # 8.5).
 BY_RULE = "PR"
-
-
-def _network(listener: Listener) -> str:
-    """Return the network through which the host reaches a listener."""
-    return {"pod": "pg", "rest": "pg", "etcd": "dcs"}.get(listener.service, "front")
-
-
-def _source(topology: Topology, listener: Listener) -> str:
-    return str(topology.gateway_address(_network(listener)))
 
 
 def _possible_nodes(topology: Topology, listener: Listener, leader: str) -> list[str]:
@@ -49,7 +39,7 @@ def test_postgresql_wrong_password(cluster: Cluster, leader: str, listener: List
     user, _ = _logins.login(cluster.settings, "monitoring")
     assert _logins.try_login(cluster, listener, user, WRONG).code != ENTERED
     words = f'FATAL:  password authentication failed for user "{user}"'
-    source = f" {_source(cluster.topology, listener)} "
+    source = f" {_logins.source(cluster, listener)} "
     logs.wait(
         cluster.topology, _possible_nodes(cluster.topology, listener, leader), since, words, source
     )
@@ -64,7 +54,7 @@ def test_postgresql_rejected_role(
     since = datetime.now(UTC)
     user, password = _logins.login(cluster.settings, account)
     assert _logins.try_login(cluster, listener, user, password).code != ENTERED
-    source = _source(cluster.topology, listener)
+    source = _logins.source(cluster, listener)
     words = f'pg_hba.conf rejects connection for host "{source}", user "{user}"'
     logs.wait(cluster.topology, _possible_nodes(cluster.topology, listener, leader), since, words)
 
@@ -89,8 +79,8 @@ def test_gateway_forged_loopback(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("service", "account", "password", "words"),
     [
-        ("pooled", "app", WRONG, "SASL authentication failed"),
-        ("pooled_ro", "app", WRONG, "SASL authentication failed"),
+        ("pooled", "monitoring", WRONG, "SASL authentication failed"),
+        ("pooled_ro", "monitoring", WRONG, "SASL authentication failed"),
         ("console", "pgbouncer_admin", WRONG, "SASL authentication failed"),
         ("pooled", "postgres", None, "no such user"),
         ("pooled", "pgbouncer_admin", None, "login rejected"),
@@ -106,7 +96,7 @@ def test_pgbouncer(
     listener = Listener(service, PGBOUNCER[0], ())
     answer = _logins.try_login(cluster, listener, user, password or right)
     assert answer.words in words.split("|")
-    source = f"@{_source(cluster.topology, listener)}:"
+    source = f"@{_logins.source(cluster, listener)}:"
     logs.wait(cluster.topology, [PGBOUNCER[0]], since, source, f"pooler error: {answer.words}")
 
 
@@ -143,15 +133,15 @@ def test_admin_page(cluster: Cluster, balancer: str, method: str, status: int) -
     password = right if status == httpx.codes.METHOD_NOT_ALLOWED else WRONG
     answer = admin.ask(cluster, balancer, method, auth=(user, password))
     assert answer.status_code == status
-    source = f"{cluster.topology.gateway_address('front')}:"
+    source = f"{workstation.address(cluster, balancer)}:"
     logs.wait(cluster.topology, [balancer], since, source, f" {status} ", f'"{method} / HTTP/1.1"')
 
 
-def test_haproxy_logs_a_clear_text_startup(topology: Topology) -> None:
+def test_haproxy_logs_a_clear_text_startup(cluster: Cluster, topology: Topology) -> None:
     since = datetime.now(UTC)
     point = topology.endpoint("rw", HAPROXY[0])
     assert tls.answer(point.host, point.port, postgres.startup("probe", "probe")) == b""
-    source = f"{topology.gateway_address('front')}:"
+    source = f"{workstation.address(cluster, HAPROXY[0])}:"
     logs.wait(topology, [HAPROXY[0]], since, source, " rw", BY_RULE)
 
 
@@ -179,8 +169,8 @@ def test_etcd_wrong_password_s_address(topology: Topology, etcd_log_line: str) -
     assert str(topology.gateway_address("dcs")) in etcd_log_line
 
 
-def test_quiet_log_matches_nothing(topology: Topology) -> None:
+def test_quiet_log_matches_nothing(cluster: Cluster, topology: Topology) -> None:
     """This shows that the searches of the tests above can fail."""
-    source = str(topology.gateway_address("front"))
+    source = workstation.address(cluster, HAPROXY[0])
     lines = logs.since(topology, HAPROXY[0], datetime.now(UTC))
     assert not any(source in line and BY_RULE in line for line in lines)

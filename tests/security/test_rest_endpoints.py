@@ -14,9 +14,9 @@ import pytest
 
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
-from tests.laboratory import HAPROXY, PG
 from tests.probes import rest, tls
 from tests.security import _logins
+from tests.target import HAPROXY, PG
 
 NODE, PEER = PG[0], PG[1]
 CHANGES = (
@@ -79,7 +79,7 @@ def test_no_certificate_no_answer(cluster: Cluster, order: str) -> None:
     """
     s = cluster.settings
     request = f"{order} HTTP/1.1\r\nHost: {NODE}\r\nContent-Length: 0\r\n\r\n".encode()
-    place = str(cluster.topology.address(NODE, "pg")), s.patroni_rest_port
+    place = cluster.topology.inside(NODE, "pg"), s.patroni_rest_port
     alert = ""
     try:
         answer = tls.answer(*place, request, https.context(cluster.home, "rest", None), NODE)

@@ -12,14 +12,15 @@ from xml.etree import ElementTree
 import pytest
 
 from citadelle.base.waiting import wait_until
-from citadelle.deploy import images
+from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
-from citadelle.model.network.listeners import LISTENERS, Listener, Protocol
+from citadelle.model.network.listeners import Listener, Protocol
 from citadelle.model.topology import ATTACHED, FIRST_HOST, NETWORKS, Topology
-from citadelle.model.topology.inventory import kind_of
+from citadelle.model.topology.inventory import Machine, kind_of
 from citadelle.model.topology.roles import TOOLS
 from tests.confined import Confined
 from tests.probes.tls import at_once
+from tests.security._matrix import LISTENERS
 
 SCAN_SECONDS = 120
 ANSWER_SECONDS = 60
@@ -38,17 +39,26 @@ Scan = Callable[..., dict[str, ElementTree.Element]]
 
 @pytest.fixture(scope="module")
 def scan(cluster: Cluster) -> Scan:
-    """A function that runs nmap in a container on one of the cluster's networks."""
+    """A function that runs nmap in a container on one network of each node's machine."""
+    topology = cluster.topology
+
+    def run_on(machine: Machine, network: str, nodes: Sequence[str], options: Sequence[str]):
+        nmap = ("nmap", "-Pn", "-n", "-sT", "--unprivileged", "-oX", "-", *options)
+        local = (node for node in nodes if topology.machine(node) == machine)
+        places = {str(topology.address(node, network)): node for node in local}
+        scanner = Confined(tools[machine], f"{cluster.name}_{network}")
+        said = scanner.run(*nmap, *places, seconds=SCAN_SECONDS)
+        hosts = ElementTree.fromstring(said).iter("host")  # noqa: S314  # nmap's own output
+        return {places[host.find("address").attrib["addr"]]: host for host in hosts}
 
     def run(network: str, nodes: Sequence[str], *options: str) -> dict[str, ElementTree.Element]:
-        nmap = ("nmap", "-Pn", "-n", "-sT", "--unprivileged", "-oX", "-", *options)
-        places = {str(cluster.topology.address(node, network)): node for node in nodes}
-        image = images.name(cluster.topology, "tools")
-        machine = Confined(image, f"{cluster.name}_{network}")
-        said = machine.run(*nmap, *places, seconds=SCAN_SECONDS)
-        hosts = ElementTree.fromstring(said).iter("host")  # noqa: S314  # nmap's own output
-        return {places[host.find("address").attrib["addr"]]: host for host in hosts}  # type: ignore[union-attr]  # each has one
+        found = {}
+        for machine in dict.fromkeys(map(topology.machine, nodes)):
+            found |= run_on(machine, network, nodes, options)
+        return found
 
+    used = dict.fromkeys(map(topology.machine, topology.nodes))
+    tools = {machine: compose.tools_image(cluster, machine) for machine in used}
     return run
 
 

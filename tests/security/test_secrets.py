@@ -15,7 +15,7 @@ from citadelle.deploy import secret_scan
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.credentials import CREDENTIALS
 from citadelle.model.topology.roles import Container
-from tests.laboratory import READERS
+from tests.target import READERS
 
 
 @pytest.mark.parametrize("control", CONTROLS, ids=lambda control: control.identifier)

@@ -14,11 +14,11 @@ import pytest
 from citadelle.base.errors import CitadelleError
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
-from tests.laboratory import ETCD, HAPROXY, PG, PGBOUNCER
 from tests.probes import postgres, sqlstate
 from tests.probes.sqlstate import CUT, ENTERED, NOT_ALLOWED
 from tests.security import _logins, _tunnel
 from tests.security._logins import LISTENERS, Listener
+from tests.target import ETCD, HAPROXY, PG, PGBOUNCER
 
 pytestmark = pytest.mark.essential
 
@@ -155,10 +155,10 @@ def test_superuser_is_refused_from_the_address_of_any_pod(
 @pytest.mark.parametrize("balancer", HAPROXY)
 def test_pooler_s_place_is_refused(topology: Topology, pooler: str, balancer: str) -> None:
     """A compromised pooler must not become superuser through the load balancers."""
-    address = str(topology.address(balancer, "pool"))
+    address = str(topology.seen(balancer, "pool", pooler))
     words = _refusal_from(topology, pooler, balancer, address, topology.settings.haproxy_rw_port)
-    # The pooler's filter sends it to the load balancer of its own datacentre.
-    assert any(f'connection for host "{one}"' in words for one in topology.balancer_addresses())
+    # The pooler's filter sends it to the nearest load balancer.
+    assert any(f'connection for host "{one}"' in words for one in topology.pooler_addresses())
     assert "pg_hba.conf rejects" in words
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import secrets
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import psycopg
 import pytest
@@ -19,9 +19,10 @@ from citadelle.clients.patroni import Patroni
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology
 from citadelle.observe.trail import Event
-from tests.laboratory import PG, PGBOUNCER
 from tests.operator import invoke
+from tests.probes import application, workstation
 from tests.probes import trail as trails
+from tests.target import PG, PGBOUNCER
 
 # This names the table, and tells these sessions from those of the site's applications.
 NAME = f"throwaway_{secrets.token_hex(8)}"
@@ -46,6 +47,8 @@ PASSWORDS = (
     "ALTER ROLE \"{role}\" PASSWORD '{secret}' WRONG",
     "BEGIN; SELECT 1/0; ALTER ROLE \"{role}\" PASSWORD '{secret}'; ROLLBACK",
 )
+# The primary's clock may be behind this machine's.
+CLOCK_MARGIN = timedelta(seconds=5)
 # If this user name were logged unescaped, its second line would look like a log entry.
 BREAKOUT = "x\n2026-01-01 00:00:00 UTC LOG:  forged\x1b[2J"
 
@@ -60,7 +63,7 @@ class Trail:
 
 def _try(cluster: Cluster, *statements: str) -> None:
     """Run statements as the application, ignoring their errors."""
-    parameters = connect.parameters(cluster, "rw")
+    parameters = connect.parameters(cluster, application.service(cluster))
     with psycopg.connect(**parameters, application_name=NAME, autocommit=True) as connection:
         for statement in statements:
             with contextlib.suppress(psycopg.Error):
@@ -72,7 +75,7 @@ def _try(cluster: Cluster, *statements: str) -> None:
 @pytest.fixture(scope="module")
 def trail(cluster: Cluster) -> Trail:
     """Run all the statements, then read the trail."""
-    since, marker = datetime.now(UTC), secrets.token_hex(8)
+    since, marker = datetime.now(UTC) - CLOCK_MARGIN, secrets.token_hex(8)
     leader = Patroni(cluster).leader()
     assert leader is not None
     postgres.run_sql(cluster.topology, leader, f"/* {marker} */ TABLE pg_authid;")
@@ -83,18 +86,18 @@ def trail(cluster: Cluster) -> Trail:
 
 
 @pytest.mark.parametrize("statement", ACTS, ids=lambda statement: statement.replace(NAME, "t"))
-def test_act_is_traced(topology: Topology, trail: Trail, statement: str) -> None:
-    """The user, database and address are recorded, even for undone, refused or nested SQL."""
-    kind, words = ACTS[statement]
-    own = [a for a in trail.acts if a.entry.get("application_name") == NAME]
-    (act,) = [a for a in own if a.kind == kind and words in f"{a.text} {a.target}"][:1]
-    source = str(topology.gateway_address("front"))
+def test_act_is_traced(cluster: Cluster, trail: Trail, statement: str) -> None:
+    """The user, database and address are recorded, even for undone, refused or nested SQL.
 
-    assert (act.entry["user"], act.entry["dbname"], act.entry["remote_host"]) == (
-        topology.settings.app_user,
-        topology.settings.app_database,
-        source,
-    )
+    Through PgBouncer, the client's address follows its application name.
+    """
+    kind, words = ACTS[statement]
+    own = [a for a in trail.acts if str(a.entry.get("application_name")).startswith(NAME)]
+    (act,) = [a for a in own if a.kind == kind and words in f"{a.text} {a.target}"][:1]
+    s, entry = cluster.settings, act.entry
+    client = entry["application_name"].partition(" - ")[2] or entry["remote_host"]
+    assert (entry["user"], entry["dbname"]) == (s.app_user, s.app_database)
+    assert client in {workstation.address(cluster, node) for node in cluster.haproxy}
 
 
 def test_superuser_is_traced_whole(topology: Topology, trail: Trail) -> None:

@@ -9,11 +9,13 @@ from pathlib import Path
 import pytest
 
 from citadelle.clients.prometheus import Prometheus
+from tests.target import needs_watch
 from tests.watch import _browser
 from tests.watch._browser import Browser
 
 pytestmark = [
     pytest.mark.essential,
+    needs_watch,
     pytest.mark.skipif(not _browser.installed(), reason="apt install chromium"),
 ]
 

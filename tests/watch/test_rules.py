@@ -19,7 +19,10 @@ from tests.watch import _series
 from tests.watch._scenes import MINUTES, SCENES, STEP_SECONDS, Scene, logical, up
 from tests.watch._series import DAY, NO_SAMPLE, STALE
 
-pytestmark = pytest.mark.essential
+pytestmark = [
+    pytest.mark.essential,
+    pytest.mark.disposable(reason="Their scenes name the default nodes."),
+]
 
 DECLARED = "databases: {mesures: {slots: {cdc: {role: lecteur}}}}"
 QUIET_DAYS = 45

@@ -10,9 +10,9 @@ from citadelle.clients.prometheus import Prometheus
 from citadelle.deploy.context import JOBS
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import kind_of
-from tests.laboratory import NODES
+from tests.target import NODES, needs_watch
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, needs_watch]
 
 # This allows two rounds of the least frequent scrape.
 ROUNDS_SECONDS = 130

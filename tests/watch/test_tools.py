@@ -11,9 +11,10 @@ from citadelle.base.workspace import ROOT
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from citadelle.observe import alerts
+from tests.target import needs_watch
 from tests.watch import _nagios
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, needs_watch]
 
 DASHBOARD = json.loads((ROOT / "config" / "clients" / "grafana.json").read_text(encoding="utf-8"))
 QUERIES = {panel["title"]: panel["targets"][0]["expr"] for panel in DASHBOARD["panels"]}

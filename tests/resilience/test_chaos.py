@@ -147,7 +147,7 @@ def test_fault_that_does_nothing_is_not_survived(
 
     found = run.once(harmless, FaultContext(arena), run.instruments(arena), hold=0.0)
 
-    assert UNSEEN[name] in found.unproven[0]
+    assert any(UNSEEN[name] in reason for reason in found.unproven), found.unproven
     assert not any("lecture impossible" in reason for reason in found.unproven)
     assert (found.lost(), found.dual(), found.incidents) == ([], [], ())
     assert not chaos_report.survived([found])

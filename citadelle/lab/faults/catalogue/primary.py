@@ -66,6 +66,7 @@ FAULTS = (
         expectation="Patroni rend le verrou au tour suivant, le réplica synchrone est promu.",
         max_gap_seconds=4,
         max_pooled_errors=IN_FLIGHT,
+        promotes=True,
     ),
     Fault(
         name="patroni-tue",

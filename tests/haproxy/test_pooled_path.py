@@ -27,7 +27,7 @@ def test_right_password_is_not_enough(cluster, balancer, account, database, word
     if not direct:
         pytest.skip("POOLED_PATH_BETWEEN_MACHINES=tunnel : ce HAProxy ne prend que le tunnel")
     target = (
-        f"host={topology.address(direct[0], 'pg')} port={s.pg_port} sslmode=require "
+        f"host={topology.seen(direct[0], 'pg', balancer)} port={s.pg_port} sslmode=require "
         f"user={getattr(s, f'{account}_user')} dbname={database or s.app_database}"
     )
     password = getattr(s, f"{account}_password").reveal()

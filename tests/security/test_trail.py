@@ -95,9 +95,13 @@ def test_act_is_traced(cluster: Cluster, trail: Trail, statement: str) -> None:
     own = [a for a in trail.acts if str(a.entry.get("application_name")).startswith(NAME)]
     (act,) = [a for a in own if a.kind == kind and words in f"{a.text} {a.target}"][:1]
     s, entry = cluster.settings, act.entry
-    client = entry["application_name"].partition(" - ")[2] or entry["remote_host"]
+    pooled = entry["application_name"].partition(" - ")[2].rpartition(":")[0]
+    client = pooled or entry["remote_host"]
     assert (entry["user"], entry["dbname"]) == (s.app_user, s.app_database)
-    assert client in {workstation.address(cluster, node) for node in cluster.haproxy}
+    if s.pooling == "strict" and s.pgbouncer_client_address == "non":
+        assert client in map(str, cluster.topology.pooler_addresses())
+    else:
+        assert client in {workstation.address(cluster, node) for node in cluster.haproxy}
 
 
 def test_superuser_is_traced_whole(topology: Topology, trail: Trail) -> None:

@@ -11,7 +11,7 @@ from citadelle.base import pages, progress
 from citadelle.base.numbers import duration, quantity
 from citadelle.base.pages import Head
 from citadelle.base.progress import console, plain
-from citadelle.lab.verify.results import Result
+from citadelle.lab.verify.results import CLUSTER, Result
 
 # The last lines of each failure that are repeated at the end; the report has them all.
 FAILURE_LINES = 25
@@ -72,7 +72,8 @@ def _coverage(stages: Sequence[Result], remark: str) -> Iterator[str]:
     """Yield, in French, which cluster each stage examined, and which stages did not run."""
     if remark:
         yield remark
-    examined = ((s.cluster, s.name) for s in stages if s.cluster and not s.left_out)
+    ran = (s for s in stages if s.name != CLUSTER and not s.left_out)
+    examined = ((s.cluster, s.name) for s in ran if s.cluster)
     for cluster, names in _grouped(examined).items():
         yield f"Sur le {cluster} : {', '.join(names)}."
     for reason, names in _grouped((s.problem, s.name) for s in stages if s.left_out).items():

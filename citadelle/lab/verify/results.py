@@ -12,6 +12,8 @@ from citadelle.base import files
 
 # Tells tests/stage_plugin.py which modules to run, and where to keep their results.
 MODULES_VARIABLE = "CITADELLE_STAGE_MODULES"
+# The name of the row for starting a sandbox, or for checking the health of the folder's cluster.
+CLUSTER = "cluster"
 
 
 @dataclass(frozen=True)

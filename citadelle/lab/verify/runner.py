@@ -34,7 +34,7 @@ from citadelle.deploy import images
 from citadelle.lab import sandbox
 from citadelle.lab.verify import own_cluster, report, selection, watchdog
 from citadelle.lab.verify.report import Failures
-from citadelle.lab.verify.results import MODULES_VARIABLE, Result, Results
+from citadelle.lab.verify.results import CLUSTER, MODULES_VARIABLE, Result, Results
 from citadelle.lab.verify.selection import Run, Selection
 from citadelle.lab.verify.stages import SEQUENTIAL, STATIC, WITHOUT_TESTS, Sources
 from citadelle.model.cluster import Cluster
@@ -95,7 +95,7 @@ class Verification:
         except CitadelleError as error:
             seconds = time.monotonic() - start
             self.remark = f"Pour ne tester que Citadelle, ajoutez « -- {selection.SANDBOX} »."
-            failed = Result("cluster", seconds, problem=str(error), cluster="cluster de ce dossier")
+            failed = Result(CLUSTER, seconds, problem=str(error), cluster="cluster de ce dossier")
             return [failed, *_left_out(self.wanted.runs, "le cluster de ce dossier est en échec")]
         seconds = time.monotonic() - start
         # The tests run hundreds of commands; under PYTHONDONTWRITEBYTECODE, each would compile
@@ -105,7 +105,7 @@ class Verification:
         sandboxed = self.wanted.shared
         if own:
             harmless, sandboxed = selection.split(self.wanted)
-            found = [Result("cluster", seconds), *self._on_own_cluster(own, harmless)]
+            found = [Result(CLUSTER, seconds), *self._on_own_cluster(own, harmless)]
             stages += _examining(f"cluster « {own.name} » de ce dossier", found)
         stages += _examining(SANDBOX, self._on_sandbox(sandboxed))
         return stages + _examining(SANDBOX, [self._stage(run, {}) for run in self.wanted.apart])
@@ -139,14 +139,14 @@ class Verification:
         start = time.monotonic()
         try:
             with _sandbox(quick=self.wanted.is_quick) as environment:
-                stages.append(Result("cluster", time.monotonic() - start))
+                stages.append(Result(CLUSTER, time.monotonic() - start))
                 for run in runs:
                     stages.append(self._stage(run, environment))
                 start = time.monotonic()  # a failure from now on is that of the removal
         except CitadelleError as error:
             console.print(f"[red]✘[/] {plain(str(error))}")
             unplayed = [] if stages else runs
-            stages.append(Result("cluster", time.monotonic() - start, problem=str(error)))
+            stages.append(Result(CLUSTER, time.monotonic() - start, problem=str(error)))
             stages += _left_out(unplayed, f"ce poste n'a pas pu démarrer un {SANDBOX}")
         return stages
 
@@ -257,7 +257,7 @@ def _sandbox(*, quick: bool) -> Iterator[dict[str, str]]:
         bootstrap.up(cluster)
         yield {HOME_VARIABLE: str(cluster.home.path), DISPOSABLE_VARIABLE: "1"}
     except CitadelleError:
-        sandbox.save_logs([cluster.home], _logs("cluster") / "demarrage.log")
+        sandbox.save_logs([cluster.home], _logs(CLUSTER) / "demarrage.log")
         raise
     finally:
         sandbox.remove(cluster.home)

@@ -370,8 +370,8 @@ def test_last_lines_and_report_name_the_cluster_of_each_stage(
 ):
     nox = Nox(etcd=junit(tests=3, skipped=1), chaos=junit(tests=1))
     lines = [
-        f"Sur le cluster « {operator_s_cluster.name} » de ce dossier : cluster, etcd.",
-        "Sur le cluster à part : cluster, etcd (cluster à part), chaos.",
+        f"Sur le cluster « {operator_s_cluster.name} » de ce dossier : etcd.",
+        "Sur le cluster à part : etcd (cluster à part), chaos.",
     ]
 
     assert play(monkeypatch, nox, "lint", "etcd", "chaos") == 0

@@ -110,7 +110,7 @@ old_debian() { [[ $DISTRO == debian && -n $RELEASE && ${RELEASE%%.*} -le 12 ]]; 
 
 usable_python() {
     local candidate
-    for candidate in python3.13 python3.12 python3.11 python3.14 python3; do
+    for candidate in python3.14 python3.13 python3.12 python3.11 python3; do
         if "$candidate" -c \
             'import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
             command -v "$candidate"

@@ -30,8 +30,8 @@ from citadelle.model.cluster import Cluster
 CACHE = SITE / "build" / "airgap" / "cache" / "wheels"
 FOLDER = SITE / "dist" / "wheels"
 PROJECT = ROOT / "requirements.lock"
-# The target hosts run RHEL 8 or 9 (3.11, 3.12), RHEL 10 (3.12), Debian 12 (3.11) or Debian 13.
-PYTHONS = ("3.11", "3.12", "3.13")
+# The project's version, and those of RHEL 8 to 10 (3.11, 3.12), Debian 12 (3.11) and Debian 13.
+PYTHONS = ("3.11", "3.12", "3.13", "3.14")
 # Patroni runs without containers only on RHEL's Python versions; the images have their own wheels.
 PATRONI_PYTHONS = ("3.11", "3.12")
 # The folder of the images' wheels, which are built by the images' Python.

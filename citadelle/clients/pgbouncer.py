@@ -66,7 +66,7 @@ def console(cluster: Cluster, pooler: str) -> Connection:
     """Open a pooler's admin console. Raise CitadelleError if it does not answer."""
     s = cluster.settings
     point = cluster.topology.endpoint("pooled", pooler)
-    parameters = connect.parameters(cluster, "pooled") | {
+    parameters: dict[str, Any] = connect.parameters(cluster, "pooled") | {
         **console_address(cluster.topology, pooler),
         "host": point.host,
         "dbname": CONSOLE,

@@ -90,8 +90,8 @@ def test_what_builds_patronictl_is_pinned_too(tmp_path: Path) -> None:
     tools.mkdir()
     for name in DIAGNOSTICS:
         (tools / name).symlink_to("/bin/true")
-    (tools / "python3.13").write_text(PYTHON)
-    (tools / "python3.13").chmod(0o755)
+    (tools / "python3.14").write_text(PYTHON)
+    (tools / "python3.14").chmod(0o755)
     # For a user other than root, the script installs patronictl in the home directory.
     somebody = ["unshare", "--user"] if os.geteuid() == 0 else []
     done = run(*somebody, "bash", TOOLS, "--yes", cwd=tmp_path, PATH=f"{tools}:{PATH}")
@@ -106,8 +106,8 @@ def test_activated_environment_is_rebuilt(tmp_path):
     """When the lock file changes, a Python from outside the environment must rebuild it."""
     for folder in (".venv/bin", "bin"):
         (tmp_path / folder).mkdir(parents=True)
-        (tmp_path / folder / "python3.13").write_text(PYTHON)
-        (tmp_path / folder / "python3.13").chmod(0o755)
+        (tmp_path / folder / "python3.14").write_text(PYTHON)
+        (tmp_path / folder / "python3.14").chmod(0o755)
     for name in ("bootstrap", "requirements.lock"):
         (tmp_path / name).write_bytes((ROOT / name).read_bytes())
     options = {"PATH": f"{tmp_path}/.venv/bin:{tmp_path}/bin:{PATH}", "CITADELLE_NO_ENGINE": "1"}

@@ -155,7 +155,7 @@ def refused(cluster: Cluster, node: str, **changes: str) -> str:
     common = connect.parameters(cluster, "pooled")
     here = {"host": point.host, "port": str(point.port)}
     try:
-        psycopg.connect(**(common | here | changes)).close()
+        psycopg.connect(**{**common, **here, **changes}).close()
     except psycopg.OperationalError as error:
         if UNAVAILABLE.search(str(error)):
             raise no_answer(node, str(error).splitlines()[0]) from error
@@ -214,7 +214,7 @@ def resets(cluster: Cluster, node: str) -> str:
     here = {"host": point.host, "port": str(point.port)}
     for _ in range(LOGINS):
         try:
-            with psycopg.connect(**(connect.parameters(cluster, "pooled") | here)) as connection:
+            with psycopg.connect(**{**connect.parameters(cluster, "pooled"), **here}) as connection:
                 row = connection.execute(RESETS).fetchone()
         except psycopg.OperationalError as error:
             reason = " ".join(str(error).split())

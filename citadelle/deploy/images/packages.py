@@ -107,7 +107,9 @@ def installed_in(images: Iterable[str]) -> dict[str, list[Package]]:
 
 def record(path: Path, images: Mapping[str, str]) -> None:
     """Write each image's packages to a TSV file, which outlives the images."""
-    rows = [("image", "sorte", "nom", "version", "architecture", "source", "version source")]
+    rows: list[tuple[str, ...]] = [
+        ("image", "sorte", "nom", "version", "architecture", "source", "version source")
+    ]
     found = installed_in(images.values())
     for stage, image in images.items():
         rows.append((stage, "image", image, engine.images.get(image).id, "", "", ""))

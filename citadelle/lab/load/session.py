@@ -85,7 +85,7 @@ class PerRequest:
 
     def __init__(self, parameters: dict[str, Any], expired: Expired, name: str = NAME) -> None:
         self._class = with_timeout(expired)
-        self._parameters = parameters | {"application_name": name, "autocommit": True}
+        self._parameters = {**parameters, "application_name": name, "autocommit": True}
 
     def borrow(self) -> AbstractContextManager[Connection]:
         """Open a connection that is closed at the end of the block."""

@@ -101,7 +101,7 @@ class Scenario:
         for service in ("rw", "ro", "pooled", "pooled_ro"):
             for options in self._each_host(service):
                 with ignoring(psycopg.OperationalError):
-                    psycopg.connect(**options | {"password": WRONG_PASSWORD}).close()
+                    psycopg.connect(**{**options, "password": WRONG_PASSWORD}).close()
                     raise CitadelleError(f"Un mot de passe faux est entré par « {service} ».")
         with ignoring(CitadelleError):
             Etcd(self.cluster).login(PATRONI_USER, WRONG_PASSWORD)

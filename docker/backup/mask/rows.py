@@ -106,7 +106,7 @@ class Masking:
         return read
 
     def _connect(self, **more: str) -> Connection:
-        login = self.login | more | {"client_encoding": "UTF8"}
+        login = {**self.login, **more, "client_encoding": "UTF8"}
         return psycopg.connect(**login, autocommit=True, cursor_factory=RawCursor)
 
 

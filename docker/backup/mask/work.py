@@ -72,7 +72,7 @@ class Table:
     def of(cls, fields: dict[str, Any]) -> Table:
         """Return the table that a JSON object describes."""
         columns = [Column(**column) for column in fields["columns"]]
-        return cls(**fields | {"columns": columns})
+        return cls(**{**fields, "columns": columns})
 
     def column(self, name: str) -> Column:
         """Return a column by its name."""

@@ -61,7 +61,7 @@ def _path() -> Path:
 
 def read() -> Record:
     """Return the record; without one, nothing has expired but the stanzas that are marked so."""
-    return Record(**stored(_path()) | {"removed_stanzas": stanzas.expired()})
+    return Record(**{**stored(_path()), "removed_stanzas": stanzas.expired()})
 
 
 def write(record: Record) -> None:

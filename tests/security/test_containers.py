@@ -36,7 +36,7 @@ def test_kernel_was_asked_in_every_container(audited: Cluster) -> None:
 def test_egress_probe_detects_an_open_port(audited: Cluster) -> None:
     """This is the probe's positive control, aimed at a member that must be reachable."""
     address = audited.topology.seen(ETCD[-1], "dcs", ETCD[0])
-    neighbour = (str(address), audited.settings.etcd_client_port)
+    neighbour = (str(address), audited.settings.etcd_peer_port)
     said = isolation.probe_from(audited, ETCD[:1], neighbour)
     assert isolation.got_out(said[ETCD[0]])
 

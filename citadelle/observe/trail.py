@@ -35,7 +35,7 @@ from citadelle.observe.trail_kinds import KINDS, REFUSAL
 
 # These SQLSTATEs are failed logins and insufficient privileges (PostgreSQL 17 manual, appendix A).
 REFUSED = ("28", "42501")
-# Entries are recognised by their source file, because anybody can log "AUDIT:" with RAISE LOG.
+# Entries are recognised by their source file, which no message can imitate.
 SOURCE, AUDIT = "pgaudit.c", "AUDIT: "
 WORDS = (f'"file_name":"{SOURCE}"', *(f'"state_code":"{code}' for code in REFUSED))
 AUTHORIZED = "connection authorized: "

@@ -16,6 +16,8 @@ static shmem_startup_hook_type next_startup;
 static void
 before_log(ErrorData *message)
 {
+	if (is_without_values(message))
+		return;
 	keep_waiting(message);
 	drop_probe_login(message);
 	note_startup_error(message);
@@ -23,6 +25,7 @@ before_log(ErrorData *message)
 	note_statement_error(message);
 	if (next_log)
 		next_log(message);
+	log_without_values(message);
 }
 
 static void
@@ -51,6 +54,7 @@ _PG_init(void)
 	CHAIN(emit_log_hook, before_log, next_log);
 	CHAIN(shmem_request_hook, request_memory, next_request);
 	CHAIN(shmem_startup_hook, attach_memory, next_startup);
+	prepare_log();
 	define_pools();
 	define_drain();
 	define_needs();

@@ -6,6 +6,9 @@
  */
 #pragma once
 
+/* PostgreSQL itself is built with this. */
+#define _GNU_SOURCE
+
 #include "postgres.h"
 
 #include "access/xact.h"
@@ -65,7 +68,6 @@ typedef enum Loss
 	HARMLESS,					/* later statements only run slower or faster */
 	FAILS_LATER,				/* those that need it get an error */
 	CHANGES_RESULTS,
-	HARMS_DATA,
 } Loss;
 
 typedef struct State
@@ -74,15 +76,21 @@ typedef struct State
 	Loss		loss;
 } State;
 
-/* For all connections: announce.c, commit.c, directory.c, needs.c, probe.c, tls.c */
+/* For all connections: announce.c, commit.c, directory.c, log.c, needs.c, probe.c, tls.c, trail.c */
 extern Shared *shared;
 extern void keep_waiting(ErrorData *message);
 extern char *read_directory_password(char *written);
+extern void prepare_log(void);
+extern bool is_without_values(const ErrorData *message);
+extern void log_without_values(ErrorData *message);
+extern char *without_secrets(const char *entry);
 extern void define_needs(void);
 extern void drop_probe_login(ErrorData *message);
 extern void keep_internal_tls(void);
 
-/* For both kinds of pool: pool.c, protocol.c, settings.c, temporary.c */
+/* For both kinds of pool: functions.c, pool.c, protocol.c, settings.c, temporary.c */
+extern void watch_functions(void);
+extern void note_new_function(Oid oid);
 extern void define_pools(void);
 extern void filter_output(OutputFilter filter);
 extern void report_parameter(const char *name, const char *value);
@@ -132,5 +140,4 @@ extern List *add_state(List *found, const char *kind, const char *what, Loss los
 extern List *session_settings(void);
 extern List *temporary_objects(void);
 extern bool holds_session_lock(void);
-extern bool hides_relation(const char *name);
 extern bool record_need(const char *kind);

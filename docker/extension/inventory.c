@@ -3,12 +3,10 @@
 
 #include "access/genam.h"
 #include "access/table.h"
-#include "catalog/pg_class_d.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_namespace_d.h"
 #include "commands/tablecmds.h"
 #include "utils/fmgroids.h"
-#include "utils/lsyscache.h"
 
 /* Settings that change no result, by the start of their category in pg_settings or of their name. */
 static const char *const harmless[] = {
@@ -101,14 +99,10 @@ temporary_objects(void)
 	{
 		Form_pg_depend link = (Form_pg_depend) GETSTRUCT(row);
 		ObjectAddress object = {link->classid, link->objid, 0};
-		/* Once it is gone, the same statements read and write the permanent one. */
-		bool		hides = link->classid == RelationRelationId &&
-			hides_relation(get_rel_name(link->objid));
 
+		/* Once it is gone, IF NOT EXISTS makes an empty one, or its name means a permanent one. */
 		found = add_state(found, "temporary table",
-						  psprintf("temporary %s%s", getObjectDescription(&object, false),
-								   hides ? ", which hides a permanent one," : ""),
-						  hides ? HARMS_DATA : FAILS_LATER);
+						  psprintf("temporary %s", getObjectDescription(&object, false)), CHANGES_RESULTS);
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);

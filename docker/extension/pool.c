@@ -8,6 +8,7 @@
 
 #include "access/parallel.h"
 #include "catalog/pg_class_d.h"
+#include "catalog/pg_proc_d.h"
 #include "executor/executor.h"
 
 /* In the connect_query and server_reset_query of a session pool; those of release 1.1 lack it. */
@@ -121,6 +122,8 @@ after_access(ObjectAccessType access, Oid class, Oid object, int part, void *arg
 		note_access(access, object);
 	if ((transactions || reused) && class == RelationRelationId && part == 0)
 		note_relation(access, object);
+	if (class == ProcedureRelationId && access == OAT_POST_CREATE)
+		note_new_function(object);
 	if (next_access)
 		next_access(access, class, object, part, argument);
 }
@@ -141,6 +144,7 @@ join_pool(bool *kind, bool asked)
 	*kind = true;
 	filter_output(before_output);
 	announce_settings(transactions);
+	watch_functions();
 	CHAIN(ProcessUtility_hook, run_utility, next_utility);
 	CHAIN(object_access_hook, after_access, next_access);
 	return true;

@@ -1,5 +1,6 @@
 /*
- * Refuses session state in a transaction pool, or drops it with a warning.
+ * Refuses the session state of a transaction pool whose loss could change a result. Any other state
+ * is dropped with a warning.
  *
  * It is judged just before the commit, by what is really there (inventory.c): a function, SET LOCAL,
  * ON COMMIT DROP or a lock released in time need no rule of their own, and a refusal rolls back.
@@ -10,7 +11,6 @@
 #include "catalog/pg_proc.h"
 #include "commands/prepare.h"
 #include "common/pg_prng.h"
-#include "executor/executor.h"
 #include "storage/ipc.h"
 #include "tcop/pquery.h"
 #include "utils/fmgroids.h"
@@ -18,21 +18,18 @@
 #include "utils/syscache.h"
 
 char	   *session_hint;
-static bool refusing;
 
 /* What ran since the last reset, which tells which kinds of state need to be checked. */
 static struct
 {
 	bool		anything;
-	bool		settings, locks, seed, listen;
+	bool		settings, locks, seed;
 	List	   *statements, *cursors;
-	uint64		sets;			/* SET, set_config() and setseed() */
-	bool		sets_used;		/* another statement ran after one of them */
-	bool		committed;		/* with some state: it is too late to refuse that */
+	bool		committed;		/* with some state, which a refusal does not undo */
+	bool		from_login;		/* no client has used the connection yet */
 	bool		refused;
 }			seen;
 
-static ExecutorStart_hook_type next_start;
 static GucRealAssignHook next_seed;
 
 static bool
@@ -49,11 +46,9 @@ inventory(void)
 	List	   *found = list_concat(seen.settings ? session_settings() : NIL, temporary_objects());
 
 	if (seen.locks && holds_session_lock())
-		found = add_state(found, "advisory lock", "a session-level advisory lock", HARMS_DATA);
+		found = add_state(found, "advisory lock", "a session-level advisory lock", CHANGES_RESULTS);
 	if (seen.seed)
 		found = add_state(found, "setting", "the seed of random()", CHANGES_RESULTS);
-	if (seen.listen)
-		found = add_state(found, "listen", "LISTEN", CHANGES_RESULTS);
 	foreach_ptr(char, name, seen.statements)
 		if (is_sql_statement(name))
 			found = add_state(found, "prepare", psprintf("PREPARE %s", name), FAILS_LATER);
@@ -61,6 +56,17 @@ inventory(void)
 		if (GetPortalByName(name))
 			found = add_state(found, "cursor", psprintf("cursor %s WITH HOLD", name), FAILS_LATER);
 	return found;
+}
+
+/* Returns the first sentence of a hint: how to do the same within one transaction. */
+static const char *
+alternative(const char *kind)
+{
+	if (strcmp(kind, "setting") == 0 || strcmp(kind, "role") == 0)
+		return "Use SET LOCAL, or set_config(..., true), in each transaction. ";
+	if (strcmp(kind, "temporary table") == 0)
+		return "Use ON COMMIT DROP, or drop it before the commit. ";
+	return "";
 }
 
 static void
@@ -71,17 +77,16 @@ report_loss(bool refused, const char *kind, const char *what)
 	ereport(refused ? ERROR : level, errcode(refused ? ERRCODE_FEATURE_NOT_SUPPORTED : ERRCODE_WARNING),
 			errmsg("%s %s in transaction pooling", what, strcmp(kind, "reset") == 0 ? "cannot be restored" :
 				   refused ? "cannot outlast a transaction" : "ends with this transaction"),
-			errhint("%s", session_hint));
+			errhint("%s%s", alternative(kind), session_hint));
 }
 
 /* An explicit transaction may have created state for its own use, unlike a single statement. */
 static bool
 is_tolerated(Loss loss)
 {
-	if (loss == HARMLESS || loss == HARMS_DATA)
-		return loss == HARMLESS;
-	return seen.committed ||
-		(IsTransactionBlock() && (loss == FAILS_LATER || seen.sets_used || seen.sets == 0));
+	if (loss == FAILS_LATER)
+		return seen.committed || IsTransactionBlock();
+	return loss == HARMLESS;
 }
 
 static void
@@ -90,7 +95,7 @@ before_commit(XactEvent event, void *unused)
 	bool		kept = false;
 
 	/* Skip commits inside a procedure (ActivePortal), and PostgreSQL's own during a read. */
-	if ((event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE) || !refusing ||
+	if ((event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE) || seen.from_login ||
 		!may_have_state() || ActivePortal || pq_is_reading_msg() || proc_exit_inprogress)
 		return;
 	foreach_ptr(State, state, inventory())
@@ -156,7 +161,7 @@ check_reset(const char *name)
 	Description given;
 
 	if (find_description(GIVEN_SETTINGS, &given) && given.shape & changed_settings(name))
-		report_loss(refusing, "reset", "after a reset, a setting given at connection");
+		report_loss(true, "reset", "after a reset, a setting given at connection");
 }
 
 static void
@@ -169,10 +174,7 @@ note_set(const VariableSetStmt *set)
 		return;
 	seen.anything = true;
 	if (set->name && !set->is_local && !is_tracked(set->name) && strcmp(set->name, "TRANSACTION") != 0)
-	{
 		seen.settings = true;
-		seen.sets++;
-	}
 }
 
 void
@@ -182,7 +184,6 @@ note_utility(const Node *statement)
 		note_set((const VariableSetStmt *) statement);
 	if (IsA(statement, VariableSetStmt) || IsA(statement, TransactionStmt))
 		return;
-	seen.sets_used |= seen.sets > 0;
 	seen.anything |= !IsA(statement, VariableShowStmt);
 
 	if (IsA(statement, DiscardStmt) && ((const DiscardStmt *) statement)->target == DISCARD_ALL)
@@ -197,12 +198,7 @@ note_utility(const Node *statement)
 			note_name(&seen.cursors, cursor->portalname);
 	}
 	else if (IsA(statement, ListenStmt))
-	{
-		/* It only takes effect at the commit. */
-		if (refusing)
-			report_loss(true, "listen", "LISTEN");
-		seen.listen = true;
-	}
+		report_loss(true, "listen", "LISTEN");
 }
 
 /* Whether this is an extension's function that may change a setting, like pg_trgm's set_limit(). */
@@ -233,22 +229,12 @@ note_access(ObjectAccessType access, Oid object)
 	{
 		seen.seed |= object == F_SETSEED;
 		seen.anything = seen.settings = true;
-		seen.sets++;
 	}
 	/* The twelve functions of session-level advisory locks follow each other in pg_proc. */
 	else if (object >= F_PG_ADVISORY_LOCK_INT8 && object <= F_PG_ADVISORY_UNLOCK_SHARED_INT4_INT4)
 		seen.anything = seen.locks = true;
 	else if (object >= FirstNormalObjectId && is_setter(object))
 		seen.anything = seen.settings = true;
-}
-
-static void
-note_query(QueryDesc *query, int flags)
-{
-	uint64		before = seen.sets;
-
-	(next_start ? next_start : standard_ExecutorStart) (query, flags);
-	seen.sets_used |= before > 0 && seen.sets == before;
 }
 
 static void
@@ -281,15 +267,12 @@ watch_state(void)
 	/* Private: set_config('seed', ...) leaves no value to find. */
 	struct config_real *seed = (struct config_real *) find_option("seed", false, false, FATAL);
 	const char *entry = GetConfigOption("citadelle.session_entry", true, false);
-	const char *policy = GetConfigOption("citadelle.refuse_session_state", true, false);
 
-	/* They are read once, from the connect_query: a change would affect later clients. */
-	refusing = policy && strcmp(policy, "on") == 0;
+	/* It is read once, from the connect_query: a change would affect later clients. */
 	session_hint = MemoryContextStrdup(TopMemoryContext, psprintf(
 		"Connect to database \"%s\", on the same port: it keeps session state.", entry ? entry : "*_session"));
 	CHAIN(seed->assign_hook, note_seed, next_seed);
-	CHAIN(ExecutorStart_hook, note_query, next_start);
 	RegisterResourceReleaseCallback(come_first, NULL);
 	/* A login trigger may have left something. */
-	seen.anything = seen.settings = seen.committed = true;
+	seen.anything = seen.settings = seen.from_login = true;
 }

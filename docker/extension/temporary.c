@@ -11,7 +11,7 @@
 #include "utils/plancache.h"
 #include "utils/rel.h"
 
-bool
+static bool
 hides_relation(const char *name)
 {
 	foreach_oid(schema, fetch_search_path(true))

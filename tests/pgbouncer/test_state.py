@@ -1,17 +1,17 @@
 """Session state in a transaction pool is refused, or dropped with a warning (extension/state.c)."""
 
 import contextlib
-import dataclasses
 import uuid
 from datetime import UTC, datetime
 from functools import partial
 
+import psycopg
 import pytest
 
 from citadelle.clients import connect, postgres
 from citadelle.model.network import pools
 from citadelle.observe import pooling
-from tests.probes import logs
+from tests.probes import logs, trail
 from tests.probes.wire_client import Client
 from tests.target import PGBOUNCER
 
@@ -28,14 +28,16 @@ REFUSED = (
     f"BEGIN; {LOCK}; SELECT pg_advisory_xact_lock(46); COMMIT",
     f"BEGIN; SET app.unit = 'a'; {ROLE}; COMMIT",
     "BEGIN; SET app.unit = 'a'; SET LOCAL app.unit = ''; COMMIT",
+    *("BEGIN; SET app.unit = 'a'; TABLE t; COMMIT", f"BEGIN; {ROLE}; TABLE t; COMMIT"),
+    "BEGIN; SET app.unit = 'a'; INSERT INTO t VALUES (1); COMMIT; SELECT 1",
+    "BEGIN; PREPARE p AS SELECT 1; COMMIT; BEGIN; SET app.unit = 'a'; TABLE t; COMMIT",
+    "BEGIN; SELECT setseed(0); SELECT random(); COMMIT",
+    "BEGIN; CREATE TEMP TABLE IF NOT EXISTS u (); TABLE u; COMMIT",
 )
 WARNED = (
     *("SET work_mem = '7MB'", "SET enable_seqscan = off", "SET synchronous_commit = off"),
-    *("BEGIN; SET app.unit = 'a'; TABLE t; COMMIT", f"BEGIN; {ROLE}; TABLE t; COMMIT"),
-    "BEGIN; CREATE TEMP TABLE u (); TABLE u; COMMIT",
     "BEGIN; PREPARE p AS SELECT 1; EXECUTE p; COMMIT",
     f"BEGIN; {LOCK}; ROLLBACK",
-    "BEGIN; SET app.unit = 'a'; INSERT INTO t VALUES (1); COMMIT; SELECT 1",
 )
 SILENT = (
     *("SET extra_float_digits = 0", "SET TimeZone = 'Asia/Tokyo'", "SET row_security = on"),
@@ -48,6 +50,12 @@ SILENT = (
     "SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL",
     *("VACUUM t", "CREATE INDEX CONCURRENTLY ON t (a)", "DISCARD ALL"),
 )
+WARDS = """
+CREATE TABLE {schema}.stays AS SELECT unnest('{{a,b}}'::text[]) AS ward;
+ALTER TABLE {schema}.stays ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON {schema}.stays
+    USING (coalesce(current_setting('app.ward', true), '') IN ('', ward))
+"""
 # The foreign server is this same server, reached as the superuser on its socket.
 FOREIGN = """
 CREATE EXTENSION IF NOT EXISTS postgres_fdw SCHEMA {schema};
@@ -80,19 +88,16 @@ def _outcome(answer, entry):
     return "refused" if answer.error == "0A000" else answer.error or "warned"
 
 
-@pytest.mark.parametrize("refuses", [True, False])
-def test_each_kind_of_state(cluster, schema, refuses):
-    """The client sends the connect_query itself, so both policies are tested on any cluster."""
+def test_each_kind_of_state(cluster, schema):
+    """The client sends the connect_query itself, so that one backend gets every statement."""
     if cluster.settings.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
-    entry = dataclasses.replace(pools.entries(cluster.topology)[0], refuses_state=refuses)
-    expected = dict.fromkeys(REFUSED, "refused" if refuses else "warned")
+    entry = pools.entries(cluster.topology)[0]
+    expected = dict.fromkeys(REFUSED, "refused")
     expected |= dict.fromkeys(WARNED, "warned") | dict.fromkeys(SILENT, "silent")
     found = {}
     with contextlib.closing(Client(connect.parameters(cluster, "rw"))) as client:
         assert not client.query(f"CREATE TABLE {schema}.t (a int); {entry.connect_query}").error
-        # Neither statement can change the policy once it is set.
-        client.query(f"SET citadelle.refuse_session_state = {'off' if refuses else 'on'}")
         client.query("RESET citadelle.session_entry")
         for act in expected:
             client.query(f"SET search_path = {schema}; SET application_name = 'citadelle-tests'")
@@ -101,12 +106,28 @@ def test_each_kind_of_state(cluster, schema, refuses):
     assert found == expected
 
 
-def test_pooler_applies_the_policy_on_primary_and_replicas(cluster):
+def test_pooler_refuses_on_primary_and_replicas(cluster):
     entry = pools.entries(cluster.topology)[0]
     for service in ("pooled", "pooled_ro"):
         with contextlib.closing(Client(connect.parameters(cluster, service))) as client:
             found = _outcome(client.query(LOCK), f"{entry.name}_session")
-        assert found == ("refused" if entry.refuses_state else "warned")
+        assert found == "refused"
+
+
+def test_lost_setting_never_shows_another_ward(open_session, schema):
+    """The driver opens a transaction by itself, so the SET seems to work until the commit."""
+    rows = f"TABLE {schema}.stays"
+    with open_session() as client:
+        client.execute(WARDS.format(schema=schema))
+        client.autocommit = False
+        client.execute("SET app.ward = 'a'")
+        assert client.execute(rows).fetchall() == [("a",)]
+        with pytest.raises(psycopg.errors.FeatureNotSupported, match=r"SET LOCAL.*_session"):
+            client.commit()
+
+        client.execute("SET LOCAL app.ward = 'a'")
+        assert client.execute(rows).fetchall() == [("a",)]
+        client.commit()
 
 
 def test_application_is_named_and_the_log_spared(cluster, open_session, leader):
@@ -121,8 +142,8 @@ def test_application_is_named_and_the_log_spared(cluster, open_session, leader):
             client.pgconn.exec_(b"SET geqo_effort = 6")
         client.pgconn.prepare(b"", b"SELECT 1")
         assert b"_session" in client.pgconn.exec_prepared(b"", []).error_message
-        client.execute(f"DO $$ BEGIN RAISE LOG '{end}'; END $$")
-    logs.wait(cluster.topology, [leader], start, end)
+        client.execute(f"CREATE TEMP TABLE end_{end} () ON COMMIT DROP")
+    trail.until(cluster, start, f"CREATE TEMP TABLE end_{end} () ON COMMIT DROP")
     s = cluster.settings
     [row] = (
         row for row in pooling.session_needs(cluster) if row["application"] == "citadelle-tests"
@@ -142,7 +163,7 @@ def test_refusal_comes_before_a_foreign_commit(cluster, schema, leader):
     if s.pooling == "strict":
         pytest.skip("POOLING=strict : l'application n'entre pas en direct")
     superuser = partial(postgres.run_sql, cluster.topology, leader, database=s.app_database)
-    entry = dataclasses.replace(pools.entries(cluster.topology)[0], refuses_state=True)
+    entry = pools.entries(cluster.topology)[0]
     superuser(FOREIGN.format(schema=schema, role=s.app_user))
     with contextlib.closing(Client(connect.parameters(cluster, "rw"))) as client:
         assert not client.query(entry.connect_query).error

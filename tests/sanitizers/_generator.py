@@ -60,7 +60,6 @@ SETTINGS = {
     b"work_mem": (b"7MB",),
     b"app.tenant": (b"1",),
     b"citadelle.session_entry": (b"app_session",),
-    b"citadelle.refuse_session_state": (b"on", b"off"),
     b"citadelle.transaction_pool": (b"off", b"on"),
     b"citadelle.d0": (b"0" * ENTRY_BYTES,),
 }
@@ -224,8 +223,7 @@ class Generator:
             return self.join_within_message()
         if self.chance(0.25):
             return [query(JOIN_SESSIONS), *self.pooler_settings()]
-        policy = b"SET citadelle.refuse_session_state = %s; " % self.random.choice((b"on", b"off"))
-        return [query(policy + JOIN_TRANSACTIONS)]
+        return [query(JOIN_TRANSACTIONS)]
 
     def join_within_message(self):
         """Join a pool as any direct client may: in a transaction, a Parse, a Bind or an Execute."""

@@ -160,10 +160,14 @@ def test_emptying_is_traced(acts: tuple[Event, ...]) -> None:
 
 
 def test_flood_costs_no_trail(copy: Cluster) -> None:
-    """A role that floods the log can neither fill the disk nor push audit events out."""
+    """A flood of slow queries can neither fill the disk nor push audit events out."""
     since, act = datetime.now(UTC), "CREATE TEMPORARY TABLE before_the_flood ()"
-    flood = f"BEGIN FOR n IN 1..{FLOOD_MB} LOOP RAISE LOG '%', repeat('x', 1048576); END LOOP; END"
-    _run(copy, [act, f"DO $$ {flood} $$"])
+    leader, role = Patroni(copy).leader(), f'ALTER ROLE "{copy.settings.app_user}"'
+    postgres.run_sql(copy.topology, leader, f"{role} SET log_min_duration_statement = 0;")
+    try:
+        _run(copy, [act, *[f"SHOW work_mem /* {'x' * 2**20} */"] * FLOOD_MB])
+    finally:
+        postgres.run_sql(copy.topology, leader, f"{role} RESET log_min_duration_statement;")
     argv = ("du", "--summarize", "--block-size=1M", "/var/log/citadelle")
 
     def missing() -> str | None:

@@ -29,8 +29,6 @@ databases:
     connection_limit: 100
     # Mode des entrées NOM et NOM_ro de PgBouncer : « transaction » ou « session ». NOM_session est toujours en session.
     pool_mode: transaction
-    # En mode transaction, un état de session : « refus » ou « avertissement » ; sinon PGBOUNCER_SESSION_STATE (.env).
-    session_state: refus
     # En mode session, un client peut reprendre le processus d'un autre : pour un logiciel qui se connecte à chaque requête.
     reuse_sessions: non
     # Connexions réservées à cette base sur chaque PgBouncer ; sinon, elles suivent la demande.

@@ -22,7 +22,7 @@ from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.lab.verify import own_cluster
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, migration
 from citadelle.model.parsing import passwords
 from citadelle.model.topology import Topology
 from tests.probes.containers import Containers
@@ -34,7 +34,8 @@ LEFT_TO_A_SANDBOX = pytest.StashKey[int]()
 def _secrets() -> dict[str, str]:
     """Map each secret of the cluster to its variable's name, or return {} without a ``.env``."""
     try:
-        found = env_file.load(current_home().env_file).secrets()
+        values = migration.read(current_home()).values
+        found = env_file.parse(env_file.with_defaults(values)).secrets()
     except CitadelleError:
         return {}
     return {

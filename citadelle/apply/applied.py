@@ -33,7 +33,7 @@ from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import compose, containers, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file, keyring
+from citadelle.model.env import env_file, keyring, migration
 from citadelle.model.parsing import backup_keys
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS, MAJOR
@@ -90,7 +90,7 @@ class Record:
 def inputs(cluster: Cluster) -> dict[str, str]:
     """Return, by name, every input that this workstation applies to the cluster."""
     settings, inventory = cluster.settings, cluster.topology.inventory
-    typed = env_file.with_defaults(env_file.read(cluster.home.env_file).values)
+    typed = env_file.with_defaults(migration.read(cluster.home).values)
     found = {}
     for name in FIELDS.keys() - LOCAL:
         value = getattr(settings, name.lower())

@@ -69,7 +69,6 @@ def _database_digest(one: Database) -> str:
 def _database_keys(one: Database) -> dict[str, str]:
     """Return the keys that a database sets and that its digest omits."""
     keys = {
-        "session_state": one.session_state,
         # `access: closed` is a limit of 0.
         "connection_limit": str(one.connection_limit) if one.connection_limit >= 0 else "",
         "reuse_sessions": "oui" if one.reuse_sessions else "",

@@ -96,6 +96,16 @@ class Home:
         return self.build / "anciennes-regles.json"
 
     @property
+    def former_formats(self) -> Path:
+        """The directory of the files that each conversion replaced; they hold secrets."""
+        return self.build / "anciens-formats"
+
+    @property
+    def conversion(self) -> Path:
+        """The changes of the last conversion, until `up` applies them; it holds no secret."""
+        return self.build / "conversion.json"
+
+    @property
     def lock(self) -> Path:
         """The file locked by any command that changes or applies the declarations."""
         return self.build / "commande.lock"

@@ -34,19 +34,15 @@ def certs(_c: Context, detail: bool = False) -> None:
     from citadelle import pki
     from citadelle.deploy import operator_files
     from citadelle.model import env
-    from citadelle.model.env import env_file
     from citadelle.model.validation import inventory_rules
     from citadelle.observe import show
 
     with handle_errors(), cluster_lock("certs"):
         if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard.")
-        if env_file.outdated(home().env_file)[1]:
-            current_cluster()  # validate first, while the earlier release can still read the file
         if env.create_inventory(home()):
             console.print("machines.yml créé : tout sur cette machine.")
-        if env.needs_migration(home()):
-            complete_env()
+        complete_env()
         cluster = current_cluster()
         warn(*inventory_rules.warnings(cluster.topology))
         issued = pki.ensure(cluster)

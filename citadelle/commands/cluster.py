@@ -41,8 +41,8 @@ if TYPE_CHECKING:
 def env_(_c: Context) -> None:
     """Créer .env et machines.yml, ou les mettre à jour.
 
-    À un .env existant s'ajoutent à la fin les variables d'une version plus récente, secrets tirés
-    au hasard ; celles qui n'existent plus en sortent, et machines.yml reprend ce qu'elles disaient.
+    Le dossier d'une version antérieure est converti. À un .env existant s'ajoutent à la fin les
+    variables qui lui manquent, secrets tirés au hasard.
     """
     from citadelle.model import env
 
@@ -52,7 +52,7 @@ def env_(_c: Context) -> None:
         if create_env():
             console.print(".env créé (mode 0600), secrets tirés au hasard. Relisez-le.")
         elif not complete_env():
-            console.print(".env existe : inchangé.")
+            console.print(".env est à jour.")
         current_cluster()
 
 

@@ -20,12 +20,13 @@ from citadelle.commands.shared import (
     YES,
     available_cluster,
     cluster_lock,
-    complete_env,
     confirm_on_terminal,
     confirm_outage,
+    conversion_report,
     current_cluster,
     handle_errors,
     messages_to_stderr,
+    remark_conversion,
     settle_records,
     write_json,
 )
@@ -63,6 +64,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
     """Dire ce que ferait « invoke up », et ce qui a été changé à la main."""
     from citadelle.apply import executor
     from citadelle.apply.plan import planner
+    from citadelle.model.env import migration
     from citadelle.observe import absence, drift
     from citadelle.pki.site import activation
 
@@ -71,6 +73,9 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         if history:
             _history(cluster, as_json=json)
             return
+        conversion = migration.pending(cluster.home)
+        if conversion and not json:
+            console.print(plain(conversion_report()), soft_wrap=True)
         with ThreadPoolExecutor(1) as pool:
             runtime = pool.submit(drift.of_running, cluster)
             found = executor.prepare(cluster)
@@ -79,6 +84,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         if json:
             outage = any(action.outage for action in actions)
             content = {"actions": [a.as_json() for a in actions], "outage": outage, "lost": lost}
+            content["conversion"] = [vars(note) for note in conversion]
             write_json(content | {"drift": [one.as_json() for one in changed]})
             return
         later = [*activation.unfinished(cluster.home), *absence.notes(cluster.topology)]
@@ -86,7 +92,7 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
         for line in (*lost, *later, *found.warnings):
             warn(line)
         drift.show(changed)
-        if actions:
+        if actions or conversion:
             planner.show(actions)
             console.print("« invoke up » applique ce plan.")
         elif not (lost or later or [*drift.warnings(changed)]):
@@ -187,12 +193,14 @@ def up(
     from citadelle.backup import vault
     from citadelle.deploy import operator_files
     from citadelle.model.drift import Repair
+    from citadelle.model.env import migration
     from citadelle.model.validation import inventory_rules
     from citadelle.observe import drift, operations, status
 
     approve = _approver(yes=yes)
     with handle_errors(), cluster_lock("up"):
         cluster = _without(available_cluster(), without)
+        remark_conversion()
         settle_records(cluster)
         if revert_drift:
             confirm_on_terminal("Tout ce qui a été changé à la main sera annulé.", yes=yes)
@@ -212,8 +220,7 @@ def up(
                     executor.run(work, approve=approve)
                     revert.run(cluster, work.steps)
             seen = executor.run(work, approve=approve)
-        # A refused `up` leaves .env as the earlier release can read it.
-        complete_env()
+        migration.mark_applied(cluster.home)
         operator_files.write_pg_service(cluster)
         warn(*work.notes)
         seen = seen or status.observe(cluster)

@@ -22,6 +22,7 @@ from invoke.exceptions import Exit
 from citadelle.base import call_log, log_file, program, terminal
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
+from citadelle.base.needs import DECLARATIONS
 from citadelle.base.progress import console, plain, printable, warn
 from citadelle.base.signals import terminated_as_interrupted
 from citadelle.base.workspace import INSTALLED, home
@@ -110,7 +111,55 @@ def cluster_lock(command: str, *databases: str, when: bool = True) -> Iterator[N
             from citadelle.apply import applied
 
             applied.refuse_older_tool(home())
+        # A vault's files are compared, byte for byte, with those that the folder already has.
+        if DECLARATIONS in needs.resources and task != "vault.import":
+            convert_folder(urgent=needs.urgent)
         yield
+
+
+def convert_folder(*, urgent: bool = False) -> bool:
+    """Convert a folder of an earlier format, and print the changes; return whether it did.
+
+    An invalid folder stays as it is, for the command to report or repair. An ``urgent`` command
+    does without a conversion that cannot be written, as on a full disk.
+    """
+    from citadelle.model.cluster import Cluster
+    from citadelle.model.env import env_file, migration
+
+    try:
+        if not migration.is_needed(home()):
+            return False
+        Cluster.load(home())
+    except env_file.NewerFormatError:
+        raise
+    except CitadelleError:
+        return False
+    try:
+        former = migration.write(home())
+    except OSError as error:
+        if not urgent:
+            raise
+        reason = OS_ERRORS.get(error.errno or 0, error.strerror)
+        _remark(f"Le dossier n'a pas pu être converti ({reason}) : « invoke env » le fera.")
+        return False
+    _remark(f"Dossier converti ; ses anciens fichiers sont dans {former}.")
+    remark_conversion()
+    return True
+
+
+def conversion_report() -> str:
+    """Return, in French, the changes of a conversion that `up` has yet to apply, if any."""
+    from citadelle.model.env import env_file, migration
+
+    if notes := migration.pending(home()):
+        return f"Passage du dossier au format {env_file.FORMAT} :\n{migration.describe(notes)}"
+    return ""
+
+
+def remark_conversion() -> None:
+    """Print `conversion_report`, unless this command line has already printed it."""
+    if report := conversion_report():
+        _remark(report)
 
 
 @contextlib.contextmanager
@@ -194,15 +243,13 @@ def parse_moment(cluster: Cluster, option: str, text: str) -> datetime:
 
 
 def complete_env() -> bool:
-    """Update ``.env`` and print the changes; return whether there were any."""
+    """Append to ``.env`` what it lacks, and convert the folder; return whether it changed."""
     from citadelle.model import env
 
-    added, gone = env.migrate(home())
-    if added:
+    if added := env.complete(home()):
         console.print(f".env : ajouté à la fin, à relire : {', '.join(added)}.")
-    if gone:
-        console.print(f".env : retiré, n'existe plus : {', '.join(gone)}.")
-    return bool(added or gone)
+    converted = convert_folder()
+    return bool(added) or converted
 
 
 def require_one_machine(cluster: Cluster, why: str) -> Cluster:

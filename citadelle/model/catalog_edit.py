@@ -18,7 +18,7 @@ from citadelle.model import env
 from citadelle.model.catalog import FILE, Catalog, Database, Profile, Role, catalog_file
 from citadelle.model.catalog.secret_settings import FOLDER, KEY, SecretSetting
 from citadelle.model.cluster import Cluster, validated_topology
-from citadelle.model.env import private_files
+from citadelle.model.env import migration, private_files
 
 Entries = Mapping[str, Mapping[str, object]]
 
@@ -39,9 +39,7 @@ def added(cluster: Cluster, name: str, keys: Mapping[str, object]) -> tuple[str,
     Raises:
         CitadelleError: when the file would not be valid any more.
     """
-    content = _inserted(
-        catalog_file.text(cluster.home.databases) or HEAD, "databases", {name: keys}
-    )
+    content = _inserted(migration.databases_text(cluster.home) or HEAD, "databases", {name: keys})
     return content, _with_catalog(cluster, _parse(content, [keys], cluster))
 
 
@@ -54,7 +52,7 @@ def extend(cluster: Cluster, databases: Entries, roles: Entries) -> Cluster:
 
 def extended(cluster: Cluster, databases: Entries, roles: Entries) -> tuple[str, Cluster]:
     """Do as :func:`added` for those of the databases and roles that the file lacks."""
-    content = catalog_file.text(cluster.home.databases) or HEAD
+    content = migration.databases_text(cluster.home) or HEAD
     given: list[Mapping[str, object]] = []
     for title, entries in (("databases", databases), ("roles", roles)):
         known = {one.name for one in getattr(cluster.settings.declared, title)}
@@ -135,7 +133,7 @@ def _dumped(found: object) -> str:
 def remove(cluster: Cluster, name: str) -> Cluster:
     """Remove a database from the file and from EXTRA_DATABASES; see :func:`removed`."""
     content, found = removed(cluster, name)
-    if content != catalog_file.text(cluster.home.databases):
+    if content != migration.databases_text(cluster.home):
         _write(cluster, content, found)
     if name in cluster.settings.extra_databases:
         env.change(cluster.home, {"EXTRA_DATABASES": ",".join(found.settings.extra_databases)})
@@ -151,7 +149,7 @@ def removed(cluster: Cluster, name: str) -> tuple[str, Cluster]:
     Raises:
         CitadelleError: while a role has another profile on it, or a foreign server names it.
     """
-    content = catalog_file.text(cluster.home.databases)
+    content = migration.databases_text(cluster.home)
     lines = content.splitlines(keepends=True)
     before = _parse(content, cluster=cluster)
     top = catalog_file.tree(content)
@@ -197,7 +195,7 @@ def remove_role(cluster: Cluster, name: str) -> Cluster:
 
 def without_role(cluster: Cluster, name: str) -> tuple[str, Cluster]:
     """Return the file's text and the cluster without a role; nothing is written."""
-    content = catalog_file.text(cluster.home.databases)
+    content = migration.databases_text(cluster.home)
     lines = content.splitlines(keepends=True)
     before = _parse(content, cluster=cluster)
     section = _child(catalog_file.tree(content), "roles")[1]
@@ -251,6 +249,8 @@ def _with_catalog(cluster: Cluster, declared: Catalog) -> Cluster:
 
 def _write(cluster: Cluster, content: str, future: Cluster) -> None:
     """Write the file after the secret settings that it names; those it names no more then go."""
+    if migration.is_needed(cluster.home):  # a load takes the declarations only for this step
+        migration.write(cluster.home)
     path, folder = cluster.home.databases, cluster.home.secret_settings
     before, after = (
         {one.file: one.value for one in state.settings.declared.secrets}

@@ -7,9 +7,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from citadelle.base.workspace import Home
-from citadelle.model import env
 from citadelle.model.catalog import catalog_file
-from citadelle.model.env import env_file, keyring, private_files, repository
+from citadelle.model.env import env_file, keyring, migration, private_files, repository
 from citadelle.model.parsing import text_files
 from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
@@ -48,10 +47,11 @@ class Cluster:
         """Return the cluster of a home, as its files describe it now."""
         if keyring.exists(home):
             repository.refuse_conflicts(home)
-        settings = env_file.load(home.env_file)
-        declared = catalog_file.load(home.databases, partial(private_files.read_setting, home))
+        folder = migration.read(home)
+        settings = env_file.parse(env_file.with_defaults(folder.values), folder.numbers)
+        declared = catalog_file.parse(folder.databases, partial(private_files.read_setting, home))
         settings = dataclasses.replace(settings, declared=declared)
-        return cls(validated_topology(settings, env.load_inventory(home)), home)
+        return cls(validated_topology(settings, folder.inventory()), home)
 
     @property
     def settings(self) -> Settings:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from citadelle.base.errors import CitadelleError
+from citadelle.model.env import env_file
 from tests.unit import factory
 
 # This secret has a valid length and valid characters, but is easy to guess.
@@ -18,7 +19,8 @@ def write_env(path: Path, **overrides: str) -> Path:
     (path / "machines.yml").write_text(factory.machines())
     file = path / ".env"
     file.touch(mode=0o600)
-    file.write_text("".join(f"{k}={v}\n" for k, v in factory.env(**overrides).items()))
+    values = factory.env(**overrides) | {env_file.FORMAT_VARIABLE: env_file.FORMAT}
+    file.write_text("".join(f"{name}={value}\n" for name, value in values.items()))
     return file
 
 

@@ -151,13 +151,13 @@ def _logs(cluster: Cluster) -> Finding:
 
 
 def generated_files(cluster: Cluster, *roots: Path) -> Iterator[Path]:
-    """Yield the files under these directories, except this cluster's own ``.env`` and keys."""
-    own = cluster.home.pki.resolve()
+    """Yield the files under these directories, except the cluster's keys and ``.env`` files."""
+    own = (cluster.home.pki.resolve(), cluster.home.former_formats.resolve())
     seen = set()
     for root in roots:
         for path in sorted(root.rglob("*")):
             real = path.resolve()
-            if real.is_relative_to(own) or real == cluster.home.env_file.resolve():
+            if any(map(real.is_relative_to, own)) or real == cluster.home.env_file.resolve():
                 continue
             if real.is_file() and real not in seen:
                 seen.add(real)
@@ -173,7 +173,9 @@ def _reports(cluster: Cluster) -> Finding:
             with suppress(FileNotFoundError), path.open("rb") as file:
                 yield os.path.relpath(path, SITE), secret_scan.decompress(file)
 
-    command = "grep -r -a -F -f SECRETS reports build --exclude-dir=pki"
+    command = (
+        "grep -r -a -F -f SECRETS reports build --exclude-dir=pki --exclude-dir=anciens-formats"
+    )
     return _search(cluster, texts(), "fichiers de reports/ et build/", command)
 
 

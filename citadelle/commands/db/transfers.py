@@ -177,7 +177,6 @@ def _clone_keys(one: Database, name: str) -> dict[str, object]:
         "extensions": {e.name: e.schema or None for e in one.extensions if e.name != "pg_cron"},
         "settings": secret_settings.protected("base", name, dict(one.settings)),
         "pool_mode": one.pool_mode if one.pool_mode == "session" else "",
-        "session_state": one.session_state,
         "servers": {
             v.name: {"database": v.database, "address": v.address, "port": v.port}
             for v in one.servers

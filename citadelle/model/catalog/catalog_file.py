@@ -17,7 +17,6 @@ from citadelle.model.catalog import secret_settings
 from citadelle.model.catalog.declarations import (
     FILE,
     READ_ONLY,
-    SESSION_STATES,
     Archives,
     Catalog,
     Database,
@@ -97,11 +96,6 @@ LIBC = ("lc_collate", "lc_ctype")
 AUDITED = {"trace_reads": "SELECT", "trace_writes": "INSERT, UPDATE, DELETE"}
 
 
-def load(file: Path, read_secret: ReadSecret = str) -> Catalog:
-    """Read and validate the optional file; raise CitadelleError with one problem per line."""
-    return parse(text(file), read_secret)
-
-
 def text(file: Path) -> str:
     """Return the file's text, whatever its encoding; an absent file gives an empty text."""
     try:
@@ -118,7 +112,7 @@ def tree(content: str) -> Node | None:
 
 
 def parse(content: str, read_secret: ReadSecret = str) -> Catalog:
-    """Return what a text declares; raise CitadelleError as :func:`load` does."""
+    """Return what a text declares; raise CitadelleError with one problem per line."""
     reader = _Reader(read_secret)
     top = tree(content)
     readers: yaml_files.Readers = {
@@ -292,9 +286,6 @@ class _Reader(yaml_files.Reader):
                     lambda word: spelling.parse_choice(word, ("transaction", "session"))
                 ),
                 "pool_size": scalar_of(partial(_number, 1, 1000)),
-                "session_state": scalar_of(
-                    lambda word: spelling.parse_choice(word, SESSION_STATES)
-                ),
                 "access": scalar_of(_access),
                 "connection_limit": scalar_of(partial(_number, 0, 5000)),
                 "reuse_sessions": scalar_of(spelling.parse_yes),

@@ -27,9 +27,6 @@ DBA_PREDEFINED_ROLES = (
 )
 STATISTICS_DATABASE = "postgres"
 
-# A transaction pool either refuses or warns of session state whose loss would change results.
-SESSION_STATES = ("refus", "avertissement")
-
 # `access: read-only` gives a database this setting.
 READ_ONLY = "default_transaction_read_only"
 
@@ -117,8 +114,6 @@ class Database:
     settings: Pairs = ()
     pool_mode: str = "transaction"
     pool_size: int = 0
-    # Empty means PGBOUNCER_SESSION_STATE.
-    session_state: str = ""
     # -1 means no limit; 0 closes the database to every role but the superuser.
     connection_limit: int = -1
     # Whether a session client may get a backend that another client has used.

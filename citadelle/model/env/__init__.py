@@ -1,19 +1,15 @@
-"""Create ``.env`` and ``machines.yml`` from their examples, edit ``.env``, migrate an old one."""
+"""Create ``.env`` and ``machines.yml`` from their examples, edit ``.env``, convert a folder."""
 
 from citadelle.model.env.editing import (
-    ADDED,
     EXAMPLE,
-    MACHINES,
     change,
+    complete,
     create,
     create_inventory,
     defaults,
-    load_inventory,
-    migrate,
-    needs_migration,
     store,
 )
-from citadelle.model.env.generation import ALPHABET, fill_example, generate_secret
+from citadelle.model.env.generation import ADDED, ALPHABET, MACHINES, fill_example, generate_secret
 
 __all__ = [
     "ADDED",
@@ -21,13 +17,11 @@ __all__ = [
     "EXAMPLE",
     "MACHINES",
     "change",
+    "complete",
     "create",
     "create_inventory",
     "defaults",
     "fill_example",
     "generate_secret",
-    "load_inventory",
-    "migrate",
-    "needs_migration",
     "store",
 ]

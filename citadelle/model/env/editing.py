@@ -1,9 +1,8 @@
-"""Create, edit and migrate ``.env`` and ``machines.yml``."""
+"""Create and edit ``.env`` and ``machines.yml``."""
 
 from __future__ import annotations
 
 import os
-import re
 import stat
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -11,19 +10,13 @@ from pathlib import Path
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT, Home
-from citadelle.model.env import encrypted_values, env_file, keyring, migration
+from citadelle.base.workspace import Home
+from citadelle.model.env import encrypted_values, env_file, generation, keyring, migration
 from citadelle.model.env.generation import fill_example
 from citadelle.model.env.keyring import Form, Keyring
-from citadelle.model.topology import inventory
+from citadelle.model.settings import FIELDS
 
 EXAMPLE, defaults = env_file.EXAMPLE, env_file.defaults
-MACHINES = ROOT / "machines.example.yml"
-# This matches a comment block, section headings excepted, and the variables below it.
-PARAGRAPH = re.compile(r"((?:^# (?!---).*\n)*)((?:^(?:export +)?[A-Z0-9_]+ *=.*\n)+)", re.MULTILINE)
-NAME = re.compile(r"(?:export +)?([A-Z0-9_]+)")
-# This heading precedes the variables appended to an older file, whose own lines are kept.
-ADDED = "\n# --- Ajouté par « invoke env » : absent jusque-là, valeurs de .env.example\n"
 
 
 def create(home: Home, overrides: Mapping[str, str] | None = None) -> bool:
@@ -44,66 +37,35 @@ def create(home: Home, overrides: Mapping[str, str] | None = None) -> bool:
 def create_inventory(home: Home, changes: Mapping[str, object] | None = None) -> bool:
     """Write ``machines.yml`` unless it exists; return whether it was written.
 
-    ``changes`` override the example's values; by default, they come from an older ``.env``.
+    ``changes`` override the example's values; by default, an earlier format gives its own.
 
     Raises:
         CitadelleError: when it cannot be written, or ``.env`` cannot be read.
     """
     if home.machines.exists():
         return False
-    if changes is None and home.env_file.exists():
-        changes = migration.inventory_changes(env_file.outdated(home.env_file)[1])
-    _write(home.machines, _machines(changes or {}), 0o644)
+    text = generation.machines(changes or {})
+    if changes is None and migration.is_needed(home):
+        text = migration.read(home).machines or text
+    _write(home.machines, text, 0o644)
     return True
 
 
-def load_inventory(home: Home) -> inventory.Inventory:
-    """Read ``machines.yml``; if it is absent, derive the inventory from a format 1 ``.env``."""
-    if not home.machines.exists() and (retired := env_file.outdated(home.env_file)[1]):
-        return inventory.parse(_machines(migration.inventory_changes(retired)))
-    return inventory.load(home.machines)
+def complete(home: Home) -> list[str]:
+    """Append the missing variables to ``.env``, and return their names.
 
-
-def _machines(changes: Mapping[str, object]) -> str:
-    return inventory.fill_example(MACHINES.read_text(encoding="utf-8"), changes)
-
-
-def needs_migration(home: Home) -> bool:
-    """Tell whether ``.env`` has retired variables, or lacks one that has no default."""
-    values = env_file.read(home.env_file).values
-    missing = {*env_file.NO_DEFAULT} - values.keys() - migration.derived_secrets(values).keys()
-    return bool(missing or migration.retired(values))
-
-
-def migrate(home: Home) -> tuple[list[str], list[str]]:
-    """Bring an existing ``.env`` up to date; return the variables added and those removed.
-
-    Missing variables take their value from the example. Retired ones are removed with their
-    comments, once ``machines.yml`` holds their values. All other lines are kept, as are the file's
-    mode and owner.
+    A secret is drawn at random, unless a cluster may use it. The file keeps its mode and owner.
 
     Raises:
         CitadelleError: when the file cannot be read or written; it is then unchanged.
     """
-    missing, retired = env_file.outdated(home.env_file)
-    if not missing and not retired:
-        return [], []
-    lines = env_file.read(home.env_file)
-    values = lines.values
-    derived = migration.derived_secrets(env_file.clear_values(home, lines))
-    env_file.refuse_lost(home.env_file, {*missing} - derived.keys())
-    ring = keyring.load(home)
-    derived = {name: _stored(ring, name, value, None) for name, value in derived.items()}
-    create_inventory(home)
-    text = env_file.text(home.env_file)
-    renewed = migration.outdated_defaults(values) if retired else []
-    missing += renewed
-    text = _without(text if text.endswith("\n") else text + "\n", [*retired, *renewed])
+    present = migration.read(home).values
+    missing = {name: defaults()[name] for name in FIELDS if name not in present}
+    for name in missing.keys() & env_file.SECRETS:
+        missing[name] = generation.generate_secret()
     if missing:
-        example = _excerpt(EXAMPLE.read_text(encoding="utf-8"), missing)
-        text += ADDED + fill_example(example, env_file.with_defaults(values) | derived)
-    _rewrite(home, text)
-    return missing, list(retired)
+        _rewrite(home, generation.appended(env_file.text(home.env_file), missing))
+    return list(missing)
 
 
 def change(home: Home, values: Mapping[str, str]) -> None:
@@ -113,9 +75,8 @@ def change(home: Home, values: Mapping[str, str]) -> None:
         CitadelleError: when the file would not be valid any more; nothing was changed then.
     """
     lines = env_file.read(home.env_file)
-    found = env_file.clear_values(home, lines)
     text = _with_values(env_file.text(home.env_file), lines.values, values)
-    env_file.parse(env_file.with_defaults({**migration.derived_secrets(found), **found, **values}))
+    env_file.parse(env_file.with_defaults({**migration.read(home).values, **values}))
     if ring := keyring.load(home):
         store(home, ring, values)
     else:
@@ -158,7 +119,7 @@ def _with_values(
 ) -> str:
     text = env_file.replace_values(text, values, comments=comments)
     if absent := {name: value for name, value in values.items() if name not in present}:
-        text += "\n" + fill_example(_excerpt(EXAMPLE.read_text(encoding="utf-8"), absent), absent)
+        text += "\n" + fill_example(generation.excerpt(absent), absent)
     return text
 
 
@@ -174,29 +135,3 @@ def _write(path: Path, text: str, mode: int) -> None:
         files.replace(path, text.encode(), mode)
     except OSError as error:
         raise CitadelleError(f"{path} : écriture impossible ({error.strerror}).") from None
-
-
-def _without(text: str, names: Collection[str]) -> str:
-    """Remove these variables from the text, and any comment block left without a variable."""
-
-    def kept(found: re.Match[str]) -> str:
-        lines = found[2].splitlines(keepends=True)
-        left = [line for line in lines if _name(line) not in names]
-        return found[1] + "".join(left) if left else ""
-
-    return PARAGRAPH.sub(kept, text)
-
-
-def _name(line: str) -> str:
-    found = NAME.match(line)
-    return found[1] if found else ""
-
-
-def _excerpt(example: str, names: Collection[str]) -> str:
-    """Return the lines of these variables, each group below its comments."""
-    kept: list[str] = []
-    for comments, variables in PARAGRAPH.findall(example):
-        lines = variables.splitlines(keepends=True)
-        if wanted := [line for line in lines if line.partition("=")[0] in names]:
-            kept += [comments, *wanted]
-    return "".join(kept)

@@ -25,6 +25,7 @@ from citadelle.model.env import (
     env_file,
     identity,
     keyring,
+    migration,
     private_files,
     repository,
 )
@@ -103,9 +104,9 @@ def encrypt(home: Home, recipients: Sequence[Recipient]) -> dict[str, Form]:
 def _encrypt_first(home: Home, recipients: tuple[Recipient, ...]) -> dict[str, Form]:
     if not recipients:
         raise CitadelleError("--recipient : donnez la clé publique de chaque exploitant.")
+    if migration.is_needed(home):
+        migration.write(home)
     env_file.load(home.env_file)
-    if env.needs_migration(home):
-        raise CitadelleError(".env vient d'une version antérieure : lancez d'abord « invoke env ».")
     ring = Keyring(recipients, (), Pending.ENCRYPT).with_new_key()
     own = identity.current()
     if ring.holder(own) is None:
@@ -135,6 +136,7 @@ def _convert(home: Home, ring: Keyring, found: Secrets) -> dict[str, Form]:
     env.store(home, ring, {name: value for name, (value, _) in found.values.items()})
     for path, (content, _) in found.files.items():
         private_files.write_encrypted(ring, path, content)
+    migration.recode_former(home, ring, encrypted=True)
     # A killed command may have left a secret in clear in its temporary file.
     folders = (*home.pki.glob("*"), *private_files.free_form(home), home.signing_key.parent)
     partial = [path for folder in folders for path in folder.glob("*.partial")]
@@ -165,6 +167,7 @@ def decrypt(home: Home) -> int:
     for path, (content, _) in found.files.items():
         files.replace_verified(path, content, content.__eq__)
     env.store(home, None, {name: value for name, (value, _) in found.values.items()})
+    migration.recode_former(home, ring, encrypted=False)
     keyring.delete(home)
     return len(found.forms(home))
 
@@ -250,7 +253,7 @@ def clear_settings(home: Home) -> Iterator[str]:
     """Yield, in French, each setting that databases.yml has in clear and that may hold a key."""
     catalog = None
     with ignoring(CitadelleError):  # the commands that use the file report its errors
-        catalog = catalog_file.load(home.databases)
+        catalog = catalog_file.parse(migration.databases_text(home))
     if catalog is None:
         yield (
             f"Les clés en clair n'ont pas pu être cherchées dans {FILE}, qui est illisible ou "

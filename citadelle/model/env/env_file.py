@@ -8,11 +8,9 @@ from __future__ import annotations
 import difflib
 import io
 import re
-import secrets
 import shlex
 import stat
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -21,7 +19,7 @@ from dotenv.parser import Binding, parse_stream
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import INSTALLED, ROOT, Home
-from citadelle.model.env import encrypted_values, keyring, migration, repository
+from citadelle.model.env import encrypted_values, keyring, repository
 from citadelle.model.env.keyring import Form, Keyring
 from citadelle.model.parsing import passwords, spelling, text_files
 from citadelle.model.parsing.network_variables import UrlError
@@ -35,6 +33,12 @@ EXAMPLE = ROOT / ".env.example"
 SECRETS = tuple(name for name in FIELDS if KINDS[name] == "secret")
 # CLUSTER_NAME has no default, because `up` would then start a second, empty cluster.
 NO_DEFAULT = ("CLUSTER_NAME", *SECRETS)
+# These secrets are in use once the backup plane has its CA; the others, once the server plane has.
+BACKUP_PLANE_SECRETS = ("BACKUP_KEY", "WATCH_PASSWORD")
+# The format of the site's folder, and the line of .env that gives it. Earlier formats lack it.
+FORMAT = 10
+FORMAT_VARIABLE = "SITE_FORMAT"
+LAST_UNNUMBERED_FORMAT = 9
 
 # With its comments and its encrypted secrets, the file takes about 30 KiB.
 LARGEST_BYTES = 256 * text_files.KIB
@@ -51,22 +55,19 @@ START = re.compile(r"\A\s*(?:export\s+)?")
 SWALLOWED = re.compile(rf"\n[^\S\n]*(export +)?({'|'.join(FIELDS)}) *=")
 
 
-def load(env_file: Path) -> Settings:
-    """Read and validate the ``.env`` of any release, without changing it.
+class NewerFormatError(CitadelleError):
+    """A later Citadelle has converted the folder."""
 
-    A missing variable takes its default.
+
+def load(env_file: Path) -> Settings:
+    """Read and validate a ``.env`` of the current format; a missing variable takes its default.
 
     Raises:
         CitadelleError: with one line per problem, or when other accounts may read the file.
     """
     found = read(env_file)
     values = clear_values(Home(env_file.parent), found)
-    values |= migration.derived_secrets(values)
     refuse_lost(env_file, FIELDS.keys() - values.keys())
-    if migration.retired(values):
-        # These placeholders are never delivered: that needs a CA, which `invoke certs` only issues
-        # once .env has real secrets.
-        values = {name: secrets.token_urlsafe() for name in migration.LATER_SECRETS} | values
     return parse(with_defaults(values), found.numbers)
 
 
@@ -113,16 +114,16 @@ def decrypt(home: Home, ring: Keyring | None, found: Lines) -> dict[str, tuple[s
     """Return each variable's value and stored form; raise CitadelleError if one is unreadable."""
     values, problems = {}, []
     for name, stored in found.values.items():
-        where = f"ligne {found.numbers[name]} : {name}"
+        place = f"ligne {found.numbers[name]} : {name}"
         if ring is None and encrypted_values.is_encrypted(stored):
-            raise keyring.missing(home, f".env : {where}")
+            raise keyring.missing(home, f".env : {place}")
         try:
             values[name] = (
                 encrypted_values.decrypt(ring, name, stored) if ring else (stored, Form.CLEAR)
             )
         except ValueError as problem:
             problems.append(
-                f"{where} : {problem} ; rien n'est régénéré. Reprenez la ligne de git (« git log "
+                f"{place} : {problem} ; rien n'est régénéré. Reprenez la ligne de git (« git log "
                 f"-p .env ») ou du coffre, ou redonnez sa valeur à « invoke secrets.set {name} »."
             )
     _refuse(problems)
@@ -131,7 +132,7 @@ def decrypt(home: Home, ring: Keyring | None, found: Lines) -> dict[str, tuple[s
 
 def defaults() -> dict[str, str]:
     """Return the values of ``.env.example``; a secret's is empty."""
-    return dict(_example().values)
+    return {name: value for name, value in _example().values.items() if name in FIELDS}
 
 
 @cache  # each load of a cluster reads it
@@ -140,26 +141,24 @@ def _example() -> Lines:
 
 
 def with_defaults(values: Mapping[str, str]) -> dict[str, str]:
-    """Translate the variables of any release to the current ones, and add missing defaults."""
+    """Return the settings among these variables, and the default of each missing one."""
     known = {name: value for name, value in defaults().items() if name not in NO_DEFAULT}
-    given = migration.translated(values)
-    return known | migration.compatible_defaults(_in_digits(known | given)) | given
+    return known | {name: value for name, value in values.items() if name != FORMAT_VARIABLE}
 
 
-def _in_digits(values: Mapping[str, str]) -> dict[str, str]:
-    """Normalise integer variables to plain digits; an invalid one is refused later."""
-    found = dict(values)
-    for name in values:
-        if KINDS.get(name) == "integer":
-            with suppress(ValueError):
-                found[name] = str(FIELDS[name].metadata["parse"](values[name]))
-    return found
+def in_use(home: Home, variable: str) -> bool:
+    """Tell whether a cluster may already use a variable, that is, whether its CA exists.
+
+    Encrypted secrets always count as in use, since a clone may lack the CA.
+    """
+    plane = "backup" if variable in BACKUP_PLANE_SECRETS else "server"
+    return home.keyring.exists() or (home.pki / plane / "ca.crt").is_file()
 
 
 def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
     """Raise CitadelleError if a missing variable has no default and may already be in use."""
     home = Home(env_file.parent)
-    if lost := [name for name in NO_DEFAULT if name in missing and migration.in_use(home, name)]:
+    if lost := [name for name in NO_DEFAULT if name in missing and in_use(home, name)]:
         replaceable = {*lost} <= {c.secret for c in CREDENTIALS} - IRREPLACEABLE.keys()
         other = ", ou écrivez vous-même une nouvelle valeur" if replaceable else ""
         raise CitadelleError(
@@ -169,22 +168,18 @@ def refuse_lost(env_file: Path, missing: Collection[str]) -> None:
         )
 
 
-def outdated(env_file: Path) -> tuple[list[str], dict[str, str]]:
-    """Return the names that ``.env`` lacks, and the retired variables that it still has.
-
-    Raises:
-        CitadelleError: when the file, or one of its lines, cannot be read.
-    """
-    values = read(env_file).values
-    return [name for name in FIELDS if name not in values], migration.retired(values)
-
-
 def read(env_file: Path) -> Lines:
-    """Return the file's variables as stored; raise CitadelleError for malformed lines."""
+    """Return the file's variables as stored; raise CitadelleError for a line or a later format."""
     content, guessed = _open(env_file)
     if keyring.exists(Home(env_file.parent)):
         repository.refuse_conflict(env_file.name, content.encode())
     found = parse_lines(content, guessed=guessed)
+    if found.format > FORMAT:
+        raise NewerFormatError(
+            f"Ce dossier est au format {found.format} ({FORMAT_VARIABLE}, dans {env_file.name}), "
+            f"et cette version de Citadelle lit jusqu'au format {FORMAT}. Installez la version qui "
+            "l'a converti (« git pull », pip ou bundle : docs/mises-a-jour.md), puis relancez."
+        )
     _refuse(found.problems)
     return found
 
@@ -227,7 +222,7 @@ def _open(env_file: Path) -> tuple[str, bool]:
 
 
 def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> Settings:
-    """Validate variables given as text; raise CitadelleError as :func:`load` does.
+    """Validate variables given as text; raise CitadelleError with one line per problem.
 
     ``lines`` gives each variable's line number, for the messages.
     """
@@ -241,13 +236,13 @@ def parse(values: Mapping[str, str], lines: Mapping[str, int] | None = None) -> 
         try:
             parsed[variable.name] = variable.metadata["parse"](values[name])
         except UrlError as problem:
-            problems.append(f"{name} : {problem}{_other_parts(name)}{_where([name], lines)}")
+            problems.append(f"{name} : {problem}{_other_parts(name)}{where([name], lines)}")
         except ValueError as problem:
-            problems.append(f"{name} : {problem}{_where([name], lines)}")
+            problems.append(f"{name} : {problem}{where([name], lines)}")
     _refuse(problems)
     settings = Settings(**parsed)  # type: ignore[arg-type]  # each parser returns its field's type
     broken = [problem for rule in RULES for problem in rule(settings)]
-    _refuse([problem + _where(re.findall(r"\w+", problem), lines) for problem in broken])
+    _refuse([problem + where(re.findall(r"\w+", problem), lines) for problem in broken])
     return settings
 
 
@@ -266,7 +261,8 @@ def _refuse(problems: Collection[str]) -> None:
     text_files.refuse([f".env : {problem}" for problem in problems])
 
 
-def _where(names: Collection[str], lines: Mapping[str, int]) -> str:
+def where(names: Collection[str], lines: Mapping[str, int]) -> str:
+    """Return the end of a message that gives the lines of these variables."""
     numbers = sorted({lines[name] for name in names if name in lines})
     if not numbers:
         return ""
@@ -279,7 +275,7 @@ def _unknown(values: Mapping[str, str], lines: Mapping[str, int]) -> Iterator[st
         candidates = FIELDS if rank < text_files.SHOWN_PROBLEMS else ()
         close = difflib.get_close_matches(name.upper(), candidates, n=1)
         hint = f" (voulez-vous dire {close[0]} ?)" if close else ""
-        yield f"clé inconnue {name}{hint}{_where([name], lines)}"
+        yield f"clé inconnue {name}{hint}{where([name], lines)}"
 
 
 @dataclass
@@ -289,6 +285,11 @@ class Lines:
     values: dict[str, str] = field(default_factory=dict)
     numbers: dict[str, int] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
+
+    @property
+    def format(self) -> int:
+        """The format of the folder that has this ``.env``."""
+        return int(self.values.get(FORMAT_VARIABLE, LAST_UNNUMBERED_FORMAT))
 
 
 def parse_lines(text: str, *, guessed: bool = False) -> Lines:
@@ -304,6 +305,8 @@ def parse_lines(text: str, *, guessed: bool = False) -> Lines:
             found.problems.append(f"ligne {line} illisible ({_expected(raw)})")
         elif name in found.values:
             found.problems.append(f"ligne {line} : {name} est défini deux fois")
+        elif name == FORMAT_VARIABLE and not re.fullmatch("[0-9]{1,9}", value):
+            found.problems.append(f"ligne {line} : {name} : remettez le nombre qui y était")
         elif ambiguity := _ambiguity(name, value, raw, guessed=guessed):
             found.problems.append(f"ligne {line} : {name} : {ambiguity}")
         else:
@@ -386,6 +389,19 @@ def replace_values(text: str, values: Mapping[str, str], *, comments: bool = Fal
                 same_line = parse_lines(line + comment).values == {name: values[name]}
                 line = line + comment if same_line else f"{line}\n{comment.strip()}"
             raw = f"{''.join(START.findall(raw))}{line}\n"
+        parts.append(raw)
+    return "".join(parts)
+
+
+def remove_values(text: str, names: Collection[str]) -> str:
+    """Return the text without these variables; a comment that ends such a line is kept."""
+    parts = []
+    for name, binding in _bindings(text):
+        raw = binding.original.string
+        if name in names:
+            blank_lines = "\n" * raw.removesuffix(raw.lstrip()).count("\n")
+            comment = _comment(raw, binding.value).strip()
+            raw = f"{blank_lines}{comment}\n" if comment else blank_lines
         parts.append(raw)
     return "".join(parts)
 

@@ -55,8 +55,10 @@ def show(home: Home, name: str) -> bytes:
 def _value(home: Home, name: str) -> str:
     lines = env_file.read(home.env_file)
     if name not in lines.values:
-        env_file.refuse_lost(home.env_file, [name])
-        return env_file.defaults()[name]
+        folder = migration.read(home)
+        if name in folder.drawn:
+            raise CitadelleError(f"{name} n'existe pas encore : lancez « invoke env ».")
+        return folder.values.get(name, env_file.defaults()[name])
     ring = keyring.load(home)
     own_line = Lines({name: lines.values[name]}, lines.numbers)
     values = env_file.decrypt(home, ring, own_line)
@@ -88,7 +90,7 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
                 readable[variable] = old
     if ring is None:
         env_file.clear_values(home, lines)  # the keyring may be missing
-    precious = name in IRREPLACEABLE and migration.in_use(home, name)
+    precious = name in IRREPLACEABLE and env_file.in_use(home, name)
     if precious and readable.get(name, value) not in ("", value) and not force:
         raise CitadelleError(
             f"{name} ne se remplace pas ainsi : {IRREPLACEABLE[name]}. Rien n'a été écrit. Pour "
@@ -96,7 +98,8 @@ def set_value(home: Home, name: str, value: str, *, force: bool = False) -> None
         )
     values = readable | {name: value}
     if values.keys() >= {*lines.values, *env_file.NO_DEFAULT}:
-        env_file.parse(env_file.with_defaults(values), lines.numbers)
+        converted = migration.convert(home, lines, values).values
+        env_file.parse(env_file.with_defaults(converted), lines.numbers)
     env.store(home, ring, {name: value} | _kept_backup_keys(home, readable, name, value, force))
 
 

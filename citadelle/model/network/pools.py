@@ -32,7 +32,6 @@ class PoolEntry:
     session: bool
     size: int
     most: int
-    refuses_state: bool = False
     reuses_sessions: bool = False
 
     @property
@@ -54,7 +53,6 @@ class PoolEntry:
             return f"SET citadelle.session_pool = on {NEXT_CLIENT}"
         return (
             f"SET citadelle.session_entry = {literal(entry(self.database, '_session'))}; "
-            f"SET citadelle.refuse_session_state = {'on' if self.refuses_state else 'off'}; "
             "SET citadelle.transaction_pool = on"
         )
 
@@ -96,11 +94,10 @@ def entries(topology: Topology) -> list[PoolEntry]:
         name, size, reuses = one.name, one.pool_size, one.reuse_sessions
         session = only_sessions or one.pool_mode == "session"
         most = size or (sessions if session else shared)
-        refuses = (one.session_state or s.pgbouncer_session_state) == "refus"
         found += [
-            PoolEntry(entry(name), name, rw, session, size, most, refuses, reuses),
-            PoolEntry(entry(name, "_ro"), name, ro, session, size, most, refuses, reuses),
-            PoolEntry(entry(name, "_session"), name, rw, True, 0, sessions, False, reuses),
+            PoolEntry(entry(name), name, rw, session, size, most, reuses),
+            PoolEntry(entry(name, "_ro"), name, ro, session, size, most, reuses),
+            PoolEntry(entry(name, "_session"), name, rw, True, 0, sessions, reuses),
         ]
     if any(role.list_databases for role in s.catalog.roles):
         # It grows on demand: Tryton opens a second connection while its first is in a transaction.

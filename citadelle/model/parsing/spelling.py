@@ -17,8 +17,6 @@ SYNONYMS = {
     **dict.fromkeys(("o", "yes", "y", "true", "vrai", "on", "1"), "oui"),
     **dict.fromkeys(("n", "no", "false", "faux", "off", "0"), "non"),
     "never": "jamais",
-    **dict.fromkeys(("refuse", "refuser"), "refus"),
-    **dict.fromkeys(("warn", "warning", "avertir"), "avertissement"),
 }
 # This matches C, POSIX or an ICU language tag (BCP 47), then the suffixes of a POSIX locale name,
 # which do not affect the sort order.

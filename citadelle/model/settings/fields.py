@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Interface, IPv4Network
 
-from citadelle.model.catalog import SESSION_STATES, Catalog, Database
+from citadelle.model.catalog import Catalog, Database
 from citadelle.model.parsing import backup_keys, network_variables, variables
 from citadelle.model.parsing.schedule import ScheduledJob
 from citadelle.model.parsing.variables import DAYS, MB, MINUTES, SECONDS, Secret
@@ -127,7 +127,6 @@ class Settings:
     pgbouncer_sessions: int = variables.integer(1, 999)
     pgbouncer_max_clients: int = variables.integer(10, 50000)
     pgbouncer_client_address: str = variables.choice("oui", "non")
-    pgbouncer_session_state: str = variables.choice(*SESSION_STATES)
     transaction_pooling: str = variables.choice("oui", "non")
     pooled_path_between_machines: str = variables.choice("direct", "tunnel")
     proxy_threads: int = variables.integer(1, 32)

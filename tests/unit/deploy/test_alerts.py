@@ -154,9 +154,7 @@ def test_each_mailbox_has_its_own_route_and_message() -> None:
     assert continued == [*mailboxes, "maison"]
 
 
-def test_relay_is_greeted_with_a_full_name_unless_the_site_already_sends_mail() -> None:
-    earlier = factory.env(**RECEIVERS, CLUSTER_NAME="dpi_prod")
-    assert env_file.parse(earlier).mail_hello == "dpi-prod.hopital.invalid"
+def test_relay_is_greeted_with_a_full_name() -> None:
+    values = factory.env(**RECEIVERS, CLUSTER_NAME="dpi_prod")
 
-    del earlier["ALERT_MAIL_HELLO"]
-    assert env_file.with_defaults(earlier)["ALERT_MAIL_HELLO"] == "dpi-prod"
+    assert env_file.parse(values).mail_hello == "dpi-prod.hopital.invalid"

@@ -150,12 +150,9 @@ def test_loopback_means_this_machine_only(bound: str, times: int) -> None:
     assert (f"ip saddr != {front} counter reject" in pooler) is bool(times)
 
 
-@pytest.mark.parametrize(("line", "straight"), [("direct", set(PG)), (None, {"pg1"})])
-def test_older_file_keeps_the_tunnel_between_machines(line, straight):
-    """Its firewall rules do not change, and `doctor` advises; a new file takes the direct path."""
-    values = factory.env()
-    del values[pooled_path.VARIABLE]
-    values = env_file.with_defaults(values | ({pooled_path.VARIABLE: line} if line else {}))
+@pytest.mark.parametrize(("choice", "straight"), [("direct", set(PG)), ("tunnel", {"pg1"})])
+def test_tunnel_serves_only_between_machines(choice, straight):
+    values = factory.env(**{pooled_path.VARIABLE: choice})
     topology = validated_topology(env_file.parse(values), inventory.parse(SEVERAL))
     found = text("haproxy1", "haproxy.cfg", topology)
 
@@ -163,7 +160,7 @@ def test_older_file_keeps_the_tunnel_between_machines(line, straight):
         servers = re.findall(rf"^ +server (\w+) (\S+) .*track {backend}/", found, re.M)
         assert {name for name, target in servers if target.endswith(":5432")} == straight
         assert len(servers) == len(PG)
-    assert bool([*pooling.tunnelled(topology)]) == (not line)
+    assert bool([*pooling.tunnelled(topology)]) == (choice == "tunnel")
 
 
 @pytest.mark.parametrize(("choice", "opened"), [("direct", True), ("tunnel", False)])

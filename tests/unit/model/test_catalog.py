@@ -187,7 +187,9 @@ def test_added_then_removed_leaves_every_line(tmp_path, text):
     cluster = factory.cluster(home, databases=text)
     for number, name in enumerate(ODD):
         cluster = catalog_edit.add(cluster, name, {"owner": f"r{number}", "extensions": ["cube"]})
-    assert [one.name for one in catalog_file.load(home.databases).databases][-len(ODD) :] == ODD
+    assert [one.name for one in catalog_file.parse(catalog_file.text(home.databases)).databases][
+        -len(ODD) :
+    ] == ODD
 
     for name in draw.sample(ODD, len(ODD)):
         cluster = catalog_edit.remove(cluster, name)

@@ -13,7 +13,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import env_file
+from citadelle.model.env import env_file, migration
 from citadelle.model.parsing import passwords
 from citadelle.model.settings import FIELDS
 from citadelle.model.validation import inventory_rules
@@ -45,7 +45,7 @@ def comment_above(name: str) -> str:
 
 
 def test_example_lists_the_settings_in_order() -> None:
-    assert list(dotenv_values(env.EXAMPLE)) == list(FIELDS)
+    assert list(dotenv_values(env.EXAMPLE)) == [env_file.FORMAT_VARIABLE, *FIELDS]
 
 
 @pytest.mark.parametrize("name", FIELDS)
@@ -125,7 +125,7 @@ def test_overrides_stand_in_place() -> None:
     assert changed == ["PG_PORT=5433", "APP_PASSWORD=fictif"]
 
 
-# --- A file of an older version ------------------------------------------------------------------
+# --- A file that lacks variables -----------------------------------------------------------------
 
 
 def write_older_env(home: Home, *without: str, end: str = "\n") -> str:
@@ -139,10 +139,10 @@ def write_older_env(home: Home, *without: str, end: str = "\n") -> str:
 
 
 def test_missing_variables_are_added(home: Home) -> None:
-    """After ``invoke env``, every command accepts an older file."""
+    """After ``invoke env``, every command accepts the file."""
     write_older_env(home, "POOLING", "ETCD_ROOT_PASSWORD")
 
-    assert env.migrate(home) == (["ETCD_ROOT_PASSWORD", "POOLING"], [])
+    assert env.complete(home) == ["ETCD_ROOT_PASSWORD", "POOLING"]
     assert env_file.load(home.env_file).pooling == env.defaults()["POOLING"]
 
 
@@ -150,7 +150,7 @@ def test_missing_variables_are_added(home: Home) -> None:
 def test_what_was_there_stays(home: Home, end: str) -> None:
     """New variables are appended to the unchanged text, after a newline if it lacked one."""
     text = write_older_env(home, "POOLING", end=end)
-    env.migrate(home)
+    env.complete(home)
 
     assert home.env_file.read_text().startswith(text + ("" if end else "\n") + env.ADDED)
 
@@ -158,7 +158,7 @@ def test_what_was_there_stays(home: Home, end: str) -> None:
 def test_added_variable_is_explained(home: Home) -> None:
     """The variable comes with its own comments, without separators or other variables."""
     write_older_env(home, "ETCD_PATRONI_PASSWORD")
-    env.migrate(home)
+    env.complete(home)
     added = home.env_file.read_text().partition(env.ADDED)[2].splitlines()
 
     assert [line[:22] for line in added] == ["# etcd : utilisateur r", "ETCD_PATRONI_PASSWORD="]
@@ -168,7 +168,7 @@ def test_added_variable_is_explained(home: Home) -> None:
 def test_mode_is_kept(home: Home, mode: int) -> None:
     write_older_env(home, "POOLING")
     home.env_file.chmod(mode)
-    env.migrate(home)
+    env.complete(home)
 
     assert home.env_file.stat().st_mode & 0o777 == mode
 
@@ -176,14 +176,14 @@ def test_mode_is_kept(home: Home, mode: int) -> None:
 def test_complete_file_is_left_alone(home: Home) -> None:
     text = write_older_env(home)
 
-    assert (env.migrate(home), home.env_file.read_text()) == (([], []), text)
+    assert (env.complete(home), home.env_file.read_text()) == ([], text)
 
 
 def test_unreadable_line_is_refused_before_anything_is_added(home: Home) -> None:
     """The malformed line may be meant to set the variable that seems to be missing."""
     text = write_older_env(home, "POOLING", end="\nPOOLING strict\n")
     with pytest.raises(CitadelleError, match="illisible"):
-        env.migrate(home)
+        env.complete(home)
 
     assert home.env_file.read_text() == text
 
@@ -193,7 +193,7 @@ def test_file_open_to_others_is_refused(home: Home) -> None:
     write_older_env(home, "POOLING")
     home.env_file.chmod(0o644)
     with pytest.raises(CitadelleError, match="chmod 600"):
-        env.migrate(home)
+        env.complete(home)
 
 
 # --- What moved to machines.yml ------------------------------------------------------------------
@@ -218,8 +218,8 @@ def migrate_old_layout(home: Home) -> Cluster:
     """Migrate a ``.env`` that predates machines.yml, and load its cluster."""
     sites = "".join(f"{node.upper()}_DC=paris\n" for node in ("etcd1", "etcd2", "pg2"))
     sites += "HAPROXY1_DC=paris\nPGBOUNCER1_DC=paris\n"
-    write_older_env(home, "HAPROXY_RW_PUBLISHED_PORTS", end=f"\n{OLD}{sites}")
-    env.migrate(home)
+    write_older_env(home, "SITE_FORMAT", "HAPROXY_RW_PUBLISHED_PORTS", end=f"\n{OLD}{sites}")
+    migration.write(home)
     return Cluster.load(home)
 
 
@@ -235,9 +235,12 @@ def test_places_move_with_their_values(home: Home) -> None:
 def test_migration_replaces_the_old_default_client_limit(home: Home) -> None:
     """The old default of 50 was a limit for each load balancer, not for both together."""
     write_older_env(
-        home, "HAPROXY_CLIENTS_PER_ADDRESS", end=f"\nHAPROXY_CLIENTS_PER_ADDRESS=50\n{OLD}"
+        home,
+        "SITE_FORMAT",
+        "HAPROXY_CLIENTS_PER_ADDRESS",
+        end=f"\nHAPROXY_CLIENTS_PER_ADDRESS=50\n{OLD}",
     )
-    env.migrate(home)
+    migration.write(home)
 
     assert re.findall("HAPROXY_CLIENTS_PER_ADDRESS=.*", home.env_file.read_text()) == [
         "HAPROXY_CLIENTS_PER_ADDRESS=0"

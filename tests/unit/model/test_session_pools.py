@@ -1,4 +1,4 @@
-"""Test the connection counts of session pools, and the setting for session state."""
+"""Test the connection counts of session pools."""
 
 import json
 import re
@@ -6,7 +6,6 @@ import re
 import pytest
 
 from citadelle.base.workspace import ROOT
-from citadelle.model.env import env_file
 from citadelle.model.network import pools
 from citadelle.observe import pooling
 from tests.unit import factory
@@ -22,24 +21,6 @@ def test_advised_connections_suffice(clients):
     assert room.shared > sum(clients)
     assert room.ceiling > max(clients)
     assert pools.connections_needed(after, clients) == needed
-
-
-def test_only_a_new_cluster_refuses():
-    """With an earlier release's .env, which lacks the variable, there is only a warning."""
-    name, values = "PGBOUNCER_SESSION_STATE", env_file.defaults()
-
-    assert values.pop(name) == "refus"
-    assert env_file.with_defaults(values)[name] == "avertissement"
-
-
-@pytest.mark.parametrize(("default", "own"), [("refus", "warn"), ("avertissement", "Refuse")])
-def test_database_chooses_for_itself(default, own):
-    """A database's session_state overrides the default of .env."""
-    text = f"databases:\n  a: {{session_state: {own}}}\n  b: {{}}\n"
-    topology = factory.topology(databases=text, PGBOUNCER_SESSION_STATE=default)
-    refuses = {one.name: one.refuses_state for one in pools.entries(topology)}
-
-    assert refuses["a"] == refuses["a_ro"] != refuses["b"] == (default == "refus")
 
 
 def test_page_and_doctor_have_the_same_words():

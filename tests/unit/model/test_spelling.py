@@ -154,10 +154,3 @@ def test_refusal_names_the_line(tmp_path: Path, text: str, said: str) -> None:
 
     with pytest.raises(CitadelleError, match=rf"^\.env : {said}$"):
         env_file.load(file)
-
-
-def test_default_fits_a_size_with_a_unit() -> None:
-    """An older file lacks PG_MEMORY_MB, whose default derives from the shared buffers."""
-    one, other = (env_file.with_defaults({"PG_SHARED_BUFFERS_MB": n}) for n in ("8G", "8192"))
-
-    assert one["PG_MEMORY_MB"] == other["PG_MEMORY_MB"]

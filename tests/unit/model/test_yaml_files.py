@@ -13,7 +13,12 @@ from citadelle.model.topology import inventory
 from tests.unit import factory
 from tests.unit.env_files import refusal
 
-READERS = [catalog_file, inventory, deviations, mask_file]
+
+def load_catalog(file):
+    return catalog_file.parse(catalog_file.text(file))
+
+
+READERS = [load_catalog, inventory.load, deviations.load, mask_file.load]
 LEVELS = (f"  a{n}: &a{n} {{<<: [{', '.join([f'*a{n - 1}'] * 9)}]}}\n" for n in range(1, 12))
 MERGES = "databases:\n  a0: &a0 {owner: x}\n" + "".join(LEVELS)
 
@@ -39,13 +44,13 @@ def test_every_file_refuses_the_same_yaml(tmp_path, reader, text, reason):
     (file := tmp_path / "a.yml").write_text(text)
 
     with pytest.raises(CitadelleError, match=reason):
-        reader.load(file)
+        reader(file)
 
 
 @pytest.mark.parametrize("reader", READERS)
 def test_endless_file_is_refused_at_its_limit(reader):
     with pytest.raises(CitadelleError, match=r"dépasse \d+ [KM]io"):
-        reader.load(Path("/dev/zero"))
+        reader(Path("/dev/zero"))
 
 
 def test_groups_are_nested_forty_deep_at_most():

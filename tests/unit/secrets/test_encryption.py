@@ -64,7 +64,7 @@ def test_unchanged_secrets_keep_their_ciphertext(home, carole):
     """This holds for every command that rewrites the files."""
     before, value = file_contents(home), env_file.load(home.env_file).app_password.reveal()
     encryption.encrypt(home, [])
-    env.migrate(home)
+    env.complete(home)
     env.change(home, {"APP_PASSWORD": value})
     one_secret.set_value(home, "APP_PASSWORD", value)
     assert file_contents(home) == before
@@ -160,13 +160,14 @@ def test_damaged_value_names_its_line(home, damage):
         encryption.decrypt,
         lambda home: encryption.encrypt(home, []),
         lambda home: encryption.remove(home, "bob"),
+        env.complete,
         lambda home: env.change(home, {"LOG_DAYS": "30"}),
         lambda home: one_secret.show(home, "BACKUP_KEY"),
     ):
         with pytest.raises(CitadelleError, match=f"ligne {line} : BACKUP_KEY : valeur chiffrée ab"):
             command(home)
 
-    assert (env.create(home), env.migrate(home), file_contents(home)) == (False, ([], []), before)
+    assert (env.create(home), file_contents(home)) == (False, before)
     one_secret.set_value(home, "BACKUP_KEY", value)
     assert env_file.load(home.env_file).backup_key.reveal() == value
 
@@ -291,7 +292,7 @@ def test_lost_files_and_lines_are_never_made_again(home, alice):
     shutil.rmtree(home.pki)
     home.env_file.write_text(text.replace("\nBACKUP_KEY=", "\n#"))
     with pytest.raises(CitadelleError, match="il manque BACKUP_KEY"):
-        env.migrate(home)
+        env.complete(home)
     home.env_file.unlink()
     with pytest.raises(CitadelleError, match=r"\.env absent ; rien n'est régénéré"):
         env.create(home)

@@ -22,7 +22,7 @@ class Difference:
     reason: str
     told: str
     got: dict[str, str]
-    # If true, the result is SQLSTATE 0A000 when the pooler refuses session state.
+    # If true, the result is SQLSTATE 0A000, because the pooler refuses session state.
     refused: bool = False
 
 
@@ -31,7 +31,7 @@ def known() -> list[Difference]:
     return [Difference(**row) for row in yaml.safe_load(FILE.read_text(encoding="utf-8"))]
 
 
-def expected(entrance: str, driver: str, *, refuses: bool) -> dict[str, str]:
+def expected(entrance: str, driver: str) -> dict[str, str]:
     """Return a driver's results at an endpoint, for the steps that are known to differ."""
     rows = (row for row in known() if row.entrance == entrance and driver in row.got)
-    return {row.work: "0A000" if refuses and row.refused else row.got[driver] for row in rows}
+    return {row.work: "0A000" if row.refused else row.got[driver] for row in rows}

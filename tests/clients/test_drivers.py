@@ -14,7 +14,6 @@ import pytest
 
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
-from citadelle.model.network import pools
 from tests.clients import _differences, _places
 from tests.clients._drivers import PACKAGED, PROGRAMS, PSYCOPG, Driver, work
 from tests.clients._plain import Plain
@@ -75,5 +74,4 @@ def test_work_is_as_with_plain_postgresql(
     assert plain
     assert plain.get("migrated", "5").strip("[]") in ("5", "5.0")
     assert plain.get("pooled") == POOLED.get(driver.name)
-    refuses = pools.entries(cluster.topology)[0].refuses_state
-    assert differences == _differences.expected(entrance, driver.name, refuses=refuses)
+    assert differences == _differences.expected(entrance, driver.name)

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 
-from citadelle.base.workspace import version
 from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+from tests.compat._former import assert_release_is_refused
 from tests.operator import change_env
 
 RELEASE = "c0089a3"
@@ -83,7 +83,9 @@ def before(old, new, tmp_path_factory):
     found = SimpleNamespace(owner=owner, guest=guest, dump=dump, secrets=secrets(home))
     found.undeclared = undeclared
     found.rows, found.moment = sql(home, READ), now(home)
-    found.said = new.invoke("certs", "up")
+    new.invoke("certs")
+    found.plan = new.invoke("plan")
+    found.said = new.invoke("up")
     return found
 
 
@@ -91,7 +93,8 @@ def test_no_outage_and_nothing_left(new, before):
     """The upgrade starts from the applied state that the release left in etcd."""
     assert "Coupure du service" not in before.said
     assert json.loads(new.invoke("plan", "--json"))["actions"] == []
-    assert (new.home.databases.read_text(), secrets(new.home)) == (FILE, before.secrets)
+    assert new.home.databases.read_text() == FILE.replace("    session_state: avertissement\n", "")
+    assert before.secrets.items() <= secrets(new.home).items()
 
 
 def test_drift_is_shown_and_left(new, before):
@@ -123,13 +126,14 @@ def test_extra_lines_for_the_poolers_hold(new, before, service):
     assert sql(new.home, "SELECT current_user", service, **before.undeclared) == ("rapports",)
 
 
-def test_session_state_is_still_allowed(new, before):
-    """It is allowed only in the database that declares it."""
+def test_database_that_tolerated_session_state_is_named_and_refuses_it(new, before):
     state = "LISTEN lits"
 
-    assert sql(new.home, state, **before.owner) is None
-    with pytest.raises(psycopg.errors.FeatureNotSupported, match="app_session"):
-        sql(new.home, state)
+    assert "DPI-Prod → DPI-Prod_session" in before.plan
+    assert json.loads(new.invoke("plan", "--json"))["conversion"] == []
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="DPI-Prod_session"):
+        sql(new.home, state, **before.owner)
+    assert sql(new.home, state, "pooled_session", **before.owner) is None
 
 
 def test_old_backup_restores_across_timelines(new, before):
@@ -148,5 +152,4 @@ def test_old_dump_loads(new, before):
 
 
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """It refuses even with --force."""
-    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+    assert_release_is_refused(old)

@@ -9,11 +9,12 @@ import pytest
 
 from citadelle import pki
 from citadelle.base.waiting import wait_until
-from citadelle.base.workspace import Home, version
+from citadelle.base.workspace import Home
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.variables import Secret
 from tests import team
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+from tests.compat._former import assert_release_is_refused
 from tests.operator import change_env
 
 RELEASE = "a7af30de"
@@ -122,8 +123,7 @@ def test_old_backup_restores(new, before):
 
 
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """It refuses even with --force."""
-    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+    assert_release_is_refused(old)
 
 
 def test_backup_key_rotates(new, before):

@@ -10,9 +10,10 @@ import yaml
 
 from citadelle.base.pages import REPORTS
 from citadelle.base.waiting import wait_until
-from citadelle.base.workspace import Home, version
+from citadelle.base.workspace import Home
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._dumps import loaded_rows, masked_dump
+from tests.compat._former import assert_release_is_refused
 
 RELEASE = "bcedd44f"
 FILE = """
@@ -154,5 +155,4 @@ def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, other, befo
 
 
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """It refuses even with --force."""
-    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+    assert_release_is_refused(old)

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 
-from citadelle.base.workspace import version
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
@@ -15,6 +14,7 @@ from tests.backup import _sftp
 from tests.backup._repository import burn, copied
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._dumps import loaded_rows, masked_dump
+from tests.compat._former import assert_release_is_refused
 from tests.operator import change_env
 
 RELEASE = "f186b57d"
@@ -103,11 +103,11 @@ def test_no_outage_and_nothing_left(new, before):
     assert json.loads(new.invoke("status", "--json"))["healthy"]
 
 
-def test_replication_mode_and_delay_for_a_silent_machine_are_kept(new, before):
+def test_replication_mode_and_delay_for_a_silent_machine_take_the_new_defaults(new, before):
     patroni = Patroni(Cluster.load(new.home))
 
-    assert patroni.configuration(patroni.require_leader())["silent_machine_seconds"] == 2
-    assert not patroni.state("pg3")["tags"].get("sync_priority")
+    assert patroni.configuration(patroni.require_leader())["silent_machine_seconds"] == 8
+    assert patroni.state("pg3")["tags"].get("sync_priority")
 
 
 def test_password_changed_since_the_restored_instant_is_kept(new, before):
@@ -157,8 +157,7 @@ def test_off_site_copy_goes_on_in_its_folder(new, before, sftp_root):
 
 
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """It refuses even with --force."""
-    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+    assert_release_is_refused(old)
 
 
 def test_copy_as_the_release_wrote_it_restores_a_lost_site(new, before):

@@ -8,13 +8,13 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle.base.waiting import wait_until
-from citadelle.base.workspace import version
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
 from tests.compat import _strings
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
 from tests.compat._dumps import loaded_rows, masked_dump
+from tests.compat._former import assert_release_is_refused
 from tests.jobs import ELSEWHERE, Jobs
 from tests.operator import change_env
 
@@ -175,5 +175,4 @@ def test_mask_still_names_its_table_of_persons(new, before, reader):
 
 
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """It refuses even with --force."""
-    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+    assert_release_is_refused(old)

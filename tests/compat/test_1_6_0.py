@@ -18,6 +18,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.observe import alerts
 from tests.compat import _strings
 from tests.compat._data import READ, WRITE, account, now, restore_table, secrets, sql
+from tests.compat._former import assert_release_is_refused
 from tests.operator import change_env
 
 RELEASE, VERSION = "91f51f08", "1.6.0"
@@ -158,5 +159,4 @@ def test_backup_still_restores(new, before):
 
 @pytest.mark.skipif(version() == VERSION, reason="le numéro est encore celui de cette version")
 def test_release_refuses_the_upgraded_cluster(old, before):
-    """It refuses even with --force."""
-    assert f"appliqué par Citadelle {version()}" in old.invoke("up", "--force", code=2)
+    assert_release_is_refused(old)

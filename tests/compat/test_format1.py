@@ -1,5 +1,6 @@
 """Test the upgrade from c34f391: no machines.yml, backups or monitoring, and other networks."""
 
+import shutil
 from types import SimpleNamespace
 
 import pytest
@@ -24,13 +25,15 @@ def before(old):
 
 
 def test_down_stops_it_and_the_release_starts_it_again(old, new, before):
-    """Neither `status` nor `down` migrates the cluster."""
+    """`down` converts the folder alone, and the release still runs from its former files."""
     assert '"leader": "pg' in new.invoke("status", "--json", code=1)
     # This file is missing when build/ was restored from a copy of the certificates.
     new.home.compose_env.unlink()
     new.invoke("down")
     cluster = Cluster.load(new.home)
     left = owned(cluster, "container") + owned(cluster, "network")
+    new.home.machines.unlink()
+    shutil.copy(new.home.former_formats / "avant-10/.env", new.home.env_file)
     old.invoke("up")
 
     assert left == []

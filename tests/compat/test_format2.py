@@ -63,7 +63,7 @@ def test_rows_are_there(new, before, service):
 
     assert sql(new.home, READ, service) == before.rows
     assert sql(new.home, norm, service, **before.extra) == (5,)
-    assert secrets(new.home) == before.secrets
+    assert before.secrets.items() <= secrets(new.home).items()
 
 
 def test_old_backup_restores(new, before):

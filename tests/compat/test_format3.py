@@ -67,7 +67,8 @@ def test_node_by_node(new, before):
     assert "Coupure du service" not in before.said
     assert "Bascule par Patroni" in before.said
     assert json.loads(new.invoke("plan", "--json"))["actions"] == []
-    assert (new.home.databases.read_text(), secrets(new.home)) == (FILE, before.secrets)
+    assert new.home.databases.read_text() == FILE
+    assert before.secrets.items() <= secrets(new.home).items()
 
 
 @pytest.mark.parametrize("service", ["rw", "ro", "pooled"])

@@ -58,7 +58,7 @@ def applied(site):
 
 
 def test_next_plan_is_empty(site):
-    nothing = {"actions": [], "outage": False, "lost": [], "drift": []}
+    nothing = {"actions": [], "outage": False, "lost": [], "drift": [], "conversion": []}
 
     assert json.loads(site.task("plan", "--json")) == nothing
 

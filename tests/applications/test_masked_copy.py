@@ -28,8 +28,8 @@ USERS = [
 MASK = """\
 res_user:
   id: key
-  login: keep
-  password_hash: keep
+  login: {keep, intended: true}
+  password_hash: {keep, intended: true}
 ir_session: empty
 """
 RELOAD = "createdb -O tryton recette && pg_dump -Fc production | pg_restore -e -d recette"
@@ -66,9 +66,9 @@ def mask_of(copy):
     """Return the accepted draft, with what Tryton's operator would change in it."""
     text = masks.accepted_draft(copy, MASK, "res_user")
     # The texts and the documents of the other tables define the application itself.
-    text = re.sub(r": (todo|empty|label)  #", ": keep  #", text)
+    text = re.sub(r": (todo|empty|label)  #", ": {keep, intended: true}  #", text)
     # No foreign key declares these references.
-    return re.sub(r"(create_uid|write_uid): keep", r"\1: {key: res_user.id}", text)
+    return re.sub(r"(create_uid|write_uid): (keep|\{keep.*?\})", r"\1: {key: res_user.id}", text)
 
 
 def test_tryton_starts_finds_a_user_and_creates_one(servers):

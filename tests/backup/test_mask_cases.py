@@ -24,10 +24,10 @@ class Case:
         self.copy = masks.database(server, self.sql)
 
     def advised_mask(self):
-        """Return the mask with the rules that the warning about `substitute` says to write."""
-        (warning,) = checks.warnings(masks.plan(self.copy, self.old_mask))
+        """Return the mask with the rules that the refusal of `substitute` says to write."""
+        said = refusal(self.copy, self.old_mask)
         text = self.old_mask
-        for column, rule in re.findall(r"^  \S+\.(\w+): (.*)", warning, re.MULTILINE):
+        for column, rule in re.findall(r"^  \S+\.(\w+): (.*)", said, re.MULTILINE):
             text = re.sub(rf"\b{column}: substitute", f"{column}: {rule}", text)
         return text
 
@@ -70,9 +70,10 @@ def test_a_label_has_not_the_shape_of_its_diagnosis(copy_server):
 
 def test_a_note_never_goes_to_another_author(copy_server):
     case = Case(copy_server, "fk-sql-wrong-patient")
-    hidden = case.old_mask.replace("THEN auteur", "THEN tag")
+    mask = case.advised_mask()
+    hidden = mask.replace("THEN auteur", "THEN tag")
 
-    assert "note.auteur (sql) et fk_sql_wrong_patient.agent.id" in refusal(case.copy, case.old_mask)
+    assert "note.auteur (sql) et fk_sql_wrong_patient.agent.id" in refusal(case.copy, mask)
     assert "note_auteur_fkey ne mène plus à la même ligne" in refusal(case.copy, hidden)
 
 
@@ -86,10 +87,9 @@ def test_keys_keep_each_note_with_its_author_and_its_readers(copy_server):
     assert ask(case.copy, readers) == ["t"]
 
 
-@pytest.mark.parametrize("rule", ["substitute", "{key: k}"])
-def test_keys_join_whatever_their_type(copy_server, rule):
+def test_keys_join_whatever_their_type(copy_server):
     case = Case(copy_server, "text-key-joins")
-    (row,) = case.checked(case.old_mask.replace("substitute", rule))
+    (row,) = case.checked(case.old_mask.replace("substitute", "{key: k}"))
 
     assert row.split("|")[:4] == ["100"] * 4
 
@@ -113,9 +113,12 @@ def test_sequences_have_room_to_go_on(copy_server):
     assert 140000 < patient < 900000
 
 
-def test_a_sequence_that_substitute_exhausts_is_named(copy_server):
+def test_a_sequence_that_a_rule_exhausts_is_named(copy_server):
     case = Case(copy_server, "sequence-exhausted")
-    (warning,) = apply(case.copy, case.old_mask)
+    exhausting = 'id: {sql: "id + 20700", intended: true}'
+    mask = case.old_mask.replace("id: substitute", exhausting).replace("substitute", "key")
+
+    (warning,) = apply(case.copy, mask)
 
     assert "lit.id : sa séquence est presque épuisée" in warning
 
@@ -136,10 +139,13 @@ def test_french_values_are_valid_and_reach_nobody(copy_server):
 def test_every_check_is_named_from_the_schema_and_then_from_the_rows(copy_server):
     case = Case(copy_server, "checks-one-by-one")
     names = ["a_sejour_check", "b_assure_nir_check", "c_rib_iban_check"]
-    risks = " ".join(checks.risks(masks.plan(case.copy, case.old_mask)))
+    mask = case.old_mask.replace("entree: substitute", "entree: keep")
+    mask = mask.replace("sortie: substitute", "sortie: shift").replace("substitute", "label")
+    plan = masks.plan(case.copy, mask)
+    foreseen = " ".join(checks.risks(plan) + checks.unproven(plan))
 
-    assert re.findall(r"contrainte (\w+)", risks) == names
-    assert re.findall(r"contrainte (\w+)", refusal(case.copy, case.old_mask)) == names
+    assert re.findall(r"\w+_check\b", foreseen) == names
+    assert re.findall(r"contrainte (\w+)", refusal(case.copy, mask)) == names
 
 
 def test_the_advised_rules_satisfy_the_checks(copy_server):
@@ -184,9 +190,7 @@ def test_things_get_no_surname_or_street(copy_server):
 @pytest.mark.parametrize(
     ("name", "findings"),
     [
-        ("draft-keeps-deep-dates", [r"ne sont pas décalées : public.resultat.valide_le\."]),
         ("draft-shifts-by-doctor", [r"de la même personne : public.visite.vu_le\."]),
-        ("draft-keeps-identifiers", ["numss garde des NIR", "national_id garde des NIR"]),
         ("intended-hides-nir", [r"dossier .*patient.nir \(200 lignes\), public.patient.nom"]),
     ],
 )
@@ -195,6 +199,20 @@ def test_mask_that_1_4_0_accepted_gets_a_warning(copy_server, name, findings):
     said = "\n".join(apply(case.copy, case.old_mask))
 
     assert [one for one in findings if not re.search(one, said)] == [], said
+
+
+@pytest.mark.parametrize(
+    ("name", "findings"),
+    [
+        ("draft-keeps-deep-dates", ["ne sont pas décalées : public.resultat.valide_le."]),
+        ("draft-keeps-identifiers", ["numss garde des NIR", "national_id garde des NIR"]),
+    ],
+)
+def test_mask_that_keeps_real_dates_or_nirs_is_refused(copy_server, name, findings):
+    case = Case(copy_server, name)
+    said = refusal(case.copy, case.old_mask)
+
+    assert [one for one in findings if one not in said] == [], said
 
 
 @pytest.mark.parametrize("reference", ["pat_id", "sujet_x"])
@@ -227,21 +245,26 @@ def test_lost_join_is_found_in_tables_larger_than_the_sample(copy_server, key, r
         CREATE TABLE avis AS SELECT id AS qui, id % 90 AS dose FROM patient WHERE id % 7 = 0;""",
     )
 
-    (warning,) = apply(copy, f"patient: {{id: {key}}}\navis: {{qui: {reference}, dose: keep}}")
+    mask = f"patient: {{id: {key}}}\navis: {{qui: {reference}, dose: keep}}"
 
-    assert warning.startswith("public.avis.qui se joignait à public.patient.id")
+    if reference == "keep":  # the dump would hold the real keys
+        said = refusal(copy, mask)
+    else:
+        (said,) = apply(copy, mask)
+
+    assert "public.avis.qui se joignait à public.patient.id" in said
 
 
-def test_masked_identifier_in_a_kept_text_is_reported(copy_server):
+def test_masked_identifier_in_a_kept_text_stops_the_dump(copy_server):
     copy = masks.database(
         copy_server,
         "CREATE TABLE p AS SELECT 'P-0045' || n AS ipp, 'voir P-0045' || n || '.' AS suite "
         "FROM generate_series(10, 40) n;",
     )
 
-    (warning,) = apply(copy, "p: {ipp: key, suite: keep}")
+    said = refusal(copy, "p: {ipp: key, suite: keep}")
 
-    assert "masquées dans public.p.ipp (31 lignes)" in warning
+    assert "masquées dans public.p.ipp (31 lignes)" in said
 
 
 def test_view_that_would_not_load_stops_the_dump(copy_server):

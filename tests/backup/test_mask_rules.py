@@ -112,9 +112,9 @@ def test_every_leak_is_named_in_one_run_without_its_values(copy_server):
     assert not re.search(r"z[a-p]{4}|\d{5}", said.lower())
 
 
-def test_a_hash_or_a_fixed_offset_is_reported(copy_server):
+def test_a_hash_or_a_fixed_offset_stops_the_dump(copy_server):
     rules = WEAK + HARMLESS
-    said = "\n".join(apply(*with_rules(copy_server, rules)))
+    said = refusal(*with_rules(copy_server, rules))
 
     assert [rules[int(n)] for n in re.findall(r"public.p.c(\d+)", said)] == WEAK
 
@@ -141,12 +141,15 @@ t:
     assert "t.jour laisse passer de vraies valeurs de public.p.naissance" in said
 
 
-def test_a_masked_name_in_a_kept_column_is_reported(copy_server):
+def test_a_masked_name_in_a_kept_column_stops_the_dump_unless_it_is_intended(copy_server):
     letters = "CREATE TABLE t AS SELECT 'Vu ' || upper(nom) a, nom b, 'Bonjour' c FROM p;"
     mask = f"p: {{{RULES}}}\nt: {{a: keep, b: {{keep, intended: true}}, c: keep}}"
-    (warning,) = apply(database(copy_server, PEOPLE + letters), mask)
+    said = refusal(database(copy_server, PEOPLE + letters), mask)
+    intended = mask.replace("a: keep", "a: {keep, intended: true}")
 
-    assert "t.a est gardée, et contient des valeurs masquées dans public.p.nom (300" in warning
+    assert "t.a est gardée, et contient des valeurs masquées dans public.p.nom (300" in said
+    assert said.count("est gardée") == 1
+    assert apply(database(copy_server, PEOPLE + letters), intended) == []
 
 
 def test_all_the_failures_of_one_table_come_in_one_run(copy_server):
@@ -228,7 +231,7 @@ def test_a_kept_byte_that_utf8_lacks_does_not_stop_the_comparison(copy_server):
     sql += "CREATE TABLE p AS SELECT 'ZORGLEBIER' nom;"
     copy = database(copy_server, sql, "TEMPLATE template0 LOCALE 'C' ENCODING WIN1252")
 
-    assert "t.a est gardée" in apply(copy, "t: keep\np: {nom: last_name}")[0]
+    assert "t.a est gardée" in refusal(copy, "t: {a: keep}\np: {nom: last_name}")
 
 
 def test_values_do_not_change_with_the_release_or_the_image(copy_server):

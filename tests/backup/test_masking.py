@@ -21,26 +21,26 @@ from tests.masks import KEY, apply
 SCHEMA = Path(__file__).with_name("_masking.sql").read_text(encoding="utf-8")
 MASK = """
 patients:
-  id: substitute
-  ipp: substitute
-  nom: substitute
-  mail: substitute
-  jeton: substitute
-  naissance: substitute
+  id: key
+  ipp: {key: ipp}
+  nom: key
+  mail: key
+  jeton: key
+  naissance: {shift: id}
   dossier: {sql: "dossier - 'nom'  -- 100 %"}
   note: empty
-  photo: substitute
+  photo: key
   scan: keep
   poids: keep
-  mere: substitute
+  mere: key
 '"Soins.é".Séjours 100%':
-  patient: substitute
-  ipp: substitute
-  'l''entrée: "$1"': substitute
+  patient: key
+  ipp: {key: ipp}
+  'l''entrée: "$1"': {shift: patient}
   poids: keep
 courriers: empty
 lettres: {texte: empty, auteur: {sql: "(SELECT length(texte) FROM ONLY courriers)"}}
-historique: keep
+historique: {ligne: keep}
 """
 OPEN = 'age --decrypt --identity /tmp/identity | "$@"'
 
@@ -168,7 +168,7 @@ def test_an_extension_table_needs_a_rule_if_it_is_dumped(server):
 
 
 @pytest.mark.parametrize("encoding", ["LATIN9", "WIN1252", "SQL_ASCII"])
-def test_substitutes_fit_the_encoding(server, encoding):
+def test_keys_fit_the_encoding(server, encoding):
     copy = database(
         server,
         """CREATE TABLE t (a varchar(9) UNIQUE, b text); INSERT INTO t SELECT x, x FROM
@@ -177,7 +177,7 @@ def test_substitutes_fit_the_encoding(server, encoding):
         """,
         f"TEMPLATE template0 LOCALE 'C' ENCODING {encoding}",
     )
-    apply(copy, "t: {a: substitute, b: keep}")
+    apply(copy, "t: {a: key, b: {keep, intended: true}}")
 
     changed = "SELECT count(DISTINCT b) FROM public.t WHERE a <> b AND octet_length(a) = 7;"
     assert copy.ask(changed) == "98"

@@ -66,6 +66,11 @@ def write_dumps(production, folder):
     succeed(production, "db.mask", "soins", f"--to={mask}", "--persons=patients")
     succeed(production, "db.mask", "soins", f"--to={mask}", "--accept=*")
     succeed(production, "db.mask", "soins", f"--to={mask}", "--check")
+    leaking = folder / "fuite.yml"
+    leaking.write_text(mask.read_text().replace(RECORD_RULE, "dossier: keep"))
+    said = refused(production, *dump[:-1], f"--mask={leaking}", f"--to={first}")
+    assert "public.patients.dossier est gardée" in said
+    assert not [*folder.glob("*.age*")]
     succeed(production, "restore", "--aside", "--to=dernier")
     with started(production.home, *dump, f"--to={first}") as killed:
         killed.until(copies.RESTORED)

@@ -27,6 +27,7 @@ ARCHIVES = """\
 archive_recipients: [{}]
 """
 MASK = "public.patients: {n: substitute, nom: substitute}\n"
+ADVISED_MASK = "public.patients: {n: {key: commun}, nom: last_name}\n"
 SETTING = "la clé d'un essai"
 PASSPHRASE = "quatre mots pour un essai\n"
 DEVIATIONS = "config/audit/ecarts.yml"
@@ -143,14 +144,27 @@ def test_archive_keeps_its_expiry_date_and_loads(new, before, reader, tmp_path):
     assert loaded_rows(new, reader, dump, "archive") == before.rows
 
 
-def test_masked_dump_loads_and_the_next_has_the_same_pseudonyms(new, other, before, reader):
+def test_masked_dump_loads_and_the_vault_has_its_key(new, other, before, reader):
     """The next dump has the vault's key, and its outdated workstation blocks no other one."""
     count, checksum = loaded_rows(new, reader, before.dump, "avant")
 
     assert count == before.rows[0]
     assert checksum != before.rows[1]
-    later = masked_dump(other, reader, MASK, "apres")
-    assert loaded_rows(new, reader, later, "apres") == (count, checksum)
+    here = masked_dump(new, reader, ADVISED_MASK, "ici")
+    there = masked_dump(other, reader, ADVISED_MASK, "ailleurs")
+    assert loaded_rows(new, reader, here, "ici") == loaded_rows(new, reader, there, "ailleurs")
+
+
+def test_mask_with_substitute_is_refused_with_its_new_rules(new, before, reader):
+    mask, dump = new.home.path / "ancien.yml", new.home.path / "refus.dump.age"
+    mask.write_text(MASK)
+    options = (f"--recipient={reader.recipient.line}", f"--mask={mask}", f"--to={dump}")
+
+    said = new.invoke("db.dump", "DPI-Prod", *options, code=2)
+
+    assert "public.patients.n: {key: commun}" in said
+    assert "public.patients.nom: last_name" in said
+    assert not dump.exists()
 
 
 def test_release_refuses_the_upgraded_cluster(old, before):

@@ -184,11 +184,12 @@ def _write_mask(plan: Plan, accept: str, persons: str) -> None:
         mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
         files.replace(path.resolve(), mask.text.encode(), mode)
     plan = replace(plan, mask=mask)
-    warn(*checks.problems(plan), *checks.risks(plan), *checks.warnings(plan))
+    problems = checks.problems(plan)
+    warn(*problems, *checks.risks(plan), *checks.warnings(plan))
     summary = f"{path} : {quantity(added, 'colonne ajoutée')}"
     if accept:
         summary += f", {quantity(accepted, 'règle acceptée')}"
-    advice = "Chaque colonne a sa règle."
+    advice = "Corrigez les règles citées ci-dessus." if problems else "Chaque colonne a sa règle."
     if undecided := plan.undecided():
         advice = f"Remplacez todo par une règle pour {quantity(len(undecided), 'colonne')}."
     if suggested := len(skeleton.SUGGESTED.findall(mask.text)):

@@ -7,19 +7,22 @@ from collections.abc import Iterator
 
 from citadelle.base.errors import CitadelleError
 from citadelle.databases.comparison import listed
-from citadelle.databases.masking import advice, expressions, joins
+from citadelle.databases.masking import advice, expressions, joins, skeleton
 from citadelle.databases.masking.plan import Field, Plan
 from citadelle.databases.masking.rules import KINDS, STYLES, WITH_DOMAIN, Action, Rule
 from citadelle.databases.masking.suggestions import schedules, spelled
 from citadelle.databases.masking.tables import Constraint, Table, shown
 
 SYSTEM_COLUMNS = ("ctid", "tableoid", "xmin", "xmax", "cmin", "cmax")
+KEPT_TABLES = (
+    "keep est refusé sur une table entière, où il garderait des colonnes que personne n'a relues. "
+    "Remplacez la ligne de chacune de ces tables par les lignes suivantes, et donnez une autre "
+    "règle à toute colonne qui peut désigner quelqu'un :"
+)
 SUBSTITUTE = (
-    "substitute laisse retrouver de vraies valeurs : il garde la forme des textes, et une colonne "
-    "numérotée décode tous les autres nombres. Il mélange aussi les dates, et épuise des "
-    f"séquences. Écrivez plutôt ces règles. Le domaine {advice.SHARED_DOMAIN} garde les "
-    "jointures : si une colonne ne se joint à aucune autre, label ou key seul la cache mieux "
-    "(docs/masque.md)."
+    "substitute est refusée, car elle laisse retrouver de vraies valeurs. Écrivez à sa place les "
+    f"règles suivantes. Le domaine {advice.SHARED_DOMAIN} garde les jointures : si une colonne ne "
+    "se joint à aucune autre, label ou key seul la cache mieux (docs/masque.md)."
 )
 
 
@@ -44,7 +47,7 @@ def missing_rules(plan: Plan) -> list[str]:
 
 def problems(plan: Plan) -> list[str]:
     """Return the rules that are wrong whatever the rows."""
-    found = [*_misplaced(plan), *_broken_joins(plan)]
+    found = [*_kept_tables(plan), *_substitutes(plan), *_misplaced(plan), *_broken_joins(plan)]
     for field in plan.remaining():
         if reason := field.rule.mismatch(field.column) or _wrong_expression(plan, field):
             found.append(f"{field.name} : {reason}.")
@@ -97,10 +100,23 @@ def warnings(plan: Plan) -> list[str]:
         domain = field.rule.argument if field.rule.action in WITH_DOMAIN else ""
         if "." in domain and not plan.named_column(field):
             found.append(f"{field.name} : {domain} n'est pas une colonne, mais un domaine à part.")
+    return found
+
+
+def _kept_tables(plan: Plan) -> Iterator[str]:
+    entries = [
+        skeleton.kept_columns(table)
+        for table in plan.roots.values()
+        if plan.entry(table).whole.action is Action.KEEP and table.dumped
+    ]
+    if entries:
+        yield "\n".join([KEPT_TABLES, *entries])
+
+
+def _substitutes(plan: Plan) -> Iterator[str]:
     if replacements := advice.replacements(plan):
         lines = [f"  {field.name}: {spelled(rule)}" for field, rule in replacements.items()]
-        found.append("\n".join([SUBSTITUTE, *lines]))
-    return found
+        yield "\n".join([SUBSTITUTE, *lines])
 
 
 def _shifted_schedules(plan: Plan) -> Iterator[str]:
@@ -142,7 +158,7 @@ def _lost_joins(plan: Plan) -> Iterator[str]:
         if key.rule.action is not Action.KEY or child.rule.intended:
             continue
         is_apart = child.rule.action is Action.KEY and plan.domain(child) != plan.domain(key)
-        if is_apart or child.rule.action in (Action.KEEP, Action.LABEL, Action.SUBSTITUTE):
+        if is_apart or child.rule.action in (Action.KEEP, Action.LABEL):
             yield (
                 f"{child.name} semble désigner {key.name}, mais n'aura pas ses pseudonymes : leur "
                 f"jointure sera fausse. Écrivez {spelled(Rule(Action.KEY, key.name))}, ou ajoutez "
@@ -231,8 +247,6 @@ def _threat(plan: Plan, table: Table, constraint: Constraint) -> str:
         return "toutes les lignes auront la même valeur ; prenez key ou label" if constant else ""
     if constraint.kind != "check":
         return ""
-    if any(field.rule.action is Action.SUBSTITUTE for field in fields):
-        return "substitute ne garde ni l'ordre ni le format des valeurs"
     dates = {
         (field.rule.action, field.rule.argument)
         for field in fields

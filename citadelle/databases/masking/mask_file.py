@@ -98,8 +98,9 @@ def _entries(top: Node) -> dict[Name, Entry]:
 
 
 def _entry(node: Node, line: int) -> Entry:
-    expected = "keep, empty, ou une ligne « colonne: règle » par colonne"
+    expected = "empty, ou une ligne « colonne: règle » par colonne"
     action = WORDS.get(_word(node)) if isinstance(node, ScalarNode) else None
+    # checks.py refuses `keep`, once it knows the columns to write instead.
     if action and action in (Action.KEEP, Action.EMPTY, Action.TODO):
         return Entry(Rule(action), line=line)
     columns, indent, undecided_lines = {}, 2, {}

@@ -9,7 +9,10 @@ from citadelle.databases.masking.tables import ARRAY, STRING, Column
 
 
 class Action(StrEnum):
-    """What a rule does. `TODO` is what a draft says, and stops the dump like a missing rule."""
+    """What a rule does. `TODO` is what a draft says, and stops the dump like a missing rule.
+
+    `SUBSTITUTE` is only read to be refused with the rule that replaces it (advice.py).
+    """
 
     KEEP = "keep"
     EMPTY = "empty"
@@ -68,7 +71,6 @@ KINDS: dict[Action, tuple[str, ...]] = {
     Action.POSTAL_CODE: ("text", "integer"),
     Action.KEY: ("text", "integer", "uuid", "binary"),
     Action.SHIFT: ("moment", "range"),
-    Action.SUBSTITUTE: ("text", "integer", "uuid", "binary", "moment"),
 }
 MIN_LENGTHS = {
     Action.POSTAL_CODE: 5,

@@ -31,7 +31,7 @@ HEADER = """\
 #                        elle devient une valeur française vraisemblable
 #   label                elle devient douze lettres sans rapport avec elle
 #   {sql: "expression"}  elle est calculée à partir de la ligne d'origine
-# « schéma.table: keep » ou « schéma.table: empty » vaut pour toute la table, colonnes futures comprises.
+# « schéma.table: empty » vide toute la table.
 """  # noqa: E501  # the file's own lines
 SUGGESTED = re.compile(r"todo(?P<comment>\s+#.*?)\s;\sproposé\s:\s(?P<rule>.*\S)")
 DRAFTED = re.compile(r"(?P<start>.*?\stodo\s+#.*?)(?:\s;\sproposé\s:\s(?P<rule>.*\S))?\s*")
@@ -67,6 +67,12 @@ def completed(mask: Mask, tables: Sequence[Table]) -> tuple[Mask, int]:
         f"{mask.path} n'a pas une ligne par colonne, et n'a pas été modifié. Ajoutez-y :\n"
         + "".join(additions)
     )
+
+
+def kept_columns(table: Table) -> str:
+    """Return the lines that keep each column that a table has today."""
+    lines = [f"  {_key(column.name)}: {Action.KEEP}" for column in table.dumped]
+    return "\n".join([f"{_key(shown(table.name))}:", *lines])
 
 
 def with_persons(mask: Mask, tables: Sequence[Table], name: str) -> Mask:

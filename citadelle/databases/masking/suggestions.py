@@ -144,7 +144,7 @@ class Suggestions:
         if field.column.kind in ("moment", "range"):
             return self._date(field)
         for other in group:
-            if other.rule.action not in (Action.TODO, Action.EMPTY, Action.SQL):
+            if other.rule.action not in (Action.TODO, Action.EMPTY, Action.SQL, Action.SUBSTITUTE):
                 return Rule(other.rule.action, other.rule.argument)
         if joined := self._joined_key(group[0]):
             return joined

@@ -193,8 +193,6 @@ def _is_key(field: Field) -> bool:
 
 
 def _is_personal(field: Field) -> bool:
-    if field.rule.action is Action.SUBSTITUTE and field.column.kind == "text":
-        return True
     return field.rule.action in PERSONAL or suggestions.by_name(field) in PERSONAL
 
 

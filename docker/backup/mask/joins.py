@@ -13,13 +13,14 @@ from functools import cached_property
 
 from backup.mask.leaks import MIN_VARIETY, is_distinctive
 from backup.mask.read import Reader
+from backup.mask.report import Report
 from backup.mask.work import Column, Table
 
 PROBED_VALUES = 100
 # A few references may lead nowhere.
 JOINED_SHARE = 0.9
 KEY_VALUE = re.compile(r"[\w.@/ -]{1,64}", re.ASCII)
-KEY_RULES = ("key", "label", "substitute")
+KEY_RULES = ("key", "label")
 
 
 @dataclass(frozen=True, eq=False)
@@ -42,8 +43,11 @@ class Sampled:
         return all(map(is_distinctive, self.results))
 
 
-def warnings(tables: Sequence[Table], reader: Reader) -> Iterator[str]:
-    """Name each column whose values no longer find their rows, with the key that they had."""
+def check(tables: Sequence[Table], reader: Reader, report: Report) -> None:
+    """Report each column whose values no longer find their rows, with the key that they had.
+
+    A kept column stops the dump, because it holds the real values of a masked key.
+    """
     columns = [one for table in tables for one in _sampled(table, reader) if one.results]
     references = [one for one in columns if not (one.column.has_foreign_key or one.column.intended)]
     lost: dict[Sampled, list[Sampled]] = {}
@@ -62,7 +66,9 @@ def warnings(tables: Sequence[Table], reader: Reader) -> Iterator[str]:
                 still_joined.add(one)
     for one, keys in lost.items():
         if one not in still_joined:
-            yield _message(one, min(keys, key=lambda key: abs(key.largest - one.largest)))
+            nearest = min(keys, key=lambda key: abs(key.largest - one.largest))
+            findings = report.problems if one.column.rule == "keep" else report.warnings
+            findings.append(_message(one, nearest))
 
 
 def _is_key(one: Sampled) -> bool:

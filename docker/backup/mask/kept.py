@@ -1,6 +1,6 @@
 """Search what a mask keeps for the values that it hides elsewhere, and for valid NIRs.
 
-These findings are warnings, because many names are ordinary words too.
+A finding stops the dump, unless its column says `intended`: many names are ordinary words too.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from backup.mask.leaks import SampledRow, counted, is_distinctive
+from backup.mask.report import Report
 from backup.mask.words import SHORT_NUMBER, may_hold_words, readable, words_of
 from backup.mask.work import Column, Table
 
@@ -23,15 +24,16 @@ MIN_VALID_SHARE = 0.2
 TOKEN = re.compile(r"\w+(?:-\w+)*")
 
 
-def warnings(tables: Sequence[Table], sample: Sample) -> Iterator[str]:
-    """Name each column whose kept values identify someone."""
+def check(tables: Sequence[Table], sample: Sample, report: Report) -> None:
+    """Report each column whose kept values identify someone."""
     masked = _masked_words(tables, sample)
     for table in (one for one in tables if one.action != "empty"):
         for index, column in enumerate(table.columns):
             keeps = column.rule == "keep" or (column.rule == "sql" and column.intended)
             if keeps and may_hold_words(column):
                 values = [row.result(index) for row in sample(table)]
-                yield from _findings(table, column, values, masked)
+                findings = report.warnings if column.intended else report.problems
+                findings.extend(_findings(table, column, values, masked))
 
 
 def _findings(

@@ -7,27 +7,26 @@ fits wherever the key did. Changing this module changes the pseudonyms of every 
 from __future__ import annotations
 
 import hmac
+import re
 from bisect import bisect
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 
+from backup.mask.alphabets import alphabet_and_rank
 from backup.mask.ff1 import FF1
-from backup.mask.substitutes import (
-    DIGITS,
-    INTEGER,
-    PIECE,
-    UUID,
-    NotAnIntegerError,
-    alphabet_and_rank,
-)
 
+MAX_DIGITS = 256
+INTEGER = re.compile(rf"(-?)([0-9]{{1,{MAX_DIGITS}}})(?:\.0+)?")
+DIGITS = re.compile(rf"-?[0-9]{{1,{MAX_DIGITS}}}")
+LOWER_UUID = "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+UUID = re.compile(f"{LOWER_UUID}|{LOWER_UUID.upper()}")
 # Arithmetic on long values is quadratic, and a B-tree holds no longer key.
 MAX_CHARACTERS = 8192
 # An integer stays between two consecutive bounds, so it keeps its number of digits and fits the
 # same types. The last tenth and the last hundredth below each limit are ranges of their own: unless
 # the real keys have reached them, they stay free for the column's sequence.
 TYPE_LIMITS = (2**15, 2**31, 2**63)
-LIMITS = (*(10**digits for digits in range(2, PIECE + 1)), *TYPE_LIMITS)
+LIMITS = (*(10**digits for digits in range(2, MAX_DIGITS + 1)), *TYPE_LIMITS)
 BOUNDS = sorted(
     {0, 1, 10, *LIMITS}
     | {limit - limit // share for limit in LIMITS for share in (10, 100)}
@@ -36,6 +35,10 @@ BOUNDS = sorted(
 )
 # A key's rank, the number of values of its format, and a function that spells any of their ranks.
 Ranked = tuple[int, int, Callable[[int], str]]
+
+
+class NotAnIntegerError(Exception):
+    """A numeric value has decimals, is not finite, or has too many digits."""
 
 
 class TooLongError(Exception):

@@ -1,8 +1,8 @@
 """Compare a sample of masked rows with their originals, to find the real values that remain.
 
-Three things stop the dump: a column whose values are often unchanged, an SQL rule that repeats a
-part of a masked value of its row, and one that brings masked values from other rows. A hash or a
-fixed offset is only a warning, because its salt or its number of days may be secret.
+Four things stop the dump: a column whose values are often unchanged, an SQL rule that repeats a
+part of a masked value of its row, one that brings masked values from other rows, and one that can
+be reversed, such as a hash or a fixed offset.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
@@ -52,8 +52,6 @@ class Comparison:
 
     tables: Sequence[Table]
     sample: Callable[[Table], Iterable[SampledRow]]
-    # The columns that `problems` has named need no warning.
-    _refused: set[Column] = field(default_factory=set)
 
     def problems(self) -> Iterator[str]:
         """Name each masked column through which real values pass."""
@@ -66,27 +64,25 @@ class Comparison:
             if not sources and column.rule == "sql":
                 sources = self._looked_up(table, index) or self._fragments(table, index)
             if sources:
-                self._refused.add(column)
                 yield (
                     f"{table.name}.{column.name} laisse passer de vraies valeurs de "
                     f"{counted(sources)}. Changez sa règle, {ACCEPT}."
                 )
+            else:
+                yield from self._reversible(table, index)
 
-    def warnings(self) -> Iterator[str]:
-        """Name each SQL rule whose results lead back to the masked values that it reads."""
-        for table, index, column in self._columns():
-            if column.intended or column in self._refused:
+    def _reversible(self, table: Table, index: int) -> Iterator[str]:
+        """Name each masked column that an SQL rule reads, and to which its results lead back."""
+        for source, pairs in self._read_values(table, index):
+            if source.kind == "moment" and has_one_offset(pairs):
+                fault = f"garde le jour de {source.name}, ou le décale d'autant pour tous"
+                advice = "{shift: personne}"
+            elif source.identifying and tells_originals_apart(pairs):
+                fault = f"est calculée à partir de {source.name}, et peut le faire retrouver"
+                advice = "key, label ou une valeur fictive"
+            else:
                 continue
-            for source, pairs in self._read_values(table, index):
-                if source.kind == "moment" and has_one_offset(pairs):
-                    fault = f"garde le jour de {source.name}, ou le décale d'autant pour tous"
-                    advice = "{shift: personne}"
-                elif source.identifying and tells_originals_apart(pairs):
-                    fault = f"est calculée à partir de {source.name}, et peut le faire retrouver"
-                    advice = "key, label ou une valeur fictive"
-                else:
-                    continue
-                yield f"{table.name}.{column.name} {fault}. Prenez {advice}, {ACCEPT}."
+            yield f"{table.name}.{table.columns[index].name} {fault}. Prenez {advice}, {ACCEPT}."
 
     def _unchanged(self, table: Table, index: int) -> Counter[str]:
         """Count the rows whose result is a masked value of that row, if many results are.

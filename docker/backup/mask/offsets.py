@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 
 from backup.mask.dates import DAY, FIRST_DAY, LAST_DAY, Dates
 from backup.mask.leaks import ACCEPT, SampledRow
+from backup.mask.report import Report
 from backup.mask.work import Column, Table
 
 # A person, and the number of days by which one of their dates has gone back.
 Move = tuple[str, int]
 
 
-def warnings(
-    tables: Sequence[Table], sample: Callable[[Table], Iterable[SampledRow]], dates: Dates
-) -> Iterator[str]:
-    """Name the columns whose dates do not follow their person."""
+def check(
+    tables: Sequence[Table],
+    sample: Callable[[Table], Iterable[SampledRow]],
+    dates: Dates,
+    report: Report,
+) -> None:
+    """Report the dates that do not follow their person; only the real ones stop the dump."""
     unmoved, moved = [], {}
     for table in (one for one in tables if one.person and one.action != "empty"):
         for index, column in enumerate(table.columns):
@@ -26,13 +30,13 @@ def warnings(
             elif moves:
                 unmoved.append(f"{table.name}.{column.name}")
     if unmoved:
-        yield (
+        report.problems.append(
             f"Ces dates d'une personne ne sont pas décalées : {', '.join(unmoved)}. "
             "Une seule vraie date fait retrouver les autres. "
             f"Prenez {{shift: personne}}, {ACCEPT}."
         )
     if apart := _moved_apart(moved, dates):
-        yield (
+        report.warnings.append(
             f"Ces dates ne reculent pas comme les autres dates de la même personne : "
             f"{', '.join(apart)}. Leur ordre est faussé. Désignez partout la même personne dans "
             f"shift, {ACCEPT}."

@@ -10,8 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import psycopg
-from backup.mask.keys import TooLongError
-from backup.mask.substitutes import NotAnIntegerError
+from backup.mask.keys import NotAnIntegerError, TooLongError
 from backup.mask.unique import ExhaustedError
 
 # This much always stays free for the other users of the disk.

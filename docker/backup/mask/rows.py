@@ -97,12 +97,10 @@ class Masking:
             if key.table in read and key.target in read:
                 reader.check_foreign_key(key, read[key.table], read[key.target])
         tables = list(read.values())
-        comparison = Comparison(tables, reader.sample)
-        report.problems.extend(comparison.problems())
-        report.warnings.extend(comparison.warnings())
-        report.warnings.extend(kept.warnings(tables, reader.sample))
-        report.warnings.extend(offsets.warnings(tables, reader.sample, Dates(self.key.encode())))
-        report.warnings.extend(joins.warnings(tables, reader))
+        report.problems.extend(Comparison(tables, reader.sample).problems())
+        kept.check(tables, reader.sample, report)
+        offsets.check(tables, reader.sample, Dates(self.key.encode()), report)
+        joins.check(tables, reader, report)
         return read
 
     def _connect(self, **more: str) -> Connection:

@@ -13,7 +13,6 @@ from backup.mask import word_lists
 from backup.mask.dates import Dates
 from backup.mask.french import FrenchValues, WordList
 from backup.mask.keys import Keys
-from backup.mask.substitutes import Substitutes
 from backup.mask.text import NULL, SPECIAL, escaped, unescaped
 from backup.mask.unique import UniqueValues
 from backup.mask.work import Column
@@ -21,8 +20,8 @@ from backup.mask.work import Column
 # It takes values that are not NULL, and returns their pseudonyms.
 Replace = Callable[[Sequence[str]], list[str]]
 COMPUTED_BY_POSTGRESQL = ("keep", "empty", "sql")
-# Names repeat and `substitute` is slow, so their short values are remembered.
-CACHED_RULES = ("substitute", "last_name", "first_name", "city", "postal_code")
+# Names repeat, so their short values are remembered.
+CACHED_RULES = ("last_name", "first_name", "city", "postal_code")
 CACHED_VALUES, CACHED_LENGTH = 2**16, 64
 # Splitting an array's text on this leaves its elements at the odd indexes.
 ELEMENT = re.compile(r'(?<=[{,])(?!NULL[,}])("(?:[^"\\]|\\.)*"|[^{},"]+)', re.DOTALL)
@@ -36,7 +35,6 @@ class Rules:
         self._codec = codec
         self._folder = folder
         self._dates = Dates(key)
-        self._substitutes = Substitutes(key, codec)
         self._cached: Callable[..., str] = lru_cache(CACHED_VALUES)(operator.call)
         self._french_values = cache(self._french)
         self._unique: dict[tuple[str, str], UniqueValues] = {}
@@ -71,9 +69,7 @@ class Rules:
         if column.rule == "key":
             method: Replace = getattr(Keys(self._key, column.domain, self._codec), column.kind)
             return method
-        if column.rule == "substitute":
-            compute = getattr(self._substitutes, column.kind)
-        elif unique := self._unique.get((column.rule, column.domain)):
+        if unique := self._unique.get((column.rule, column.domain)):
             compute = unique.draw
         else:
             compute = self._french_values(column).draw

@@ -65,6 +65,13 @@ def test_a_check_or_a_refusal_writes_nothing(options, code):
     assert ([*Path().iterdir()], FILE.read_text()) == ([FILE], "a: keep\n")
 
 
+def test_a_kept_table_is_never_accepted_for_the_operator(capsys):
+    FILE.write_text("a: keep\nb: empty\n")
+
+    assert (exit_code("--accept=*"), exit_code("--check")) == (0, 1)
+    assert "public.a:\n  patronyme: keep\n" in "".join(capsys.readouterr())
+
+
 def test_a_keep_that_an_earlier_release_suggested_is_not_accepted():
     FILE.write_text("a:\n  patronyme: todo  # text ; proposé : keep\nb: keep\n")
 

@@ -22,7 +22,7 @@ TABLES = [
     Table(2, ("public", "b"), (ID,), root=2, foreign_keys=(TO_A,)),
     Table(3, ("public", "part"), (ID,), root=2),
 ]
-TEXT = "a:  # relu\n    id: keep\n    prénom: substitute\n    no: empty\nb: keep"
+TEXT = "a:  # relu\n    id: keep\n    prénom: label\n    no: empty\nb: {id: keep}"
 
 
 def parse(text):
@@ -43,25 +43,25 @@ def test_a_file_from_windows_with_french_words_means_the_same(tmp_path, encoding
     ("old", "new", "cause"),
     [
         ("    no: empty\n", "", "pas de règle : public.a.no."),
-        ("b: keep", "", "invoke db.mask dpi --to m.yml"),
+        ("b: {id: keep}", "", "invoke db.mask dpi --to m.yml"),
         ("empty", "todo", "pas de règle : public.a.no."),
         ("empty", "null", "ligne 4 : attendu keep"),
         ("empty", "empty\n    no: keep", "ligne 5 : la colonne no a déjà"),
-        ("b: keep", "public.a: keep", "déjà à la ligne 1"),
-        ("b: keep", "b: substitute", "ligne 5 : attendu keep, empty,"),
-        ("b: keep", "b: keep\npart: empty", "est une partition"),
+        ("b: {id: keep}", "public.a: keep", "déjà à la ligne 1"),
+        ("b: {id: keep}", "b: substitute", "ligne 5 : attendu empty, ou"),
+        ("b: {id: keep}", "b: empty\npart: empty", "est une partition"),
         ("empty", "empty\n    g: empty", "est générée"),
-        ("empty", "substitute", "ne convient pas au type boolean"),
-        ("substitute", "iban", "iban écrit 27 caractères"),
-        ("substitute", "{phone: upper}", "{phone: international}"),
-        ("substitute", "{key, label}", "attendu keep"),
-        ("substitute", "{key, intended: peut-être}", "intended: true"),
-        ("substitute", "{key: a.id}", "Le masque lie public.a.prénom (key) et public.a.id (keep)"),
-        ("substitute", '{sql: "upper(prenom)"}', "pas de colonne prenom"),
-        ("substitute", '{sql: "b.id + 1"}', "pas de colonne b.id"),
-        ("substitute", '{sql: "a.*"}', "toute la vraie ligne"),
-        ("id: keep", "id: empty", "est NOT NULL"),
-        ("id: keep", "id: substitute", "lie public.b.id (keep) et public.a.id (substitute)"),
+        ("empty", "key", "ne convient pas au type boolean"),
+        ("label", "iban", "iban écrit 27 caractères"),
+        ("label", "{phone: upper}", "{phone: international}"),
+        ("label", "{key, label}", "attendu keep"),
+        ("label", "{key, intended: peut-être}", "intended: true"),
+        ("label", "{key: a.id}", "Le masque lie public.a.prénom (key) et public.a.id (keep)"),
+        ("label", '{sql: "upper(prenom)"}', "pas de colonne prenom"),
+        ("label", '{sql: "b.id + 1"}', "pas de colonne b.id"),
+        ("label", '{sql: "a.*"}', "toute la vraie ligne"),
+        ("    id: keep", "    id: empty", "est NOT NULL"),
+        ("    id: keep", "    id: key", "lie public.b.id (keep) et public.a.id (key)"),
         ("empty", "{sql: 'prénom'}", "pour ce texte"),
         ("empty", "{sql: left(prénom, 1)}", "guillemets compris"),
         ("empty", '{sql: "1); SELECT (2"}', "une seule expression"),
@@ -72,6 +72,30 @@ def test_a_file_from_windows_with_french_words_means_the_same(tmp_path, encoding
 def test_a_wrong_mask_is_refused(old, new, cause):
     with pytest.raises(CitadelleError, match=re.escape(cause)):
         checks.require(Plan(parse(TEXT.replace(old, new)), "dpi", TABLES))
+
+
+@pytest.mark.parametrize("word", ["substitute", "Substituer", "{substitute, intended: true}"])
+def test_substitute_is_refused_with_the_rule_to_write(word):
+    (problem,) = checks.problems(Plan(parse(TEXT.replace("label", word)), "dpi", TABLES))
+
+    assert problem.startswith("substitute est refusée")
+    assert problem.endswith("\n  public.a.prénom: first_name")
+
+
+def test_substitute_is_not_suggested_for_a_foreign_key():
+    draft, _ = skeleton.completed(parse("a:\n  id: substitute"), TABLES)
+
+    assert "proposé : substitute" not in draft.text
+
+
+def test_a_kept_table_is_refused_with_lines_that_cover_no_later_column():
+    (problem,) = checks.problems(Plan(parse("a: keep\nb: keep"), "dpi", TABLES))
+    written = parse(problem.partition("\n")[2])
+    migrated = [replace(TABLES[0], columns=(ID, NAME, FLAG, replace(NAME, name="note")))]
+
+    checks.require(Plan(written, "dpi", TABLES))
+    with pytest.raises(CitadelleError, match=r"pas de règle : public\.a\.note\."):
+        checks.require(Plan(written, "dpi", migrated))
 
 
 def test_a_rule_for_a_dropped_table_is_only_a_warning():

@@ -8,7 +8,7 @@ import pytest
 from backup.mask.dates import Dates
 from backup.mask.ff1 import FF1
 from backup.mask.french import MANY_ATTEMPTS, FrenchValues, WordList
-from backup.mask.keys import Keys
+from backup.mask.keys import Keys, NotAnIntegerError
 
 NIST_KEY = bytes.fromhex("2B7E151628AED2A6ABF7158809CF4F3CEF4359D8D580AA4F7F036D6F04FC6A94")
 NIST_INPUTS = [
@@ -77,6 +77,23 @@ def test_a_key_fits_its_type(limit):
 @pytest.mark.parametrize("other", [Keys(b"two", "patients"), Keys(b"one", "agents")])
 def test_another_key_or_domain_gives_other_pseudonyms(other):
     assert sum(map(str.__eq__, KEYS.integer(NUMBERS), other.integer(NUMBERS))) < 5
+
+
+@pytest.mark.parametrize("value", ["1.5", "NaN", "9" * 5000])
+def test_other_numbers_are_no_keys(value):
+    with pytest.raises(NotAnIntegerError):
+        KEYS.integer([value])
+
+
+@pytest.mark.parametrize("name", ["Dupont", "Иванов", "محمود", "王小明"])
+def test_a_name_disappears_from_a_key_in_any_script(name):
+    assert name not in KEYS.text([name * 10])[0]
+
+
+def test_a_key_keeps_the_equalities_that_ignore_case():
+    mixed, upper = KEYS.text(["Hélène Œuf", "HÉLÈNE ŒUF"])
+
+    assert mixed.upper() == upper
 
 
 def test_a_changed_list_changes_only_the_values_of_the_changed_words():

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+import resource
 
+# With this RLIMIT_CORE, in bytes, the kernel writes no core file. It ignores a limit of 0 when
+# core_pattern is a pipe, as with apport or systemd-coredump (core(5); Linux, fs/coredump.c).
+NO_CORE = 1
 # libpq takes from the environment every parameter that a connection leaves out, such as PGHOSTADDR
 # or PGSERVICE, and has no option to turn this off.
 _CLIENT_VARIABLE = re.compile(r"PG[A-Z]+|PGCONNECT_TIMEOUT|(ETCDCTL|PGBACKREST|PATRONICTL)_\w+")
@@ -20,6 +24,13 @@ def prepare() -> None:
     for name in ("http_proxy", "https_proxy", "no_proxy"):
         if name.upper() in os.environ:
             os.environ.setdefault(name, os.environ[name.upper()])
+
+
+def forbid_core_files() -> None:
+    """Keep a crash from writing to disk the secrets that a command or its child has decrypted."""
+    _, hard = resource.getrlimit(resource.RLIMIT_CORE)
+    if hard != 0:
+        resource.setrlimit(resource.RLIMIT_CORE, (NO_CORE, hard))
 
 
 def of_operator() -> dict[str, str]:

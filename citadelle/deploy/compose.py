@@ -17,6 +17,7 @@ import yaml
 from citadelle import pki
 from citadelle.base import files, workspace
 from citadelle.base.call_log import ignoring
+from citadelle.base.environment import NO_CORE
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import owned
@@ -98,6 +99,7 @@ def file(
         relay_names=ldap_auth.relay_names(topology.settings),
         timeouts=timeouts,
         open_files=open_files.limits(topology),
+        no_core=NO_CORE,
         outside=partial(external_servers, topology),
         told={c.name: dns_names.environment(topology, c) for c in topology.containers},
         hosts={c.name: dns_names.hosts(topology, c) for c in topology.containers},

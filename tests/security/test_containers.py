@@ -7,12 +7,16 @@ of this file uses neither, and deliberately restates what each container is allo
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from citadelle.audit.control import Control
 from citadelle.audit.controls.containers import CONTROLS
 from citadelle.audit.inspection import confinement, isolation
 from citadelle.audit.inspection.privileges import expected_containers
+from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import UNLISTED, Confined
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.roles import UID, Role
 from tests.probes import audit, kernel
@@ -63,6 +67,7 @@ ROOT = 0
 # From linux/capability.h. The master needs SETGID and SETUID to start an unprivileged worker.
 NET_ADMIN, NET_RAW, SETTERS = 1 << 12, 1 << 13, 1 << 6 | 1 << 7
 PROGRAMS = ("/", "/var/tmp", "/etc/citadelle", "/usr/bin", "/usr/sbin")
+CORE_LIMITS = r"Max core file size +(\S+) +(\S+)"
 
 # Root cannot read the delivered files in these containers, so the tests use the service's account.
 STARTED_AS_ROOT = (Role.LOG, Role.MIRROR, Role.S3, Role.VIP)
@@ -104,6 +109,20 @@ def test_can_never_have_more(container: Containers, name: str) -> None:
 def test_kernel_confines_it(container: Containers, name: str, field: str, value: str) -> None:
     """NoNewPrivs disables set-uid programs, and seccomp mode 2 filters system calls."""
     assert {status[field] for status in kernel.processes(container, name)} == {value}
+
+
+@everywhere
+def test_can_write_no_core_file(cluster: Cluster, name: str) -> None:
+    """The reader is started by `docker exec`, as many of the operator's programs are."""
+    paths = ("/proc/1/limits", "/proc/self/limits")
+    limits = engine.execute(cluster.topology.container(name), "cat", *paths)
+    assert re.findall(CORE_LIMITS, limits) == [("1", "1")] * len(paths)
+
+
+def test_one_off_container_can_write_no_core_file(cluster: Cluster) -> None:
+    image = engine.containers.get(cluster.topology.container(PG[0])).image_id
+    limits = Confined(image, labels=UNLISTED).run("cat", "/proc/self/limits")
+    assert re.findall(CORE_LIMITS, limits) == [("1", "1")]
 
 
 @everywhere

@@ -263,7 +263,12 @@ CONTROLS = (
         "CT-07",
         "Mémoire et processus bornés",
         (f"{CIS}5.10", f"{CIS}5.28"),
-        _by_rules("bornes posées", ".HostConfig.PidsLimit", confinement.limits),
+        _by_rules(
+            "bornes posées, aucun fichier core",
+            ".HostConfig.PidsLimit",
+            confinement.limits,
+            kernels=(confinement.core_files,),
+        ),
     ),
     Control(
         "CT-08",

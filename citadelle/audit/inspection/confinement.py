@@ -6,12 +6,14 @@ a pure function that yields its faults, in French, and nothing when the containe
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
 from citadelle.audit.inspection.privileges import CAPABILITIES, Expected, expected_containers
 from citadelle.audit.reads import cached, nothing_read
+from citadelle.base.environment import NO_CORE
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.engine import security
@@ -36,8 +38,9 @@ VARIABLES |= {"OUTSIDE_NAMES"}
 # `parse_proc` checks that process 1 was read.
 READ_PROC = (
     'for file in /proc/[0-9]*/status; do cat "$file" 2>/dev/null; done; '
-    "echo ===; cat /proc/self/mounts"
+    "echo ===; cat /proc/self/mounts; echo ===; cat /proc/1/limits"
 )
+CORE_LIMITS = re.compile(r"^Max core file size +(\S+) +(\S+)", re.MULTILINE)
 # These file systems belong to the kernel and the engine (OCI runtime specification, config-linux).
 SYSTEM = ("/proc", "/dev", "/sys")
 FILTERED = "2"  # SECCOMP_MODE_FILTER (linux/seccomp.h)
@@ -279,10 +282,14 @@ class Mount:
 
 @dataclass(frozen=True)
 class ProcState:
-    """What /proc shows in a container: its own processes' status, and its mounts."""
+    """What /proc shows in a container: its own processes' status, and its mounts.
+
+    ``core_limits`` are the soft and hard RLIMIT_CORE of process 1, which the others inherit.
+    """
 
     processes: tuple[dict[str, str], ...]
     mounts: tuple[Mount, ...]
+    core_limits: tuple[str, str]
 
 
 KernelRule = Callable[[Expected, ProcState], Iterator[str]]
@@ -292,15 +299,20 @@ def parse_proc(name: str, text: str) -> ProcState:
     """Parse the output of ``READ_PROC`` in a container.
 
     Raises:
-        CitadelleError: when it lacks process 1 or the root's mount.
+        CitadelleError: when it lacks process 1, its limits or the root's mount.
     """
-    statuses, _, mounts = text.partition("===\n")
+    statuses, _, rest = text.partition("===\n")
+    mounts, _, limits = rest.partition("===\n")
+    core = CORE_LIMITS.search(limits)
+    if core is None:
+        raise nothing_read(name, "limites du processus 1")
     rows = (line.split() for line in mounts.splitlines())
     found = ProcState(
         _descendants_of_init(
             [_status_fields(part) for part in f"\n{statuses}".split("\nName:")[1:]]
         ),
         tuple(Mount(row[1], row[2], frozenset(row[3].split(","))) for row in rows),
+        (core[1], core[2]),
     )
     if not any(process["Pid"] == "1" for process in found.processes):
         raise nothing_read(name, "processus 1")
@@ -369,6 +381,13 @@ def seccomp(_: Expected, found: ProcState) -> Iterator[str]:
     for process in found.processes:
         if process["Seccomp"] != FILTERED:
             yield f"processus {process['Name']} : Seccomp = {process['Seccomp']}"
+
+
+def core_files(_: Expected, found: ProcState) -> Iterator[str]:
+    """Yield a fault if a crash can write a core file, or if a process can allow itself one."""
+    soft, hard = found.core_limits
+    if {soft, hard} != {str(NO_CORE)}:
+        yield f"fichiers core possibles (limite {soft}:{hard} au lieu de {NO_CORE}:{NO_CORE})"
 
 
 def writable_mounts(expected: Expected, found: ProcState) -> Iterator[str]:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 
 from citadelle import pki
+from citadelle.base.environment import NO_CORE
 from citadelle.base.workspace import origin
 from citadelle.clients import engine
 from citadelle.clients.engine import cli, hosts, podman, proxies
@@ -166,7 +167,7 @@ class Confined:
             memory=self.memory_mb << 20,
             shm_size=self.shm_mb << 20,
             pids_limit=self.processes,
-            ulimit=self.open_files and f"nofile={self.open_files}",
+            ulimit=self._ulimits(),
             cpu_shares=LOW_SHARES * self.low_priority,
             init=self.init,
             # Never the machine's default: journald would keep the output after the container.
@@ -183,6 +184,12 @@ class Confined:
             *cli.labels(self.labels),
             *(proxies.for_download() if self.downloads else ()),
         ]
+
+    def _ulimits(self) -> list[str]:
+        limits = [f"core={NO_CORE}"]
+        if self.open_files:
+            limits.append(f"nofile={self.open_files}")
+        return limits
 
     def _mounts(self, kind: type[Mount]) -> list[str]:
         return [str(one) for one in self.mounts if isinstance(one, kind)]

@@ -26,9 +26,11 @@ KERNEL_RULES: tuple[KernelRule, ...] = (
     confinement.no_new_privileges,
     confinement.seccomp,
     confinement.writable_mounts,
+    confinement.core_files,
 )
 every_container = pytest.mark.parametrize("name", ROWS)
 ZERO = "0000000000000000"
+LIMITS = "===\nMax core file size  1  1  bytes\n"
 
 
 def status(pid: int, parent: int, uid: int, *, caps: int = 0, bounding: int = 0) -> str:
@@ -57,7 +59,7 @@ def healthy(row: Expected) -> str:
     mounts = ["overlay / overlay ro,relatime 0 0", "tmpfs /dev tmpfs rw,nosuid 0 0"]
     mounts += [f"tmpfs {at} tmpfs rw,nosuid,nodev,noexec 0 0" for at in row.rights.tmpfs]
     mounts += [f"disque {at} ext4 {'rw' if rw else 'ro'} 0 0" for _, at, rw in row.mounts]
-    return "".join(processes) + "===\n" + "\n".join(mounts) + "\n"
+    return "".join(processes) + "===\n" + "\n".join(mounts) + "\n" + LIMITS
 
 
 def kernel_faults(row: Expected, text: str) -> list[str]:
@@ -84,6 +86,8 @@ ALTERED = {
     "writable root": ("overlay / overlay ro", "overlay / overlay rw", "/ inscriptible"),
     "writable configuration": ("/etc/citadelle ext4 ro", "/etc/citadelle ext4 rw", "/etc/cit"),
     "programs in a tmpfs": ("nosuid,nodev,noexec", "nosuid,nodev", "sans noexec"),
+    "core limit to raise": ("size  1  1", "size  1  unlimited", "fichiers core"),
+    "core sent to a pipe": ("size  1  1", "size  0  0", "fichiers core"),
 }
 
 
@@ -101,6 +105,7 @@ def test_altered_inside_is_reported(before: str, after: str, words: str) -> None
     [
         ("Pid:\t1\nPPid:\t0", "Pid:\t3\nPPid:\t2", "processus 1"),
         ("overlay / overlay ro,relatime 0 0\n", "", "montage de la racine"),
+        (LIMITS, "===\n", "limites du processus 1"),
     ],
 )
 def test_incomplete_read_is_unverifiable(before: str, after: str, words: str) -> None:
@@ -130,5 +135,5 @@ def test_network_holder_runs_as_nobody_without_capabilities(name: str) -> None:
 
 def test_only_data_may_be_written() -> None:
     """HAProxy has no data, so a writable data mount in its container is a fault."""
-    text = healthy(ROWS["haproxy1"]) + f"x {DATA} ext4 rw 0 0\n"
+    text = healthy(ROWS["haproxy1"]).replace(LIMITS, f"x {DATA} ext4 rw 0 0\n{LIMITS}")
     assert kernel_faults(ROWS["haproxy1"], text) == [f"{DATA} inscriptible"]

@@ -95,6 +95,12 @@ def test_service_is_hardened(name: str, key: str, value: object) -> None:
 
 
 @every_service
+def test_service_can_write_no_core_file(name: str) -> None:
+    """A service that sets other limits replaces the whole mapping, and could lose this one."""
+    assert SERVICES[name]["ulimits"]["core"] == 1
+
+
+@every_service
 @pytest.mark.parametrize("key", ["mem_limit", "pids_limit"])
 def test_service_is_bounded(name: str, key: str) -> None:
     """A runaway container must not exhaust the machine's memory or processes."""

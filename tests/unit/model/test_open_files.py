@@ -52,4 +52,4 @@ def test_more_clients_replace_no_container():
 @pytest.mark.parametrize("name", ["etcd1", "pg1", "pg1-gw", "haproxy1", "pgbouncer1"])
 def test_compose_sets_the_open_file_limit(name):
     """One number is both the soft and the hard limit."""
-    assert composed.SERVICES[name]["ulimits"] == {"nofile": 16384}
+    assert composed.SERVICES[name]["ulimits"]["nofile"] == 16384

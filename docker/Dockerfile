@@ -12,6 +12,8 @@
 # runs. It then runs `register`.
 ARG BASE
 FROM ${BASE} AS base
+COPY apt/refuse-passwords /usr/local/sbin/
+RUN refuse-passwords
 # No line uses EDITION, but a new value invalidates the build cache, so apt installs current
 # packages.
 ARG EDITION

@@ -18,7 +18,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from citadelle.airgap.disk_space import explain_write_errors
-from citadelle.base import memory_file
+from citadelle.base import memory_file, urls
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.progress import Steps
@@ -172,7 +172,7 @@ class Apt:
                 f"{tool} n'a pas fini en {_SECONDS} s : relancez, ce qui est là est gardé."
             ) from None
         if result.returncode:
-            raise _failed(tool, result.stderr)
+            raise _failed(tool, urls.without_credentials(result.stderr))
         return result.stdout
 
     def _options(self) -> Iterator[str]:

@@ -18,6 +18,7 @@ from pathlib import Path
 from citadelle.airgap import disk_space, lockfile
 from citadelle.airgap.disk_space import explain_write_errors
 from citadelle.airgap.lockfile import PinnedRequirement
+from citadelle.base import urls
 from citadelle.base.errors import CitadelleError
 from citadelle.base.files import digest
 from citadelle.base.numbers import decimal
@@ -200,7 +201,7 @@ def _download(missing: Sequence[PinnedRequirement], cache: Path, python: str, ma
                 f"pip n'a pas fini en {_SECONDS} s : relancez, ce qui est là est gardé."
             ) from None
     if result.returncode:
-        raise _failed(result.stderr, python)
+        raise _failed(urls.without_credentials(result.stderr), python)
 
 
 def platforms(machine: str) -> list[str]:

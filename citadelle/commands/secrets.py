@@ -27,10 +27,6 @@ IN_HISTORY = (
     "git a déjà gardé .env ou build/, peut-être en clair : partez d'un dépôt neuf, et remplacez "
     "les secrets si l'ancien a été partagé (docs/secrets.md)."
 )
-IN_IMAGES = (
-    "Le mot de passe de DEBIAN_MIRROR reste en clair dans les images dont Citadelle construit la "
-    "base, et dans leurs bundles : apt l'y lit."
-)
 VAULT = "Refaites le coffre : « invoke vault.export »."
 
 
@@ -74,7 +70,7 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
     ce qui a été ajouté en clair. Exemple : invoke secrets.encrypt --recipient ~/.ssh/id_ed25519.pub
     """
     from citadelle.apply import applied
-    from citadelle.model.env import encrypted_values, encryption, identity, keyring, repository
+    from citadelle.model.env import encryption, identity, keyring, repository
     from citadelle.model.env.keyring import Form
 
     with handle_errors(RESUME), cluster_lock("secrets.encrypt"):
@@ -96,8 +92,6 @@ def secrets_encrypt(_c: Context, recipient: list[str]) -> None:
             applied.note_local(home())
             if repository.has_history(home()):
                 warn(IN_HISTORY)
-            if encrypted_values.MIRROR in done:
-                warn(IN_IMAGES)
             console.print("Si un timer est installé, refaites-le : « invoke certs.timer ».")
             if home().path == ROOT:
                 console.print("Pour git, il faut un dossier distinct du projet : docs/secrets.md.")

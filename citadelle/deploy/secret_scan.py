@@ -91,8 +91,11 @@ def of_cluster(cluster: Cluster) -> dict[bytes, str]:
 
 def of_settings(settings: Settings) -> dict[bytes, str]:
     """Return every form of every secret of ``.env``, with its variable."""
-    found = settings.secrets().items()
-    return {form: name for name, secret in found for form in forms(secret.reveal().encode())}
+    found = {name: secret.reveal() for name, secret in settings.secrets().items()}
+    if "@" in settings.debian_mirror:
+        # A mirror's password may be too short to be searched alone.
+        found["DEBIAN_MIRROR"] = settings.debian_mirror.rstrip("/")
+    return {form: name for name, secret in found.items() for form in forms(secret.encode())}
 
 
 def of_keys(home: Home) -> dict[bytes, str]:

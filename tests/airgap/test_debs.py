@@ -128,7 +128,7 @@ def test_folder_is_a_repository(gather: Callable[[], Path], tmp_path: Path) -> N
     assert {line.split("'")[1].rpartition("/")[2] for line in uris.splitlines()} == FILES
 
 
-def test_mirror_password_reaches_no_file(gather, tmp_path, monkeypatch):
+def test_mirror_password_reaches_no_file_and_no_message(gather, tmp_path, monkeypatch):
     """The mirror requires the password, so the download proves that it was sent."""
 
     class Guarded(SimpleHTTPRequestHandler):
@@ -150,12 +150,16 @@ def test_mirror_password_reaches_no_file(gather, tmp_path, monkeypatch):
             apt.prepare(None)
             found = apt.packages("moteur")
             apt.fetch(found, "install", "--download-only", "moteur")
+            line = line.replace("sesame", "sesame-faux")
+            with pytest.raises(CitadelleError, match="401") as refusal:
+                apt.prepare(None)
         finally:
             server.shutdown()
     written = [path for path in apt.folder.rglob("*") if path.is_file() and not path.is_symlink()]
 
     assert {one.file for one in found} == FILES
     assert [path for path in written if b"sesame" in bytes(path) + path.read_bytes()] == []
+    assert "sesame" not in str(refusal.value)
 
 
 def test_second_export_reuses_the_cached_packages(

@@ -145,8 +145,8 @@ def _key(name: str, keys: YamlMapping, values: dict[str, str], folder: Path) -> 
 def _refuse_unsafe(where: str, url: str, gpgcheck: bool) -> None:
     """Refuse a URL that nothing authenticates, or whose credentials would leak into lists."""
     parts = urlsplit(url)
-    if parts.scheme not in ("https", "http", "file"):
-        raise CitadelleError(f"{where} : {url} : https://, http:// ou file:// attendu.")
+    if parts.scheme not in ("https", "http", "file"):  # the URL may hold a password
+        raise CitadelleError(f"{where} : https://, http:// ou file:// attendu.")
     if parts.username or parts.password:
         raise CitadelleError(
             f"{where} : pas d'identifiants dans l'adresse (elle est recopiée dans les listes) ; "

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from citadelle.base import call_log
+from citadelle.base import call_log, urls
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.engine import hosts, proxies
 from citadelle.model.topology.inventory import HERE, LocatedName, Machine
@@ -146,6 +146,7 @@ def too_long(what: str, seconds: float) -> CitadelleError:
 def failure(what: str, output: bytes) -> CitadelleError:
     """Return the error of a command that has failed, with the end of its output."""
     tail = "\n".join(output.decode(errors="replace").strip().splitlines()[-ERROR_LINES:])
+    tail = urls.without_credentials(tail)
     if disk := unmounted(tail):
         return UnmountedDiskError(
             f"docker {what} a échoué : {disk} : le disque n'est pas monté (docs/disques.md)."

@@ -16,7 +16,7 @@ from pathlib import Path
 from citadelle.base.environment import proxy_advice
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain, warn
-from citadelle.base.workspace import SITE
+from citadelle.base.workspace import ROOT, SITE
 from citadelle.clients import engine
 from citadelle.model.settings import Settings
 
@@ -46,8 +46,13 @@ _PULL_CAUSES = {
         "registre injoignable ; un proxy se règle dans le service docker, pas dans le shell"
     ),
 }
+PASSWORD_CHECK = ROOT / "docker" / "apt" / "refuse-passwords"
 # The instructions that install each file. Debian's image has no certificate authority.
 _INSTRUCTIONS = {
+    PASSWORD_CHECK.name: f"""
+COPY {PASSWORD_CHECK.name} /usr/local/sbin/
+RUN sh /usr/local/sbin/{PASSWORD_CHECK.name}
+""",
     "sources.list": """
 COPY sources.list /etc/apt/
 RUN rm -f /etc/apt/sources.list.d/debian.sources
@@ -64,12 +69,13 @@ def base_image(settings: Settings) -> str:
     """Return the name or identifier of the image to build upon.
 
     Raises:
-        CitadelleError: when it is absent and can be neither pulled nor built here.
+        CitadelleError: when it is absent and can be neither pulled nor built here, or when its
+            mirror has a password.
     """
     if _present(settings.base_image) or _pulled(settings.base_image):
         _warn_if_unpinned(settings.base_image)
         return _with_mirrors(settings)
-    lines = sources(settings)
+    lines = _image_sources(settings)
     recipe = hashlib.sha256("\n".join([*lines, *DOCUMENTS]).encode()).hexdigest()[:12]
     image = f"citadelle-base:{SUITE}-{recipe}"
     if not _present(image):
@@ -82,6 +88,8 @@ def _with_mirrors(settings: Settings) -> str:
     base, contents = settings.base_image, _apt_files(settings)
     if not contents:
         return base
+    # A password in the sources that are replaced here would stay in a lower layer.
+    contents = {PASSWORD_CHECK.name: PASSWORD_CHECK.read_text(encoding="utf-8"), **contents}
     contents["Dockerfile"] = f"FROM {base}" + "".join(_INSTRUCTIONS[name] for name in contents)
     recipe = "".join([engine.images.get(base).id, *contents.values()])
     image = f"citadelle-base:{SUITE}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}"
@@ -96,18 +104,29 @@ def _with_mirrors(settings: Settings) -> str:
 
 def _apt_files(settings: Settings) -> dict[str, str]:
     """Return the files that apt needs for the mirrors of .env, by name."""
-    listing = "".join(f"{line}\n" for line in sources(settings)) if settings.debian_mirror else ""
-    if "@" in listing:
-        warn(
-            "DEBIAN_MIRROR ne sert pas à cette construction, car son mot de passe "
-            "resterait dans les images : les paquets viennent des dépôts de BASE_IMAGE. Donnez "
-            "un miroir sans compte, ou un proxy (http_proxy)."
-        )
-        listing = ""
+    lines = _image_sources(settings) if settings.debian_mirror else []
+    listing = "".join(f"{line}\n" for line in lines)
     found = {"sources.list": listing} if listing else {}
     if "https://" in listing + settings.debian_testing_mirror:
         found["authorities.crt"] = _authorities()
     return found
+
+
+def _image_sources(settings: Settings) -> list[str]:
+    """Return the lines of an image's sources.list, or refuse a mirror that has a password.
+
+    Without BuildKit, a build has no way to read a secret that the image does not keep.
+    """
+    lines = sources(settings)
+    if not any("@" in line for line in lines):
+        return lines
+    subject = "DEBIAN_MIRROR" if settings.debian_mirror else "Le miroir Debian de cette machine"
+    raise CitadelleError(
+        f"{subject} porte un compte, dont le mot de passe resterait dans les images et les "
+        "bundles. Donnez une adresse sans compte par « invoke secrets.set DEBIAN_MIRROR », puis "
+        "relancez : celle d'un miroir que ce poste lit librement, ou d'un relais qui s'authentifie "
+        "à sa place (docs/bundle.md, « Miroir de l'entreprise »)."
+    )
 
 
 def _authorities() -> str:
@@ -174,7 +193,8 @@ def sources(settings: Settings, suite: str = SUITE, options: str = "") -> list[s
     if settings.debian_mirror:
         base = settings.debian_mirror.rstrip("/")
         security = own.get("Debian-Security", "")
-        if not security.startswith("http"):  # a container cannot read this machine's files
+        # A container cannot read this machine's files, and must not get its password.
+        if not security.startswith("http") or "@" in security:
             security = f"{base}-security/"
         own = {"Debian": base, "Debian-Security": security}
     if "Debian" not in own:

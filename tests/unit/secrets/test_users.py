@@ -170,7 +170,6 @@ def test_secrets_commands_run_and_only_show_prints_a_secret(
     team.commit(plain_home)
     said = run("secrets.encrypt", "--recipient", alice.recipient.line)
     assert "git a déjà gardé .env" in said
-    assert "DEBIAN_MIRROR reste en clair" in said
     shutil.rmtree(plain_home.path / ".git")
     said += run("secrets.add", "--recipient", f"{bob.file}.pub", "secrets", "env")
     listed = json.loads(run("secrets.list", "--json"))

@@ -36,6 +36,7 @@ REASONS = {
     "escape": "« \\ » entre guillemets : prenez des apostrophes",
     "duplicate anchor": "second &modèle de ce nom",
     "single document": "« --- » commence un second document : ôtez cette ligne",
+    "nesting depth": "trop de niveaux imbriqués : ôtez-en",
     "": "ligne mal alignée, ou valeur à mettre tout entière entre apostrophes",
 }
 

@@ -30,7 +30,7 @@ MERGES = "databases:\n  a0: &a0 {owner: x}\n" + "".join(LEVELS)
         (MERGES, "ligne 7 : les modèles .* répètent plus de 60000"),
         (f"- &a {'x' * 10**5}\n" + "- *a\n" * 100, "répètent plus de 60000"),
         ("a: &a {<<: *a}", "ligne 1 : .*aucun modèle entier"),
-        ("[" * 10**5, "ligne 1 : plus de 40 niveaux"),
+        ("[" * 10**5, "ligne 1 : .*niveaux imbriqués"),
         ("a:\n---\nb:\n", "ligne 2 : .*second document"),
         ("a: &x 1\nb: &x 2\n", "ligne 2 : .*second &modèle"),
         ("```yaml\na:\n```\n", "ligne 1 : .*ôtez les lignes « ``` »"),

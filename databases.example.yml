@@ -23,7 +23,7 @@ databases:
     settings:
       work_mem: 32MB
       search_path: public, recherche
-    # « read-write » ; « read-only » refuse les écritures par défaut, « closed » toute nouvelle connexion (docs/ecarts.md).
+    # « read-write » ; « read-only » refuse les écritures par défaut, « closed » toute connexion (docs/ecarts.md).
     access: read-write
     # Connexions simultanées à cette base, au plus, celles des PgBouncer comprises.
     connection_limit: 100

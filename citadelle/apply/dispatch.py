@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from citadelle.apply import bootstrap, dynamic_config, readiness, reload, teardown
+from citadelle.apply import (
+    bootstrap,
+    dynamic_config,
+    readiness,
+    reload,
+    teardown,
+    withdrawn_sessions,
+)
 from citadelle.apply.degraded import withdrawn_access
 from citadelle.apply.maintenance import node_maintenance
 from citadelle.apply.nodes import node_restart
@@ -16,7 +23,9 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import accounts
+from citadelle.databases.declared import RefusedError
 from citadelle.deploy import delivery, reloadable
+from citadelle.model.cluster import Cluster
 from citadelle.observe import etcd_checks, probe
 
 # How long to wait for the cluster to be healthy before a node is restarted.
@@ -80,10 +89,11 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
             reload.run(cluster, batch)
             if any(reloadable.PARAMETERS in reloaded.files for reloaded in batch):
                 reload.reconnect(cluster)
+            rules = set(withdrawn_access.FILES.values())
+            if any(rules.intersection(reloaded.files) for reloaded in batch):
+                withdrawn_sessions.end(cluster.topology, Patroni(cluster).require_leader())
         elif action.kind is Kind.SQL:
-            leader = Patroni(cluster).require_leader()
-            with withdrawn_access.changing_accounts(cluster, leader):
-                accounts.ensure(cluster.topology, leader, report)
+            _apply_sql(cluster, report)
             if action.changes:
                 reload.reconnect(cluster)
         elif action.kind is Kind.CONFIGURE:
@@ -95,6 +105,18 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
             engine.containers.remove(cluster.topology.container(action.target))
         else:
             bootstrap.start_only(cluster, action.containers)
+
+
+def _apply_sql(cluster: Cluster, report: Callable[[str], None]) -> None:
+    """Apply the accounts and databases, then end the sessions that have lost their access."""
+    leader = Patroni(cluster).require_leader()
+    try:
+        with withdrawn_access.changing_accounts(cluster, leader):
+            accounts.ensure(cluster.topology, leader, report)
+    except RefusedError:  # the other declarations are in force
+        withdrawn_sessions.end(cluster.topology, leader)
+        raise
+    withdrawn_sessions.end(cluster.topology, leader)
 
 
 def _restart(operation: OperationContext, action: Action) -> None:

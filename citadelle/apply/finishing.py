@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from citadelle.apply import (
     applied,
     readiness,
+    withdrawn_sessions,
 )
 from citadelle.apply.degraded import access_changes
 from citadelle.apply.maintenance import maintenance
@@ -61,6 +62,9 @@ def finish(operation: OperationContext, plan: Plan) -> Status | None:
         etcd_users.ensure_auth(cluster)
         access_changes.release(cluster, plan)
         readiness.wait_endpoints(cluster, trouble)
+        # A start, or an interrupted change, may have withdrawn access and ended nothing.
+        if health.leader:
+            withdrawn_sessions.end(cluster.topology, health.leader)
     cleaning.result()  # this raises its error, if it had one
     freshness.cache_dates(cluster.home, health.running)
     steps_before = len(steps.durations)

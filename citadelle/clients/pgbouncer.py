@@ -6,6 +6,8 @@ machine. A TLS session also keeps the password off every command line.
 
 from __future__ import annotations
 
+import csv
+import io
 import socket
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -96,10 +98,28 @@ def console_address(topology: Topology, pooler: str) -> dict[str, str]:
 
 def send_locally(topology: Topology, pooler: str, command: str) -> None:
     """Send a console command through the pooler's Unix socket, which needs no password."""
+    engine.execute(topology.container(pooler), *_local_psql(topology, f"--command={command}"))
+
+
+def show_locally(topology: Topology, pooler: str, subject: str) -> list[dict[str, str]]:
+    """Return the rows of a SHOW command, read through the pooler's Unix socket."""
+    argv = _local_psql(topology, "--csv", f"--command=SHOW {subject}")
+    output = engine.execute(topology.container(pooler), *argv)
+    return list(csv.DictReader(io.StringIO(output)))
+
+
+def kill_clients(topology: Topology, pooler: str, ids: Collection[int]) -> None:
+    """Disconnect these clients; psql goes on after the error for one that has already left."""
+    if ids:
+        script = "".join(f"KILL_CLIENT {number};\n" for number in ids)
+        argv = _local_psql(topology, "--file=-")
+        engine.execute(topology.container(pooler), *argv, stdin=script.encode())
+
+
+def _local_psql(topology: Topology, *arguments: str) -> tuple[str, ...]:
     place = (f"--host={SOCKET_DIRECTORY}", f"--port={topology.settings.pgbouncer_port}")
     options = ("--username=pgbouncer", "--no-password", "--no-psqlrc", "--quiet")
-    argv = ("psql", *place, *options, f"--command={command}", CONSOLE)
-    engine.execute(topology.container(pooler), *argv)
+    return ("psql", *place, *options, *arguments, CONSOLE)
 
 
 def listens(topology: Topology, pooler: str) -> bool:

@@ -1,4 +1,4 @@
-"""Compare two versions of the access rules of PostgreSQL or PgBouncer. No I/O.
+"""Evaluate the access rules of PostgreSQL or PgBouncer, and compare two versions. No I/O.
 
 Only the syntax that config/ writes is understood.
 """
@@ -60,12 +60,29 @@ def restricted(
     """
     found = []
     for account, groups in accounts.items():
-        names = {ALL, account, *(f"+{group}" for group in (account, *groups))}
+        names = _user_names(account, groups)
         before = [rule for rule in old if rule.users & names]
         after = [rule for rule in new if rule.users & names]
         if before != after and any(_loses_access(before, after, name) for name in among):
             found.append(account)
     return found
+
+
+def admits(
+    rules: Sequence[Rule],
+    account: str,
+    groups: Collection[str],
+    database: str,
+    address: IPv4Address,
+) -> bool:
+    """Tell whether the first rule that matches a client lets it authenticate."""
+    names = _user_names(account, groups)
+    own = [rule for rule in rules if rule.users & names and rule.databases & {ALL, database}]
+    return _method(own, address) != REJECT
+
+
+def _user_names(account: str, groups: Collection[str]) -> set[str]:
+    return {ALL, account, *(f"+{group}" for group in (account, *groups))}
 
 
 def _loses_access(old: Sequence[Rule], new: Sequence[Rule], database: str) -> bool:

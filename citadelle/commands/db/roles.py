@@ -49,7 +49,7 @@ def db_role(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
 
 
 def _drop(cluster: Cluster, removal: Removal, *, ask: bool) -> None:
-    from citadelle.apply import executor
+    from citadelle.apply import executor, withdrawn_sessions
     from citadelle.apply.degraded import withdrawn_access
     from citadelle.apply.nodes.node_restart import OperationContext
     from citadelle.apply.plan import planner
@@ -73,6 +73,7 @@ def _drop(cluster: Cluster, removal: Removal, *, ask: bool) -> None:
         executor.apply_online(OperationContext(cluster))
     with Steps().step(f"Suppression de « {plain(name)} »") as report:
         role_removal.drop(cluster.topology, leader, removal, report)
+        withdrawn_sessions.end(cluster.topology, leader)
         withdrawn_access.outdate_replicas(cluster.topology, leader)
     if name in declared.observe(cluster.topology, leader).roles:
         raise CitadelleError(f"« {name} » est encore là : relancez la commande.")

@@ -118,6 +118,6 @@ def _objects(s: Settings) -> dict[str, str]:
         END_SESSIONS: f"{digests['end_lost_sessions']} t {path}",
         LOGIN_TRIGGER: f"{digests['spare_patroni']} f {path}",
         "EVENT TRIGGER citadelle_patroni": "O",
-        **dict.fromkeys((ACCESS_VIEW, "TABLE citadelle.declared"), YES),
+        **dict.fromkeys((ACCESS_VIEW, "TABLE citadelle.declared", "TABLE citadelle.revoked"), YES),
         "EXTENSION pg_stat_statements": YES,
     }

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TypedDict
 
-from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
@@ -47,9 +46,36 @@ FROM pg_shdepend WHERE refobjid = {oid} AND deptype = 'o'
 """
 # These functions would gain the new owner's rights, unless their author had them too.
 DEFINERS = "FROM pg_proc WHERE proowner = {oid} AND prosecdef"
-REQUIRE_NO_DEFINER = """
+# So would these views. The others only read plain tables that go to the same owner.
+VIEWS = """
+FROM pg_class v WHERE relowner = {oid} AND relkind = 'v'
+  AND NOT EXISTS (SELECT FROM pg_options_to_table(reloptions)
+    WHERE CASE option_name WHEN 'security_invoker' THEN option_value::boolean END)
+  AND EXISTS (SELECT FROM pg_rewrite r
+    JOIN pg_depend ON (classid, objid, refclassid) = (r.tableoid, r.oid, v.tableoid)
+    JOIN pg_class source ON source.oid = refobjid
+    WHERE ev_class = v.oid
+      AND (source.relowner <> {oid} OR source.relrowsecurity OR source.relkind = 'f'))
+"""
+# And so would these, which always run as the owner of their relation: a materialized view's query,
+# a rule, and a function of the role that ANALYZE calls for an index or for statistics.
+OWNER_CODE = """
+FROM (
+  SELECT tableoid, oid FROM pg_class WHERE relowner = {oid} AND relkind = 'm'
+  UNION SELECT r.tableoid, r.oid FROM pg_rewrite r JOIN pg_class c ON c.oid = ev_class
+    WHERE relowner = {oid} AND ev_type <> '1'
+  UNION SELECT classid, objid FROM pg_depend JOIN pg_proc p
+    ON (refclassid, refobjid) = (p.tableoid, p.oid)
+    WHERE proowner = {oid} AND (classid, objid) IN (
+      SELECT tableoid, oid FROM pg_class WHERE relowner = {oid} AND relkind IN ('i', 'I', 'p')
+      UNION SELECT tableoid, oid FROM pg_statistic_ext WHERE stxowner = {oid})
+) AS code (catalog, id)
+"""
+REQUIRE_NO_GAIN = """
 DO $$ BEGIN
-  IF EXISTS (SELECT {definers}) THEN RAISE 'the role has another SECURITY DEFINER function'; END IF;
+  IF EXISTS (SELECT {definers}) OR EXISTS (SELECT {views}) OR EXISTS (SELECT {owner_code}) THEN
+    RAISE 'the role has another object that would run with the rights of its new owner';
+  END IF;
 END $$;
 """
 IN_DATABASE = """
@@ -58,8 +84,8 @@ SELECT jsonb_build_object(
   'has_owner_rights', EXISTS (SELECT FROM pg_roles r
     WHERE rolname = {owner} AND pg_has_role({oid}::oid, r.oid, 'USAGE')),
   'definers', ARRAY(SELECT oid::regprocedure::text {definers} ORDER BY 1),
-  'views', ARRAY(SELECT oid::regclass::text FROM pg_class
-    WHERE relowner = {oid} AND relkind IN ('v', 'm') ORDER BY 1),
+  'views', ARRAY(SELECT oid::regclass::text {views} ORDER BY 1),
+  'owner_code', ARRAY(SELECT pg_describe_object(catalog, id, 0) {owner_code} ORDER BY 1),
   'grantees', ARRAY(
     SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(grantee) END FROM (
       SELECT relowner, relacl FROM pg_class UNION SELECT proowner, proacl FROM pg_proc
@@ -105,8 +131,8 @@ class Holding:
     # This is read before the role leaves databases.yml, which takes its profile away.
     has_owner_rights: bool
     definers: list[str]
-    # A view reads its tables with the rights of whoever owns it.
     views: list[str]
+    owner_code: list[str]
     # These roles hold privileges that the role passed on, and that go with it.
     grantees: list[str]
 
@@ -143,11 +169,19 @@ def plan(topology: Topology, leader: str, name: str) -> Removal:
 def _holding(topology: Topology, leader: str, oid: int, database: _UsedDatabase) -> Holding:
     name, creators = database["name"], database["creators"]
     owner = topology.settings.databases.get(name, creators[0] if len(creators) == 1 else "")
-    definers = DEFINERS.format(oid=oid)
     objects = OBJECTS.format(oid=oid)
-    sql = IN_DATABASE.format(oid=oid, owner=literal(owner), definers=definers, objects=objects)
+    sql = IN_DATABASE.format(oid=oid, owner=literal(owner), objects=objects, **_gaining(oid))
     fields = json.loads(run_sql(topology, leader, SESSION + sql, database=name))
     return Holding(name, owner, **fields)
+
+
+def _gaining(oid: int) -> dict[str, str]:
+    """Return the clauses that select the objects which would gain their new owner's rights."""
+    return {
+        "definers": DEFINERS.format(oid=oid),
+        "views": VIEWS.format(oid=oid),
+        "owner_code": OWNER_CODE.format(oid=oid),
+    }
 
 
 def _duties(s: Settings, name: str) -> Iterator[str]:
@@ -173,6 +207,12 @@ def _obstacles(role: _RoleFacts, holdings: list[Holding]) -> Iterator[str]:
                 f"il a des objets dans la base « {one.database} », qui n'a pas de propriétaire "
                 "déclaré : donnez-les par REASSIGN OWNED à un rôle qui n'est pas superutilisateur"
             )
+        elif one.owner_code and not one.has_owner_rights:
+            yield (
+                f"dans la base « {one.database} », ces objets s'exécuteraient avec les droits de "
+                f"« {one.new_owner} » : {', '.join(one.owner_code)}. Supprimez-les, ou relisez-les "
+                "et changez le propriétaire de leur table ou de leur vue (ALTER … OWNER TO)"
+            )
 
 
 def describe(removal: Removal) -> Iterator[str]:
@@ -184,21 +224,26 @@ def describe(removal: Removal) -> Iterator[str]:
             yield f"Objets de « {removal.name} » dans la base « {one.database} » : {one.objects}."
         if one.objects and not removal.obstacles:
             yield f"  À sa suppression, ils passent à « {one.new_owner} »."
-        if one.views and not removal.obstacles:
-            yield f"  Relisez ces vues, qui auront alors ses droits : {', '.join(one.views)}."
-        if one.definers and not (one.has_owner_rights or removal.obstacles):
+        if one.has_owner_rights or removal.obstacles:
+            continue
+        if one.views:
+            yield f"  Ces vues liront avec les droits de leur lecteur : {', '.join(one.views)}."
+        if one.definers:
             yield f"  Ces fonctions perdront SECURITY DEFINER : {', '.join(one.definers)}."
     if removal.grantees:
         yield f"Les droits qu'il a transmis partent avec lui : {', '.join(removal.grantees)}."
 
 
 def _invokers_sql(removal: Removal, holding: Holding) -> str:
-    """Return the SQL that changes the functions of the preview, and fails if there are others."""
+    """Return the SQL that changes the preview's functions and views, and fails on any other."""
     if holding.has_owner_rights:
         return ""
     # PostgreSQL has quoted these names.
     named = "".join(f"ALTER ROUTINE {name} SECURITY INVOKER;\n" for name in holding.definers)
-    return named + REQUIRE_NO_DEFINER.format(definers=DEFINERS.format(oid=removal.oid))
+    named += "".join(
+        f"ALTER VIEW {name} SET (security_invoker = true);\n" for name in holding.views
+    )
+    return named + REQUIRE_NO_GAIN.format(**_gaining(removal.oid))
 
 
 def drop(topology: Topology, leader: str, removal: Removal, report: Callable[[str], None]) -> None:
@@ -223,6 +268,3 @@ def drop(topology: Topology, leader: str, removal: Removal, report: Callable[[st
                 f"« {removal.name} » est verrouillé, mais pas supprimé. Levez cette cause, puis "
                 f"relancez la commande. Base « {printable(database)} » : {error}"
             ) from None
-    for node in topology.pg:
-        with ignoring(CitadelleError):  # a node that is stopped has no session
-            run_sql(topology, node, END_SESSIONS.format(removal.oid))

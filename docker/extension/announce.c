@@ -55,5 +55,6 @@ _PG_init(void)
 	define_drain();
 	define_needs();
 	keep_internal_tls();
+	keep_readers_from_writing();
 	ldap_password_hook = read_directory_password;
 }

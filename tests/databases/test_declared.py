@@ -92,9 +92,10 @@ def test_profiles(site):
     assert ("DPI-Prod",) in site.run(
         "template1", "stat", "SELECT datname FROM pg_database", "pooled"
     )
-    for role, order in (("stat", add), ("marie.dupont", "DROP TABLE lits")):
-        with pytest.raises(errors.InsufficientPrivilege):
-            site.run("DPI-Prod", role, order)
+    with pytest.raises(errors.ReadOnlySqlTransaction):
+        site.run("DPI-Prod", "stat", add)
+    with pytest.raises(errors.InsufficientPrivilege):
+        site.run("DPI-Prod", "marie.dupont", "DROP TABLE lits")
     site.run("DPI-Prod", "dpi", "DROP TABLE lits")
 
 
@@ -163,7 +164,7 @@ def test_removed_lines_close_doors_and_drop_nothing(site):
     site.apply(less.replace("read-write", "read-only"))
 
     assert site.run("DPI-Prod", "dpi", "SHOW work_mem") == [("4MB",)]
-    with pytest.raises(errors.InsufficientPrivilege):
+    with pytest.raises(errors.ReadOnlySqlTransaction):
         site.run("DPI-Prod", "marie.dupont", "DELETE FROM patients")
     for database, role in (("synapse", "synapse"), ("DPI-Prod", "stat")):
         with pytest.raises(psycopg.OperationalError):

@@ -105,9 +105,11 @@ def assert_replaced(site):
         assert patients(site, role) == ["prod"]
     assert patients(site, service="pooled") == ["prod"]
     assert site.run(BASE, "lectrice", "TABLE notes") == [(1,)]
-    for refused in ("DELETE FROM patients", "TABLE paie"):
-        with pytest.raises(psycopg.errors.InsufficientPrivilege):
-            site.run(BASE, "lectrice", refused)
+    assert site.run(BASE, "lectrice", "SELECT has_table_privilege('patients', 'DELETE')") == [
+        (False,)
+    ]
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        site.run(BASE, "lectrice", "TABLE paie")
     kept = "SELECT current_setting('work_mem'), umoptions, (TABLE cles) FROM pg_user_mappings"
     assert site.run(BASE, "essai", kept) == [("9MB", ["user=ici", "password=l'an"], "")]
     assert SECRET not in site.sql("TABLE pg_db_role_setting; TABLE pg_subscription;")

@@ -27,7 +27,7 @@ EXECUTE FUNCTION watch.record();
 
 @pytest.fixture(scope="module", autouse=True)
 def declared(site):
-    site.apply(f"{WITHOUT_LEAVER}  {LEAVER}:\n    databases: {{dpi: read-only, labo: connect}}\n")
+    site.apply(f"{WITHOUT_LEAVER}  {LEAVER}:\n    databases: {{dpi: read-write, labo: connect}}\n")
 
 
 def test_an_extension_is_updated_in_every_database_that_has_it(site):
@@ -66,7 +66,7 @@ def test_a_dropped_role_leaves_its_data_to_the_owners(site):
 
     with psycopg.connect(**site.parameters("dpi", LEAVER)) as session:
         session.execute("DELETE FROM etude.t")
-        assert "etude.v" in site.task("db.role", LEAVER, "--drop", "--yes")
+        assert "etude.qui()" in site.task("db.role", LEAVER, "--drop", "--yes")
         with pytest.raises(psycopg.OperationalError):
             session.commit()
 

@@ -190,7 +190,7 @@ def test_reader_account_reads_present_and_future_tables_and_cannot_write(cluster
         with psycopg.connect(**connect.parameters(cluster, service) | account) as connection:
             connection.execute("TABLE soins.actes; TABLE labo.resultats")
             for order in ("INSERT INTO soins.actes DEFAULT VALUES", "CREATE TABLE public.mien ()"):
-                with pytest.raises(errors.InsufficientPrivilege), connection.transaction():
+                with pytest.raises(errors.ReadOnlySqlTransaction), connection.transaction():
                     connection.execute(order.encode())
 
 

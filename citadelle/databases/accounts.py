@@ -19,7 +19,7 @@ from psycopg import pq
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import access, declared, drift, role_settings, state
+from citadelle.databases import access, declared, drift, exposed_secrets, role_settings, state
 from citadelle.databases.drift import internal
 from citadelle.databases.drift.expected import READER_COMMENT
 from citadelle.deploy import render
@@ -72,6 +72,7 @@ def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lamb
     changed = ensure_roles(topology, partial(run_sql, topology, leader))
     changed |= ensure_schema(topology, leader)
     changed |= bool(drift.undo(topology, leader, [Repair.UP]))
+    changed |= exposed_secrets.remove(topology, leader)
     return declared.ensure(topology, leader, report) or changed
 
 
@@ -94,6 +95,8 @@ def pending(topology: Topology, leader: str) -> Pending:
     drifts = drift.of(topology, leader, (digest, catalog, observed), wanted)
     if any(change.repair is Repair.UP for change in drifts):
         reasons.append("objets du cluster changés à la main")
+    if exposed_secrets.find(topology, leader):
+        reasons.append("réglages secrets à ôter de pg_db_role_setting")
     lost = tuple(state.lost(settings, observed))
     unstartable = tuple(state.startup_blockers(settings, observed))
     closed = access.parse(settings, refusals)

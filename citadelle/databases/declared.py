@@ -11,6 +11,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import (
     every_database,
+    exposed_secrets,
     extensions,
     kept_databases,
     role_settings,
@@ -31,6 +32,7 @@ from citadelle.model.catalog import (
     Slot,
     refusal,
 )
+from citadelle.model.catalog.secret_settings import MASK
 from citadelle.model.parsing import locales
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.settings import Settings
@@ -81,7 +83,7 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
     trials: dict[Database | Role, str] = {
         **{one: _trial_sql(one, new=one.name not in found.databases) for one in databases},
         **{
-            r: _settings_sql(TRIAL_TARGET, r.settings, ())
+            r: _settings_trial_sql(r.settings)
             for r in s.catalog.roles
             if r.group or (ROLE, r.name) in changed
         },
@@ -100,16 +102,18 @@ def accepts(topology: Topology, leader: str, settings: Pairs) -> bool:
     """Tell whether PostgreSQL accepts these settings for a role or a database."""
     try:
         if settings:
-            run_sql(
-                topology, leader, f"BEGIN;\n{_settings_sql(TRIAL_TARGET, settings, ())}ROLLBACK;"
-            )
+            run_sql(topology, leader, f"BEGIN;\n{_settings_trial_sql(settings)}ROLLBACK;")
     except CitadelleError:
         return False
     return True
 
 
+def _settings_trial_sql(settings: Pairs) -> str:
+    return "".join(role_settings.alter_sql(TRIAL_TARGET, name, value) for name, value in settings)
+
+
 def _trial_sql(one: Database, *, new: bool) -> str:
-    sql = _settings_sql(TRIAL_TARGET, one.settings, ())
+    sql = _settings_trial_sql(one.settings)
     if new and one.locale not in ("", "C", "C.UTF-8"):
         sql += "SET LOCAL icu_validation_level = error; CREATE SCHEMA IF NOT EXISTS citadelle;\n"
         sql += f"CREATE COLLATION citadelle.essai (provider = icu, locale = '{one.locale}');\n"
@@ -191,6 +195,7 @@ def reapply(topology: Topology, leader: str, one: Database) -> None:
     holders = {*state.group_roles(s, one)} - found.roles.keys()
     run_sql(topology, leader, "".join(f"CREATE ROLE {identifier(name)};\n" for name in holders))
     _apply_database(topology, leader, one, found.applied.get((DATABASE, one.name), {}), found)
+    exposed_secrets.remove(topology, leader)
 
 
 def _apply_slot(topology: Topology, leader: str, slot: Slot, one: Difference, there: bool) -> None:
@@ -326,6 +331,8 @@ def _settings_sql(target: str, settings: Pairs, former: Pairs, *, everything: bo
     new = dict(settings)
     sql = "".join(f"ALTER {target} RESET {identifier(name)};\n" for name in old if name not in new)
     for name, value in new.items():
+        if MASK.fullmatch(value):  # sessions get a secret from a file
+            continue
         if everything or (name, value) not in old.items():
             sql += role_settings.alter_sql(target, name, value)
     return sql

@@ -20,9 +20,11 @@ from citadelle.base.workspace import Home
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import WRITE_ANY, Confined, Tmpfs, Volume, labels, owned
 from citadelle.deploy import disk_checks, reloadable, render, site_authorities
+from citadelle.model.catalog import secret_settings
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import private_files
 from citadelle.model.network import ldap_auth
+from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology, kept_logs
 from citadelle.model.topology.certificate_specs import TRUSTED, certificates
 from citadelle.model.topology.disk_layout import devices, owner
@@ -62,7 +64,8 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
         found["certificats.yml"] = rules.encode()
     if container.role is Role.MIRROR:
         found |= _mirror_files(cluster.home)
-    found |= ldap_files(cluster) if container.role is Role.PG else {}
+    if container.role is Role.PG:
+        found |= ldap_files(cluster) | _secret_settings_file(cluster.settings)
     # Mail and webhooks use this file name too, since by default all trust the plane `syslog`.
     named = OUTSIDE_CA.get(container.role)
     if named and (path := getattr(cluster.settings, named.lower())):
@@ -102,6 +105,25 @@ def ldap_files(cluster: Cluster) -> dict[str, bytes]:
     if s.ldap_bind_password:
         found[ldap_auth.SECRET] = s.ldap_bind_password.reveal().encode()
     return found
+
+
+def _secret_settings_file(settings: Settings) -> dict[str, bytes]:
+    """Return the file of the secret settings, if there are any."""
+    catalog = settings.catalog
+    secrets = list(catalog.session_secrets())
+    # The monitoring and the DBAs enter every database, even without a profile there.
+    profiles = {
+        name: catalog.profiles(catalog.roles_by_name[name]) for name in catalog.dba_accounts
+    }
+    profiles[settings.monitoring_user] = {}
+    withheld = [
+        secret._replace(account=account, value="")
+        for secret in secrets
+        for account, databases in profiles.items()
+        if secret.database and secret.database not in databases
+    ]
+    content = secret_settings.delivered([*withheld, *secrets])
+    return {secret_settings.DELIVERED_FILE: content} if content else {}
 
 
 def _external_ca(home: Home, variable: str, path: str) -> bytes:

@@ -8,6 +8,7 @@ from enum import Enum, auto
 
 import yaml
 
+from citadelle.model.catalog import secret_settings
 from citadelle.model.network import ldap_auth
 from citadelle.model.topology.roles import Role
 
@@ -29,6 +30,7 @@ FILES = {
         "pg_hba.conf": Effect.RELOAD,
         PARAMETERS: Effect.RELOAD,
         **dict.fromkeys(ldap_auth.FILES, Effect.NEXT_USE),
+        secret_settings.DELIVERED_FILE: Effect.NEXT_USE,
         "restore.conf": Effect.NEXT_USE,
         # This covers only the values that Patroni takes from etcd: see `at_start`.
         "patroni.yml": Effect.NEXT_USE,

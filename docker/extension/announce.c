@@ -56,5 +56,6 @@ _PG_init(void)
 	define_needs();
 	keep_internal_tls();
 	keep_readers_from_writing();
+	define_secret_settings();
 	ldap_password_hook = read_directory_password;
 }

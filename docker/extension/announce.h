@@ -82,6 +82,7 @@ extern void define_needs(void);
 extern void drop_probe_login(ErrorData *message);
 extern void keep_internal_tls(void);
 extern void keep_readers_from_writing(void);
+extern void define_secret_settings(void);
 
 /* For both kinds of pool: pool.c, protocol.c, settings.c, temporary.c */
 extern void define_pools(void);

@@ -124,7 +124,7 @@ DO $$ BEGIN PERFORM set_config('search_path', 'public', false); END $$; CREATE E
 
 
 def test_a_key_reaches_neither_the_declaration_nor_the_trail(site, load):
-    """`secrets.set` then changes it, and a change by hand is undone without being shown."""
+    """`secrets.set` then changes it, and `up` removes a value typed by hand without showing it."""
     setting = f"ALTER DATABASE x SET \"app.jwt_secret\" TO '{KEY}';"
     file = "build/reglages/base.api.app.jwt_secret"
     said = load("api", DUMP.format(setting)) + site.task("db.clone", "api", "api2")
@@ -135,9 +135,10 @@ def test_a_key_reaches_neither_the_declaration_nor_the_trail(site, load):
     site.task("secrets.set", file, stdin=f"{KEY}2\n")
     said += site.task("plan", "up")
     site.sql("ALTER DATABASE api SET app.jwt_secret = 'autre';")
-    said += site.task("up", "--revert-drift")
+    said += site.task("up")
     assert site.run("api", "api", "SHOW app.jwt_secret") == [(f"{KEY}2",)]
-    assert "FROM CURRENT" in (trail := site.task("trace", "--about", "jwt_secret"))
+    assert "jwt_secret" not in site.sql("TABLE pg_db_role_setting;")
+    trail = site.task("trace", "--about", "jwt_secret")
     assert KEY not in said + trail + site.home.databases.read_text()
     site.task("db.drop", "api", "--yes")
     assert not (site.home.path / file).exists()

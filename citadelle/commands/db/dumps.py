@@ -85,6 +85,8 @@ def _write_sql(name: str, to: str, *, create: bool) -> None:
     dump = writer.Dump(s, s.catalog.database(name), source, create)
     with Steps().step(f"Dump de « {plain(name)} »") as report:
         dump.write(path, report)
+    if create and dump.secret_names:
+        console.print(plain(f"Réglages secrets non repris : {', '.join(dump.secret_names)}."))
     where = "postgres" if create else "une base vide"
     summary = f"{path} : {size(path.stat().st_size)}, {quantity(dump.rows, 'ligne')}, en clair."
     console.print(plain(f"{summary} À jouer par psql dans {where}."), soft_wrap=True)

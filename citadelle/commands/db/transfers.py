@@ -20,7 +20,7 @@ from citadelle.commands.shared import available_cluster, cluster_lock, confirm, 
 
 if TYPE_CHECKING:
     from citadelle.databases import dropping
-    from citadelle.model.catalog import Database
+    from citadelle.model.catalog import Catalog, Database
 
 AGAIN = "aucune base n'est à moitié chargée : relancez la même commande"
 
@@ -133,13 +133,13 @@ def db_clone(_c: Context, source: str, name: str) -> None:
             # The copy has the encoding and the locale of the restored data, not the declared ones.
             one = replace(one, encoding="", locale="", lc_collate="", lc_ctype="")
         if outcome := resumed(cluster, leader, name, command := json.dumps(["clone", source])):
-            keys = {} if name in s.databases else _clone_keys(one, name)
+            keys = {} if name in s.databases else _clone_keys(s.catalog, one, name)
             declare_loaded(cluster, name, keys, outcome)
             exit_if_incomplete(name, outcome.skipped)
             return
         if name in s.databases:
             raise CitadelleError(f"« {name} » est déjà déclarée : prenez un autre nom.")
-        target = checked_target(cluster, leader, name, keys := _clone_keys(one, name))
+        target = checked_target(cluster, leader, name, keys := _clone_keys(s.catalog, one, name))
         extra = {suffixed(one.owner, end) for end in (SECOND_SUFFIX, READER_SUFFIX)}
         extra -= {role.name for role in s.catalog.roles}
         theirs = [one.owner, *map(one.group_role, GROUP_PROFILES), *extra]
@@ -165,17 +165,23 @@ def exit_if_incomplete(name: str, skipped: str) -> None:
         raise Exit(f"« {name} » a toutes ses lignes, mais pas tous ses objets.", code=1)
 
 
-def _clone_keys(one: Database, name: str) -> dict[str, object]:
+def _clone_keys(catalog: Catalog, one: Database, name: str) -> dict[str, object]:
     """Return a clone's declaration: its source's, without the owner, slots and reserved pool."""
     from citadelle.model.catalog import catalog_file, secret_settings
 
+    settings = dict(one.settings)
+    # The copy carries the owner's other settings over from PostgreSQL, which lacks these.
+    if owner := catalog.roles_by_name.get(one.owner):
+        for key, value in catalog.settings(owner):
+            if isinstance(value, secret_settings.SecretSetting):
+                settings[key] = value
     return {
         "encoding": one.encoding,
         "locale": one.locale,
         "lc_collate": one.lc_collate,
         "lc_ctype": one.lc_ctype,
         "extensions": {e.name: e.schema or None for e in one.extensions if e.name != "pg_cron"},
-        "settings": secret_settings.protected("base", name, dict(one.settings)),
+        "settings": secret_settings.protected("base", name, settings),
         "pool_mode": one.pool_mode if one.pool_mode == "session" else "",
         "session_state": one.session_state,
         "servers": {

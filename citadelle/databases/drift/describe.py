@@ -32,6 +32,11 @@ SELECT format('REVOKE {what}%I FROM %I GRANTED BY %I CASCADE', pg_get_userbyid(r
   pg_get_userbyid(member), pg_get_userbyid(grantor)) FROM pg_auth_members
 WHERE (pg_get_userbyid(member), pg_get_userbyid(roleid)) = ({role}, {group}) \gexec
 """
+# The member's sessions then end (apply/withdrawn_sessions.py). `up` may have yet to make the table.
+NOTE_REVOKED = r"""
+SELECT format('INSERT INTO citadelle.revoked VALUES (%L, %L) ON CONFLICT DO NOTHING', {}, {})
+WHERE to_regclass('citadelle.revoked') IS NOT NULL \gexec
+"""
 # This makes a database's declaration pending, so that base.sql runs there again.
 REAPPLY = "UPDATE citadelle.declared SET spec = jsonb_set(spec, '{sql}', '\"\"')"
 
@@ -216,7 +221,7 @@ def _revoke_membership(role: str, group: str, what: str = "") -> str:
 
 def _membership(one: _Changed) -> Drift:
     _, role, _, group = one.fact
-    undo = _revoke_membership(role, group)
+    undo = _revoke_membership(role, group) + NOTE_REVOKED.format(literal(role), literal(group))
     if one.wanted:
         option = Fact(Topic.MEMBERSHIP_OPTION, role, group, "INHERIT")
         inherit = one.expected.facts.get(option, "TRUE")
@@ -298,7 +303,7 @@ def _setting(one: _Changed) -> Drift:
     target = f"ROLE {identifier(role) if role else 'ALL'}"
     target += f" IN DATABASE {identifier(database)}" if database else ""
     undo = f"ALTER {target} RESET {identifier(name)};"
-    if wanted := one.expected.s.catalog.as_declared(name, one.wanted):
+    if wanted := one.wanted:
         undo = role_settings.alter_sql(target, name, "" if wanted == EMPTY else wanted)
     attribute = f"réglage {name}" + (f" dans {database}" if role and database else "")
     effect = _setting_effect(one)

@@ -9,7 +9,6 @@ from datetime import datetime
 from citadelle.databases.drift import internal
 from citadelle.databases.drift.live import (
     DUMP_ROLE_COMMENT,
-    EMPTY,
     LAST_EXPIRY,
     YES,
     Fact,
@@ -148,16 +147,12 @@ class Expected:
         found = {}
         for name, value in spec.get("settings", ()):
             fact = Fact(Topic.SETTING, role, database, name)
-            found[fact] = self._secret(fact, value) or setting_value(name, value)
+            if MASK.fullmatch(value):
+                # A secret is not in the catalog, and `up` removes what stands in its place.
+                self.tolerated.add((fact, self.live.facts.get(fact, "")))
+            else:
+                found[fact] = setting_value(name, value)
         return found
-
-    def _secret(self, fact: Fact, stored: str) -> str:
-        """Return the value that a spec's mask stands for, or "" if it is no mask."""
-        if not MASK.fullmatch(stored):
-            return ""
-        known = {str(one): one.value for one in self.s.catalog.secrets}
-        # If its file has changed since, the value in force is about to be replaced.
-        return known.get(stored) or self.live.facts.get(fact) or EMPTY
 
     def _database(self, name: str, spec: Spec) -> None:
         self.databases.add(name)

@@ -96,11 +96,24 @@ class Dump:
         roles.update([recognise.assigned(one)[0]] if one.kind == "alter_role_set" else [])
         if recognise.is_audit_trigger(one) or any(map(self._is_internal, roles)):
             return ""
+        if self._sets_secret(one):
+            return ""
         roles.update(filter(None, (recognise.actor(one), *(found.role for found in one.roles))))
         new = map(identifier, sorted(roles - created))
         created |= roles
         blocks = (f"DO {literal(CREATED.format(literal(name), name))};\n" for name in new)
         return "".join(blocks) + self._server(one)
+
+    @property
+    def secret_names(self) -> list[str]:
+        """The settings that databases.yml keeps secret for the sessions of this database."""
+        secrets = self.settings.catalog.session_secrets()
+        return sorted({one.name.lower() for one in secrets if one.database == self.database.name})
+
+    def _sets_secret(self, one: Statement) -> bool:
+        """Tell whether a statement holds a secret that `up` has yet to remove from the catalog."""
+        is_setting = one.kind in ("alter_database_set", "alter_role_set")
+        return is_setting and recognise.assigned(one)[1] in self.secret_names
 
     def _is_internal(self, role: str) -> bool:
         own = self.database

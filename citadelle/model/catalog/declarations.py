@@ -9,7 +9,7 @@ from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
-from citadelle.model.catalog.secret_settings import SecretSetting
+from citadelle.model.catalog.secret_settings import SecretSetting, SessionSetting
 from citadelle.model.parsing.quoting import suffixed
 from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 
@@ -238,6 +238,18 @@ class Catalog:
         """The values of the settings that are kept in files of their own."""
         every = (*(one.settings for one in self.databases), *(one.settings for one in self.roles))
         return [value for pairs in every for _, value in pairs if isinstance(value, SecretSetting)]
+
+    def session_secrets(self) -> Iterator[SessionSetting]:
+        """Yield the secret settings of the databases, then those of each account."""
+        for database in self.databases:
+            for name, value in database.settings:
+                if isinstance(value, SecretSetting):
+                    yield SessionSetting(database.name, "", name, value.value)
+        for role in self.roles:
+            for name, value in self.settings(role):
+                if isinstance(value, SecretSetting):
+                    for account in self.accounts(role):
+                        yield SessionSetting("", account, name, value.value)
 
     def as_declared(self, name: str, value: str) -> str:
         """Return a value that was read from PostgreSQL as a secret, if it is declared as one."""

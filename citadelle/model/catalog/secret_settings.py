@@ -1,16 +1,19 @@
 """Keep out of ``databases.yml`` the settings that may hold an application's key.
 
 The file says ``app.jwt_secret: {secret: NAME}``, and the value is in ``build/reglages/NAME``, which
-is encrypted, shared and put in the vault like the other secret files.
+is encrypted, shared and put in the vault like the other secret files. PostgreSQL gives it to the
+sessions from a delivered file, and its catalog never holds it.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 FOLDER, KEY = "build/reglages", "secret"
+DELIVERED_FILE = "settings.secret"
 FILE_NAME = r"(?!.*\.partial$)[A-Za-z0-9][A-Za-z0-9_.-]{0,199}"
 KEY_NAME = re.compile(
     r"secret|pass|pwd|key|token|jeton|conninfo|credential|salt|pepper"
@@ -33,6 +36,20 @@ class SecretSetting(str):
         found = cls(masked(value))
         found.file, found.value = file, value
         return found
+
+
+class SessionSetting(NamedTuple):
+    """A value in clear for an account's sessions in a database; an empty name stands for all."""
+
+    database: str
+    account: str
+    name: str
+    value: str
+
+
+def delivered(settings: Iterable[SessionSetting]) -> bytes:
+    """Return the file that docker/extension/secret_settings.c reads."""
+    return "".join(f"{field}\0" for setting in settings for field in setting).encode()
 
 
 def masked(value: str) -> str:

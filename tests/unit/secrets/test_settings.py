@@ -4,8 +4,10 @@ import pytest
 
 from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
+from citadelle.databases import declared
+from citadelle.deploy import delivery
 from citadelle.model import catalog_edit
-from citadelle.model.catalog import secret_settings
+from citadelle.model.catalog import catalog_file, secret_settings
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import encryption, repository
 from tests import team
@@ -108,3 +110,29 @@ def test_an_invalid_file_is_said_not_to_have_been_searched_for_keys(encrypted_cl
     [warning] = encryption.clear_settings(encrypted_cluster.home)
     assert "n'ont pas pu être cherchées dans databases.yml" in warning
     assert KEY not in warning
+
+
+def test_only_postgresql_receives_a_secret_and_never_as_sql(certified_cluster):
+    """The monitoring and a DBA without a profile enter the database, and get an empty value."""
+    text = """
+databases: {api: {settings: {app.key: {secret: a}}}}
+roles: {admin: {dba: oui}, web: {databases: {api: connect}, settings: {app.token: {secret: b}}}}
+"""
+    catalog = catalog_file.parse(text, lambda file: f"{KEY}-{file}")
+    cluster = certified_cluster.with_settings(declared=catalog)
+    holders = {
+        (container.name, path): content
+        for container in cluster.topology.consumers
+        for path, content in delivery.files(cluster, container).items()
+        if KEY.encode() in content
+    }
+    expected = [
+        ("api", "admin", "app.key", ""),
+        ("api", cluster.settings.monitoring_user, "app.key", ""),
+        ("api", "", "app.key", f"{KEY}-a"),
+        ("", "web", "app.token", f"{KEY}-b"),
+    ]
+
+    content = secret_settings.delivered(expected)
+    assert holders == {(node, "settings.secret"): content for node in cluster.pg}
+    assert not declared._settings_sql("DATABASE api", catalog.database("api").settings, ())

@@ -3,7 +3,7 @@
  *
  * PL/pgSQL resolves the types of its variables once for a connection, with the search path and the
  * tables of that moment. Behind PgBouncer, these were another client's. Here, a function is compiled
- * again when it is called with another path, or if it uses %TYPE and a column may have changed.
+ * again if its types may differ: under another path, or with %TYPE after a change to a column.
  */
 #include "announce.h"
 
@@ -21,6 +21,7 @@ typedef struct Function
 	SearchPathMatcher *path;	/* NULL before its first call */
 	uint64		column_changes;
 	bool		copies_types;
+	bool		uses_path;		/* assumed until it has been compiled */
 	bool		validated;		/* CREATE FUNCTION has compiled it on this connection */
 	uint32		generation;
 	List	   *compiled;		/* one for each table of a trigger, or each set of argument types */
@@ -85,8 +86,9 @@ copies_types(Oid oid)
 static bool
 is_current(Function *function)
 {
-	return function->path && SearchPathMatchesCurrentEnvironment(function->path) &&
-		(!function->copies_types || function->column_changes == column_changes);
+	if (!function->path || (function->copies_types && function->column_changes != column_changes))
+		return false;
+	return !function->uses_path || SearchPathMatchesCurrentEnvironment(function->path);
 }
 
 static void
@@ -106,6 +108,7 @@ forget_compiled(Function *function)
 	function->generation++;
 	function->column_changes = column_changes;
 	function->copies_types = copies_types(function->oid);
+	function->uses_path = true;
 	function->path = GetSearchPathMatcher(TopMemoryContext);
 	if (former)
 	{
@@ -114,12 +117,35 @@ forget_compiled(Function *function)
 	}
 }
 
+/* Whether it declares a variable whose type or collation is not built in. Arguments have no line. */
+static bool
+declares_own_types(const PLpgSQL_function *compiled)
+{
+	for (int i = 0; i < compiled->ndatums; i++)
+	{
+		const PLpgSQL_var *scalar = (const PLpgSQL_var *) compiled->datums[i];
+		const PLpgSQL_rec *record = (const PLpgSQL_rec *) compiled->datums[i];
+
+		if (scalar->dtype == PLPGSQL_DTYPE_VAR && scalar->lineno > 0 &&
+			Max(scalar->datatype->typoid, scalar->datatype->collation) >= FirstNormalObjectId)
+			return true;
+		if (record->dtype == PLPGSQL_DTYPE_REC && record->lineno > 0 &&
+			record->rectypeid >= FirstNormalObjectId)
+			return true;
+	}
+	return false;
+}
+
 static void
 keep_compiled(Function *function, PLpgSQL_function *compiled)
 {
-	MemoryContext former = MemoryContextSwitchTo(TopMemoryContext);
+	MemoryContext former;
 
-	function->compiled = list_append_unique_ptr(function->compiled, compiled);
+	if (list_member_ptr(function->compiled, compiled))
+		return;
+	function->uses_path = function->copies_types || declares_own_types(compiled);
+	former = MemoryContextSwitchTo(TopMemoryContext);
+	function->compiled = lappend(function->compiled, compiled);
 	MemoryContextSwitchTo(former);
 }
 
@@ -166,6 +192,8 @@ around_call(FmgrHookEventType event, FmgrInfo *info, Datum *private)
 		if (!is_current(call->function))
 			forget_compiled(call->function);
 		call->generation = call->function->generation;
+		/* A compilation that failed elsewhere leaves the structure half built, yet marked valid. */
+		info->fn_extra = NULL;
 	}
 	else if (call->function && info->fn_extra)
 	{

@@ -54,6 +54,18 @@ has_format(const ErrorData *message)
 	return message->message_id && strcmp(message->message_id, "%s") != 0;
 }
 
+/* An error that PL/pgSQL raises again has a copy of its format, which lies in no program. */
+static bool
+is_from_server(const ErrorData *message)
+{
+	Dl_info		place;
+
+	if (!message->message_id)
+		return false;
+	return is_beside(message->message_id, errfinish) ||
+		(has_format(message) && !dladdr(message->message_id, &place));
+}
+
 static bool
 quotes_no_value(const ErrorData *message, bool from_server)
 {
@@ -62,8 +74,15 @@ quotes_no_value(const ErrorData *message, bool from_server)
 	if (message->elevel == PANIC)
 		return true;
 	if (!from_server)
+	{
+		/* The plans of auto_explain are the operator's choice. pg_cron logs the errors of its jobs. */
 		return has_format(message) &&
-			(message->elevel == LOG || is_beside(message->message_id, quotes_no_value));
+			(is_beside(message->message_id, quotes_no_value) || is_from_file(message, "auto_explain.c") ||
+			 (message->elevel == LOG && strstr(message->message_id, "%s") == NULL));
+	}
+	/* The warnings of libxml quote a line of the document. */
+	if (is_from_file(message, "xml.c"))
+		return false;
 	if (message->sqlerrcode == ERRCODE_INTERNAL_ERROR)
 		return strstr(message->message_id, "%s") == NULL;
 	for (size_t i = 0; i < lengthof(states_without_values); i++)
@@ -134,7 +153,7 @@ places_only(const char *whole)
 static void
 remove_values(ErrorData *message)
 {
-	bool		from_server = message->message_id && is_beside(message->message_id, errfinish);
+	bool		from_server = is_from_server(message);
 	bool		whole = quotes_no_value(message, from_server);
 	/* The detail of a violated constraint, or of a replication conflict, shows the row. */
 	bool		shows_row = ERRCODE_TO_CATEGORY(message->sqlerrcode) == ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION ||

@@ -156,41 +156,48 @@ may_be_secret(Token name)
 	return memchr(name.start, '.', name.end - name.start) && pg_strncasecmp(name.start, "pgaudit.", 8) != 0;
 }
 
-/* Appends the arguments of set_config(), with no other value than the setting's name. */
-static const char *
-append_arguments(StringInfo kept, const char *text, bool *hides_parameters)
+static bool
+is_set_config(Token token)
 {
-	const char *name = skip_blanks(skip_blanks(text).end).start;
-	int			depth = 0;
-
-	do
-	{
-		Token		token = read_token(text);
-
-		depth += is(token, "(") - is(token, ")");
-		*hides_parameters |= token.kind == WORD && *token.start == '$';
-		if (token.kind == STRING && token.start != name)
-			appendStringInfoString(kept, REDACTED);
-		else
-			appendBinaryStringInfo(kept, token.start, token.end - token.start);
-		text = token.end;
-	} while (*text && (depth > 0 || text < name));
-	return text;
+	return is(token, "set_config") || is(token, "pg_catalog.set_config");
 }
 
+/* Whether a statement may pass a secret among its values: it builds SQL, or calls set_config(). */
+static bool
+may_carry_secret(const char *statement)
+{
+	for (Token token = skip_blanks(statement); *token.start; token = skip_blanks(token.end))
+	{
+		char	   *value;
+		Token		first;
+
+		if (is_set_config(token))
+			return true;
+		if (token.kind != STRING)
+			continue;
+		value = pnstrdup(token.start, token.end - token.start);
+		first = skip_blanks(*value == '$' ? strchr(value + 1, '$') + 1 : strchr(value, '\'') + 1);
+		if (holds_password(value) || is(first, "ALTER") || is(first, "CREATE") || is(first, "SET"))
+			return true;
+	}
+	return false;
+}
+
+/* Removes every string, except the names of settings and the values of PostgreSQL's own. */
 static char *
-redact(const char *statement, bool keeps_values, bool *hides_parameters)
+redact(const char *statement)
 {
 	StringInfo	kept = makeStringInfo();
 	const char *secret_value = NULL, *plain_value = NULL;
 
-	*hides_parameters = !keeps_values;
 	for (Token token = read_token(statement); *token.start; token = read_token(token.end))
 	{
 		Token		name, value;
 		bool		hidden = false;
 
-		if (!keeps_values && is(token, "SET") && read_assignment(token, &name, &value))
+		if (is_set_config(token))
+			plain_value = skip_blanks(skip_blanks(token.end).end).start;
+		else if (is(token, "SET") && read_assignment(token, &name, &value))
 		{
 			if (may_be_secret(name))
 				secret_value = value.start;
@@ -202,7 +209,7 @@ redact(const char *statement, bool keeps_values, bool *hides_parameters)
 			secret_value = skip_blanks(token.end).start;
 		else if (token.start == secret_value)
 			hidden = true;
-		else if (token.kind == STRING && (keeps_values || token.start == plain_value))
+		else if (token.kind == STRING && token.start == plain_value)
 			hidden = holds_password(pnstrdup(token.start, token.end - token.start));
 		else
 			hidden = token.kind == STRING;
@@ -211,8 +218,6 @@ redact(const char *statement, bool keeps_values, bool *hides_parameters)
 			appendStringInfoString(kept, REDACTED);
 		else
 			appendBinaryStringInfo(kept, token.start, token.end - token.start);
-		if ((is(token, "set_config") || is(token, "pg_catalog.set_config")) && is(skip_blanks(token.end), "("))
-			token.end = append_arguments(kept, token.end, hides_parameters);
 	}
 	return kept->data;
 }
@@ -222,7 +227,10 @@ concerns_rows(const char *class, const char *statement)
 {
 	Token		first = skip_blanks(statement);
 
-	if (is(first, "DO") || is(first, "SET") || is(first, "ALTER"))
+	if (is(first, "DO") || is(first, "SET") || is(first, "ALTER") || may_carry_secret(statement))
+		return false;
+	/* The prepared statement has its own entry, with these values as its parameters. */
+	if (is(first, "EXECUTE"))
 		return false;
 	/* CREATE TABLE AS also has an entry for what it reads. */
 	if (strcmp(class, "READ") == 0 || strcmp(class, "WRITE") == 0)
@@ -271,7 +279,7 @@ without_secrets(const char *entry)
 {
 	StringInfo	kept = makeStringInfo();
 	const char *class = "";
-	bool		hides_parameters = false;
+	bool		keeps_values = false;
 
 	for (int rank = 0;; rank++)
 	{
@@ -280,9 +288,12 @@ without_secrets(const char *entry)
 		if (rank == CLASS_FIELD)
 			class = field;
 		else if (rank == STATEMENT_FIELD)
-			field = redact(field, concerns_rows(class, field), &hides_parameters);
+		{
+			keeps_values = concerns_rows(class, field);
+			field = keeps_values ? field : redact(field);
+		}
 		else if (rank == PARAMETERS_FIELD && strcmp(field, "<none>") != 0 &&
-				 (hides_parameters || holds_password(field)))
+				 (!keeps_values || holds_password(field)))
 			field = REDACTED;
 		append_field(kept, field);
 		if (*entry != ',')

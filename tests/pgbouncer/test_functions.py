@@ -76,3 +76,16 @@ def test_type_follows_a_migration(tenants, schema):
     second.execute(f"ALTER TABLE {schema}_a.t ALTER dose TYPE numeric")
 
     assert first.execute(call).fetchone() == (Decimal("2.25"),)
+
+
+def test_failed_compilation_spares_the_other_callers(tenants, schema):
+    """One query calls a function under two paths, and the second has no such table."""
+    first, _ = tenants
+    first.execute(
+        f"CREATE FUNCTION {schema}.elsewhere(x numeric) RETURNS numeric LANGUAGE plpgsql"
+        f" SET search_path = {schema} AS"
+        " 'BEGIN RETURN dose(x); EXCEPTION WHEN OTHERS THEN RETURN NULL; END'"
+    )
+    both = "SELECT {0}.dose(n), {0}.elsewhere(n) FROM generate_series(1, 3) AS n"
+
+    assert first.execute(both.format(schema)).fetchall() == [(1, None), (2, None), (3, None)]

@@ -39,6 +39,7 @@ INSERT INTO leaks.stays VALUES (1, '@', 40), (2, 'other', 50);
 """
 READS = (
     "SELECT '@'::int",
+    "SELECT xpath('/a', '<a xmlns=\"relative\" name=\"@\"/>'), name::int FROM leaks.stays",
     "SELECT name::date FROM leaks.stays",
     "SELECT '{\"name\": @}'::json",
     "SELECT xmlparse(document '<a>@</b>')",
@@ -59,6 +60,7 @@ WRITES = (
     "INSERT INTO leaks.wards VALUES ('@')",
     "INSERT INTO leaks.adults VALUES (3, '@ 2', 5)",
     "SELECT leaks.admit(name || ' 2') FROM leaks.stays WHERE id = 1",
+    "DO $$ BEGIN UPDATE leaks.stays SET id = NULL; EXCEPTION WHEN OTHERS THEN RAISE; END $$",
     "ALTER TABLE leaks.stays ALTER name TYPE int USING name::int",
     "CREATE TABLE leaks.one AS SELECT name::int FROM leaks.stays WHERE name = '@'",
 )
@@ -77,6 +79,10 @@ ALTER SUBSCRIPTION leaks CONNECTION 'postgresql://leaks:@%40127.0.0.1/none';
 SELECT 1 FROM pg_class LIMIT 1 \\; SET app.jwt_secret = '@';
 SELECT set_config('app.jwt_secret', '@', true) IS NULL;
 SELECT set_config('app.jwt_secret', $1, true) IS NULL \\bind @ \\g
+SELECT format('ALTER ROLE leaks PASSWORD %L', '@') \\gexec
+SELECT 'ALTER ROLE leaks SET app.jwt_secret = ' || quote_literal('@') \\gexec
+PREPARE give(text) AS SELECT set_config('app.jwt_secret', $1, true) IS NULL;
+EXECUTE give('@');
 SELECT length('host=none password=@');
 ALTER ROLE leaks SET statement_timeout = '7s';
 ROLLBACK;

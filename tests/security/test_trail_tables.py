@@ -57,6 +57,7 @@ WAYS = {
     1010: "SELECT CAST(nom AS int) FROM public.patients WHERE id = 1010",
     1011: "BEGIN; UPDATE public.patients SET nom = '' WHERE id = 1011; ROLLBACK",
     1012: f"SET application_name = 'un autre'; {ONE} 1012",
+    1016: f"PREPARE one(int) AS {ONE} $1; EXECUTE one(1016)",
     # The trail keeps only the beginning of a very long statement, so the number is also there.
     1013: f"/* 1013 {'x' * 100_000} */ {ONE} 1013",
 }

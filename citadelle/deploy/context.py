@@ -132,15 +132,7 @@ def _gateway(topology: Topology, container: Container) -> dict[str, object]:
 
 def _pause_container(topology: Topology, container: Container) -> dict[str, object]:
     kind = kind_of(container.node)
-    sources = {"client", *map(kind_of, topology.nodes)}
-    served = {
-        flow.port for flow in flows_of(topology) if flow.target == kind and flow.source in sources
-    }
-    listeners = [
-        listener
-        for listener in listeners_of(topology)
-        if listener.kind == kind and listener.port in served
-    ]
+    listeners = [listener for listener in listeners_of(topology) if listener.kind == kind]
     return {
         "listeners": [
             _listener_limits(topology, listener, container.node) for listener in listeners

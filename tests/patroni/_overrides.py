@@ -57,7 +57,7 @@ def case_archive_command_is_that_of_postgresql():
     argv = ("postgres", "-D", NODE["postgresql"]["data_dir"], "-C", "archive_command")
     real = subprocess.check_output(argv, text=True).strip()
 
-    assert Rewind(server).get_archive_command() == (real if real != "(disabled)" else None)
+    assert Rewind(server).get_archive_command() == (None if real in ("", "(disabled)") else real)
     assert not server.get_guc_value.called
 
 

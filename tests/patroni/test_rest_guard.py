@@ -16,7 +16,8 @@ from tests.probes import rest, tls
 from tests.target import HAPROXY, PG, WATCH
 
 PEER = PG[1]
-WATCHERS = [watch_client(node) for node in WATCH]
+NO_WATCHER = pytest.param("", marks=pytest.mark.skip(reason="aucun nœud de supervision"))
+WATCHERS = [watch_client(node) for node in WATCH] or [NO_WATCHER]
 
 
 class Guard:

@@ -27,7 +27,9 @@ def test_statement_is_cancelled(
 
 
 @pytest.mark.lengthy
-def test_another_key_cancels_nothing(open_session: Connect) -> None:
+def test_another_key_cancels_nothing(open_session: Connect, topology: Topology) -> None:
     """PgBouncer gives its clients its own cancel keys, and forwards no request with another."""
+    if topology.settings.cancel_requests == "strict":
+        pytest.skip("CANCEL_REQUESTS=strict")
     with open_session() as session:
         assert cancel.outcome(session, cancel.guess) == cancel.FINISHED

@@ -89,4 +89,5 @@ def test_no_certificate_on_disk_has_a_common_name(home: Home, plane: str) -> Non
         for name, certificate in store.certificates(home, plane)
         if name != store.AUTHORITY
     }
-    assert found == {c.name: [] for c in CERTIFICATES if c.plane == plane}
+    assert found.keys() >= {c.name for c in CERTIFICATES if c.plane == plane}
+    assert found == {name: [] for name in found}

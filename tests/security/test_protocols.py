@@ -51,6 +51,8 @@ def test_old_version_is_refused(
     bare = listener.server_plane == "backup"
     refusals = {_tls_hello.PROTOCOL_VERSION, *([_tls_hello.HANDSHAKE_FAILURE] if bare else [])}
     opened = allows_tls12(topology.settings) and listener.protocol is Protocol.POSTGRES
+    # At the address of its pod, PostgreSQL serves only the cluster (docker/extension/tls.c).
+    opened = opened and listener.kind != "pg"
     assert set(found.values()) <= ({None} if opened and TLS_1_2 in versions else refusals)
 
 

@@ -30,6 +30,7 @@ def _cluster() -> Topology:
     """Return the cluster of the two examples."""
     text = env.fill_example(env.EXAMPLE.read_text(encoding="utf-8"), {})
     values = dotenv_values(stream=StringIO(text), interpolate=False)
+    del values[env_file.FORMAT_VARIABLE]
     found = env_file.parse({name: value or "" for name, value in values.items()})
     return Topology(found, inventory.parse(env.MACHINES.read_text(encoding="utf-8")))
 

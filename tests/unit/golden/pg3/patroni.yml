@@ -332,7 +332,7 @@ postgresql:
     log_rotation_size: 64MB
     # Jamais plus haut : docker/extension/commit.c se sert d'un avertissement.
     log_min_messages: warning
-    # Dit aussi quel code a écrit la ligne : une fausse ligne de pgAudit (RAISE LOG) se reconnaît.
+    # Dit aussi quel code a écrit la ligne : c'est ainsi que se reconnaissent celles de pgAudit.
     log_error_verbosity: verbose
     # Jamais le texte d'un ordre en erreur : il peut contenir un mot de passe, ou un dossier entier.
     log_min_error_statement: panic

@@ -61,7 +61,7 @@ WRITES = (
     "INSERT INTO leaks.adults VALUES (3, '@ 2', 5)",
     "SELECT leaks.admit(name || ' 2') FROM leaks.stays WHERE id = 1",
     "DO $$ BEGIN UPDATE leaks.stays SET id = NULL; EXCEPTION WHEN OTHERS THEN RAISE; END $$",
-    "ALTER TABLE leaks.stays ALTER name TYPE int USING name::int",
+    "UPDATE leaks.stays SET age = name::int WHERE id = 1",
     "CREATE TABLE leaks.one AS SELECT name::int FROM leaks.stays WHERE name = '@'",
 )
 # The trail has every statement of the superuser.

@@ -129,6 +129,8 @@ TABLE = {
     "docker/pgbouncer/balancer.py": "chaos:chaos chaos:degraded",
     "docker/pgbouncer/lost_sessions.py": "chaos:degraded",
     "docker/pgbouncer/*": "pgbouncer clients databases:fifty",
+    "docker/extension/log.c": "security:leaks security:trail watch sanitizers",
+    "docker/extension/trail.c": "security:leaks security:trail security:trail_tables sanitizers",
     "docker/extension/read_only.c": "databases:access databases:access_sql pgbouncer",
     "docker/extension/secret_settings.c": "databases:access databases:access_sql",
     "docker/extension/*": (

@@ -136,7 +136,7 @@ def inspect_image(image: str, name: str, identifier: str) -> Image:
     """
     inside = Confined(image, user=65534)
     system = _system(*inside.run("sh", "-c", '. /etc/os-release; echo "$ID $VERSION_ID"').split())
-    texts = image_licence_texts(inside.command("sh", "-c"))
+    texts = image_licence_texts(inside.stream_command("sh", "-c"))
     # Patroni's wheels are described from their own metadata, which includes their licences.
     found = [package for package in packages.installed(image) if package.from_apt]
     return Image(name, identifier, system, tuple(_package(p, system, texts) for p in found), texts)

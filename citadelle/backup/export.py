@@ -104,7 +104,7 @@ def _write_repository(
     source: Source, work: ExportSet, until: tuple[int, float], report: Callable[[str], None]
 ) -> None:
     present = {name.removeprefix(REPOSITORY): file.size for name, file in work.files.items()}
-    argv = source.reader().command(*pgbackrest.program("repository/file_list"), stdin=True)
+    argv = source.reader().stream_command(*pgbackrest.program("repository/file_list"))
     with _piped(*argv) as (asked, answer):
         asked.write(json.dumps([present, *until]).encode())
         asked.close()

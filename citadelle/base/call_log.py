@@ -71,7 +71,7 @@ class Process(subprocess.Popen[AnyStr]):
 
     def __init__(self, argv: Sequence[str], **options: Any) -> None:  # noqa: ANN401  # Popen's
         super().__init__(argv, **options)
-        self._what = _program(argv)
+        self._what = program_name(argv)
         self._caller = _caller()
         self._start = _begin("processus", self._what)
         self._is_logged = False
@@ -133,12 +133,13 @@ def sql_verb(sql: str) -> str:
     return "SET" if sql.startswith("SET ") else "…"
 
 
-def _program(argv: Sequence[str]) -> str:
-    """Return the name of a program, and Docker's subcommand."""
-    name = Path(argv[0]).name
-    if name != "docker":
-        return name
-    return "docker " + next((word for word in argv[1:] if not word.startswith("-")), "")
+def program_name(argv: Sequence[str]) -> str:
+    """Return the name of a program, or Docker's subcommand, even behind a relay."""
+    for rank, word in enumerate(argv):
+        if Path(word).name == "docker":
+            rest = argv[rank + 1 :]
+            return "docker " + next((one for one in rest if not one.startswith("-")), "")
+    return Path(argv[0]).name
 
 
 def _begin(kind: str, what: str) -> float:

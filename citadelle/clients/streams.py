@@ -54,7 +54,8 @@ def command(
             process.kill()
             raise
     if process.returncode:
-        raise CitadelleError(f"{' '.join(argv[:2])} a échoué (code {process.returncode}).")
+        name = call_log.program_name(argv)
+        raise CitadelleError(f"{name} a échoué (code {process.returncode}).")
 
 
 def blocks(file: IO[bytes]) -> Iterator[bytes]:

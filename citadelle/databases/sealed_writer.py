@@ -104,7 +104,7 @@ class SealedWriter:
             json.dumps(fields | login),
             *more,
         )
-        argv = engine.exec_command(copy.container, *program)
+        argv = engine.stream_command(copy.container, *program)
         path.unlink(missing_ok=True)
         with (
             path.open("xb") as file,

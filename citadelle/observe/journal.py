@@ -47,7 +47,7 @@ def search(
                 mounts=[Volume(volume, JOURNAL, read_only=True)],
                 logged=False,
             )
-            argv = reader.command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
+            argv = reader.stream_command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
             found.append(entries(stack.enter_context(streams.command(argv))))
         yield from heapq.merge(*found, key=lambda entry: entry["timestamp"])
 

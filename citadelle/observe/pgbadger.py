@@ -121,7 +121,7 @@ def report(cluster: Cluster, lines: IO[bytes], head: Head) -> bytes:
         labels=labels(cluster),
         init=True,  # as process 1, pgBadger would ignore Ctrl-C
     )
-    argv = alone.command("pgbadger", *OPTIONS, "-", stdin=True)
+    argv = alone.stream_command("pgbadger", *OPTIONS, "-")
     try:
         with streams.command(argv, stdin=lines) as stream:
             page = stream.read().decode(errors="replace")

@@ -162,7 +162,7 @@ def reader_command(cluster: Cluster, node: str, start: datetime, *words: str) ->
         mounts=[volume],
         logged=False,
     )
-    return reader.command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
+    return reader.stream_command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
 
 
 def _clients(entries: Iterable[dict[str, Any]]) -> Iterator[Event]:

@@ -138,12 +138,12 @@ def _logs(cluster: Cluster) -> Finding:
                 yield f"docker logs {name}", streams.blocks(stream)
         for node in cluster.pg:
             name = cluster.topology.container(node)
-            argv = engine.exec_command(name, "sh", "-c", "cat /var/log/citadelle/*")
+            argv = engine.stream_command(name, "sh", "-c", "cat /var/log/citadelle/*")
             with streams.command(argv) as stream:
                 yield f"journal de {node}", streams.blocks(stream)
         for node in cluster.topology.keepers:
             name = cluster.topology.container(f"{node}-log")
-            argv = engine.exec_command(name, *READ_JOURNAL, user=str(UID[Role.LOG]))
+            argv = engine.stream_command(name, *READ_JOURNAL, user=str(UID[Role.LOG]))
             with streams.command(argv) as stream:
                 yield f"journaux gardés par {node}-log", streams.blocks(stream)
 

@@ -146,7 +146,7 @@ def _reader(
         labels=UNLISTED,
         logged=False,
     )
-    return reader.command(program, *arguments, stdin=True)
+    return reader.stream_command(program, *arguments)
 
 
 def metadata_faults(

@@ -10,7 +10,13 @@ from citadelle.clients.engine.cli import ERROR_LINES, UnmountedDiskError, unmoun
 from citadelle.clients.engine.containers import Container, logs
 from citadelle.clients.engine.hosts import each, where
 from citadelle.clients.engine.objects import described, labels_of, names, remove
-from citadelle.clients.engine.processes import exec_command, execute, interactive, spawn
+from citadelle.clients.engine.processes import (
+    exec_command,
+    execute,
+    interactive,
+    spawn,
+    stream_command,
+)
 from citadelle.clients.engine.reuse import reusing
 from citadelle.clients.engine.system import require
 
@@ -34,6 +40,7 @@ __all__ = [
     "require",
     "reusing",
     "spawn",
+    "stream_command",
     "system",
     "unmounted",
     "volumes",

@@ -5,19 +5,24 @@ from __future__ import annotations
 import socket
 import struct
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from urllib.parse import quote
 
-from citadelle.base import call_log
+from citadelle.base import call_log, shell
 from citadelle.clients.engine import api, cli, hosts, reuse
 from citadelle.model.topology.inventory import Machine
 
 # Each chunk of output starts with its stream and its size (Engine API, "Stream format").
 HEADER = struct.Struct(">BxxxI")
 STDOUT = 1
+# These two halves prove that a stream has reached its end: one runs here, and one in the container.
+RELAY = (sys.executable, "-IS", str(Path(__file__).with_name("whole_output.py")))
+WRAPPER = ("sh", "-c", shell.load(__file__, "whole_output.sh"), "sh")
 
 
 def execute(
@@ -113,9 +118,14 @@ def exec_command(
     terminal: bool = False,
     environment: Mapping[str, str] | None = None,
 ) -> list[str]:
-    """Return a command line that runs a program in a container, for a pipe or a terminal."""
+    """Return a command line that runs a program in a container, for a terminal or messages."""
     options = cli.options(interactive=stdin, tty=terminal, user=user, env=environment)
     return cli.command("exec", *options, container, *argv)
+
+
+def stream_command(container: str, *argv: str, user: str = "") -> list[str]:
+    """Return a command line like `exec_command`'s, which fails unless its whole output arrives."""
+    return [*RELAY, *exec_command(container, *WRAPPER, *argv, user=user, stdin=True)]
 
 
 def interactive(command: Sequence[str]) -> int:

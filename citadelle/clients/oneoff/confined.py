@@ -9,7 +9,7 @@ from citadelle import pki
 from citadelle.base.environment import NO_CORE
 from citadelle.base.workspace import origin
 from citadelle.clients import engine
-from citadelle.clients.engine import cli, hosts, podman, proxies
+from citadelle.clients.engine import cli, hosts, podman, processes, proxies
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import LocatedName, Machine
 
@@ -108,10 +108,15 @@ class Confined:
     loads_modules: bool = False
 
     def command(self, program: str, *arguments: str, stdin: bool = False) -> list[str]:
-        """Return a ``docker run --rm`` command line, for use with a pipe or a terminal."""
+        """Return a ``docker run --rm`` command line, for a terminal, an input or messages."""
         return cli.command(
             "run", "--rm", *cli.options(interactive=stdin), *self._argv(program, arguments)
         )
+
+    def stream_command(self, program: str, *arguments: str) -> list[str]:
+        """Return a command line like `command`'s, which fails unless its whole output arrives."""
+        wrapped = self.command(*processes.WRAPPER, program, *arguments, stdin=True)
+        return [*processes.RELAY, *wrapped]
 
     def run(
         self,

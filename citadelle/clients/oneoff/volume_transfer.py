@@ -110,7 +110,7 @@ class Transfer:
         with tempfile.TemporaryFile() as listed, tempfile.TemporaryFile() as errors:
             listed.writelines(f"./{name}\0".encode(errors="surrogateescape") for name in names)
             listed.seek(0)
-            read = self._reader.command("tar", *CREATE, stdin=True)
+            read = self._reader.stream_command("tar", *CREATE)
             write = self._writer.command("tar", *EXTRACT, stdin=True)
             with call_log.Process[bytes](
                 read, stdin=listed, stdout=subprocess.PIPE, stderr=errors

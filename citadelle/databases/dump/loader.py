@@ -176,7 +176,7 @@ class Run:
 
         container = confined(topology, leader, f"container:{namespace.owner(topology, leader)}")
         program = Path(player.__file__).read_text(encoding="utf-8")
-        argv, ended = container.command("python3", "-c", program, stdin=True), False
+        argv, ended = container.stream_command("python3", "-c", program), False
         try:
             with streams.pipe_through("Le chargement", argv, feed) as lines:
                 for line in lines:

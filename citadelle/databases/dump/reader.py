@@ -209,7 +209,7 @@ class DumpFile:
 
     def _restore(self, script: str, feed: streams.Feed, *mounts: Tmpfs | Volume) -> Chunks:
         container = loader.confined(self.topology, self.leader, "none", *mounts)
-        argv = container.command("sh", "-c", script, stdin=True)
+        argv = container.stream_command("sh", "-c", script)
         with streams.pipe_through("pg_restore", argv, feed, by_block=True) as sql:
             yield from sql
 

@@ -82,7 +82,7 @@ class Source:
             pipe.write(stdin)
 
         program = argv[0]
-        argv = engine.exec_command(self.container, *argv, user=self.account, stdin=True)
+        argv = engine.stream_command(self.container, *argv, user=self.account)
         try:
             with streams.pipe_through(program, argv, feed, by_block=True) as sql:
                 yield from sql

@@ -73,7 +73,7 @@ def run(
         pipe.write(json.dumps(fields).encode())
 
     result = {"problems": ["Le conteneur de la copie ne répond plus."], "warnings": []}
-    argv = engine.exec_command(copy.container, *PROGRAM, stdin=True)
+    argv = engine.stream_command(copy.container, *PROGRAM)
     with streams.pipe_through("La pseudonymisation", argv, feed) as lines:
         for row in map(json.loads, lines):
             if "problems" in row:

@@ -219,9 +219,7 @@ def restore_table(cluster: Cluster, table: str, database: str = "", password: st
     raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
     if not raw:
         dump.append("--encoding=UTF8")
-    out = engine.exec_command(
-        copy_of(cluster).name, "sh", "-euc", IN_TRANSACTION, "sh", *dump, stdin=True
-    )
+    out = engine.stream_command(copy_of(cluster).name, "sh", "-euc", IN_TRANSACTION, "sh", *dump)
     pipe = subprocess.PIPE
     with (
         _owner_psql(cluster, database, password) as (into, secret),

@@ -34,6 +34,7 @@ def set_docker_output(monkeypatch: pytest.MonkeyPatch, path: Path, content: byte
     """Make every streamed docker command print this content."""
     path.write_bytes(content)
     monkeypatch.setattr(engine.cli, "command", lambda *_: ["cat", str(path)])
+    monkeypatch.setattr(engine, "stream_command", lambda *_, **__: ["cat", str(path)])
 
 
 @pytest.mark.parametrize("leak", [VALUE, base64.b64encode(VALUE)], ids=["raw", "base64"])
@@ -63,13 +64,13 @@ def test_secret_in_a_kept_log_turns_red(
     (tmp_path / "pgbouncer1").mkdir()
     (tmp_path / "pgbouncer1" / "2027-01-01T000000.json").write_bytes(VALUE)
 
-    def exec_command(_container: str, *argv: str, user: str = "") -> list[str]:
+    def stream_command(_container: str, *argv: str, user: str = "") -> list[str]:
         if kept_logs.JOURNAL not in argv:
             return ["echo", "LOG: database system is ready"]
         assert user == str(UID[Role.LOG])
         return [word.replace(kept_logs.JOURNAL, str(tmp_path)) for word in argv]
 
-    monkeypatch.setattr(engine, "exec_command", exec_command)
+    monkeypatch.setattr(engine, "stream_command", stream_command)
     monkeypatch.setattr(engine.containers, "log_command", lambda _: ["true"])
 
     assert f"{NAME} trouvé dans journaux gardés par pg1-log" in secrets._logs(cluster).seen

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from citadelle.base.errors import CitadelleError
+from citadelle.clients.engine import processes
 from citadelle.clients.oneoff import volume_transfer
 from citadelle.clients.oneoff.disk_volumes import MOUNT_POINT
 from citadelle.clients.oneoff.volume_transfer import Transfer
@@ -30,6 +31,9 @@ class Folder:
         places = {MOUNT_POINT: str(self.path), f"--directory={MOUNT_POINT}": f"-C{self.path}"}
         program = sys.executable if program == "python3" else program
         return [program, *(places.get(word, word) for word in arguments)]
+
+    def stream_command(self, *argv):
+        return [*processes.RELAY, *processes.WRAPPER, *self.command(*argv, stdin=True)]
 
     def run(self, *argv, stdin, seconds):
         command = self.command(*argv, stdin=True)

@@ -45,7 +45,7 @@ def sealed(monkeypatch, failing=""):
         (part,) = PARTS.keys() & {*words}
         return ["sh", "-c", 'printf %s "$1"; [ "$1" != "$2" ]', "sh", part, failing]
 
-    monkeypatch.setattr(engine, "exec_command", command)
+    monkeypatch.setattr(engine, "stream_command", command)
     return SealedWriter(Source("copy", "dpi"), ["age1recipient"], 0)
 
 

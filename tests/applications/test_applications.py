@@ -5,9 +5,11 @@ They connect through PgBouncer with verify-full. The tests run no SQL themselves
 
 from __future__ import annotations
 
+import secrets
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 
 import pytest
 
@@ -15,7 +17,7 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients.patroni import Patroni
 from tests.applications._applications import ALL, Application
 from tests.applications._operator import succeed
-from tests.probes import audit
+from tests.probes import audit, leaks, logs
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 every_application = pytest.mark.parametrize("name", [one.name for one in ALL])
@@ -90,6 +92,22 @@ def test_django_searches_by_vector_and_by_distance(installed):
 
     assert django.ask("POST", "/nearest", (0.1, 0.9, 0)) == ["Brest"]
     assert django.stored() & {"Paris", "Brest"} == {"Paris"}
+
+
+def test_errors_of_applications_leave_no_value(arena, installed):
+    """PostgreSQL refuses a second group of one name, and a place that has no name."""
+    start, name = datetime.now(UTC), secrets.token_hex(8)
+    number = 100_000 + secrets.randbelow(900_000)
+    tryton, django = installed["tryton"].result(), installed["django"].result()
+    tryton.store(name)
+    with pytest.raises(AssertionError):
+        tryton.store(name)
+    with pytest.raises(AssertionError):
+        django.store(None, vector=(number, 0, 0))
+    for words in ("res_group", "lieux_place"):
+        logs.wait(arena.topology, arena.pg, start, "violates", words)
+
+    assert leaks.places(arena, name, f"[{number},0,0]") == []
 
 
 @pytest.mark.parametrize("name", ["synapse", "django"])

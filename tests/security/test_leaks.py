@@ -12,15 +12,12 @@ from threading import Barrier
 import psycopg
 import pytest
 
-from citadelle.audit.controls import secrets as controls
-from citadelle.audit.reads import fresh
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, postgres
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import secret_scan
 from citadelle.lab.wire import receivers
 from tests import operator
-from tests.probes import logs
+from tests.probes import leaks, logs
 from tests.probes import trail as trails
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
@@ -87,8 +84,6 @@ SELECT length('host=none password=@');
 ALTER ROLE leaks SET statement_timeout = '7s';
 ROLLBACK;
 """
-# The audit's searches of the images, the engine, the processes, the logs and the reports.
-SEARCHES = ("SE-01", "SE-02", "SE-03", "SE-04", "SE-05")
 LAST = "DROP SCHEMA leaks CASCADE"
 
 
@@ -218,19 +213,14 @@ def test_trail_keeps_the_statement(errors, words):
     assert [event for event in errors.events if words in event.text]
 
 
-def test_no_value_is_kept_anywhere(copy, errors, monkeypatch):
-    """The audit's searches for secrets are given the planted values instead."""
-    for task in (("pgbadger", "--since", "1h"), ("trace", "--since", "1h"), ("doctor",)):
-        done = operator.invoke(copy.home, *task)
-        assert done.returncode in (0, 1), done.stderr
-        assert VALUE not in done.stdout + done.stderr
-    planted = {VALUE.encode(): "the name", f",{NUMBER},".encode(): "the key of the lock"}
-    monkeypatch.setattr(secret_scan, "of_cluster", lambda _: planted)
-    searches = [one for one in controls.CONTROLS if one.identifier in SEARCHES]
-    findings = [one.check(fresh(copy)) for one in searches]
+def test_search_finds_what_the_log_keeps(copy, errors):
+    assert any("journal de" in place for place in leaks.places(copy, "stays_name_key"))
+
+
+def test_no_value_is_kept_anywhere(copy, errors):
+    planted = (VALUE, f",{NUMBER},")
     received = receivers.received_logs(copy)
 
-    assert len(findings) == len(SEARCHES)
-    assert [finding.seen for finding in findings if not finding.ok] == []
+    assert leaks.places(copy, *planted) == []
     assert "stays_name_key" in received
-    assert [value for value in planted if value.decode() in received] == []
+    assert [value for value in planted if value in received] == []

@@ -43,6 +43,7 @@ TABLE = {
     "scripts/install_local_tools.sh": "machines engine",
     "scripts/server/*": "machines",
     "citadelle/clients/engine/podman.py": "engine machines",
+    "citadelle/clients/engine/whole_*": "e2e:streams databases:transfers machines:cluster_streams",
     "citadelle/clients/engine/*": "lifecycle engine",
     "citadelle/clients/ssh/*": "machines chaos:two_operators",
     "citadelle/machines/*": "lifecycle machines",

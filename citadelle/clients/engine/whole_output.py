@@ -13,6 +13,7 @@ import ctypes
 import fcntl
 import os
 import re
+import select
 import signal
 import subprocess
 import sys
@@ -20,21 +21,35 @@ import threading
 from contextlib import suppress
 from typing import IO
 
-# The container starts one process for each chunk of input, so chunks must be large.
-CHUNK_BYTES = 1 << 20
+BLOCK_BYTES = 1 << 20
+# The container starts one process for each chunk of input, so a chunk gathers what arrives at once.
+CHUNK_BYTES, GATHER_SECONDS = 16 << 20, 0.005
 PR_SET_PDEATHSIG = 1
 CODE = re.compile(rb"^code (\d+)$", re.MULTILINE)
 LENGTH = re.compile(rb"^(\d+) bytes?\b", re.MULTILINE)
 INCOMPLETE = "La sortie du conteneur est incomplète : relancez la même commande."
 
 
+def _read_chunk() -> list[bytes]:
+    """Return the next blocks of input, or none at its end."""
+    source = sys.stdin.fileno()
+    blocks: list[bytes] = []
+    size = 0
+    while size < CHUNK_BYTES and (block := os.read(source, BLOCK_BYTES)):
+        blocks.append(block)
+        size += len(block)
+        if not select.select([source], [], [], GATHER_SECONDS)[0]:
+            break
+    return blocks
+
+
 def _send_input(target: IO[bytes], mark: bytes) -> None:
     with suppress(OSError, ValueError):  # the program may end before its input does
         target.write(mark + b"\n")
         target.flush()
-        while chunk := os.read(sys.stdin.fileno(), CHUNK_BYTES):
-            target.write(b"%d\n" % len(chunk))
-            target.write(chunk)
+        while blocks := _read_chunk():
+            target.write(b"%d\n" % sum(map(len, blocks)))
+            target.writelines(blocks)
             target.flush()
         target.write(b"0\n")
         target.flush()
@@ -51,7 +66,7 @@ def _undecided_start(data: bytes, mark: bytes) -> int:
 def copy_output(source: int, target: IO[bytes], mark: bytes) -> int | None:
     """Copy what precedes the mark. Return the program's exit code, or None if bytes are missing."""
     copied, held = 0, b""
-    while chunk := os.read(source, CHUNK_BYTES):
+    while chunk := os.read(source, BLOCK_BYTES):
         data = held + chunk
         end = data.find(mark)
         if end < 0:
@@ -78,7 +93,7 @@ def relay(argv: list[str]) -> int:
     assert client.stdin and client.stdout  # noqa: S101, PT018  # asked for above
     for stream in (sys.stdin, sys.stdout, client.stdin, client.stdout):
         with suppress(OSError):  # it may be a file
-            fcntl.fcntl(stream, fcntl.F_SETPIPE_SZ, CHUNK_BYTES)
+            fcntl.fcntl(stream, fcntl.F_SETPIPE_SZ, BLOCK_BYTES)
     threading.Thread(target=_send_input, args=(client.stdin, mark), daemon=True).start()
     code = copy_output(client.stdout.fileno(), sys.stdout.buffer, b"\0" + mark)
     with suppress(OSError):

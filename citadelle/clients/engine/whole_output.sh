@@ -5,7 +5,7 @@
 read -r mark || exit
 copy_input() {
     while read -r size && [ "$size" != 0 ]; do
-        dd bs="$size" count=1 iflag=fullblock status=none 2> /dev/null || return
+        dd bs=64K count="$size" iflag=count_bytes,fullblock status=none 2> /dev/null || return
     done
 }
 run_program() {

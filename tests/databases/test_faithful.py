@@ -5,6 +5,7 @@ import json
 import psycopg
 import pytest
 
+from citadelle.audit.controls import roles
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import copying
 from citadelle.databases.comparison import dumps
@@ -138,6 +139,8 @@ def test_a_key_reaches_neither_the_declaration_nor_the_trail(site, load):
     said += site.task("up")
     assert site.run("api", "api", "SHOW app.jwt_secret") == [(f"{KEY}2",)]
     assert "jwt_secret" not in site.sql("TABLE pg_db_role_setting;")
+    (control,) = [one for one in roles.CONTROLS if one.identifier == "PG-38"]
+    audit.assert_holds(Cluster.load(site.home), control)
     trail = site.task("trace", "--about", "jwt_secret")
     assert KEY not in said + trail + site.home.databases.read_text()
     site.task("db.drop", "api", "--yes")

@@ -19,6 +19,7 @@ from citadelle.clients import postgres
 from citadelle.databases import drift as catalog_drift
 from citadelle.databases.drift import internal
 from citadelle.model.catalog import DBA, DBA_PREDEFINED_ROLES
+from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.cluster import Cluster
 from citadelle.model.drift import Drift, Effect
 from citadelle.model.settings import Settings
@@ -251,14 +252,13 @@ def _overrides(s: Settings) -> list[str]:
         (f"{role} ({database})" if database else role, sorted(map("=".join, values.items())))
         for (role, database), values in internal.settings(s).items()
     )
-    return [
-        *(f"{who} : {', '.join(values)}" for who, values in own),
-        *(
-            f"tous ({one.name}) : {', '.join(sorted(dict(one.settings)))}"
-            for one in s.catalog.databases
-            if one.settings
-        ),
-    ]
+    rows = [f"{who} : {', '.join(values)}" for who, values in own]
+    for database in s.catalog.databases:
+        # A secret setting must not be in the catalog.
+        names = [name for name, value in database.settings if not isinstance(value, SecretSetting)]
+        if names:
+            rows.append(f"tous ({database.name}) : {', '.join(sorted(names))}")
+    return rows
 
 
 def _administrators(cluster: Cluster) -> Finding:

@@ -125,6 +125,8 @@ def planted(scene):
             scene.write(failing)
     with pytest.raises(psycopg.OperationalError):
         psycopg.connect(**connect.parameters(cluster, "pooled") | {"options": f"-c {CANARY}=1"})
+    # An error logs no value, unlike a slow query.
+    scene.sql(scene.primary, f"SET log_min_duration_statement = 0;\nSELECT '{CANARY}';")
     until(lambda: CANARY in scene.log(f"{scene.primary}-log", since), "Valeur au journal")
     assert any(CANARY in scene.log(pooler, since) for pooler in cluster.pgbouncer)
 
@@ -141,7 +143,7 @@ def planted(scene):
 
 
 def crash(scene, node):
-    """Kill a backend during a statement, which the postmaster then quotes in the log."""
+    """Kill a backend during a statement, which the postmaster's log must not quote."""
     since = datetime.now(UTC)
     sleeping = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     with ThreadPoolExecutor(1) as pool:
@@ -178,7 +180,7 @@ def test_report_explains_a_crash_without_data_even_with_half_the_cluster_frozen(
     crash(scene, scene.remote)
     _, log = follow(scene, "PostgreSQL a planté", {"pg1": scene.remote})
     assert "terminated by signal 9" in log
-    assert CANARY in log
+    assert CANARY not in log
 
     pods = (*containers.pod(scene.primary), *containers.pod(scene.standby))
     containers.pause(scene, "etcd1", "etcd2", *pods, "haproxy1", "pgbouncer1")

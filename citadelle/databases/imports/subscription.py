@@ -61,6 +61,8 @@ COPY_POLL_SECONDS, CUTOVER_POLL_SECONDS = 2.0, 0.1
 ERROR_LOG_SECONDS = 30
 # A subscription may receive nothing for this long, as after a failover.
 SILENT_SECONDS = 60
+# The beginning of an error's context names its table. Any value follows a colon.
+PLACE = re.compile(r"(?:COPY|processing remote data) [^:\n]*")
 
 
 @dataclass(frozen=True)
@@ -296,12 +298,18 @@ class Import:
         return found
 
     def _last_error(self) -> str:
-        """Return the last replication error in the log, without the row data logged with it."""
+        """Return the last replication error in the log, and where it occurred.
+
+        The log may only have the message's format (docker/extension/log.c), which names no table.
+        """
         log = self.cluster.topology.container(f"{self.leader}-log")
         lines = engine.logs(log, f"{ERROR_LOG_SECONDS}s").splitlines()
         entries = [json.loads(line) for line in lines if '"logical replication' in line]
-        reasons = [entry["message"] for entry in entries if entry["error_severity"] == "ERROR"]
-        return reasons[-1] if reasons else f"voir « invoke logs --node {self.leader} »"
+        errors = [entry for entry in entries if entry["error_severity"] == "ERROR"]
+        if not errors:
+            return f"voir « invoke logs --node {self.leader} »"
+        message, place = errors[-1]["message"], PLACE.match(errors[-1].get("context", ""))
+        return f"{message} ({place[0]})" if place else str(message)
 
     def _require_ready(self, answer: str) -> None:
         """Raise CitadelleError if the source's answer names keys of `REMEDIES`."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from contextlib import nullcontext
 from unittest.mock import Mock
@@ -46,6 +47,26 @@ def test_copy_that_hears_nothing_is_not_awaited_for_ever(monkeypatch: pytest.Mon
 
     with pytest.raises(CitadelleError, match="ne reçoit plus rien : could not connect"):
         Import(factory.cluster(), "pg1", "app").follow(print)
+
+
+@pytest.mark.parametrize(
+    ("context", "place"),
+    [
+        ("COPY t, line 1, column n", " (COPY t, line 1, column n)"),
+        ('COPY t, line 1, column n: "100000"', " (COPY t, line 1, column n)"),
+        ('processing remote data for "public.t"', ' (processing remote data for "public.t")'),
+        ("not logged", ""),
+    ],
+)
+def test_error_without_its_values_still_names_its_table(
+    context: str, place: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    message = 'value "%s" is out of range for type %s'
+    entry = {"error_severity": "ERROR", "backend_type": "logical replication apply worker"}
+    line = json.dumps(entry | {"message": message, "context": context})
+    monkeypatch.setattr("citadelle.clients.engine.logs", lambda *_: line)
+
+    assert Import(factory.cluster(), "pg1", "app")._last_error() == message + place
 
 
 def test_alert_and_status_have_the_same_condition() -> None:

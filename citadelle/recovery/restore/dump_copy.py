@@ -53,7 +53,7 @@ def dump(
     with _restored(copy, Request(request.to, reads=name), steps):
         copy.require_database(name)
         source = Source(copy.name, name, s.postgres_user, port=s.pg_port)
-        if removed := sealed_writer.remove_secrets(source, _secret_names(cluster)):
+        if removed := _leave_secrets_out(cluster, source):
             console.print(plain(f"Réglages secrets non repris : {', '.join(removed)}."))
         if mask:
             plan = Plan(mask, name, tables.read(source))
@@ -82,6 +82,14 @@ def _restored(copy: Copy, request: Request, steps: Steps) -> Iterator[None]:
     finally:
         with uninterrupted():
             copy.remove()
+
+
+def _leave_secrets_out(cluster: Cluster, copy: Source) -> list[str]:
+    """Remove a copy's secrets; return their settings, with the declared ones that it never had."""
+    removed = sealed_writer.remove_secrets(copy, _secret_names(cluster))
+    declared = cluster.settings.catalog.session_secrets()
+    names = [*removed, *(one.name for one in declared if one.database == copy.database)]
+    return sorted({name.lower() for name in names})
 
 
 def _secret_names(cluster: Cluster) -> set[str]:

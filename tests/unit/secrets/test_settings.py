@@ -4,12 +4,14 @@ import pytest
 
 from citadelle.backup import vault
 from citadelle.base.errors import CitadelleError
-from citadelle.databases import declared
+from citadelle.databases import declared, sealed_writer
+from citadelle.databases.dump.source import Source
 from citadelle.deploy import delivery
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import catalog_file, secret_settings
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import encryption, repository
+from citadelle.recovery.restore import dump_copy
 from tests import team
 
 KEY = "une-cle-de-l-application"
@@ -136,3 +138,16 @@ roles: {admin: {dba: oui}, web: {databases: {api: connect}, settings: {app.token
     content = secret_settings.delivered(expected)
     assert holders == {(node, "settings.secret"): content for node in cluster.pg}
     assert not declared._settings_sql("DATABASE api", catalog.database("api").settings, ())
+
+
+@pytest.mark.parametrize(
+    ("database", "named"), [("api", ["app.jwt_secret", "app.token"]), ("autre", ["app.token"])]
+)
+def test_an_encrypted_dump_names_the_secret_that_no_backup_has(
+    certified_cluster, monkeypatch, database, named
+):
+    monkeypatch.setattr(sealed_writer, "remove_secrets", lambda *_: ["app.token"])
+    text = "databases: {api: {settings: {app.jwt_secret: {secret: a}}}}"
+    cluster = certified_cluster.with_settings(declared=catalog_file.parse(text, lambda _: KEY))
+
+    assert dump_copy._leave_secrets_out(cluster, Source("copy", database)) == named

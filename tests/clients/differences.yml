@@ -36,6 +36,6 @@
 - entrance: "6432"
   work: pooled
   reason: RESET ALL would lose what the client gave at connection
-  told: un `RESET` qui en perdrait un est refusé ou signalé
+  told: un `RESET` qui en perdrait un est refusé.
   refused: true
   got: {asyncpg: "False"}

@@ -7,6 +7,8 @@ import re
 import stat
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -14,6 +16,7 @@ from yaml import MappingNode, Node, ScalarNode
 
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import Home
 from citadelle.model import env
 from citadelle.model.catalog import FILE, Catalog, Database, Profile, Role, catalog_file
 from citadelle.model.catalog.secret_settings import FOLDER, KEY, SecretSetting
@@ -248,7 +251,10 @@ def _with_catalog(cluster: Cluster, declared: Catalog) -> Cluster:
 
 
 def _write(cluster: Cluster, content: str, future: Cluster) -> None:
-    """Write the file after the secret settings that it names; those it names no more then go."""
+    """Write the file after the secret settings that it names.
+
+    No secret is deleted or overwritten: a backup may hold data that only its value can read.
+    """
     if migration.is_needed(cluster.home):  # a load takes the declarations only for this step
         migration.write(cluster.home)
     path, folder = cluster.home.databases, cluster.home.secret_settings
@@ -257,12 +263,17 @@ def _write(cluster: Cluster, content: str, future: Cluster) -> None:
         for state in (cluster, future)
     )
     for file in after.keys() - before.keys():
-        private_files.write(cluster.home, folder / file, f"{after[file]}\n".encode())
+        _write_secret(cluster.home, folder / file, f"{after[file]}\n".encode())
     like = (path if path.exists() else cluster.home.env_file).stat()
     try:
         files.replace(path, content.encode(), stat.S_IMODE(like.st_mode))
         os.chown(path, like.st_uid, like.st_gid)
     except OSError as error:
         raise CitadelleError(f"{path} : écriture impossible ({error.strerror}).") from None
-    for file in before.keys() - after.keys():
-        (folder / file).unlink(missing_ok=True)
+
+
+def _write_secret(home: Home, path: Path, content: bytes) -> None:
+    if path.exists() and (former := private_files.read(home, path)) != content:
+        kept = path.with_name(f"{path.name[:180]}.{datetime.now(UTC):%Y%m%dT%H%M%S}")
+        private_files.write(home, kept, former)
+    private_files.write(home, path, content)

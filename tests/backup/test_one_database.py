@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import psycopg
 import pytest
+import yaml
 
 from citadelle.backup import backups
 from citadelle.base.errors import CitadelleError
@@ -149,6 +150,37 @@ def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:
     assert superuser(dpi, f"SELECT to_regrole('{table_role.ROLE}');").strip() == ""
     asked = f'{PASSWORD}\nSELECT lit + 1 FROM "séjours";\n'
     assert " 43\n" in invoke(dpi.home, "psql", "--base", BASE, stdin=asked).stdout
+
+
+@pytest.fixture
+def owner_with_a_secret(dpi: Cluster) -> Iterator[None]:
+    """Declare a secret setting for the owner during the test."""
+    before = dpi.home.databases.read_text()
+    role = {"roles": {OWNER: {"settings": {"app.token": {"secret": "token"}}}}}
+    assert invoke(dpi.home, "secrets.set", "build/reglages/token", stdin="l'é\n").returncode == 0
+    dpi.home.databases.write_text(before + yaml.safe_dump(role))
+    done = invoke(dpi.home, "up")
+    assert done.returncode == 0, done.stderr
+    yield
+    dpi.home.databases.write_text(before)
+    assert invoke(dpi.home, "up").returncode == 0
+
+
+@pytest.mark.usefixtures("owner_with_a_secret")
+def test_table_comes_back_with_its_owner_s_secret(dpi: Cluster) -> None:
+    """The secret is not in the catalog, from which the owner's other settings are read."""
+    run(dpi, "CREATE TABLE signed (token text CHECK (token = current_setting('app.token')))")
+    run(dpi, "INSERT INTO signed SELECT current_setting('app.token')")
+    moment = datetime.now(UTC).isoformat(" ")
+    run(dpi, "DROP TABLE signed")
+
+    done = invoke(
+        dpi.home, "restore", "--aside", "--base", BASE, "--table", "signed", "--to", moment
+    )
+
+    assert done.returncode == 0, done.stderr
+    assert run(dpi, "TABLE signed") == [("l'é",)]
+    run(dpi, "DROP TABLE signed")
 
 
 def test_copy_of_a_failed_table_is_completed_for_another_command(dpi: Cluster) -> None:

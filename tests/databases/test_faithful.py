@@ -25,6 +25,13 @@ SELECT pg_catalog.set_config('search_path', '', false);
 {{}}
 {dump_text.COMPLETE}
 """
+SEEN_DURING_THE_LOAD = """
+CREATE MATERIALIZED VIEW public.seen AS
+SELECT current_setting('app.jwt_secret') AS key, current_setting('app.token') AS token,
+  EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ~ 'app[.](jwt_secret|token)'
+    AND setrole = to_regrole('citadelle_load')) AS exposed WITH NO DATA;
+REFRESH MATERIALIZED VIEW public.seen;
+"""
 PRICES = "CREATE TABLE public.prix (m money);\nCOPY public.prix (m) FROM stdin;\n\\N\n{}\n\\.\n"
 # Plain pg_restore loses the rows of each of these tables.
 UNREPLAYABLE = """
@@ -144,7 +151,18 @@ def test_a_key_reaches_neither_the_declaration_nor_the_trail(site, load):
     trail = site.task("trace", "--about", "jwt_secret")
     assert KEY not in said + trail + site.home.databases.read_text()
     site.task("db.drop", "api", "--yes")
-    assert not (site.home.path / file).exists()
+    assert (site.home.path / file).read_text() == f"{KEY}2\n"
+
+
+def test_load_has_the_secrets_and_the_catalog_has_none(site, load):
+    """A view is filled during the load with one secret of the dump, and one of the owner."""
+    token = "a b\\c'é\n%20"
+    site.task("secrets.set", "build/reglages/owner-token", stdin=token)
+    site.apply("roles:\n  keys: {settings: {app.token: {secret: owner-token}}}\n")
+    setting = f"ALTER DATABASE x SET \"app.jwt_secret\" TO '{KEY}';"
+    load("keys", DUMP.format(setting + SEEN_DURING_THE_LOAD))
+
+    assert site.run("keys", "keys", "TABLE seen") == [(KEY, token, False)]
 
 
 def test_a_clone_has_the_rows_that_pg_restore_would_lose(site, load):

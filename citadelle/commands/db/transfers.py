@@ -169,12 +169,8 @@ def _clone_keys(catalog: Catalog, one: Database, name: str) -> dict[str, object]
     """Return a clone's declaration: its source's, without the owner, slots and reserved pool."""
     from citadelle.model.catalog import catalog_file, secret_settings
 
-    settings = dict(one.settings)
     # The copy carries the owner's other settings over from PostgreSQL, which lacks these.
-    if owner := catalog.roles_by_name.get(one.owner):
-        for key, value in catalog.settings(owner):
-            if isinstance(value, secret_settings.SecretSetting):
-                settings[key] = value
+    settings = {**dict(one.settings), **catalog.secrets_of(one.owner)}
     return {
         "encoding": one.encoding,
         "locale": one.locale,

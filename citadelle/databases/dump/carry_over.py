@@ -135,6 +135,7 @@ class CarryOver:
         ask = partial(run_sql, self.topology, self.leader)
         rows = json.loads(ask(role_settings.OF_ROLE.format(literal(self.target.owner))))
         own = role_settings.parse(dict(rows).get(None, ()))
+        own |= self.topology.settings.catalog.secrets_of(self.target.owner)
         if self.survey.script:  # as with psql, what the script sets waits for its next \connect
             existing = self.target.name in self.topology.settings.databases
             return {**dict(self.target.settings if existing else ()), **own}

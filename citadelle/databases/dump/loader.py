@@ -8,12 +8,14 @@ trigger. The role logs in directly, so that no RESET leads back to the superuser
 from __future__ import annotations
 
 import json
+import re
 import secrets
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import IO, NotRequired, TypedDict, final
+from urllib.parse import quote, urlencode
 
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine, streams
@@ -27,6 +29,7 @@ from citadelle.databases.dump.dump_text import Rows
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Roles, Step
 from citadelle.databases.dump.statement import Statement
+from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
@@ -69,6 +72,8 @@ SELECT format('GRANT %s ON %s TO {CREATORS}', CASE relkind WHEN 'S' THEN 'UPDATE
 FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig)
 JOIN pg_namespace n ON n.oid = relnamespace WHERE pg_get_userbyid(nspowner) = {{}} \gexec
 """  # noqa: S608  # ours
+# One of these among its options would make the loader's login fail.
+RESERVED_SETTINGS = "SELECT lower(name) FROM pg_settings WHERE context <> 'user';"
 TERMINATE_SESSIONS = f"""
 SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{LOADER}';
 """  # noqa: S608  # ours
@@ -163,12 +168,16 @@ class Run:
 
     def play(self, topology: Topology, leader: str, steps: Iterable[Step | Rows]) -> None:
         """Send the steps, up to their end or to a failure that stops the run."""
+        password = _create_loader(topology, leader, self)
         # No CA file is mounted: SCRAM with channel binding authenticates the server.
-        dsn = (
-            f"host=127.0.0.1 port={topology.settings.pg_port} dbname={LOADER} user={LOADER} "
-            "sslmode=require channel_binding=require client_encoding=UTF8 "
-            f"password={_create_loader(topology, leader, self)}\n"
-        )
+        parameters = {
+            "sslmode": "require",
+            "channel_binding": "require",
+            "client_encoding": "UTF8",
+            "options": _secret_options(topology, leader, self.settings),
+        }
+        server = f"{LOADER}:{password}@127.0.0.1:{topology.settings.pg_port}"
+        dsn = f"postgresql://{server}/{LOADER}?{urlencode(parameters, quote_via=quote)}\n"
 
         def feed(pipe: IO[bytes]) -> None:
             pipe.write(dsn.encode())
@@ -274,13 +283,28 @@ class Run:
         return player.NO_SAVEPOINT if hidden or one.kind.endswith("_enum") else player.GO_ON
 
 
+def _secret_options(topology: Topology, leader: str, settings: Mapping[str, str]) -> str:
+    """Return the secret settings as options of the connection, since anybody reads a role's."""
+    found = {
+        name: value.value
+        for name, value in role_settings.portable(settings).items()
+        if isinstance(value, SecretSetting)
+    }
+    reserved = run_sql(topology, leader, RESERVED_SETTINGS).split() if found else []
+    words = [f"-c{name}={value}" for name, value in found.items() if name not in reserved]
+    return " ".join(re.sub(r"[\s\\]", r"\\\g<0>", word) for word in words)
+
+
 def _create_loader(topology: Topology, leader: str, run: Run) -> str:
     """Create the loader role and return its password, which expires after ten minutes.
 
     Its sessions act as the owner, so that what they create without naming a role is the owner's.
     An owner that stays ``apart`` could not give objects to the kept roles: the loader then does.
     """
-    roles, settings = run.roles, run.settings
+    roles = run.roles
+    settings = {
+        name: value for name, value in run.settings.items() if not isinstance(value, SecretSetting)
+    }
     password = secrets.token_hex(32)
     owner = identifier(roles.owner)
     kept = ", ".join(map(identifier, sorted(roles.kept)))

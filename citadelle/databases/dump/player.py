@@ -78,7 +78,7 @@ def _say(**values: object) -> None:
 
 class _Session:
     def __init__(self, pipe: IO[bytes]) -> None:
-        self.link = pq.PGconn.connect(pipe.readline())
+        self.link = pq.PGconn.connect(pipe.readline().strip())
         if self.link.status != pq.ConnStatus.OK:
             sys.exit(self.link.error_message.decode(errors="replace"))
         self.link.notice_handler = self._notice

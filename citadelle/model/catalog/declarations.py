@@ -246,6 +246,12 @@ class Catalog:
                     for account in self.accounts(role):
                         yield SessionSetting("", account, name, value.value)
 
+    def secrets_of(self, name: str) -> dict[str, SecretSetting]:
+        """Return the secret settings that a role has in every database, if it is declared."""
+        role = self.roles_by_name.get(name)
+        settings = self.settings(role) if role else ()
+        return {key: value for key, value in settings if isinstance(value, SecretSetting)}
+
     def as_declared(self, name: str, value: str) -> str:
         """Return a value that was read from PostgreSQL as a secret, if it is declared as one."""
         return next((one for one in self.secrets if "." in name and one.value == value), value)

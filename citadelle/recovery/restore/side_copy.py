@@ -30,7 +30,7 @@ DELIVERED = f"{STATE_FOLDER}/delivered"
 # This file marks a failed table restore. The copy is then reused for one hour only, because a
 # relative time such as « hier 18 h » changes its meaning.
 TABLE_FAILED = f"{STATE_FOLDER}/seen"
-# The script first passes the password line through. A truncated dump gets no COMMIT.
+# The script first passes its input through, which is secret. A truncated dump gets no COMMIT.
 IN_TRANSACTION = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
 
 
@@ -180,14 +180,16 @@ def needs_password(cluster: Cluster, database: str) -> bool:
 
 @contextmanager
 def _owner_psql(cluster: Cluster, database: str, password: str) -> Iterator[tuple[list[str], str]]:
-    """Yield a psql command with the owner's rights, and the password that it reads first."""
+    """Yield a psql command with the owner's rights, and the lines that it reads first."""
     s, topology = cluster.settings, cluster.topology
     leader = Patroni(cluster).require_leader()
     psql = [*postgres.WITH_PASSWORD, "psql", "--no-psqlrc", "--no-password", "--quiet"]
     psql.append("--set=ON_ERROR_STOP=1")
     if table_role.is_admitted(topology, leader):
-        with table_role.created(topology, leader, database, s.databases[database]) as temporary:
-            yield table_role.command(topology, leader, database, *psql), temporary
+        owner = s.databases[database]
+        with table_role.created(topology, leader, database, owner) as temporary:
+            first_lines = f"{temporary}\n{table_role.secrets_sql(topology, owner)}"
+            yield table_role.command(topology, leader, database, *psql), first_lines
         return
     # A restore must not wait for the `up` that follows an upgrade, so the owner logs in instead.
     # With an empty password, psql uses the toolbox's pgpass file.

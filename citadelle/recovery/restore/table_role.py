@@ -30,6 +30,9 @@ SELECT count(pg_terminate_backend(pid, 60000)) FROM pg_stat_activity WHERE usena
 SELECT coalesce(json_agg(DISTINCT coalesce(datname, 'postgres')), '[]')
 FROM pg_shdepend LEFT JOIN pg_database d ON d.oid = dbid WHERE refobjid = to_regrole('{ROLE}');
 """  # noqa: S608  # ours
+SET_CONFIG = r"""
+SELECT set_config({}, convert_from(decode($1, 'hex'), 'UTF8'), false) \bind '{}' \g /dev/null
+"""
 
 
 def is_admitted(topology: Topology, leader: str) -> bool:
@@ -65,6 +68,17 @@ COMMIT;
         except CitadelleError as error:  # the outcome of the load matters more
             text = f"Le rôle provisoire {ROLE} reste jusqu'à la prochaine table restaurée : {error}"
             warn(text)
+
+
+def secrets_sql(topology: Topology, owner: str) -> str:
+    """Return psql's lines that give the owner's secret settings to its session.
+
+    The values are parameters, which the statistics and the list of sessions do not show.
+    """
+    return "".join(
+        SET_CONFIG.format(literal(name), secret.value.encode().hex())
+        for name, secret in topology.settings.catalog.secrets_of(owner).items()
+    )
 
 
 def command(topology: Topology, leader: str, database: str, *psql: str) -> list[str]:

@@ -1,5 +1,7 @@
 """Test that a setting which may hold a key is kept, shared and saved like any other secret."""
 
+from pathlib import Path
+
 import pytest
 
 from citadelle.backup import vault
@@ -10,7 +12,7 @@ from citadelle.deploy import delivery
 from citadelle.model import catalog_edit
 from citadelle.model.catalog import catalog_file, secret_settings
 from citadelle.model.cluster import Cluster
-from citadelle.model.env import encryption, repository
+from citadelle.model.env import encryption, private_files, repository
 from citadelle.recovery.restore import dump_copy
 from tests import team
 
@@ -57,6 +59,19 @@ def test_secret_setting_is_reencrypted_with_the_other_secrets(encrypted_cluster,
     assert (path.read_text(), path.stat().st_mode & 0o777) == (f"{KEY}\n", 0o600)
     encryption.encrypt(home, [alice.recipient])
     assert (KEY in path.read_text(), setting_value(home)) == (False, KEY)
+
+
+def test_dropped_database_keeps_its_key_even_if_another_takes_its_name(encrypted_cluster):
+    """A restored backup needs the key, which is nowhere else."""
+    home = encrypted_cluster.home
+    dropped = catalog_edit.remove(declare(encrypted_cluster), "api")
+    assert private_files.read_setting(home, Path(FILE).name) == KEY
+
+    settings = secret_settings.protected("base", "api", {"app.jwt_secret": "another"})
+    catalog_edit.add(dropped, "api", {"settings": settings})
+    kept = {private_files.read_setting(home, path.name) for path in home.secret_settings.iterdir()}
+
+    assert (setting_value(home), kept) == ("another", {KEY, "another"})
 
 
 def test_a_missing_file_is_named_with_its_remedy(encrypted_cluster):

@@ -179,7 +179,7 @@ def test_table_comes_back_with_its_owner_s_secret(dpi: Cluster) -> None:
     )
 
     assert done.returncode == 0, done.stderr
-    assert run(dpi, "TABLE signed") == [("l'é",)]
+    assert run(dpi, "SELECT token = current_setting('app.token') FROM signed") == [(True,)]
     run(dpi, "DROP TABLE signed")
 
 

@@ -30,8 +30,10 @@ SELECT count(pg_terminate_backend(pid, 60000)) FROM pg_stat_activity WHERE usena
 SELECT coalesce(json_agg(DISTINCT coalesce(datname, 'postgres')), '[]')
 FROM pg_shdepend LEFT JOIN pg_database d ON d.oid = dbid WHERE refobjid = to_regrole('{ROLE}');
 """  # noqa: S608  # ours
+# Like the owner's own sessions, this one gets the value's bytes whatever the database's encoding.
 SET_CONFIG = r"""
-SELECT set_config({}, convert_from(decode($1, 'hex'), 'UTF8'), false) \bind '{}' \g /dev/null
+SELECT set_config({}, convert_from(decode($1, 'hex'), getdatabaseencoding()), false)
+\bind '{}' \g /dev/null
 """
 
 

@@ -65,7 +65,10 @@ def files(cluster: Cluster, container: Container) -> dict[str, bytes]:
     if container.role is Role.MIRROR:
         found |= _mirror_files(cluster.home)
     if container.role is Role.PG:
-        found |= ldap_files(cluster) | _secret_settings_file(cluster.settings)
+        found |= ldap_files(cluster)
+    # A restored copy must answer as the cluster does.
+    if container.role in (Role.PG, Role.COPY):
+        found |= _secret_settings_file(cluster.settings)
     # Mail and webhooks use this file name too, since by default all trust the plane `syslog`.
     named = OUTSIDE_CA.get(container.role)
     if named and (path := getattr(cluster.settings, named.lower())):

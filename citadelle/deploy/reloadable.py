@@ -41,7 +41,9 @@ FILES = {
     | {"pools.ini": Effect.NEXT_USE},
     Role.HOLDER: {FILTER: Effect.RELOAD},
     Role.GUARD: {FILTER: Effect.RELOAD},
-    Role.COPY: dict.fromkeys(("pg_hba.conf", "restore.conf"), Effect.NEXT_USE),
+    Role.COPY: dict.fromkeys(
+        ("pg_hba.conf", "restore.conf", secret_settings.DELIVERED_FILE), Effect.NEXT_USE
+    ),
     Role.JOBS: {"schedule.ini": Effect.NEXT_USE},
     Role.WATCH: dict.fromkeys((EXPIRY_RULES, "alertes.yml"), Effect.RELOAD),
 }

@@ -151,7 +151,10 @@ roles: {admin: {dba: oui}, web: {databases: {api: connect}, settings: {app.token
     ]
 
     content = secret_settings.delivered(expected)
-    assert holders == {(node, "settings.secret"): content for node in cluster.pg}
+    servers = (*cluster.pg, "backup1-drill", "backup1-copy")
+    assert holders == {
+        (node, "settings.secret"): content for node in (*cluster.pg, "backup1-drill")
+    }
     assert not declared._settings_sql("DATABASE api", catalog.database("api").settings, ())
 
 

@@ -173,13 +173,17 @@ def test_table_comes_back_with_its_owner_s_secret(dpi: Cluster) -> None:
     run(dpi, "INSERT INTO signed SELECT current_setting('app.token')")
     moment = datetime.now(UTC).isoformat(" ")
     run(dpi, "DROP TABLE signed")
+    assert invoke(dpi.home, "restore", "--aside", "--base", BASE, "--to", moment).returncode == 0
+    signed = "SELECT token = current_setting('app.token') FROM signed"
+    assert side_copy.copy_of(dpi).sql(f"{signed};", BASE, OWNER).strip() == "t"
+    side_copy.drop(dpi)
 
     done = invoke(
         dpi.home, "restore", "--aside", "--base", BASE, "--table", "signed", "--to", moment
     )
 
     assert done.returncode == 0, done.stderr
-    assert run(dpi, "SELECT token = current_setting('app.token') FROM signed") == [(True,)]
+    assert run(dpi, signed) == [(True,)]
     run(dpi, "DROP TABLE signed")
 
 

@@ -160,7 +160,7 @@ def test_load_has_the_secrets_and_the_catalog_has_none(site, load):
     site.task("secrets.set", "build/reglages/owner-token", stdin=token)
     site.apply("roles:\n  keys: {settings: {app.token: {secret: owner-token}}}\n")
     setting = f"ALTER DATABASE x SET \"app.jwt_secret\" TO '{KEY}';"
-    load("keys", DUMP.format(setting + SEEN_DURING_THE_LOAD))
+    load("keys", DUMP.format(setting + SEEN_DURING_THE_LOAD), "--owner", "keys")
 
     assert site.run("keys", "keys", "TABLE seen") == [(KEY, token, False)]
 

@@ -100,7 +100,7 @@ def test_restore_drill_follows(site, monkeypatch):
     monkeypatch.setattr(restore_drill.Copy, "wait", wait_and_look)
 
     assert restore_drill.run(site.cluster, Steps()).problems == []
-    assert {*seen} == {f"pg_stat_statements,pgaudit,{THEIRS}"}
+    assert {*seen} == {f"pg_stat_statements,pgaudit,{THEIRS},announce"}
 
 
 @pytest.mark.usefixtures("said")

@@ -152,9 +152,7 @@ roles: {admin: {dba: oui}, web: {databases: {api: connect}, settings: {app.token
 
     content = secret_settings.delivered(expected)
     servers = (*cluster.pg, "backup1-drill", "backup1-copy")
-    assert holders == {
-        (node, "settings.secret"): content for node in (*cluster.pg, "backup1-drill")
-    }
+    assert holders == {(node, "settings.secret"): content for node in servers}
     assert not declared._settings_sql("DATABASE api", catalog.database("api").settings, ())
 
 

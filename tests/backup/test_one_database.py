@@ -174,7 +174,7 @@ def test_table_comes_back_with_its_owner_s_secret(dpi: Cluster) -> None:
     moment = datetime.now(UTC).isoformat(" ")
     run(dpi, "DROP TABLE signed")
     assert invoke(dpi.home, "restore", "--aside", "--base", BASE, "--to", moment).returncode == 0
-    signed = "SELECT token = current_setting('app.token') FROM signed"
+    signed = "SELECT token = current_setting('app.token') FROM public.signed"
     assert side_copy.copy_of(dpi).sql(f"{signed};", BASE, OWNER).strip() == "t"
     side_copy.drop(dpi)
 

@@ -173,7 +173,7 @@ def _preview(cluster: Cluster, request: Request, base: str, table: str, *, aside
     if aside or base:
         copies.preview(Source(cluster), request, Steps())
         if table:
-            _print(f"La table {table} serait recréée, si elle existait alors.")
+            _print(f"La table {table} d'alors reviendrait, et l'actuelle serait gardée à côté.")
         elif aside:
             _print("Une copie démarrerait à côté du cluster, avec les mots de passe d'alors.")
         else:
@@ -207,7 +207,13 @@ def _restore_table(cluster: Cluster, request: Request, database: str, table: str
     side_copy.restore(cluster, request, Steps())
     side_copy.require_database(cluster, request, database)
     with Steps().step(f"{plain(table)} remise dans le cluster"):
-        side_copy.restore_table(cluster, table, database, password)
+        kept = side_copy.restore_table(cluster, table, database, password)
+    if kept:
+        schemas = ", ".join(kept)
+        _print(
+            f"La table remplacée est gardée dans {schemas}.\n"
+            f"  la supprimer : DROP SCHEMA {schemas} CASCADE;"
+        )
     side_copy.drop(cluster)
 
 

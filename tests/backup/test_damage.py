@@ -100,9 +100,11 @@ def test_restore_outlives_its_command_its_container_and_an_outage(arena, batches
 
 def test_table_that_is_refused_keeps_its_copy_and_says_so(arena, batches):
     """The next attempt reuses the copy."""
-    sql(arena, "CREATE TABLE batches ()")
-    assert "reste en marche" in refused(arena, *TABLE, batches.moment)
-    sql(arena, "DROP TABLE batches")
+    sql(arena, "CREATE TABLE batches (); CREATE MATERIALIZED VIEW frozen AS TABLE batches")
+    said = refused(arena, *TABLE, batches.moment)
+    assert "public.frozen" in said
+    assert "reste en marche" in said
+    sql(arena, "DROP TABLE batches CASCADE")
 
     assert "Reprise de la restauration" in succeed(arena, *TABLE, batches.moment)
     assert (count_and_drop_batches(arena), side_copy.exists(arena)) == (400, False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -46,6 +47,17 @@ CREATE FUNCTION sans_pouvoir() RETURNS bool LANGUAGE sql AS $$
     AND (SELECT usename = session_user FROM pg_stat_activity WHERE pid = pg_backend_pid()) $$;
 CREATE TABLE "séjours" (lit int CHECK (sans_pouvoir()));
 INSERT INTO "séjours" VALUES (42)"""  # noqa: S608  # a constant
+# The default privileges open each new table, as those of a profile do.
+PARTITIONED_TABLE = """
+CREATE SCHEMA soins;
+ALTER DEFAULT PRIVILEGES IN SCHEMA soins GRANT SELECT ON TABLES TO PUBLIC;
+CREATE TABLE soins.actes (id int PRIMARY KEY) PARTITION BY RANGE (id);
+CREATE TABLE soins.anciens PARTITION OF soins.actes FOR VALUES FROM (1) TO (500);
+CREATE TABLE soins."récents" PARTITION OF soins.actes DEFAULT;
+INSERT INTO soins.actes SELECT generate_series(1, 1000);
+REVOKE ALL ON soins.actes FROM PUBLIC;
+CREATE VIEW soins.vue AS TABLE soins.actes;
+CREATE TABLE soins.factures (acte int REFERENCES soins.actes)"""
 COUNT = "SELECT count(*) FROM patients"
 
 
@@ -150,6 +162,25 @@ def test_table_comes_back_as_its_owner(dpi: Cluster) -> None:
     assert superuser(dpi, f"SELECT to_regrole('{table_role.ROLE}');").strip() == ""
     asked = f'{PASSWORD}\nSELECT lit + 1 FROM "séjours";\n'
     assert " 43\n" in invoke(dpi.home, "psql", "--base", BASE, stdin=asked).stdout
+
+
+def test_damaged_table_is_replaced_with_its_partitions_rights_and_dependants(dpi: Cluster) -> None:
+    run(dpi, PARTITIONED_TABLE)
+    moment = datetime.now(UTC).isoformat(" ")
+    run(dpi, "DELETE FROM soins.actes WHERE id > 10")
+    options = ("--aside", "--base", BASE, "--table", "soins.actes", "--to", moment)
+
+    done = invoke(dpi.home, "restore", *options)
+
+    assert done.returncode == 0, done.stderr
+    (kept,) = re.findall(r"DROP SCHEMA (\w+) CASCADE;", done.stdout)
+    assert run(dpi, f"SELECT count(*) FROM {kept}.actes") == [(10,)]  # noqa: S608  # a word
+    run(dpi, f"DROP SCHEMA {kept} CASCADE")
+    assert run(dpi, "SELECT count(*) FROM soins.vue") == [(1000,)]
+    assert run(dpi, "SELECT has_table_privilege('public', 'soins.actes', 'SELECT')") == [(False,)]
+    with pytest.raises(psycopg.errors.ForeignKeyViolation):
+        run(dpi, "INSERT INTO soins.factures VALUES (1001)")
+    run(dpi, "DROP SCHEMA soins CASCADE")
 
 
 @pytest.fixture

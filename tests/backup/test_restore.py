@@ -114,12 +114,12 @@ class TestBeside:
             assert connection.execute("SELECT count(*) FROM patients").fetchone() == (100000,)
 
     def test_table_comes_back(self, copy: Cluster) -> None:
-        """The table returns to the live cluster, where a second restore is refused."""
-        side_copy.restore_table(copy, "public.patients")
-        with pytest.raises(CitadelleError, match="already exists"):
-            side_copy.restore_table(copy, "public.patients")
+        """The table returns to the live cluster, where a second restore sets it aside."""
+        assert side_copy.restore_table(copy, "public.patients") == []
+        (kept,) = side_copy.restore_table(copy, "public.patients")
 
         with connect.connection(copy, "rw") as connection:
+            connection.execute(f"DROP SCHEMA {kept} CASCADE")
             assert connection.execute("SELECT count(*) FROM patients").fetchone() == (100000,)
 
     def test_cluster_did_not_notice(self, copy: Cluster) -> None:

@@ -89,6 +89,7 @@ TABLE = {
     "citadelle/recovery/access/*": "backup life current:upgrade",
     "citadelle/recovery/restore/from_dump.py": "databases:replace",
     "citadelle/recovery/restore/one_database.py": "backup busy:core databases:replace",
+    "citadelle/recovery/restore/table_*": "backup databases:table_restore",
     "citadelle/recovery/restore/*": "backup busy:core chaos:history",
     "config/backup/*": "backup chaos:history lifecycle:backup_key",
     "docker/backup/mask/*": "backup:masking backup:mask_cases backup:mask_rules",

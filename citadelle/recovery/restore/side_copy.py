@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
+from zoneinfo import ZoneInfo
 
 from citadelle.backup import backups, export, former_repositories
-from citadelle.base import call_log
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, warn
 from citadelle.clients import engine, locks, postgres
@@ -19,10 +18,10 @@ from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
 from citadelle.deploy import compose, images
 from citadelle.model.cluster import Cluster
-from citadelle.model.parsing.quoting import conninfo, identifier
+from citadelle.model.parsing.quoting import identifier
 from citadelle.model.topology.roles import COPY
 from citadelle.observe import show
-from citadelle.recovery.restore import copies, table_role, target
+from citadelle.recovery.restore import copies, table_load, table_role, target
 from citadelle.recovery.restore.copies import STATE_FOLDER, Copy, Request, UnreachableTargetError
 from citadelle.recovery.restore.target import Plan
 
@@ -30,8 +29,6 @@ DELIVERED = f"{STATE_FOLDER}/delivered"
 # This file marks a failed table restore. The copy is then reused for one hour only, because a
 # relative time such as « hier 18 h » changes its meaning.
 TABLE_FAILED = f"{STATE_FOLDER}/seen"
-# The script first passes its input through, which is secret. A truncated dump gets no COMMIT.
-IN_TRANSACTION = 'cat; echo "BEGIN;"; "$@"; echo "COMMIT;"'
 
 
 def copy_of(cluster: Cluster) -> Copy:
@@ -183,8 +180,7 @@ def _owner_psql(cluster: Cluster, database: str, password: str) -> Iterator[tupl
     """Yield a psql command with the owner's rights, and the lines that it reads first."""
     s, topology = cluster.settings, cluster.topology
     leader = Patroni(cluster).require_leader()
-    psql = [*postgres.WITH_PASSWORD, "psql", "--no-psqlrc", "--no-password", "--quiet"]
-    psql.append("--set=ON_ERROR_STOP=1")
+    psql = [*postgres.WITH_PASSWORD, *table_load.PSQL]
     if table_role.is_admitted(topology, leader):
         owner = s.databases[database]
         with table_role.created(topology, leader, database, owner) as temporary:
@@ -197,56 +193,31 @@ def _owner_psql(cluster: Cluster, database: str, password: str) -> Iterator[tupl
     yield compose.tools_command(cluster, *psql, terminal=False), password
 
 
-def restore_table(cluster: Cluster, table: str, database: str = "", password: str = "") -> None:
-    """Load a table from the copy into the cluster in one transaction, as the database's owner.
+def restore_table(
+    cluster: Cluster, table: str, database: str = "", password: str = ""
+) -> list[str]:
+    """Give the cluster the copy's table, and return the quoted schemas that keep the former one.
 
     ``password`` is the owner's, if `needs_password` asks for it.
 
     Raises:
-        CitadelleError: with PostgreSQL's reason, such as an existing table; nothing is changed.
+        CitadelleError: with the reason, such as a dependant that cannot move; nothing is changed.
     """
-    settings = cluster.settings
+    settings, copy = cluster.settings, copy_of(cluster)
     database = show.declared_database(settings, database)
     owner = settings.databases[database]
     # At the target time, the role may not have been allowed to log in yet.
-    copy_of(cluster).sql(f"ALTER ROLE {identifier(owner)} LOGIN;")
-    dump = [
-        "pg_dump",
-        "--host=/run/postgresql",
-        f"--port={settings.pg_port}",
-        f"--username={owner}",
-    ]
-    dump += [f"--table={table}", f"--dbname=dbname={conninfo(database)}"]
-    # Dump in UTF-8, like the table's name, except for SQL_ASCII, whose bytes must not change.
-    raw = copy_of(cluster).sql("SHOW server_encoding;", database).strip() == "SQL_ASCII"
-    if not raw:
-        dump.append("--encoding=UTF8")
-    out = engine.stream_command(copy_of(cluster).name, "sh", "-euc", IN_TRANSACTION, "sh", *dump)
-    pipe = subprocess.PIPE
-    with (
-        _owner_psql(cluster, database, password) as (into, secret),
-        call_log.Process[bytes](out, stdin=pipe, stdout=pipe, stderr=pipe) as source,
-    ):
-        if source.stdin:
-            source.stdin.write(f"{secret}\n".encode())
-            source.stdin.close()
-        taken = subprocess.run(into, stdin=source.stdout, capture_output=True, check=False)
-        if source.stdout:
-            # Close the pipe, so that pg_dump does not block on output that psql will never read.
-            source.stdout.close()
-        dump_errors = source.stderr.read().decode(errors="replace") if source.stderr else ""
-    if source.returncode or taken.returncode:
-        engine.execute(copy_of(cluster).name, "touch", TABLE_FAILED)
-        load_errors = taken.stderr.decode(errors="replace")
-        cause = from_first_error(load_errors if taken.returncode else dump_errors)
+    copy.sql(f"ALTER ROLE {identifier(owner)} LOGIN;")
+    source = table_load.Source(copy.name, settings.pg_port, database, owner)
+    try:
+        surveyed = table_load.survey(source, table)
+        with _owner_psql(cluster, database, password) as (psql, first_lines):
+            now = datetime.now(ZoneInfo(settings.time_zone))
+            return table_load.replace(source, surveyed, psql, first_lines, now)
+    except CitadelleError as error:
+        engine.execute(copy.name, "touch", TABLE_FAILED)
         raise CitadelleError(
-            f"{table} n'est pas revenue : {cause or 'sans raison'}\nLa copie "
+            f"{table} n'est pas revenue : {error}\nLa copie "
             f"de « {database} » reste en marche, sur 127.0.0.1:{port(cluster)} : la même commande "
             "la réutilise pendant une heure ; « invoke restore.drop » la supprime."
-        )
-
-
-def from_first_error(output: str) -> str:
-    """Return a client's error with its details, without the notices that came before it."""
-    found = re.search(r"^(ERROR|FATAL|\w+: error):", output, re.MULTILINE)
-    return output[found.start() if found else 0 :].strip()
+        ) from None

@@ -9,7 +9,7 @@ from invoke.exceptions import Exit
 from citadelle.base.errors import CitadelleError
 from citadelle.commands import restore
 from citadelle.model.parsing.quoting import suffixed
-from citadelle.recovery.restore import in_place, one_database, side_copy
+from citadelle.recovery.restore import in_place, one_database, side_copy, table_load
 from tests.unit import factory
 
 
@@ -54,5 +54,5 @@ def test_table_failure_keeps_the_error_before_its_details():
     """The last line alone would say only which row was being copied."""
     error = "ERROR:  invalid input value for enum\nCONTEXT:  COPY patients, line 1"
 
-    assert side_copy.from_first_error(f"NOTICE:  rien\n{error}\n") == error
-    assert side_copy.from_first_error("Killed\n") == "Killed"
+    assert table_load.explain(f"NOTICE:  rien\n{error}\n") == error
+    assert table_load.explain("Killed\n") == "Killed"

@@ -134,7 +134,12 @@ def _restart(operation: OperationContext, action: Action) -> None:
         return
     elif leads and (serves or action.kind is Kind.SWITCHOVER):
         switchover.await_preferred(cluster, node)
-        outcome = switchover.run(cluster, operation.steps, drain_timeout=operation.drain_timeout)
+        outcome = switchover.run(
+            cluster,
+            operation.steps,
+            drain_timeout=operation.drain_timeout,
+            discard_unlogged=operation.discard_unlogged,
+        )
         operation.notes += [outcome.problem] if outcome.problem else []
         operation.wait_back(f"{node} devenu réplica")
     if action.kind in (Kind.RESTART, Kind.REPLACE):

@@ -39,6 +39,7 @@ from citadelle.apply.plan import diff, planner, wal_room
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING, Scope
+from citadelle.apply.switchover import unlogged
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
@@ -76,8 +77,13 @@ def require_rolling(plan: Plan) -> None:
                 f"Cluster pas sain, rien de plus n'est touché : {action.target} : {action.reason}"
                 " (« invoke up »)."
             )
-    if plan.emptied:
-        warn(f"{plan.emptied}.")
+
+
+def check_unlogged(operation: OperationContext, plan: Plan) -> None:
+    """Refuse a plan that would lose the rows of UNLOGGED tables."""
+    if plan.of(*planner.CHANGE_PRIMARY):
+        leader = plan.observed.health.leader
+        unlogged.check(operation.cluster, leader, accepted=operation.discard_unlogged)
 
 
 def run(
@@ -150,6 +156,7 @@ def _converge(operation: OperationContext, plan: Plan, scope: Scope, approve: Ap
             break
         if _needs_other_routes(plan):
             routes.require_open(cluster.topology)
+        check_unlogged(operation, plan)
         approve(plan)
         changed_names += [change.name for action in plan.actions for change in action.changes]
         scope = rounds.carry_out(operation, plan, scope)

@@ -28,7 +28,7 @@ from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring, private_files
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.topology import credentials
-from citadelle.model.topology.certificate_specs import PLANES
+from citadelle.model.topology.certificate_specs import PLANES, TRUSTED
 from citadelle.model.topology.roles import Role
 from citadelle.pki import ca_rotation
 from citadelle.pki.ca_rotation import Stage
@@ -55,6 +55,12 @@ ADVANCE = {
     Stage.ANNOUNCED: ca_rotation.hand_over,
     Stage.ISSUING: ca_rotation.retire,
 }
+
+
+def restarts_postgresql(planes: Collection[str]) -> bool:
+    """Tell whether a new authority for one of these planes restarts the PostgreSQL nodes."""
+    trusted = (*TRUSTED[Role.PG], *TRUSTED[Role.GATEWAY])
+    return any(plane in trusted for plane in planes)
 
 
 def rotate_authorities(

@@ -221,6 +221,8 @@ def run(operation: OperationContext, updates: AvailableUpdates) -> None:
         for change in updates.changes:
             if change.name == "etcd-server":
                 etcd_version.check_package(cluster, change.available)
+        if updates.outdated:  # every node will be replaced, but no plan shows it before the build
+            operation.check_unlogged()
     if updates.outdated:
         image_build.renew(cluster, steps)
     if not runs:

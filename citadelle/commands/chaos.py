@@ -17,6 +17,7 @@ from citadelle.commands import options
 from citadelle.commands.options import FloatOption, IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
+    UNLOGGED_HELP,
     YES,
     cluster_lock,
     confirm,
@@ -46,6 +47,7 @@ def chaos_list(_c: Context) -> None:
         "fencer": "Sans effet : les pods remplacent eux-mêmes un primaire mort.",
         "yes": "Ne pas demander de confirmation.",
         "profile": options.PROFILE_HELP,
+        **UNLOGGED_HELP,
     },
 )
 def chaos_run(  # the command's options
@@ -57,6 +59,7 @@ def chaos_run(  # the command's options
     yes: bool = False,
     fencer: bool = False,
     profile: str = options.SIMPLE,
+    discard_unlogged: bool = False,
 ) -> None:
     """Provoquer des pannes sous charge et dire ce qui a tenu.
 
@@ -73,6 +76,7 @@ def chaos_run(  # the command's options
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
         with cluster_lock("chaos.run"):
             require_unchanged(cluster)
+            command.check_unlogged(cluster, faults, accepted=discard_unlogged)
             if not command.play(cluster, faults, runs, duration or None, databases):
                 raise Exit("Une panne n'a pas été tenue (voir ci-dessus).", code=1)
 
@@ -86,6 +90,7 @@ def chaos_run(  # the command's options
         "yes": "Ne pas demander de confirmation.",
         "latency": "Retard du lien entre les centres, dans chaque sens : 10ms.",
         "rate": "Débit de ce lien : 100mbit.",
+        **UNLOGGED_HELP,
     },
 )
 def chaos_soak(
@@ -96,6 +101,7 @@ def chaos_soak(
     yes: bool = False,
     latency: str = "",
     rate: str = "",
+    discard_unlogged: bool = False,
 ) -> None:
     """Tirer des pannes au hasard sous la charge mixte, une heure durant.
 
@@ -121,6 +127,7 @@ def chaos_soak(
         drawn = soak.draw(faults, seed, 60 * minutes, repository=bool(cluster.topology.backup))
         with cluster_lock("chaos.soak"), ExitStack() as stack:
             require_unchanged(cluster)
+            command.check_unlogged(cluster, faults, accepted=discard_unlogged)
             if slow:
                 drawn = stack.enter_context(closing(soak.over_link(cluster, slow, drawn)))
             if not command.play(cluster, drawn, 1, None, databases, soak.Soak(cluster)):

@@ -19,6 +19,7 @@ from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.base.workspace import home
 from citadelle.commands.shared import (
     JSON,
+    UNLOGGED_HELP,
     YES,
     available_cluster,
     cluster_lock,
@@ -235,14 +236,19 @@ def _watch(cluster: Cluster) -> None:
             time.sleep(2)
 
 
-@task(help={"node": "Nœud à redémarrer : etcd1, pg2, haproxy1, pgbouncer1...", **YES})
-def restart(_c: Context, node: str, yes: bool = False) -> None:
+@task(
+    help={"node": "Nœud à redémarrer : etcd1, pg2, haproxy1, pgbouncer1...", **YES, **UNLOGGED_HELP}
+)
+def restart(_c: Context, node: str, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Redémarrer un nœud et attendre qu'il serve de nouveau."""
     from citadelle.apply import restart as restart_
+    from citadelle.apply.switchover import unlogged
 
     with handle_errors(), cluster_lock("restart"):
         cluster = available_cluster()
         before = restart_.prepare(cluster, node)
+        if node == before.leader:
+            unlogged.check(cluster, node, accepted=discard_unlogged)
         outage = restart_.outage(before, node)
         if outage and cluster.topology.absence.names:
             confirm_outage(outage, yes=yes)
@@ -255,9 +261,13 @@ def restart(_c: Context, node: str, yes: bool = False) -> None:
 
 @task(
     name="remove",
-    help={"node": "Nœud à retirer : pg4, haproxy3...", "yes": "Ne pas demander de confirmation."},
+    help={
+        "node": "Nœud à retirer : pg4, haproxy3...",
+        "yes": "Ne pas demander de confirmation.",
+        **UNLOGGED_HELP,
+    },
 )
-def node_remove(_c: Context, node: str, yes: bool = False) -> None:
+def node_remove(_c: Context, node: str, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Retirer un nœud ET SES DONNÉES, après confirmation.
 
     Retirez d'abord sa ligne de machines.yml. Refusé tant que quelque chose dépend de lui.
@@ -272,7 +282,8 @@ def node_remove(_c: Context, node: str, yes: bool = False) -> None:
 
     with handle_errors(), cluster_lock("node.remove"):
         cluster = current_cluster()
-        bootstrap.show_summary(cluster, leave.remove(cluster, node, confirmed))
+        steps = leave.remove(cluster, node, confirmed, discard_unlogged=discard_unlogged)
+        bootstrap.show_summary(cluster, steps)
 
 
 @task(help={"node": "Conteneur ; tous sinon.", "file": "Un seul fichier, par exemple patroni.yml."})

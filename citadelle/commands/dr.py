@@ -12,6 +12,7 @@ from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
     FAULTS_ADVICE,
+    UNLOGGED_HELP,
     ask,
     cluster_lock,
     confirm,
@@ -82,9 +83,12 @@ def promote(
     help={
         "confirm": CONFIRM,
         "rebuild": "Recopier un PostgreSQL sur lequel pg_rewind échoue.",
+        **UNLOGGED_HELP,
     }
 )
-def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
+def failback(
+    _c: Context, confirm: str = "", rebuild: bool = False, discard_unlogged: bool = False
+) -> None:
     """Réintégrer le centre perdu, puis lui rendre le primaire.
 
     Ses membres etcd sont effacés et reviennent un à un ; ses PostgreSQL passent par pg_rewind.
@@ -96,11 +100,14 @@ def failback(_c: Context, confirm: str = "", rebuild: bool = False) -> None:
 
     with handle_errors(RESUME), cluster_lock("dr.failback"):
         cluster = current_cluster()
-        failback_.show(failback_.run(cluster, Steps(), _ask(confirm), rebuild=rebuild))
+        outcome = failback_.run(
+            cluster, Steps(), _ask(confirm), rebuild=rebuild, discard_unlogged=discard_unlogged
+        )
+        failback_.show(outcome)
         warn(*planner.pending(cluster, status.health(cluster))[0])
 
 
-def _drill(task_name: str, name: str, yes: bool, runs: int = 1) -> None:
+def _drill(task_name: str, name: str, yes: bool, runs: int = 1, *, discard_unlogged: bool) -> None:
     """Show a drill's plan, get it confirmed, run it and report the outcome."""
     from citadelle.lab.faults import command, drills
 
@@ -115,33 +122,36 @@ def _drill(task_name: str, name: str, yes: bool, runs: int = 1) -> None:
             confirm(asked, cluster.name, "Rien n'a été provoqué.")
         with cluster_lock(task_name):
             require_unchanged(cluster)
+            command.check_unlogged(cluster, [fault], accepted=discard_unlogged)
             survived = command.play(cluster, [fault], runs, None)
         if not survived:
             raise Exit("L'exercice n'a pas été tenu (voir ci-dessus).", code=1)
 
 
-@task(name="remote", help={"yes": YES})
-def drill_remote(_c: Context, yes: bool = False) -> None:
+@task(name="remote", help={"yes": YES, **UNLOGGED_HELP})
+def drill_remote(_c: Context, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Exercice : perdre le site distant sous charge."""
-    _drill("drill.remote", "site-distant-perdu", yes)
+    _drill("drill.remote", "site-distant-perdu", yes, discard_unlogged=discard_unlogged)
 
 
-@task(name="node", help={"yes": YES, "runs": "Nombre d'essais."})
-def drill_node(_c: Context, yes: bool = False, runs: int = IntOption(1)) -> None:
+@task(name="node", help={"yes": YES, "runs": "Nombre d'essais.", **UNLOGGED_HELP})
+def drill_node(
+    _c: Context, yes: bool = False, runs: int = IntOption(1), discard_unlogged: bool = False
+) -> None:
     """Exercice : perdre le primaire ; l'autre nœud du centre prend le relais.
 
     Exemple : invoke drill.node --runs 10
     """
-    _drill("drill.node", "noeud-prefere-perdu", yes, runs)
+    _drill("drill.node", "noeud-prefere-perdu", yes, runs, discard_unlogged=discard_unlogged)
 
 
-@task(name="link", help={"yes": YES})
-def drill_link(_c: Context, yes: bool = False) -> None:
+@task(name="link", help={"yes": YES, **UNLOGGED_HELP})
+def drill_link(_c: Context, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Exercice : couper le lien entre les centres sous charge."""
-    _drill("drill.link", "lien-coupe", yes)
+    _drill("drill.link", "lien-coupe", yes, discard_unlogged=discard_unlogged)
 
 
-@task(name="site", help={"yes": YES})
-def drill_site(_c: Context, yes: bool = False) -> None:
+@task(name="site", help={"yes": YES, **UNLOGGED_HELP})
+def drill_site(_c: Context, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Exercice : perdre le centre préféré, promouvoir le distant, revenir."""
-    _drill("drill.site", "centre-prefere-perdu", yes)
+    _drill("drill.site", "centre-prefere-perdu", yes, discard_unlogged=discard_unlogged)

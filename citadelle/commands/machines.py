@@ -17,6 +17,7 @@ from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
     JSON,
+    UNLOGGED_HELP,
     YES,
     ask,
     ask_secret,
@@ -112,6 +113,7 @@ def flows(_c: Context, form: str = "") -> None:
         **DRAIN_HELP,
         **WAIT_HELP,
         **YES,
+        **UNLOGGED_HELP,
     },
 )
 def machines_drain(
@@ -123,6 +125,7 @@ def machines_drain(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
     yes: bool = False,
+    discard_unlogged: bool = False,
 ) -> None:
     """Vider une machine pour sa maintenance ; les autres continuent de servir.
 
@@ -137,7 +140,11 @@ def machines_drain(
         if hours < 0:
             raise CitadelleError("--hours : un nombre d'heures, 0 ou plus.")
         work = OperationContext(
-            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+            current_cluster(),
+            Steps(),
+            drain,
+            drain_timeout(wait, terminate_after),
+            discard_unlogged,
         )
         if plan:
             planner.show(actions := maintenance.plan(work.cluster, machine))
@@ -192,6 +199,7 @@ def machines_resume(_c: Context, machine: str = "") -> None:
         "minutes": "Attente du retour de chaque machine.",
         **DRAIN_HELP,
         **WAIT_HELP,
+        **UNLOGGED_HELP,
     },
 )
 def machines_reboot(
@@ -202,6 +210,7 @@ def machines_reboot(
     drain: int = IntOption(DRAIN_SECONDS),
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
+    discard_unlogged: bool = False,
 ) -> None:
     """Redémarrer les machines une à une ; les autres continuent de servir.
 
@@ -215,10 +224,15 @@ def machines_reboot(
         if minutes < 1:
             raise CitadelleError("--minutes : au moins 1.")
         work = OperationContext(
-            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+            current_cluster(),
+            Steps(),
+            drain,
+            drain_timeout(wait, terminate_after),
+            discard_unlogged,
         )
         maintenance.await_last_reboot(work, minutes)
         machines = maintenance.machines_to_reboot(work.cluster, machine)
+        maintenance.check_unlogged(work, machines)
         names = ", ".join(one.name for one in machines)
         for one in machines:
             warn(*other_clusters.warnings(work.cluster, one))

@@ -17,6 +17,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.options import IntOption
 from citadelle.commands.shared import (
+    UNLOGGED_HELP,
     YES,
     available_cluster,
     cluster_lock,
@@ -170,6 +171,7 @@ def _approver(*, yes: bool) -> Callable[[Plan], None]:
         "without": "Nœuds en panne à laisser tels quels, séparés par des virgules.",
         **DRAIN_HELP,
         **WAIT_HELP,
+        **UNLOGGED_HELP,
     }
 )
 def up(
@@ -181,6 +183,7 @@ def up(
     terminate_after: str = "",
     revert_drift: bool = False,
     without: str = "",
+    discard_unlogged: bool = False,
 ) -> None:
     """Amener le cluster à l'état décrit, prêt à servir.
 
@@ -205,14 +208,16 @@ def up(
         if revert_drift:
             confirm_on_terminal("Tout ce qui a été changé à la main sera annulé.", yes=yes)
         cluster = backup_key.forget_expired(cluster)
-        work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
+        work = OperationContext(
+            cluster, Steps(), drain, drain_timeout(wait, terminate_after), discard_unlogged
+        )
         ends = filter(None, [pki.expiry(cluster), vault.advice(cluster.home)])
         warn(*inventory_rules.warnings(cluster.topology), *ends)
         teardown.remove_mislabelled(cluster, work.steps)
         with applied.overwriting(cluster.home) if force else contextlib.nullcontext():
             if revert_drift:
                 # Whatever would refuse `up` must do so before anything is undone.
-                executor.prepare(cluster)
+                executor.check_unlogged(work, executor.prepare(cluster))
                 applied.refuse_older(cluster)
                 operations.check(cluster, operations.Step.APPLY)
                 # A stopped cluster is started first.
@@ -234,6 +239,7 @@ def up(
         "plan": "Vérifier et dire ce qui se passerait, sans rien changer.",
         **WAIT_HELP,
         **YES,
+        **UNLOGGED_HELP,
     }
 )
 def switchover(
@@ -243,6 +249,7 @@ def switchover(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
     yes: bool = False,
+    discard_unlogged: bool = False,
 ) -> None:
     """Changer de primaire, pendant que les clients du pooler attendent.
 
@@ -250,7 +257,7 @@ def switchover(
     la bascule. Les sessions directes vers le primaire sont coupées.
     Exemple : invoke switchover --to pg2 --terminate-after 60
     """
-    from citadelle.apply.switchover import drain
+    from citadelle.apply.switchover import drain, unlogged
     from citadelle.apply.switchover import switchover as switchover_
     from citadelle.observe import probe
 
@@ -263,7 +270,8 @@ def switchover(
         if plan:
             found = switchover_.prepare(cluster, to)
             console.print(f"Bascule possible : {found.leader} → {found.target}.")
-            warn(*filter(None, [switchover_.unlogged_warning(cluster.topology, found.leader)]))
+            if emptied := unlogged.announcement(cluster.topology, found.leader):
+                warn(f"Le switchover est {emptied}.")
             seen = drain.transaction_finder(cluster, writers=True, direct=True)()
             if long := [one for one in seen if one.seconds >= drain.LONG_SECONDS]:
                 console.print(f"Elle attendrait :\n{plain(drain.format_transactions(long))}")
@@ -272,7 +280,9 @@ def switchover(
             "Les sessions directes du primaire seront coupées, chargements compris.", yes=yes
         )
         try:
-            outcome = switchover_.run(cluster, Steps(), to, asked)
+            outcome = switchover_.run(
+                cluster, Steps(), to, asked, discard_unlogged=discard_unlogged
+            )
         except CitadelleError as error:
             raise CitadelleError(f"{error}\n{probe.what_clients_get(cluster)}") from None
         switchover_.show(outcome)
@@ -287,6 +297,7 @@ def switchover(
         **DRAIN_HELP,
         **WAIT_HELP,
         **YES,
+        **UNLOGGED_HELP,
     }
 )
 def roll(
@@ -297,6 +308,7 @@ def roll(
     wait: int = IntOption(WAIT_SECONDS),
     terminate_after: str = "",
     yes: bool = False,
+    discard_unlogged: bool = False,
 ) -> None:
     """Redémarrer nœud par nœud ; les sessions directes sont coupées.
 
@@ -315,7 +327,11 @@ def roll(
 
     with handle_errors("« invoke roll » recommence, nœud par nœud"), cluster_lock("roll"):
         work = OperationContext(
-            available_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+            available_cluster(),
+            Steps(),
+            drain,
+            drain_timeout(wait, terminate_after),
+            discard_unlogged,
         )
         confirm_on_terminal(RESTARTS, yes=yes)
         executor.run(work, Scope(force=not pending, node=node), approve)
@@ -330,6 +346,7 @@ def roll(
         **DRAIN_HELP,
         **WAIT_HELP,
         **YES,
+        **UNLOGGED_HELP,
     }
 )
 def update(
@@ -340,6 +357,7 @@ def update(
     terminate_after: str = "",
     json: bool = False,
     yes: bool = False,
+    discard_unlogged: bool = False,
 ) -> None:
     """Mettre à jour les paquets des images, nœud par nœud.
 
@@ -356,7 +374,11 @@ def update(
     resume = "« invoke update » reprend où il en était"
     with handle_errors(resume), cluster_lock("update", when=not check):
         work = OperationContext(
-            current_cluster(), Steps(), drain, drain_timeout(wait, terminate_after)
+            current_cluster(),
+            Steps(),
+            drain,
+            drain_timeout(wait, terminate_after),
+            discard_unlogged,
         )
         with messages_to_stderr(when=json):
             engine.require()

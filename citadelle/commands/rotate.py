@@ -13,6 +13,7 @@ from citadelle.base.progress import Steps, console, plain, table, warn
 from citadelle.commands.options import IntOption
 from citadelle.commands.rolling import DRAIN_HELP, WAIT_HELP, drain_timeout
 from citadelle.commands.shared import (
+    UNLOGGED_HELP,
     YES,
     available_cluster,
     cluster_lock,
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
         **DRAIN_HELP,
         **WAIT_HELP,
         **YES,
+        **UNLOGGED_HELP,
     },
 )
 def rotate(
@@ -52,6 +54,7 @@ def rotate(
     backup_key: bool = False,
     departure: bool = False,
     yes: bool = False,
+    discard_unlogged: bool = False,
 ) -> None:
     """Remplacer les secrets et les autorités d'un cluster en service.
 
@@ -75,10 +78,15 @@ def rotate(
         is_degraded = bool(cluster.topology.absence.names)
         operations.check(cluster, operations.Step.APPLY if is_degraded else operations.Step.ROTATE)
         planes = _planes(authority)
-        work = OperationContext(cluster, Steps(), drain, drain_timeout(wait, terminate_after))
+        work = OperationContext(
+            cluster, Steps(), drain, drain_timeout(wait, terminate_after), discard_unlogged
+        )
         others = bool(all or passwords or certificates or planes)
         if departure and (others or backup_key):
             raise CitadelleError("--departure fait déjà les autres rotations : donnez-la seule.")
+        # The new secrets are written before any plan shows the restart of the primary.
+        if all or passwords or departure or rotation.restarts_postgresql(planes):
+            work.check_unlogged()
         if others or departure:
             confirm_on_terminal(
                 "Ces secrets seront remplacés ; un nœud qui redémarre coupe ses sessions.", yes=yes

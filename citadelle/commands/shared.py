@@ -39,6 +39,9 @@ FAULTS_ADVICE = (
 
 JSON = {"json": "Écrire en JSON (interface stable)."}
 YES = {"yes": "Ne pas demander de confirmation."}
+UNLOGGED_HELP = {
+    "discard_unlogged": "Accepter qu'un changement de primaire vide les tables UNLOGGED."
+}
 
 # These translate the most common OS errors; the others keep the system's own text.
 OS_ERRORS = {

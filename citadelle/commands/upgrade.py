@@ -12,6 +12,7 @@ from invoke.tasks import task
 from citadelle.base.numbers import duration
 from citadelle.base.progress import Steps, console
 from citadelle.commands.shared import (
+    UNLOGGED_HELP,
     cluster_lock,
     confirm,
     confirm_on_terminal,
@@ -57,6 +58,7 @@ def _confirm(cluster: Cluster, *, back: bool, yes: bool) -> None:
         "keep": "Garder la nouvelle version : supprimer les données d'avant, après confirmation.",
         "back": "Revenir aux données d'avant, après confirmation.",
         "yes": "Ne pas demander de confirmation.",
+        **UNLOGGED_HELP,
     },
 )
 def upgrade(
@@ -66,6 +68,7 @@ def upgrade(
     keep: bool = False,
     back: bool = False,
     yes: bool = False,
+    discard_unlogged: bool = False,
 ) -> None:
     """Changer de version majeure de PostgreSQL ; les sessions directes sont coupées.
 
@@ -96,7 +99,7 @@ def upgrade(
             upgrade_.run(cluster, to, steps)
         elif back:
             _confirm(cluster, back=True, yes=yes)
-            upgrade_.roll_back(cluster, steps)
+            upgrade_.roll_back(cluster, steps, discard_unlogged=discard_unlogged)
         else:
             _confirm(cluster, back=False, yes=yes)
             change = upgrade_.keep(cluster)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from citadelle.apply.switchover import switchover
+from citadelle.apply.switchover import unlogged
 from citadelle.audit import reads
 from citadelle.audit.controls import roles
 from citadelle.base.errors import CitadelleError
@@ -57,9 +57,9 @@ def test_other_databases_are_served_and_the_unusable_one_is_named(server, fault,
 
     assert BASE in next(extensions.broken(server, "pg1"))
 
-    unlogged = switchover.unlogged_warning(server, "pg1")
-    assert "public.t (base z)" in unlogged
-    assert (BASE in unlogged) is has_data
+    tables = unlogged.at_risk(server, "pg1")
+    assert "public.t (base z)" in tables
+    assert (BASE in tables) is has_data
 
     with pytest.raises(CitadelleError, match="l'été"):
         pg_upgrade.drop_triggers(run)

@@ -11,6 +11,7 @@ from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import connect, engine, etcd
+from citadelle.clients.patroni import Patroni
 from citadelle.lab.faults import containers
 from citadelle.lab.faults.run import wait_for_seconds
 from citadelle.lab.load import cluster_checks
@@ -134,3 +135,29 @@ def test_expiring_roles_and_filled_unlogged_tables_are_announced(scene):
     assert ("interne expire le" in doctor, "parti a expiré" in doctor) == (True, True)
     for said in (plan, roll.of(Kind.SWITCHOVER)[0].effect):
         assert ('public."Été"' in said, "sans_ligne" in said) == (True, False)
+        assert "--discard-unlogged" in said
+
+
+def test_planned_operations_empty_no_unlogged_table_without_their_option(scene):
+    primary, secrets = scene.primary, scene.cluster.home.env_file.read_bytes()
+    scene.write("CREATE UNLOGGED TABLE cache AS SELECT 1")
+    try:
+        for words in (
+            ["switchover"],
+            ["roll"],
+            ["restart", primary],
+            ["rotate", "--passwords"],
+            ["rotate", "--authority", "rest"],
+            ["drill.node"],
+        ):
+            said = scene.task(*words, "--yes", code=2)
+            assert "public.cache" in said
+            assert "--discard-unlogged" in said
+        assert scene.sql(primary, "SELECT count(*) FROM public.cache") == "1"
+        assert scene.cluster.home.env_file.read_bytes() == secrets
+        assert not executor.prepare(scene.cluster).actions
+
+        scene.task("roll", "--node", primary, "--yes", "--discard-unlogged")
+        assert Patroni(scene.cluster).require_leader() != primary
+    finally:
+        scene.write("DROP TABLE cache")

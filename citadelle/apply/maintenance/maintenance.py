@@ -18,7 +18,7 @@ from citadelle.apply.maintenance import maintenance_plan, node_maintenance, othe
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.nodes.node_restart import BACK_SECONDS, OperationContext
 from citadelle.apply.plan import planner, rollout
-from citadelle.apply.plan.actions import Action
+from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.switchover import switchover
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -71,6 +71,17 @@ def machines_to_reboot(cluster: Cluster, only: str = "") -> list[Machine]:
 def _refuse_for_others(cluster: Cluster, machines: Sequence[Machine], advice: str) -> None:
     if reasons := [text for one in machines for text in other_clusters.refusals(cluster, one)]:
         raise CitadelleError("\n".join([*reasons, advice]))
+
+
+def check_unlogged(operation: OperationContext, machines: Sequence[Machine]) -> None:
+    """Refuse before the first reboot what the drain of the primary's machine would refuse."""
+    cluster = operation.cluster
+    state = maintenance_state.read(cluster)
+    if state and state.boot:  # an interrupted run must first put its machine back in service
+        return
+    leader = Patroni(cluster).leader()
+    if leader and cluster.topology.machine(leader) in machines:
+        operation.check_unlogged()
 
 
 def await_last_reboot(operation: OperationContext, minutes: int) -> None:
@@ -218,6 +229,8 @@ def drain(operation: OperationContext, state: Maintenance, hours: int) -> None:
     """Move the service off a machine, stop its nodes, and silence their alerts for ``hours``."""
     cluster, name = operation.cluster, state.machine
     actions = plan(cluster, name)
+    if any(action.kind is Kind.SWITCHOVER for action in actions):
+        operation.check_unlogged()
     planner.show(actions)
     maintenance_state.write(cluster, replace(state, resuming=False))
     try:

@@ -36,7 +36,9 @@ UNION ALL SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'
 """
 
 
-def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
+def remove(
+    cluster: Cluster, node: str, confirm: Callable[[], None], *, discard_unlogged: bool = False
+) -> Steps:
     """Remove a node that machines.yml no longer lists, provided that nothing depends on it.
 
     Raises:
@@ -44,6 +46,7 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
     """
     operations.check(cluster, operations.Step.REMOVE_NODE, node)
     steps = Steps()
+    operation = OperationContext(cluster, steps, discard_unlogged=discard_unlogged)
     whole = _with_node(cluster, node)
     if kind_of(node) == "etcd":
         etcd_member.ensure_listed_leader(cluster)
@@ -51,13 +54,13 @@ def remove(cluster: Cluster, node: str, confirm: Callable[[], None]) -> Steps:
     pki.fingerprint(cluster.home)  # fails without an authority, rather than creating one
     pki.ensure(cluster)
     with steps.step(f"Rien ne dépend de {node}"):
-        executor.require_rolling(executor.prepare(cluster, strays=True))
+        plan = executor.prepare(cluster, strays=True)
+        executor.require_rolling(plan)
         if reasons := list(_reasons(whole, node)):
             raise CitadelleError("\n".join(f"{node} {reason}" for reason in reasons))
+        executor.check_unlogged(operation, plan)
     confirm()
-    apply_changes = partial(
-        executor.run, OperationContext(cluster, steps), Scope(balancers_first=True), strays=True
-    )
+    apply_changes = partial(executor.run, operation, Scope(balancers_first=True), strays=True)
     if kind_of(node) == "etcd":
         # Leave the quorum first: a member that restarts could hand the leadership to this one.
         with steps.step(f"{node} : sortie du quorum"):

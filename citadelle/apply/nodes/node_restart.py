@@ -22,7 +22,7 @@ from citadelle.apply.defaults import DRAIN_SECONDS
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.rollout import serving
-from citadelle.apply.switchover import drain, pause, switchover
+from citadelle.apply.switchover import drain, pause, switchover, unlogged
 from citadelle.apply.switchover.drain import HELD_SECONDS, DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import PAUSE_SECONDS, Pause
 from citadelle.base.call_log import ignoring
@@ -64,9 +64,16 @@ class OperationContext:
     steps: Steps = field(default_factory=Steps)
     drain_seconds: float = DRAIN_SECONDS
     drain_timeout: DrainTimeout = field(default_factory=DrainTimeout)
+    # The operator accepts that a change of primary empties the UNLOGGED tables.
+    discard_unlogged: bool = False
     notes: list[str] = field(default_factory=list)
     # What was changed by hand in the catalog, and is still there when the operation ends.
     drift: Sequence[Drift] = ()
+
+    def check_unlogged(self) -> None:
+        """Refuse an operation that will change the primary, if it would lose UNLOGGED rows."""
+        leader = Patroni(self.cluster).leader()
+        unlogged.check(self.cluster, leader, accepted=self.discard_unlogged)
 
     def note(self, held: Pause) -> None:
         """Record a pause's problem, if clients may have noticed one."""

@@ -15,7 +15,7 @@ from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.rollout import PENDING, Scope
-from citadelle.apply.switchover import switchover
+from citadelle.apply.switchover import unlogged
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
@@ -49,6 +49,8 @@ TITLES = {
 # These kinds of action run for all their targets at once.
 TOGETHER = (Kind.DELIVER, Kind.RELOAD)
 ONLINE = (Kind.DELIVER, Kind.SQL, Kind.CONFIGURE, Kind.RELOAD)
+# After these kinds of action, another node may be the primary.
+CHANGE_PRIMARY = (Kind.SWITCHOVER, Kind.REPLACE_ALL)
 SHOWN_TARGETS = 6
 
 
@@ -59,8 +61,6 @@ class Plan:
     actions: Sequence[Action]
     desired: Desired
     observed: Observed
-    # The warning, in French, about the UNLOGGED tables that the plan empties.
-    emptied: str = ""
     # The warnings, in French, about disks too small for the WAL and checks that were not made.
     warnings: Sequence[str] = ()
 
@@ -112,19 +112,19 @@ def with_causes(cluster: Cluster, found: Plan, scope: Scope = PENDING) -> Plan:
 
 
 def with_unlogged(cluster: Cluster, original: Plan) -> Plan:
-    """Return the plan with a warning about the UNLOGGED tables that a new primary empties."""
+    """Return the plan in which each change of primary names the UNLOGGED tables at risk."""
     leader = original.observed.health.leader
-    changes = original.of(Kind.SWITCHOVER, Kind.REPLACE_ALL)
+    changes = original.of(*CHANGE_PRIMARY)
     if not (leader and changes):
         return original
-    emptied = switchover.unlogged_warning(cluster.topology, leader)
+    emptied = unlogged.announcement(cluster.topology, leader)
     if not emptied:
         return original
     actions = [
         replace(action, effect=f"{action.effect} ; {emptied}") if action in changes else action
         for action in original.actions
     ]
-    return replace(original, actions=actions, emptied=emptied)
+    return replace(original, actions=actions)
 
 
 def _concerned(cluster: Cluster, found: Plan, change: Change) -> Iterator[str]:

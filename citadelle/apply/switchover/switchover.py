@@ -4,7 +4,7 @@
 
 1. Check the cluster and choose the target (candidate.py). Only a synchronous standby is promoted,
    because it has every acknowledged write.
-2. Warn of the UNLOGGED tables that will be emptied (unlogged.py).
+2. Refuse to empty UNLOGGED tables, unless the operator accepts it (unlogged.py).
 3. Wait for long transactions (drain.py), and run checkpoints, so that the shutdown and the
    promotion are quick.
 4. PAUSE the poolers (pause.py), and ask Patroni to switch over.
@@ -24,10 +24,9 @@ from itertools import count
 import httpx
 
 from citadelle.apply.nodes import etcd_member
-from citadelle.apply.switchover import candidate, pause
+from citadelle.apply.switchover import candidate, pause, unlogged
 from citadelle.apply.switchover.drain import DrainOptions, DrainTimeout
 from citadelle.apply.switchover.pause import Pause
-from citadelle.apply.switchover.unlogged import unlogged_warning
 from citadelle.base import progress
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
@@ -51,7 +50,6 @@ __all__ = [
     "prepare",
     "run",
     "show",
-    "unlogged_warning",
 ]
 
 # A checkpoint this quick leaves little for the next one. Under heavy writes, try this many.
@@ -102,7 +100,12 @@ class Switchover:
 
 
 def run(
-    cluster: Cluster, steps: Steps, target: str = "", drain_timeout: DrainTimeout | None = None
+    cluster: Cluster,
+    steps: Steps,
+    target: str = "",
+    drain_timeout: DrainTimeout | None = None,
+    *,
+    discard_unlogged: bool = False,
 ) -> Switchover:
     """Switch over to the target, or by default to the synchronous standby.
 
@@ -116,12 +119,13 @@ def run(
     balancers = Routing(cluster)
     with steps.step("Vérifications"):
         plan = prepare(cluster, target, end_readers=True)
-    if emptied := unlogged_warning(topology, plan.leader):
-        warn(f"{emptied}.")
+        unlogged.check(cluster, plan.leader, accepted=discard_unlogged)
     if disks.is_data_full(etcd.read_keys(cluster), plan.leader):
         return _await_failover(cluster, steps, plan)
 
-    before_pause = partial(_checkpoint_and_recheck, cluster, plan)
+    before_pause = partial(
+        _checkpoint_and_recheck, cluster, plan, discard_unlogged=discard_unlogged
+    )
     wait = DrainOptions(drain_timeout or DrainTimeout(), direct=True, prepare=before_pause)
     with pause.paused(cluster, steps, wait=wait) as held:
         with steps.step("Bascule par Patroni"):
@@ -205,9 +209,13 @@ def _refused(problems: Sequence[str]) -> CitadelleError:
     return CitadelleError("Bascule refusée, rien n'a été changé :\n  " + "\n  ".join(problems))
 
 
-def _checkpoint_and_recheck(cluster: Cluster, plan: SwitchoverPlan) -> None:
+def _checkpoint_and_recheck(
+    cluster: Cluster, plan: SwitchoverPlan, *, discard_unlogged: bool
+) -> None:
     """Run checkpoints and check the target again, since the wait may have been long."""
     leader, target = plan.leader, plan.target
+    # A transaction that was waited for may have created and filled a table.
+    unlogged.check(cluster, leader, accepted=discard_unlogged)
     checkpoint(cluster.topology, (leader, target))
     members = candidate.caught_up(cluster, leader, target).members
     problems = candidate.target_problems(cluster.topology, members, leader, target)

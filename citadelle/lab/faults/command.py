@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from citadelle.apply.switchover import unlogged
 from citadelle.base import pages
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import console, plain
 from citadelle.base.workspace import SITE
-from citadelle.lab.faults import cleanup, probes
+from citadelle.clients.patroni import Patroni
+from citadelle.lab.faults import cleanup, drills, probes
 from citadelle.lab.faults.catalogue import FAULTS, SHORT, named
 from citadelle.lab.faults.fault import Fault
 from citadelle.lab.faults.outcome import Outcome
@@ -30,6 +32,19 @@ def select_faults(names: str, *, everything: bool) -> tuple[Fault, ...]:
     if wanted and everything:
         raise CitadelleError("--all ou --fault, pas les deux.")
     return FAULTS if everything else named(*(wanted or SHORT))
+
+
+def check_unlogged(cluster: Cluster, faults: Iterable[Fault], *, accepted: bool) -> None:
+    """Refuse faults that may empty UNLOGGED tables; once begun, a fault does not ask again."""
+    leader = Patroni(cluster).leader()
+
+    def may_replace_primary(fault: Fault) -> bool:
+        if leader and fault in (drills.REMOTE, drills.LINK):
+            return cluster.topology.is_remote(leader)
+        return fault.promotes is not False
+
+    if any(map(may_replace_primary, faults)):
+        unlogged.check(cluster, leader, accepted=accepted)
 
 
 def play(

@@ -94,6 +94,7 @@ def _fail_back(context: FaultContext) -> None:
         context.cluster,
         Steps(),
         lambda sentence: sentence,
+        discard_unlogged=True,
         before=lambda: context.mark(BACK),
     )
     context.mark("retour fini")

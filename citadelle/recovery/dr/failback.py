@@ -16,7 +16,7 @@ import httpx
 from citadelle.apply import bootstrap, dynamic_config, readiness, restart_stopped
 from citadelle.apply.degraded import missed_restore
 from citadelle.apply.nodes import etcd_member
-from citadelle.apply.switchover import switchover
+from citadelle.apply.switchover import switchover, unlogged
 from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, console
@@ -73,6 +73,7 @@ def run(
     ask: Ask,
     *,
     rebuild: bool = False,
+    discard_unlogged: bool = False,
     before: Callable[[], None] = lambda: None,
 ) -> Failback:
     """Rejoin the lost site and switch over to it.
@@ -92,6 +93,9 @@ def run(
     )
     if recreated:
         _require_primary(cluster, takeover)
+        leader = Patroni(cluster).leader()
+        if leader and cluster.topology.is_remote(leader):
+            unlogged.check(cluster, leader, accepted=discard_unlogged)
     if ask(confirmation_phrase(takeover)).strip() != confirmation_phrase(takeover):
         raise CitadelleError(
             f"Phrase « {confirmation_phrase(takeover)} » non confirmée : rien n'a été changé."
@@ -132,7 +136,7 @@ def run(
         readiness.wait_settled(cluster)
         dynamic_config.resume_strict(cluster)
     before()
-    done = _switch_back(cluster, steps)
+    done = _switch_back(cluster, steps, discard_unlogged)
     dr_state.forget(cluster.home)
     _require_healthy(cluster, steps)
     return Failback(tuple(steps.durations), time.monotonic() - start, rebuilt, done)
@@ -273,7 +277,9 @@ def _reinitialize(cluster: Cluster, node: str) -> None:
         raise CitadelleError(f"{node} refuse la recopie : {answer.status_code} {answer.text}")
 
 
-def _switch_back(cluster: Cluster, steps: Steps) -> switchover.Switchover | None:
+def _switch_back(
+    cluster: Cluster, steps: Steps, discard_unlogged: bool
+) -> switchover.Switchover | None:
     """Switch over to the preferred site, unless the leader is already there.
 
     A switchover gives up after a few seconds to limit the clients' wait. It is then retried, unless
@@ -286,7 +292,7 @@ def _switch_back(cluster: Cluster, steps: Steps) -> switchover.Switchover | None
             return None
         _await_standby(cluster)
         try:
-            return switchover.run(cluster, steps)
+            return switchover.run(cluster, steps, discard_unlogged=discard_unlogged)
         except CitadelleError as error:
             if not left:
                 raise

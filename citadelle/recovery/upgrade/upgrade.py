@@ -13,6 +13,7 @@ from functools import partial
 
 from citadelle.apply import bootstrap, readiness, version_check
 from citadelle.apply.plan import planner
+from citadelle.apply.switchover import unlogged
 from citadelle.apply.switchover.pause import Pause
 from citadelle.backup import backups
 from citadelle.base import shell
@@ -102,7 +103,7 @@ def run(cluster: Cluster, version: str, steps: Steps) -> None:
     upgrade_state.save(cluster.home, dataclasses.replace(change, stage=Stage.KEPT))
 
 
-def roll_back(cluster: Cluster, steps: Steps) -> None:
+def roll_back(cluster: Cluster, steps: Steps, *, discard_unlogged: bool = False) -> None:
     """Roll back to the data from before the upgrade; every write since then is lost.
 
     Raises:
@@ -120,6 +121,8 @@ def roll_back(cluster: Cluster, steps: Steps) -> None:
             )
         if change.stage is Stage.KEPT:
             planner.refuse_pending(cluster)
+        # The former data are a replica's, which never had the rows of UNLOGGED tables.
+        unlogged.check(cluster, Patroni(cluster).leader(), accepted=discard_unlogged)
         change = dataclasses.replace(change, stage=Stage.BACK)
     image_build.build(old, steps)
     # PG_SETTINGS may contain parameters that only the newer version knows.

@@ -8,7 +8,7 @@ from typing import Any
 import httpx
 import pytest
 
-from citadelle.apply.switchover import candidate, switchover
+from citadelle.apply.switchover import candidate, switchover, unlogged
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -88,7 +88,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(candidate, "Patroni", lambda *_: cluster)
     monkeypatch.setattr(switchover, "Routing", lambda *_: cluster)
     monkeypatch.setattr(postgres, "run_sql", sql)
-    monkeypatch.setattr(switchover, "unlogged_warning", lambda *_: "")
+    monkeypatch.setattr(unlogged, "at_risk", lambda *_: "")
     monkeypatch.setattr(switchover.pgbackrest, "damaged_nodes", lambda _: [])
     monkeypatch.setattr(switchover.etcd, "alarms", lambda _: [])
     monkeypatch.setattr(switchover.etcd, "read_keys", lambda _: switchover.etcd.Keys())
@@ -108,6 +108,34 @@ def run(cluster: Cluster) -> switchover.Switchover:
 def index(cluster: Cluster, event: str) -> int:
     """Return the position of the first event that starts with this text."""
     return next(n for n, found in enumerate(cluster.scene.events) if found.startswith(event))
+
+
+def test_unlogged_rows_stop_a_switchover_before_any_step(cluster: Cluster, monkeypatch) -> None:
+    monkeypatch.setattr(unlogged, "at_risk", lambda *_: "public.cache (base app)")
+
+    with pytest.raises(CitadelleError, match=r"public\.cache(.|\n)*--discard-unlogged"):
+        run(cluster)
+
+    assert (cluster.primary, cluster.scene.events) == (OLD, [])
+
+
+def test_unlogged_rows_written_during_the_wait_stop_it_too(cluster: Cluster, monkeypatch) -> None:
+    answers = iter(["", "public.cache (base app)"])
+    monkeypatch.setattr(unlogged, "at_risk", lambda *_: next(answers))
+
+    with pytest.raises(CitadelleError, match="--discard-unlogged"):
+        run(cluster)
+
+    assert cluster.primary == OLD
+    assert not any(event.startswith("PAUSE") for event in cluster.scene.events)
+
+
+def test_accepted_loss_of_unlogged_rows_lets_it_go_on(cluster: Cluster, monkeypatch) -> None:
+    monkeypatch.setattr(unlogged, "at_risk", lambda *_: "public.cache (base app)")
+
+    switchover.run(CLUSTER, Steps(), discard_unlogged=True)
+
+    assert cluster.primary == NEW
 
 
 def test_slow_steps_come_before_the_pause(cluster: Cluster) -> None:

@@ -72,6 +72,7 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
     monkeypatch.setattr(freshness, "confirm_up_to_date", lambda *_: found.events.append("à jour"))
     monkeypatch.setattr(executor, "prepare", lambda _: None)
     monkeypatch.setattr(executor, "require_rolling", lambda *_, **_k: found.events.append("sain"))
+    monkeypatch.setattr(OperationContext, "check_unlogged", lambda _: None)
     monkeypatch.setattr(image_build, "renew", lambda *_: found.events.append("images"))
     monkeypatch.setattr(executor, "run", lambda *_, **__: found.events.append("machines"))
     monkeypatch.setattr(update, "remove_old", found.tidy)

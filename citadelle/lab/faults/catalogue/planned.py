@@ -15,12 +15,13 @@ PLANNED_GAP_SECONDS = 3.0
 
 
 def _switch_over(context: FaultContext) -> None:
-    outcome = switchover.run(context.cluster, Steps())
+    outcome = switchover.run(context.cluster, Steps(), discard_unlogged=True)
     context.notes += [outcome.problem] if outcome.problem else []
 
 
 def _roll(context: FaultContext) -> None:
-    executor.run(operation := OperationContext(context.cluster), Scope(force=True))
+    operation = OperationContext(context.cluster, discard_unlogged=True)
+    executor.run(operation, Scope(force=True))
     context.notes += operation.notes
 
 

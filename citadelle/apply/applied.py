@@ -279,9 +279,13 @@ def note_reloaded(cluster: Cluster, reloaded: Mapping[str, float]) -> None:
         _write(cluster, replace(known, reloaded={**known.reloaded, **reloaded}))
 
 
-def adopt(cluster: Cluster) -> None:
-    """Treat the local files as the last ones applied from here, as after a vault import."""
-    _remember(cluster.home, _identity(inputs(cluster)))
+def adopt(home: Home) -> None:
+    """Record that a vault's files have a cluster, and are the last ones applied from here."""
+    _remember(home, *_remembered(home))
+    home.first_start.unlink(missing_ok=True)
+    # Files from another version may be unreadable until `invoke certs` has run.
+    with ignoring(CitadelleError):
+        _remember(home, _identity(inputs(Cluster.load(home))))
 
 
 def forget(home: Home) -> None:

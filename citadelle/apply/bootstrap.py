@@ -9,6 +9,7 @@ from citadelle import pki
 from citadelle.apply import (
     applied,
     dynamic_config,
+    first_start,
     network_changes,
     readiness,
     reload,
@@ -52,6 +53,8 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
     operations.check(cluster, operations.Step.START)
     steps, ran = steps or Steps(), _running(cluster)
     disk_moves.resume(cluster, steps)
+    first_start.check_volumes(cluster)
+    first_start.begin(cluster.home)
     if absent := absent_disks(cluster):
         _up_without(cluster, steps, absent, spare)
     withdrawn_access.remember_rules(cluster)
@@ -69,11 +72,7 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
             election.elect(cluster)
     spare = _replace_full_primary(cluster, steps, spare)
     with steps.step("PostgreSQL : primaire"):
-        if not etcd.initialized(cluster):
-            _initialize(cluster)
-        start(cluster, *cluster.topology.container_names, spare=spare)
-        _reopen_poolers(cluster, ran)
-        readiness.wait_primary(cluster)
+        _start_postgres(cluster, ran, spare)
     with steps.step("Comptes et configuration partagée"):
         refused = reconcile(cluster)
         data_volumes.ensure_unarchived(cluster, *cluster.topology.present(cluster.pg))
@@ -124,6 +123,16 @@ def _report_problems(cluster: Cluster, refused: declared.RefusedError | None) ->
         raise refused
 
 
+def _start_postgres(cluster: Cluster, ran: Collection[str], spare: Collection[str]) -> None:
+    """Start the remaining containers, and wait for a primary."""
+    if not etcd.initialized(cluster):
+        _initialize(cluster)
+    start(cluster, *cluster.topology.container_names, spare=spare)
+    _reopen_poolers(cluster, ran)
+    readiness.wait_primary(cluster)
+    first_start.end(cluster.home)
+
+
 def _initialize(cluster: Cluster) -> None:
     """Start the node that initializes the cluster, or all the near ones if there are data."""
     _require_all_data(cluster)
@@ -131,6 +140,7 @@ def _initialize(cluster: Cluster) -> None:
     if election.identifiers(cluster):
         start(cluster, *near)
     else:
+        first_start.check_creation(cluster)
         version_check.warn_new_cluster(cluster)
         start(cluster, max(near, key=cluster.topology.priority))
     readiness.wait_primary(cluster)

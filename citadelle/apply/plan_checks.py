@@ -7,6 +7,7 @@ from dataclasses import replace
 from citadelle.apply import (
     applied,
     backup_key,
+    first_start,
     ldap_check,
     libraries,
 )
@@ -34,6 +35,8 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
     backup_key.check_plan(cluster, plan)
     if not plan.online:
         _check_machines(cluster, plan)
+    if not plan.observed.health.leader:
+        first_start.check_volumes(cluster)
     if plan.actions:
         _refuse_older_files(cluster, plan)
     check_declared(cluster, plan)

@@ -266,6 +266,11 @@ def open_repository(cluster: Cluster, steps: Steps) -> None:
             pgbackrest.run(cluster.topology, order, seconds=OPEN_SECONDS)
 
 
+def exist(topology: Topology) -> bool:
+    """Tell whether a repository is present and has a backup."""
+    return _is_available(topology) and bool(pgbackrest.state(topology)["backups"])
+
+
 def ensure_first(cluster: Cluster, steps: Steps) -> None:
     """Take the first backup if there is none."""
     if _is_available(cluster.topology) and not pgbackrest.state(cluster.topology)["backups"]:

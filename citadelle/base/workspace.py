@@ -76,6 +76,11 @@ class Home:
         return self.build / "applique"
 
     @property
+    def first_start(self) -> Path:
+        """An empty file that exists while the first `up` has not created the data yet."""
+        return self.build / "premier-demarrage"
+
+    @property
     def applied_here(self) -> Path:
         """A copy of `applied` that git does not share: they differ after a pull."""
         return self.build / "applique-ici"

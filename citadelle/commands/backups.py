@@ -321,18 +321,16 @@ def vault_import(_c: Context, file: str) -> None:
 
     with handle_errors(), cluster_lock("vault.import"):
         written = vault.restore(home(), _passphrase(), Path(file))
-        # Files from another version may be unreadable until `invoke certs` has run.
-        with ignoring(CitadelleError):
-            if written:
-                applied.adopt(current_cluster())
+        if written:
+            applied.adopt(home())
         if ring := keyring.load(home()):
             names = ", ".join(map(str, ring.recipients))
             console.print(f"Les secrets restent chiffrés, pour {names}.", markup=False)
             if len(ring.recipients) > 1:
                 console.print(LOST_KEY, soft_wrap=True)
         console.print(
-            f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up » ; si les "
-            "données sont perdues aussi, d'abord docs/sauvegardes.md, « Perte totale »."
+            f"{quantity(len(written), 'fichier écrit')}. Suite : « invoke certs up », ou "
+            "docs/sauvegardes.md#perte-totale si les données sont perdues aussi."
         )
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from dotenv import dotenv_values
 
 from citadelle import pki
-from citadelle.apply import teardown
+from citadelle.apply import applied, teardown
 from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
@@ -123,6 +123,7 @@ def remove(place: Home) -> list[str]:
         save_logs([place], Path(logs) / f"{place.path.name}.log")
     dr_state.forget(place)
     upgrade_state.forget(place)
+    applied.forget(place)
     if not (place.pki / "server" / "ca.crt").is_file():
         return []
     try:

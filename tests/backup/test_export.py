@@ -8,6 +8,7 @@ from citadelle.backup import export
 from citadelle.backup.export import ExportSet
 from citadelle.base.progress import Steps
 from citadelle.clients import engine
+from citadelle.clients.oneoff.confined import owned
 from citadelle.deploy import images
 from citadelle.deploy.images import image_build
 from citadelle.observe import status
@@ -67,6 +68,8 @@ def test_table_comes_back_beside_a_repository_that_stays(arena, disk):
 def test_everything_burnt_and_no_image_is_built(arena, disk, monkeypatch):
     """A restore may happen years later, without Internet access."""
     burn(arena)
+    assert "invoke restore --to dernier" in " ".join(refused(arena, "up").split())
+    assert not owned(arena, "volume")
     names = images.available(arena.topology).values()
     engine.cli.docker("image", "rm", "--no-prune", *names)
     monkeypatch.setattr(image_build, "_make", Mock(side_effect=AssertionError("built")))

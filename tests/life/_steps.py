@@ -563,6 +563,8 @@ def _lose_everything(site):
     said = site.run("backup.export", "--to", str(disk))
     site.run("destroy", "--yes")
     _import_vault(site)
+    code, refusal = site.call("certs", "up")
+    assert (code, "a déjà existé" in refusal) == (2, True), refusal
     return re.findall(r"Export écrit et relu : (.+)", said)[-1]
 
 

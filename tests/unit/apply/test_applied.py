@@ -63,7 +63,7 @@ def test_only_an_up_to_date_workstation_may_apply(homes):
 
 def test_files_from_a_vault_may_be_edited_before_applying(homes):
     """Files imported from the vault may be edited before they are first applied."""
-    applied.adopt(Cluster.load(homes[1]))
+    applied.adopt(homes[1])
 
     apply(homes[1], LOG_DAYS="30")
 

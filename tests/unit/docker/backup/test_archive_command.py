@@ -1,9 +1,12 @@
 """Test which files archive_command sends, keeps or skips, and which restore_command fetches."""
 
 import os
+import shutil
+import struct
 import subprocess
 
 import pytest
+from backup.repository.wal_index import SEGMENT_BYTES
 
 from citadelle.base.workspace import ROOT
 
@@ -72,3 +75,69 @@ def test_wal_that_a_pitr_abandoned_is_not_fetched(tmp_path, timeline, segment, w
     done = subprocess.run(argv, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=False)
 
     assert done.returncode == (0 if wanted else 1)
+
+
+def wal_segment(number):
+    """Return a segment of 1B/…, whose first page has its address like PostgreSQL's."""
+    header = struct.pack("=HHIQ", 0xD116, 2, 11, 0x1B << 32 | number << 24)
+    return header.ljust(SEGMENT_BYTES, b"w")
+
+
+def compressed(content):
+    return subprocess.run(["zstd", "-qc"], input=content, capture_output=True, check=True).stdout
+
+
+def fetch_for_rewind(folder, kept, pgbackrest):
+    """Ask for CURRENT as pg_rewind does; return the exit code and what it would read."""
+    kept_file, place = folder / f"{CURRENT}-1B_F1000A00", folder / "RECOVERYXLOG"
+    kept_file.write_bytes(kept)
+    (folder / "pgbackrest").write_text(f"#!/bin/sh\nfor last; do :; done\n{pgbackrest}\n")
+    (folder / "pgbackrest").chmod(0o700)
+    program = ROOT / "docker/monitor/fetch-wal"
+    script = program.read_text().replace("/run/patroni", ".")
+    script = script.replace("/var/lib/citadelle/unarchived", ".")
+    argv = ["sh", "-c", script, program, CURRENT, place]
+
+    path = f"{folder}:{os.environ['PATH']}"
+    done = subprocess.run(argv, cwd=folder, env={"PATH": path}, check=False)
+
+    assert kept_file.read_bytes() == kept
+    return done.returncode, place.read_bytes() if place.exists() else None
+
+
+needs_zstd = pytest.mark.skipif(not shutil.which("zstd"), reason="zstd n'est pas installé")
+DAMAGED = {
+    "empty": lambda _: b"",
+    "zeroed": lambda whole: bytes(len(whole)),
+    "zeroed once compressed": lambda whole: bytes(len(compressed(whole))),
+    "truncated": lambda whole: whole[:-8192],
+    "truncated once compressed": lambda whole: compressed(whole)[:-4],
+    "recycled": lambda _: wal_segment(0xF2),
+}
+
+
+@needs_zstd
+@pytest.mark.parametrize("stored", [bytes, compressed], ids=["moved", "compressed"])
+def test_rewind_gets_a_sound_kept_segment_without_the_repository(tmp_path, stored):
+    whole = wal_segment(0xF1)
+
+    code, content = fetch_for_rewind(tmp_path, stored(whole), "exit 49")
+
+    assert (code, content == whole) == (0, True)
+
+
+@needs_zstd
+@pytest.mark.parametrize("damage", DAMAGED)
+def test_rewind_gets_a_damaged_kept_segment_from_the_repository(tmp_path, damage):
+    kept = DAMAGED[damage](wal_segment(0xF1))
+
+    code, content = fetch_for_rewind(tmp_path, kept, 'printf archived > "$last"')
+
+    assert (code, content == b"archived") == (0, True)
+
+
+@needs_zstd
+def test_rewind_gets_nothing_when_the_only_copy_is_damaged(tmp_path):
+    code, content = fetch_for_rewind(tmp_path, bytes(SEGMENT_BYTES), "exit 1")
+
+    assert (code, content is None) == (1, True)

@@ -206,6 +206,30 @@ def test_backup_under_a_wrong_clock_of_the_primary_prevents_no_other(history, ah
     history.require_restores(history.instants[-1:])
 
 
+@pytest.mark.parametrize("repository_ahead", [0, 2 * HOUR], ids=["primary", "every machine"])
+def test_pitr_that_stops_at_a_commit_of_a_fast_clock_fails(history, repository_ahead):
+    """The last commits, which are dated past the fast one, do not reveal the error."""
+    before = history.instants[-1]
+    history.set_clocks(primary=2 * HOUR, repository=repository_ahead)
+    history.write()
+    history.write()
+    history.set_clocks(primary=0, repository=0)
+    history.write()
+    during, after = history.instants[-2:]
+    history.set_clocks(primary=DAY, repository=DAY)
+    history.write()
+
+    for target in (during, after):
+        plan = history.server.plan(target=target)
+        for _attempt in range(2):
+            with history.server.restored(plan) as rows:
+                assert "horloge" in rows[-1]["error"]
+
+    with history.server.restored(history.server.plan(target=rows[-1]["reached"])) as rows:
+        assert rows[-1]["error"] == ""
+    history.require_restores([before])
+
+
 def test_full_backup_that_lost_its_manifest_is_not_resumed(history):
     lost = history.labels()[-1]
     history.delete([f"backup/main/{lost}/backup.manifest"])

@@ -14,14 +14,34 @@ import tempfile
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
+from typing import NamedTuple
 
-from backup.repository import stanzas, wal_index
+from backup.repository import stanzas, timelines, wal_index
 from backup.repository.state_files import replace, stored
 
-COMMIT = re.compile(r"desc: COMMIT (\S+ \S+) UTC")
+COMMIT = re.compile(r"lsn: (\w+/\w+), prev \S+ desc: COMMIT (\S+ \S+) UTC")
+WALDUMP = "/usr/lib/postgresql/{}/bin/pg_waldump"
 # `invoke status` waits for a search, so it reads this many new segments at most. A later search
 # goes on from there.
 MOST_READ = 4
+
+
+class Commit(NamedTuple):
+    """A commit's position in the WAL, and its Unix time by the primary's clock."""
+
+    position: int
+    date: float
+
+
+def in_file(major: str, segment: Path) -> list[Commit]:
+    """Return the commits of a segment that this version of PostgreSQL wrote, in their order."""
+    dump = [WALDUMP.format(major), "-rTransaction", str(segment)]
+    # pg_waldump can exit with an error at the end of a lone segment; what it printed counts.
+    output = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
+    return [
+        Commit(timelines.lsn(position), datetime.fromisoformat(f"{date}Z").timestamp())
+        for position, date in COMMIT.findall(output.decode(errors="replace"))
+    ]
 
 
 def last_in(offsets: Mapping[str, int], major: str, version: int, segment: str) -> float | None:
@@ -31,18 +51,14 @@ def last_in(offsets: Mapping[str, int], major: str, version: int, segment: str) 
     """
     pattern = f"{major}-*/{segment[:16]}/{segment}-*.zst"
     files = [path for own, path, _ in wal_index.arrived(offsets, pattern) if own == version]
-    program = Path(f"/usr/lib/postgresql/{major}/bin/pg_waldump")
-    if not files or not program.exists():
+    if not files or not Path(WALDUMP.format(major)).exists():
         return None
     with tempfile.TemporaryDirectory() as scratch:
         wal = Path(scratch, segment)
         if not unpack(files[0], wal):
             return None
-        dump = [str(program), "-rTransaction", str(wal)]
-        # pg_waldump can exit with an error at the end of a lone segment; what it printed counts.
-        output = subprocess.run(dump, env={"TZ": "UTC"}, capture_output=True, check=False).stdout
-    commits = COMMIT.findall(output.decode(errors="replace"))
-    return datetime.fromisoformat(f"{commits[-1]}Z").timestamp() if commits else 0
+        commits = in_file(major, wal)
+    return commits[-1].date if commits else 0
 
 
 def unpack(file: Path, place: Path) -> bool:

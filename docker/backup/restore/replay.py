@@ -24,9 +24,9 @@ from backup.archives.sealed_dump import DumpError
 from backup.repository import stanzas
 from backup.repository.processes import copied, processes
 from backup.repository.state_files import replace, stored
-from backup.repository.timelines import MOST_SKIPPED
+from backup.repository.timelines import MOST_SKIPPED, lsn
 from backup.repository.wal_index import SEGMENT_BYTES, number
-from backup.restore import restore_command, selection
+from backup.restore import early_stop, restore_command, selection
 from backup.restore.restore_command import END, FAILED, OUTAGE, PLAN, OutageError
 from backup.restore.restored_server import Server
 from backup.restore.selection import Plan
@@ -37,6 +37,12 @@ POLL_SECONDS = 1
 TARGET_NOT_REACHED = "recovery ended before configured recovery target"
 # This file lists the excluded databases that a selective restore turned out to need.
 ADDED = "added.json"
+# This file says where the replay stopped, until that is checked: PostgreSQL only logs it once.
+STOP = "stop.json"
+FAST_CLOCK = (
+    "le rejeu s'est arrêté à un commit daté par une horloge qui avançait, ou qui a reculé depuis. "
+    "Choisissez un moment postérieur à la sauvegarde qui a suivi sa correction, ou « --to dernier »"
+)
 # Each addition replays the WAL again. After this many, a failed replay restores everything.
 MOST_ADDED = 3
 
@@ -76,7 +82,12 @@ class Restore:
         restored_plan = self.folder / PLAN
         if restored_plan.exists() and json.loads(restored_plan.read_bytes()) == self.plan:
             return
-        for path in (restored_plan, self.folder / END, self.data / "postmaster.pid"):
+        for path in (
+            restored_plan,
+            self.folder / END,
+            self.folder / STOP,
+            self.data / "postmaster.pid",
+        ):
             path.unlink(missing_ok=True)
         restore_command.with_retries(self._run_pgbackrest, stanzas.of_plan(self.plan)[0])
         selection.mark_excluded(self.data, self.plan.get("excluded", ()))
@@ -130,6 +141,7 @@ class Restore:
             # With a target, PostgreSQL only starts once it has met a later commit. Without one, it
             # also starts after a damaged segment, so it must have asked for the end of the WAL.
             if server.ready and (target or (self.folder / END).exists()):
+                self._refuse_early_stop(server)
                 yield server
                 return
         self._require_target_reached(server)
@@ -177,6 +189,28 @@ class Restore:
         total = self.plan["last"] - first
         self.report(phase="wal", done=done * SEGMENT_BYTES, total=total * SEGMENT_BYTES)
 
+    def _reached(self, server: Server) -> float:
+        """Return the date of the last replayed commit, or else of the backup."""
+        if "commit" not in server.facts:
+            return self.plan["stop"]
+        return max(self.plan["stop"], datetime.fromisoformat(server.facts["commit"]).timestamp())
+
+    def _refuse_early_stop(self, server: Server) -> None:
+        """Raise RestoreError if the commit that ended the replay was dated by a fast clock."""
+        record = self.folder / STOP
+        reached = self._reached(server)
+        # A target that is the very date of a commit has been reached, whatever follows it.
+        if "stop" in server.facts and reached != self.plan["target"]:
+            date = datetime.fromisoformat(server.facts["stop"]).timestamp()
+            position = lsn(server.facts["lsn"])
+            replace(record, json.dumps({"position": position, "date": date, "reached": reached}))
+        stop = stored(record)
+        if not stop:
+            return
+        if early_stop.is_early(self.plan, self.data, self.folder, stop["position"], stop["date"]):
+            raise RestoreError(FAST_CLOCK, stop["reached"])
+        record.unlink()
+
     def _require_target_reached(self, server: Server) -> None:
         """Raise RestoreError with where the WAL ended, unless that is the target itself."""
         facts = server.facts
@@ -184,9 +218,7 @@ class Restore:
             raise OutageError((self.folder / OUTAGE).read_text())
         if not server.ready and TARGET_NOT_REACHED not in facts.get("fatal", ""):
             raise StartError(server)
-        reached = self.plan["stop"]
-        if "commit" in facts:
-            reached = max(reached, datetime.fromisoformat(facts["commit"]).timestamp())
+        reached = self._reached(server)
         if self.plan["target"] is not None and reached >= self.plan["target"]:
             return
         # The recovery may have ended, so another attempt has to restore the files again.

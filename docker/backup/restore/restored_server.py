@@ -22,6 +22,7 @@ FACTS = {
     "segment": re.compile(r'LOG:  restored log file "([0-9A-F]{24})"'),
     "lsn": re.compile(r"LOG:  redo done at (\w+/\w+)"),
     "commit": re.compile(r"LOG:  last completed transaction was at log time (.+)"),
+    "stop": re.compile(r"LOG:  recovery stopping before \w+ of transaction \d+, time (.+)"),
     "fatal": re.compile(r"(?:FATAL|PANIC):  (?!the database system is)(.+)"),
     "database_with_invalid_page": re.compile(r"WARNING:  page \d+ of relation \S+/(\d+)/\w+ "),
     "ready": re.compile(r"LOG:  (database system is ready to accept connections)"),

@@ -58,11 +58,13 @@ def switched(arena, installed) -> dict[str, Writes]:
     """Each application's writes, before and during `invoke switchover`."""
     found = {name: Writes(one.result()) for name, one in installed.items() if not one.exception()}
     assert [writes.one() for writes in found.values()] == [None] * len(found)
+    # Synapse keeps its locks in UNLOGGED tables.
+    assert "worker_read_write_locks" in succeed(arena, "switchover", "--plan")
     before, done = Patroni(arena).require_leader(), threading.Event()
     with ThreadPoolExecutor(len(ALL)) as pool:
         writers = [pool.submit(writes.until, done) for writes in found.values()]
         try:
-            print(succeed(arena, "switchover"))
+            print(succeed(arena, "switchover", "--discard-unlogged"))
         finally:
             done.set()
     for writer in writers:

@@ -48,7 +48,7 @@ def machines(lab: Laboratory) -> list[Machine]:
 def prepared(lab: Laboratory) -> Cluster:
     """A cluster that has its files, certificates and prepared machines, and is not started."""
     home = sandbox.home(PURPOSE)
-    for file in (home.env_file, home.machines, home.databases, home.compose_env):
+    for file in (home.env_file, home.machines, home.databases, home.compose_env, home.applied):
         file.unlink(missing_ok=True)
     env.create(home, sandbox.overrides(PURPOSE))
     home.machines.write_text(SEVERAL + RESERVE.format("{}"))

@@ -42,7 +42,7 @@ BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 def describe(purpose, pg2_priority):
     """Return a cluster that has its certificates, and the default ports and subnet."""
     home = sandbox.home(purpose)
-    for file in (home.env_file, home.machines, home.databases, home.compose_env):
+    for file in (home.env_file, home.machines, home.databases, home.compose_env, home.applied):
         file.unlink(missing_ok=True)
     env.create(home, {"CLUSTER_NAME": sandbox.overrides(purpose)["CLUSTER_NAME"]})
     home.machines.write_text(MACHINES.replace("PRIORITY", str(pg2_priority)))

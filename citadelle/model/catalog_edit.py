@@ -1,11 +1,12 @@
-"""Add databases and roles to ``databases.yml``, or remove one, keeping the other lines."""
+"""Add databases, roles and settings to ``databases.yml``, or remove one, line by line."""
 
 from __future__ import annotations
 
 import os
 import re
 import stat
-from collections.abc import Iterable, Mapping
+import sys
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -114,6 +115,77 @@ def _inserted(content: str, title: str, entries: Entries) -> str:
     return content
 
 
+def add_settings(cluster: Cluster, databases: Entries, roles: Entries) -> Cluster:
+    """Declare more settings in the file and return the cluster; see :func:`with_settings`."""
+    content, found = with_settings(cluster, databases, roles)
+    _write(cluster, content, found)
+    return found
+
+
+def with_settings(cluster: Cluster, databases: Entries, roles: Entries) -> tuple[str, Cluster]:
+    """Return the file's text and the cluster with more settings for these databases and roles.
+
+    Raises:
+        CitadelleError: if the file is written in a way that cannot take them.
+    """
+    content = migration.databases_text(cluster.home) or HEAD
+    given = []
+    for title, entries in (("databases", databases), ("roles", roles)):
+        for name, settings in entries.items():
+            if not settings:
+                continue
+            edited = _merged(content, [title, name, "settings"], settings)
+            if not _only_adds(content, edited, title, name, settings):
+                lines = _dumped(dict(settings)).strip().replace("\n", " ; ")
+                raise CitadelleError(BY_HAND.format(f"donnez à « {name} » les réglages {lines}"))
+            content = edited
+            given.append({"settings": settings})
+    return content, _with_catalog(cluster, _parse(content, given, cluster))
+
+
+def _merged(content: str, path: list[str], pairs: Mapping[str, object]) -> str:
+    """Return the text with more pairs in the mapping at this path, which is created if needed."""
+    key, node = None, catalog_file.tree(content)
+    while path and _child(node, path[0])[0]:
+        key, node = _child(node, path[0])
+        path = path[1:]
+    new = dict(pairs)
+    for name in reversed(path):
+        new = {name: new}
+    lines = content.splitlines()
+    if isinstance(node, MappingNode) and node.flow_style:
+        at, column = node.start_mark.line, node.start_mark.column + 1
+        text = _dumped(new, flow=True).strip()[1:-1] + (", " if node.value else "")
+        lines[at] = lines[at][:column] + text + lines[at][column:]
+        return "\n".join(lines) + "\n"
+    if isinstance(node, MappingNode):
+        at, indent = _end(node), node.value[0][0].start_mark.column
+    elif key:
+        at, indent = key.start_mark.line + 1, key.start_mark.column + 2
+    else:
+        at, indent = len(lines), 0
+    lines[at:at] = [" " * indent + line for line in _dumped(new).splitlines()]
+    return "\n".join(lines) + "\n"
+
+
+def _only_adds(content: str, edited: str, title: str, name: str, new: Collection[str]) -> bool:
+    """Tell whether the edited text declares these settings, and changes nothing else."""
+    before = catalog_file.parse(content)
+    try:
+        after = catalog_file.parse(edited)
+    except CitadelleError:
+        return False
+    entries = {one.name: one for one in getattr(after, title)}
+    changed = entries.pop(name, None)
+    if changed is None or not set(new) <= dict(changed.settings).keys():
+        return False
+    if any(one.name == name for one in getattr(before, title)):
+        former = tuple(pair for pair in changed.settings if pair[0] not in new)
+        entries[name] = replace(changed, settings=former)
+    same_entries = entries == {one.name: one for one in getattr(before, title)}
+    return same_entries and replace(after, **{title: getattr(before, title)}) == before
+
+
 def entry(name: str, keys: Mapping[str, object]) -> Database:
     """Return the database that :func:`add` would declare."""
     return _parse(_dumped({"databases": {name: dict(keys)}}), [keys]).databases[0]
@@ -129,8 +201,15 @@ _Dumper.add_representer(
 )
 
 
-def _dumped(found: object) -> str:
-    return yaml.dump(found, Dumper=_Dumper, allow_unicode=True, sort_keys=False, width=1000)
+def _dumped(found: object, *, flow: bool = False) -> str:
+    return yaml.dump(
+        found,
+        Dumper=_Dumper,
+        allow_unicode=True,
+        sort_keys=False,
+        width=sys.maxsize,
+        default_flow_style=flow,
+    )
 
 
 def remove(cluster: Cluster, name: str) -> Cluster:

@@ -105,6 +105,13 @@ BEGIN
   LOOP
     EXECUTE format('ALTER ROLE citadelle SET %I = 0', delai);
   END LOOP;
+  -- Seul un superutilisateur peut lister les réglages des applications (app.site) : Citadelle lira leurs valeurs.
+  EXECUTE format('ALTER ROLE citadelle SET citadelle.custom_settings = %L', (
+    SELECT coalesce(string_agg(DISTINCT lower(nom), ' '), '') FROM (
+      SELECT name FROM pg_file_settings
+      UNION SELECT split_part(unnest(setconfig), '=', 1) FROM pg_db_role_setting WHERE (setdatabase, setrole) = (0, 0)
+    ) AS reglages (nom)
+    WHERE nom LIKE '%.%' AND lower(nom) NOT IN (SELECT lower(name) FROM pg_settings WHERE context <> 'user')));
   EXECUTE format('GRANT CONNECT ON DATABASE %I TO citadelle', current_database());
   FOR place IN SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' LOOP
     EXECUTE format('GRANT USAGE ON SCHEMA %s TO citadelle', place);

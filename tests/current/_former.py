@@ -21,11 +21,13 @@ DATABASE, SECRET = "admissions", "mot-de-passe-de-l-ancien-serveur"
 PASSWORD = f'{SECRET}"'
 PORT = 15432
 START_SECONDS = 30
-# Like a default installation, the server has a self-signed certificate.
+# Like a default installation, the server has a self-signed certificate. Its settings are the
+# cluster's, so that an import declares none unless a test changes them.
 START = """
 umask 077
 initdb --pgdata=/tmp/data --username=postgres --auth-local=trust --locale=C.UTF-8
 echo 'hostssl all citadelle all scram-sha-256' >> /tmp/data/pg_hba.conf
+echo "datestyle = 'iso, dmy'" >> /tmp/data/postgresql.conf
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ancien -days 2 -keyout /tmp/key -out /tmp/crt
 exec postgres -D /tmp/data --wal_level=logical --listen_addresses="$0" --port="$1" --ssl=on \
   --unix_socket_directories=/tmp --ssl_cert_file=/tmp/crt --ssl_key_file=/tmp/key

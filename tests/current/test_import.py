@@ -14,6 +14,7 @@ from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.postgres import run_sql
 from citadelle.clients.prometheus import Prometheus
+from citadelle.databases.drift import changes
 from citadelle.model.cluster import Cluster
 from tests.current import _former
 from tests.current._former import DATABASE, PASSWORD, PORT, SECRET, Former
@@ -33,6 +34,17 @@ CREATE SEQUENCE dossier START 7000;
 SELECT nextval('dossier'), nextval('dossier');
 CREATE SEQUENCE neuve;
 ALTER SEQUENCE neuve RESTART WITH 500;
+"""
+# The last one is declared only at the cutover.
+SERVER_SETTINGS = """
+ALTER SYSTEM SET timezone = 'America/Martinique';
+ALTER SYSTEM SET datestyle = 'iso, mdy';
+ALTER SYSTEM SET default_text_search_config = 'french';
+ALTER SYSTEM SET xmloption = 'document'; SELECT pg_reload_conf();
+"""
+ANSWERS = """
+SELECT concat_ws(' ', '2026-02-01 02:00Z'::timestamptz::date, to_tsvector('les chevaux'),
+  '01/02/2026'::date, current_setting('xmloption'), current_setting('app.site'))
 """
 SUCCESSION_SECONDS = 60
 # This allows two rounds of the least frequent scrape.
@@ -75,12 +87,15 @@ SELECT (SELECT count(*) || ' ' || sum(hashtext(id || nom)::bigint) FROM public.p
 def former(arena: Cluster) -> Iterator[Former]:
     """Yield the source server, reachable from the cluster.
 
-    The imported objects are dropped afterwards.
+    The imported objects and settings are dropped afterwards.
     """
+    declarations = arena.home.databases
+    before = declarations.read_bytes() if declarations.exists() else b""
     with _former.running(arena) as found:
         found.sql(OBJECTS)
         _set_import_address(arena, found.address)
         yield found
+        declarations.write_bytes(before)
         _set_import_address(arena, "")
     with connect.connection(arena, "rw") as connection:
         connection.execute('DROP TABLE IF EXISTS patients, passages, "Lits Vides"')
@@ -196,7 +211,7 @@ def test_what_would_be_lost_is_refused(arena: Cluster, former: Former) -> None:
 
 
 def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> None:
-    """No row is lost despite a failover, and sequences continue from their values."""
+    """No row is lost despite a failover, sequences continue, and queries keep their answers."""
     former.prepare()
     early = _import(arena, "--source", DATABASE)
     assert early.returncode == 2, early.stdout
@@ -204,6 +219,7 @@ def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> N
     with connect.connection(arena, "rw") as connection:
         connection.execute(former.schema())
     former.sql(f"CREATE VIEW oubliee AS SELECT; ALTER DATABASE {DATABASE} SET app.site = 'nord';")
+    former.sql(SERVER_SETTINGS)
     former.admit()
 
     begun = _import(arena, "--source", DATABASE)
@@ -215,18 +231,29 @@ def test_database_comes_while_it_is_written(arena: Cluster, former: Former) -> N
     assert early.returncode == 2, early.stdout
     assert "guichet" in early.stderr
     former.close()
+    assert invoke(arena.home, "up").returncode == 0
+    with connect.connection(arena, "rw") as connection:
+        connection.execute("UPDATE patients SET nom = 'Autre' WHERE id = 1")
+    different = _import(arena, "--finish")
+    assert different.returncode == 2, different.stdout
+    assert "public.patients" in different.stderr
+    assert "Autre" not in different.stdout + different.stderr
+    former.sql("UPDATE patients SET nom = nom WHERE id = 1;")
     done = _import(arena, "--finish")
 
     assert done.returncode == 0, done.stderr
     assert "Absents ici : VIEW public.oubliee." in done.stdout
-    assert "Lignes" not in done.stdout, "every table is counted, and has the same rows"
+    assert "Réglage " not in done.stdout
     leader = Patroni(arena).require_leader()
     here = run_sql(arena.topology, leader, ROWS, database=arena.settings.app_database)
     assert here.strip() == former.sql(ROWS)
     assert former.sql("SELECT count(*) FROM pg_replication_slots;") == "0"
+    drift = changes.read(Cluster.load(arena.home).topology, leader)
+    assert [one for one in drift if one.attribute.startswith("réglage")] == []
+    assert invoke(arena.home, "up", "--revert-drift").returncode == 0
     with connect.connection(arena, "rw") as connection:
         connection.execute("INSERT INTO patients (nom) VALUES ('ici')")
-        assert connection.execute("SHOW app.site").fetchone() == ("nord",)
+        assert connection.execute(ANSWERS).fetchone() == (former.sql(ANSWERS),)
 
 
 def test_what_stops_is_told(arena: Cluster, former: Former) -> None:

@@ -2,9 +2,11 @@
 
 import pytest
 
+from citadelle.databases.imports import subscription
 from tests import standalone
 from tests.arena import raised
-from tests.databases._server import Server
+from tests.databases._pair import SOURCE_PORT, TLS, Pair
+from tests.databases._server import OWNER, Server, until
 from tests.databases._site import Site
 
 
@@ -39,3 +41,38 @@ def server(lone_server):
     """Return that PostgreSQL, with one empty database."""
     lone_server.reset()
     return lone_server
+
+
+@pytest.fixture(scope="module")
+def import_source(lone_server):
+    """Return a second server, which is ready to publish a database."""
+    lone_server.sql(
+        "ALTER SYSTEM SET wal_retrieve_retry_interval = '200ms'; SELECT pg_reload_conf();",
+        "postgres",
+    )
+    found = Server(lone_server.name, SOURCE_PORT)
+    found.create()
+    found.stop()
+    found.sh(TLS)
+    found.start()
+    return found
+
+
+@pytest.fixture
+def pair(import_source, server, monkeypatch):
+    """Yield both servers with an empty database, and leave no subscription."""
+    monkeypatch.setattr(subscription, "COPY_POLL_SECONDS", 0.1)
+    source = import_source
+    source.reset()
+    source.sql("DROP ROLE IF EXISTS citadelle;")
+    for one in (source, server):
+        one.sql(f"ALTER ROLE {OWNER} RESET ALL;")
+    found = Pair(source, server)
+    yield found
+    if found.job.known():
+        server.sql(
+            "ALTER SUBSCRIPTION citadelle_import DISABLE; "
+            "ALTER SUBSCRIPTION citadelle_import SET (slot_name = NONE); "
+            "DROP SUBSCRIPTION citadelle_import;"
+        )
+    until(lambda: not source.sql("SELECT pid FROM pg_stat_replication;"))

@@ -3,28 +3,15 @@
 
 import re
 from dataclasses import dataclass
-from types import SimpleNamespace
 
 import pytest
-import yaml
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.workspace import ROOT
-from citadelle.databases import imports
-from citadelle.databases.imports import obstacles, subscription, workers
-from citadelle.model.catalog import Database
-from citadelle.model.parsing.quoting import conninfo, identifier, literal
-from tests.databases._server import BASE, OWNER, Server, until
+from citadelle.databases.imports import obstacles, workers
+from citadelle.model.parsing.quoting import identifier
+from tests.databases._pair import CLEAN_UP, PREPARE
+from tests.databases._server import BASE, OWNER, until
 
-PREPARE = (ROOT / "docs/exemples/ancien_serveur.sql").read_text(encoding="utf-8")
-CLEAN_UP = (ROOT / "docs/exemples/ancien_serveur_nettoyage.sql").read_text(encoding="utf-8")
-SOURCE_PORT = 5434
-TLS = """
-cd $PGDATA; umask 077
-openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ancien -keyout server.key -out server.crt
-echo 'ssl = on
-wal_level = logical' >> postgresql.conf
-"""
 # What release 1.5.0 did to a table without a key; it recorded nothing.
 RELEASED_SCRIPT = """
 CREATE ROLE citadelle LOGIN REPLICATION BYPASSRLS; GRANT SELECT ON public.t TO citadelle;
@@ -38,95 +25,6 @@ KEYED = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, -1
 KEYLESS = "CREATE TABLE t (id int, n int); INSERT INTO t VALUES (1, -1), (2, 2);"
 WITH_JSON = "CREATE TABLE t (id int, vu json); INSERT INTO t VALUES (1, '{}'), (2, '{}');"
 DELETE = "DELETE FROM t WHERE id = 2;"
-
-
-class LocalImport(imports.Import):
-    """An import whose source is in the same container, and whose log is a plain file."""
-
-    def _dsn(self, name, _password):
-        return f"host=/run/postgresql port={SOURCE_PORT} user=citadelle dbname={conninfo(name)}"
-
-    def _last_error(self):
-        log = self.cluster.topology.sh("cat $PGDATA/log/*.json")
-        return re.findall(r'"error_severity":"ERROR".*?"message":"(.*?)","', log)[-1]
-
-
-@dataclass
-class Pair:
-    """The source server and the cluster's primary, each with the database `BASE`."""
-
-    there: Server
-    here: Server
-
-    @property
-    def job(self):
-        """The import of that database."""
-        catalog = SimpleNamespace(database=lambda name: Database(name, OWNER))
-        settings = SimpleNamespace(databases={BASE: OWNER}, catalog=catalog)
-        return LocalImport(SimpleNamespace(topology=self.here, settings=settings), "pg1", BASE)
-
-    def schema(self):
-        """Return the source's schema, with its owners, privileges and publications."""
-        dump = self.there.sh('PGDATABASE="$1" pg_dump --schema-only -U postgres', BASE)
-        return re.sub(r"(?m)^\\(un)?restrict .*", "", dump)
-
-    def create(self, sql):
-        """Run SQL as the application on the source, and load the resulting schema here."""
-        self.there.as_owner(sql)
-        self.here.sql(self.schema())
-
-    def subscribe(self):
-        """Subscribe without any check, as release 1.5.0 did."""
-        self.here.sql(
-            f"CREATE SUBSCRIPTION citadelle_import CONNECTION {literal(self.job._dsn(BASE, ''))} "
-            f"PUBLICATION citadelle WITH (slot_name = '{self.job._slot}');"
-        )
-
-    def follow(self):
-        """Wait until the copy has caught up."""
-        self.job.follow(lambda _: None)
-
-    def stalled(self):
-        """Return what `status` would name."""
-        return workers.stalled(self.here, "pg1")
-
-    def metrics(self):
-        """Return the stalled imports and their errors, as the exporter's role reads them."""
-        queries = yaml.safe_load((ROOT / "docker/watch/queries.yml").read_bytes())
-        query = queries["citadelle_import"]["query"]
-        return [*map(int, self.here.sql(f"SET ROLE pg_monitor; {query}", "postgres").split("|"))]
-
-
-@pytest.fixture(scope="module")
-def source(lone_server):
-    """Return a second server, which is ready to publish."""
-    lone_server.sql(
-        "ALTER SYSTEM SET wal_retrieve_retry_interval = '200ms'; SELECT pg_reload_conf();",
-        "postgres",
-    )
-    found = Server(lone_server.name, SOURCE_PORT)
-    found.create()
-    found.stop()
-    found.sh(TLS)
-    found.start()
-    return found
-
-
-@pytest.fixture
-def pair(source, server, monkeypatch):
-    """Yield both servers with an empty database, and leave no subscription."""
-    monkeypatch.setattr(subscription, "COPY_POLL_SECONDS", 0.1)
-    source.reset()
-    source.sql("DROP ROLE IF EXISTS citadelle;")
-    found = Pair(source, server)
-    yield found
-    if found.job.known():
-        server.sql(
-            "ALTER SUBSCRIPTION citadelle_import DISABLE; "
-            "ALTER SUBSCRIPTION citadelle_import SET (slot_name = NONE); "
-            "DROP SUBSCRIPTION citadelle_import;"
-        )
-    until(lambda: not source.sql("SELECT pid FROM pg_stat_replication;"))
 
 
 @pytest.mark.parametrize(
@@ -179,6 +77,22 @@ BLOCKING = {
         KEYED,
         here="ALTER TABLE t DROP n;",
         remedy="ALTER TABLE t ADD n int;",
+    ),
+    "type": Case(
+        "la colonne n est smallint ici, et ne garderait pas toute valeur de integer",
+        "out of range",
+        KEYED,
+        here="ALTER TABLE t ALTER n TYPE smallint;",
+        write="UPDATE t SET n = 100000;",
+        remedy="ALTER TABLE t ALTER n TYPE int;",
+    ),
+    "not null": Case(
+        "la colonne n n'est NOT NULL qu'ici",
+        "not-null constraint",
+        KEYED,
+        here="ALTER TABLE t ALTER n SET NOT NULL;",
+        write="UPDATE t SET n = NULL;",
+        remedy="ALTER TABLE t ALTER n DROP NOT NULL;",
     ),
     "required column": Case(
         "la colonne m ne recevra aucune valeur",
@@ -251,14 +165,6 @@ RISKY = {
         write=f"RESET ROLE; {DELETE}",
         remedy=f"GRANT DELETE ON t TO {OWNER};",
     ),
-    "type": Case(
-        "la colonne n est smallint ici, et integer là-bas",
-        "out of range",
-        KEYED,
-        here="ALTER TABLE t ALTER n TYPE smallint;",
-        write="UPDATE t SET n = 100000;",
-        remedy="ALTER TABLE t ALTER n TYPE int;",
-    ),
 }
 
 
@@ -293,7 +199,7 @@ def test_obstacle_is_refused_before_a_slot_exists(pair, case):
     load(pair, case)
 
     with pytest.raises(CitadelleError, match=re.escape(case.said)):
-        pair.job.begin(BASE, "")
+        pair.begin()
 
     assert pair.there.sql("SELECT count(*) FROM pg_replication_slots;") == "0"
     assert_stops_until_the_remedy(pair, case)
@@ -308,14 +214,15 @@ def test_risk_is_only_a_warning(pair, case):
     assert_stops_until_the_remedy(pair, case)
 
 
-def test_amounts_in_another_locale_are_refused(pair):
+def test_amounts_that_are_declared_in_another_locale_are_refused(pair):
     pair.create("CREATE TABLE t (prix money); INSERT INTO t VALUES (1234.5);")
     pair.there.sql(f"ALTER DATABASE {identifier(BASE)} SET lc_monetary = 'fr_FR.utf8'; {PREPARE}")
+    pair.declare(None, BASE, {"lc_monetary": "C"}, {})
 
     with pytest.raises(CitadelleError, match="partiraient en fr_FR") as refused:
-        pair.job.begin(BASE, "")
+        pair.begin()
     pair.there.sql(str(refused.value).partition("là-bas ")[2].replace("NOM", identifier(BASE)))
-    pair.job.begin(BASE, "")
+    pair.begin()
     pair.follow()
 
     assert pair.here.sql("SELECT prix::numeric FROM public.t;") == "1234.50"
@@ -394,7 +301,7 @@ def test_identities_are_restored_on_both_sides(pair, dumped):
     later = re.sub(r"(?m)^GRANT .* TO citadelle;", "", pair.schema())
     pair.here.sql(original if dumped == "before" else later)
     warnings = []
-    pair.job.begin(BASE, "", lambda *texts: warnings.extend(texts))
+    pair.begin(lambda *texts: warnings.extend(texts))
     pair.follow()
     for table in TABLES:
         pair.there.as_owner(
@@ -405,7 +312,7 @@ def test_identities_are_restored_on_both_sides(pair, dumped):
     with pytest.raises(CitadelleError, match="suit encore cette base"):
         pair.there.sql(CLEAN_UP)
 
-    differences = pair.job.finish(lambda _: None)
+    differences = pair.finish()
     pair.there.sql(CLEAN_UP + CLEAN_UP)
 
     assert differences == []
@@ -435,11 +342,9 @@ def test_policies_that_are_no_longer_forced_are_a_difference(pair):
     case = BLOCKING["forced policies"]
     load(pair, case)
     pair.here.as_owner(case.remedy)
-    pair.job.begin(BASE, "")
+    pair.begin()
 
-    assert pair.job.finish(lambda _: None) == [
-        "Absents ici : FORCE ROW LEVEL SECURITY ON public.t."
-    ]
+    assert pair.finish() == ["Absents ici : FORCE ROW LEVEL SECURITY ON public.t."]
 
 
 def test_import_that_release_1_5_0_began_gets_its_remedy_and_ends(pair):
@@ -452,14 +357,14 @@ def test_import_that_release_1_5_0_began_gets_its_remedy_and_ends(pair):
         write=DELETE,
         remedy="ALTER TABLE t ALTER vu TYPE jsonb;",
     )
-    with pytest.raises(CitadelleError, match=re.escape(case.said)):
-        pair.job.begin(BASE, "")
+    with pytest.raises(CitadelleError, match="rejouez-y"):
+        pair.begin()
 
     assert_stops_until_the_remedy(pair, case)
     pair.there.sql(PREPARE)
     until(lambda: pair.stalled() == [])
 
-    assert pair.job.finish(lambda _: None) == []
+    assert pair.finish() == []
     pair.there.sql(CLEAN_UP)
     assert pair.there.sql(IDENTITIES) == "t:f", "nothing says that the site had not chosen it"
 
@@ -467,7 +372,7 @@ def test_import_that_release_1_5_0_began_gets_its_remedy_and_ends(pair):
 def test_lost_slot_ends_the_wait(pair):
     pair.create(KEYED)
     pair.there.sql(PREPARE)
-    pair.job.begin(BASE, "")
+    pair.begin()
     pair.follow()
     pair.here.sql("ALTER SUBSCRIPTION citadelle_import DISABLE;")
     until(lambda: not pair.there.sql("SELECT pid FROM pg_stat_replication;"))
@@ -483,6 +388,6 @@ def test_lost_slot_ends_the_wait(pair):
 def test_each_subscription_takes_one_of_three_places(pair):
     pair.create(KEYED)
     pair.there.sql(PREPARE)
-    pair.job.begin(BASE, "")
+    pair.begin()
 
     assert workers.places(pair.here, "pg1") == workers.Places(3, [BASE])

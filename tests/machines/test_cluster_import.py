@@ -7,7 +7,6 @@ from collections.abc import Iterator
 import pytest
 
 from citadelle.clients import connect
-from citadelle.databases.imports import Import
 from citadelle.model.cluster import Cluster
 from tests.current._former import DATABASE, PASSWORD, PORT, running
 from tests.machines._cluster import ensure_primary, invoke
@@ -37,8 +36,7 @@ def test_import_continues_after_a_switchover_to_another_machine(cluster: Cluster
         _lead(cluster, former.address)
         with connect.connection(cluster, "rw") as connection:
             connection.execute(former.schema())
-        Import(Cluster.load(cluster.home), "pg1", base).begin(DATABASE, PASSWORD)
-        invoke(cluster, "db.import", base)
+        invoke(cluster, "db.import", base, "--source", DATABASE, stdin=f"{PASSWORD}\n")
 
         ensure_primary(cluster, "pg2")
         former.sql("INSERT INTO venue VALUES (2);")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ from citadelle.commands.shared import (
 
 if TYPE_CHECKING:
     from citadelle.databases.imports import Import
+    from citadelle.model.cluster import Cluster
 
 # An import that waits for its turn looks for a free place at this interval.
 TURN_POLL_SECONDS = 3
@@ -70,7 +72,7 @@ def db_slot(_c: Context, name: str, drop: bool = False, yes: bool = False) -> No
     help={
         "name": "La base, ici : « invoke db.load » y a chargé son schéma.",
         "source": "Son nom là-bas, s'il est autre.",
-        "finish": "L'application est arrêtée : prendre ses dernières écritures, et finir.",
+        "finish": "L'application est arrêtée : prendre ses dernières écritures, comparer, finir.",
         "abandon": "Ne plus suivre l'autre serveur ; ce qui est copié reste.",
         **YES,
     },
@@ -106,7 +108,7 @@ def db_import(
                 )
             password = ask_secret(f"Mot de passe de « {imports.ACCOUNT} », là-bas : ")
             if _has_place(found):
-                found.begin(source or name, password, warn)
+                found.begin(source or name, password, declare_settings, warn)
             else:
                 lock.close()
                 found = _begin_in_turn(found, source or name, password)
@@ -120,23 +122,66 @@ def db_import(
         steps = Steps()
         with steps.step(f"Copie de « {name} »") as report:
             found.follow(report)
-        if not finish:
-            if resumed:
-                warn(*found.current_obstacles())
-            console.print(plain(comparison.verdict(found.differences())), soft_wrap=True)
-            console.print(
-                "Chaque écriture suit désormais. Le moment venu : arrêtez l'application, puis "
-                f"« invoke db.import {name} --finish ».",
-                soft_wrap=True,
-            )
+        if finish:
+            _finish(name, steps)
             return
-        with (
-            cluster_lock("db.import", name),
-            steps.step("Dernières écritures et séquences") as report,
-        ):
-            differences = _import_of(name).finish(report)
-        console.print(plain(comparison.verdict(differences)), soft_wrap=True)
-        console.print(f"« {name} » est ici : son application peut y écrire.")
+        if resumed:
+            warn(*found.current_obstacles())
+            with cluster_lock("db.import", name):
+                _import_of(name).carry_settings(declare_settings)
+        found = _import_of(name)
+        with steps.step("Comparaison des tables") as report:
+            found.compare(report)
+        console.print(plain(comparison.verdict(found.differences())), soft_wrap=True)
+        console.print(
+            "Chaque écriture suit désormais. Le moment venu : relancez cette commande, arrêtez "
+            f"l'application, puis « invoke db.import {name} --finish ».",
+            soft_wrap=True,
+        )
+
+
+def _finish(name: str, steps: Steps) -> None:
+    from citadelle.databases import comparison
+
+    with (
+        cluster_lock("db.import", name),
+        steps.step("Dernières écritures, comparaison des tables et séquences") as report,
+    ):
+        differences = _import_of(name).finish(report, declare_settings)
+    console.print(plain(comparison.verdict(differences)), soft_wrap=True)
+    console.print(f"« {name} » est ici : son application peut y écrire.")
+
+
+def declare_settings(
+    cluster: Cluster, name: str, of_database: Mapping[str, str], of_owner: Mapping[str, str]
+) -> Cluster:
+    """Add the source's settings to databases.yml, for a database and its owner, and apply them."""
+    from citadelle.apply import applied, executor
+    from citadelle.apply.nodes.node_restart import OperationContext
+    from citadelle.apply.plan import planner
+    from citadelle.clients.patroni import Patroni
+    from citadelle.databases import declared, state
+    from citadelle.model import catalog_edit
+    from citadelle.model.catalog import FILE
+
+    owner = cluster.settings.databases[name]
+    leader = Patroni(cluster).require_leader()
+    is_new = bool(of_database or of_owner)
+    # An interrupted run may have declared settings without applying them.
+    pending = state.differences(cluster.topology, declared.observe(cluster.topology, leader))
+    if is_new or any(one.key in ((state.DATABASE, name), (state.ROLE, owner)) for one in pending):
+        # Do not apply unrelated pending changes: they might restart every node.
+        planner.refuse_pending(cluster, online=True)
+    if not is_new:
+        return cluster
+    applied.refuse_older_tool(cluster.home)
+    entries = ({name: of_database}, {owner: of_owner})
+    declared.check(catalog_edit.with_settings(cluster, *entries)[1].topology, leader)
+    cluster = catalog_edit.add_settings(cluster, *entries)
+    executor.apply_online(OperationContext(cluster))
+    names = ", ".join(sorted({*of_database, *of_owner}))
+    console.print(plain(f"Réglages de l'ancien serveur déclarés dans {FILE} : {names}."))
+    return cluster
 
 
 def _import_of(name: str) -> Import:
@@ -187,5 +232,5 @@ def _begin_in_turn(found: Import, source: str, password: str) -> Import:
             if found.known():
                 return found
             if _has_place(found):
-                found.begin(source, password, warn)
+                found.begin(source, password, declare_settings, warn)
                 return found

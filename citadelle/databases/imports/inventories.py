@@ -1,17 +1,14 @@
-"""Read a database's catalog and count its rows, to compare a copy with its source."""
+"""Read a database's catalog, to compare a copy with its source."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
 
 from citadelle.databases import role_settings
 from citadelle.databases.comparison import Inventory
 from citadelle.databases.imports.obstacles import RunSql
 from citadelle.model.parsing.quoting import literal
 
-# The application waits during the count, so only the smallest tables are counted, up to this total.
-COUNTED_BYTES = 128 * 2**20
 # Works on PostgreSQL 11 and later, with any account.
 CATALOG = """
 WITH known (class, id, owner, acl) AS (
@@ -46,24 +43,11 @@ SELECT jsonb_build_object('database', to_jsonb(d), 'owner', pg_get_userbyid(datd
     WHERE relkind = 'm' AND relispopulated OR relkind = 'r' AND relpersistence = 'u'))
 FROM pg_database d WHERE datname = current_database();
 """
-ROWS_THERE = rf"""
-SELECT format('SELECT json_build_array(%L, count(*)) FROM ONLY %s', name, name) FROM (
-  SELECT prrelid::regclass AS name,
-    sum(pg_relation_size(prrelid)) OVER (ORDER BY pg_relation_size(prrelid), prrelid) AS bytes
-  FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = {{}}
-) AS tables WHERE bytes <= {COUNTED_BYTES} \gexec
-"""  # noqa: S608  # a number
-# Not count(*): the planner would run the application's index expressions as the superuser.
-ROWS_HERE = r"""
-SELECT format('COPY %s TO ''/dev/null''', {}::regclass) AS counting \gset
-:counting;
-\echo :ROW_COUNT
-"""
 PROVIDERS = {"i": "icu", "b": "builtin"}
 
 
 def read_inventory(run: RunSql, role: str) -> tuple[Inventory, str, list[str]]:
-    """Return a database's inventory (no row counts), its owner and its unreplicated relations."""
+    """Return a database's inventory, its owner and its unreplicated relations."""
     output = json.loads(run(CATALOG.format(literal(role))))
     row = output["database"]
     provider = PROVIDERS.get(row.get("datlocprovider"), "libc")
@@ -78,14 +62,3 @@ def read_inventory(run: RunSql, role: str) -> tuple[Inventory, str, list[str]]:
     for name, setconfig in output["settings"]:
         found.settings.setdefault(name, {}).update(role_settings.parse(setconfig))
     return found, output["owner"], output["unfollowed"]
-
-
-def count_source_rows(run: RunSql, publication: str) -> dict[str, int]:
-    """Return the row counts of the smallest published tables at the source."""
-    return dict(map(json.loads, run(ROWS_THERE.format(literal(publication))).splitlines()))
-
-
-def count_target_rows(run: RunSql, tables: Iterable[str]) -> dict[str, int]:
-    """Return the row counts of these tables in the cluster."""
-    output = run("".join(ROWS_HERE.format(literal(table)) for table in tables))
-    return dict(zip(tables, map(int, output.split()), strict=True))

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from citadelle.databases.comparison import MAX_NAMES
+from citadelle.databases.imports import column_types
+from citadelle.model.parsing.quoting import literal
 
 RunSql = Callable[[str], str]
 # The planner overestimates this query, and compiling it would take longer than running it.
@@ -27,7 +29,12 @@ GIVE_KEY = "donnez-lui des deux côtés la même clé (PRIMARY KEY, ou REPLICA I
 class Column:
     """A column; it is ``required`` if it is NOT NULL and has no default."""
 
+    number: int
     type: str
+    nullable: bool
+    # The types in which its values are stored, and the labels of each enum among them.
+    base: str
+    labels: Mapping[str, list[str]]
     generated: bool
     required: bool
     comparable: bool
@@ -39,7 +46,13 @@ class Table:
     """A table, as tables.sql describes it."""
 
     name: str
+    oid: int
     owner: str
+    partitioned: bool
+    # The OIDs of its partitions.
+    children: list[int]
+    # Whether it is an UNLOGGED table of the application, which PostgreSQL cannot publish.
+    unlogged: bool
     columns: Mapping[str, Column]
     # The columns by which a subscriber finds a row: the replica identity index, or the primary key.
     key: list[str]
@@ -92,8 +105,11 @@ def read_tables(run: RunSql) -> dict[tuple[str, str], Table]:
     return tables
 
 
-def find(there: RunSql, here: RunSql) -> Findings:
-    """Compare each table that the source publishes with the one that receives its rows."""
+def find(there: RunSql, here: RunSql, monetary: str = "") -> Findings:
+    """Compare each table that the source publishes with the one that receives its rows.
+
+    ``monetary`` is the lc_monetary that the database is about to get, if any.
+    """
     found = Findings()
     targets = read_tables(here)
     sources = {path: table for path, table in read_tables(there).items() if table.imported}
@@ -103,11 +119,12 @@ def find(there: RunSql, here: RunSql) -> Findings:
             continue
         blocking = (
             *_column_obstacles(source, target),
+            *_type_obstacles(source, target),
             *_identity_obstacles(source, target),
             *_write_obstacles(source, target),
         )
         found.blocking += [f"{target.name} : {text}" for text in blocking]
-        found.risks += [f"{target.name} : {text}" for text in _risks(source, target)]
+        found.risks += [f"{target.name} : {text}" for text in _risks(target)]
     # Many tables may share a function.
     functions = {name for path in sources.keys() & targets for name in targets[path].functions}
     found.risks += [
@@ -116,7 +133,7 @@ def find(there: RunSql, here: RunSql) -> Findings:
         for name in sorted(functions)
     ]
     if any(column.has_money for table in sources.values() for column in table.columns.values()):
-        found.blocking += _money_obstacles(there, here)
+        found.blocking += _money_obstacles(there, here, monetary)
     return found
 
 
@@ -136,6 +153,26 @@ def _column_obstacles(source: Table, target: Table) -> Iterator[str]:
     for name, column in target.columns.items():
         if column.required and name not in source.replicated:
             yield f"la colonne {name} ne recevra aucune valeur ; donnez-lui ici un DEFAULT."
+
+
+def _type_obstacles(source: Table, target: Table) -> Iterator[str]:
+    """Yield the columns that would round, cut or refuse a value that the source may hold."""
+    for name in source.replicated:
+        before, after = source.columns[name], target.columns.get(name)
+        if after is None:
+            continue
+        if not column_types.holds(after.base, before.base):
+            yield (
+                f"la colonne {name} est {after.base} ici, et ne garderait pas toute valeur de "
+                f"{before.base} ; donnez-lui ici le type qu'elle a là-bas (ALTER TABLE … TYPE)."
+            )
+        elif any(set(labels) - set(after.labels[path]) for path, labels in before.labels.items()):
+            yield (
+                f"le type {after.type} de la colonne {name} n'a pas ici toutes ses valeurs ; "
+                "ajoutez-les (ALTER TYPE … ADD VALUE)."
+            )
+        if before.nullable and not after.nullable:
+            yield f"la colonne {name} n'est NOT NULL qu'ici ; retirez-lui cette contrainte."
 
 
 def _identity_obstacles(source: Table, target: Table) -> Iterator[str]:
@@ -179,15 +216,8 @@ def _write_obstacles(source: Table, target: Table) -> Iterator[str]:
             )
 
 
-def _risks(source: Table, target: Table) -> Iterator[str]:
+def _risks(target: Table) -> Iterator[str]:
     """Yield what stops the replication only for some rows or some statements."""
-    for name in source.replicated:
-        before, after = source.columns[name], target.columns.get(name)
-        if after and after.type != before.type:
-            yield (
-                f"la colonne {name} est {after.type} ici, et {before.type} là-bas ; une valeur "
-                "qu'elle refuse arrêtera la réplication."
-            )
     if target.revoked and "INSERT" not in target.revoked:
         yield (
             "son propriétaire n'y a pas tous les droits, et un ordre qu'il ne peut pas rejouer "
@@ -205,9 +235,10 @@ def _grant(table: Table) -> str:
     return f"jusqu'à la fin de l'import, lancez ici {statement}"
 
 
-def _money_obstacles(there: RunSql, here: RunSql) -> Iterator[str]:
+def _money_obstacles(there: RunSql, here: RunSql, monetary: str) -> Iterator[str]:
     source_locale, written = json.loads(there(AMOUNT))
-    locale, expected = json.loads(here(AMOUNT))
+    setting = f"SET lc_monetary = {literal(monetary)};" if monetary else ""
+    locale, expected = json.loads(here(setting + AMOUNT))
     if written != expected:
         # Every server has the C locale, which writes amounts as C.UTF-8 does.
         locale = "C" if locale.startswith("C.") else locale

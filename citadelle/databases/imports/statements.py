@@ -23,7 +23,8 @@ STORED_DSN = f"SELECT s.subconninfo AS source {OWN}"
 CONNECT = r"""
 SELECT '"' || replace(:'source', '"', '""') || '"' AS source \gset
 \connect :source
-SET search_path = '';
+SET search_path = ''; SET client_encoding = 'UTF8';
+SET standard_conforming_strings = on; SET quote_all_identifiers = off;
 """
 STATE = f"""
 SELECT pg_catalog.json_build_array(
@@ -69,6 +70,7 @@ REMEDIES = {
     "slots": "il n'a pas trois slots libres : finissez un autre import, ou augmentez-y "
     "max_replication_slots et max_wal_senders",
     "role": f"son rôle {ACCOUNT} ne lirait pas tout : ALTER ROLE {ACCOUNT} REPLICATION BYPASSRLS",
+    "reglages": f"ses réglages ne suivraient pas tous : rejouez-y {obstacles.SCRIPT}",
     "prepared": "une transaction préparée y retiendrait la copie : terminez-la (pg_prepared_xacts)",
 }
 TABLES = f"""
@@ -84,7 +86,9 @@ SESSIONS = """
 SELECT DISTINCT coalesce(nullif(application_name, ''), usename) FROM pg_catalog.pg_stat_activity
 WHERE datname = pg_catalog.current_database() AND usename <> CURRENT_USER;
 """
-POSITION = "SELECT pg_catalog.pg_current_wal_lsn();"
+# Only flushed WAL is sent. Without this commit, a quiet server would take up to 15 s to flush the
+# records that the comparison's reads have written.
+POSITION = "SELECT pg_catalog.pg_current_wal_lsn() FROM pg_catalog.txid_current();"
 CONFIRMED = """
 SELECT CASE WHEN to_jsonb(s) ->> 'wal_status' = 'lost' THEN 'lost'
   ELSE coalesce(confirmed_flush_lsn >= '{}', false)::text END

@@ -7,8 +7,8 @@ import json
 import re
 import shlex
 import time
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
 from functools import partial
 
 from psycopg import sql
@@ -19,14 +19,10 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import quantity
 from citadelle.clients import engine
 from citadelle.clients.postgres import run_sql
-from citadelle.databases import comparison, role_settings
-from citadelle.databases.comparison import Inventory
-from citadelle.databases.imports import obstacles
-from citadelle.databases.imports.inventories import (
-    count_source_rows,
-    count_target_rows,
-    read_inventory,
-)
+from citadelle.databases import comparison, declared, role_settings
+from citadelle.databases.comparison import EVERYBODY, Inventory
+from citadelle.databases.imports import contents, obstacles, settings
+from citadelle.databases.imports.inventories import read_inventory
 from citadelle.databases.imports.obstacles import Findings, RunSql
 from citadelle.databases.imports.statements import (
     ABSENT,
@@ -51,7 +47,11 @@ from citadelle.databases.imports.statements import (
 )
 from citadelle.databases.imports.workers import SUBSCRIPTION
 from citadelle.model.catalog import DBA, GROUP_PROFILES
+from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.cluster import Cluster
+
+# Declares and applies settings for a database, then for its owner; returns the new declarations.
+Declare = Callable[[Cluster, str, Mapping[str, str], Mapping[str, str]], Cluster]
 
 # How long the start of the copy waits for the transactions that are open at the source.
 BEGIN_SECONDS = 300
@@ -61,6 +61,7 @@ COPY_POLL_SECONDS, CUTOVER_POLL_SECONDS = 2.0, 0.1
 ERROR_LOG_SECONDS = 30
 # A subscription may receive nothing for this long, as after a failover.
 SILENT_SECONDS = 60
+UNREPLICATED = "docs/migration.md#ce-qui-nest-pas-répliqué"
 # The beginning of an error's context names its table. Any value follows a colon.
 PLACE = re.compile(r"(?:COPY|processing remote data) [^:\n]*")
 
@@ -73,6 +74,19 @@ class State:
     copied: int
     errors: int
     receives: bool
+
+
+@dataclass(frozen=True)
+class Source:
+    """The source database; its server's settings are among those of `EVERYBODY`."""
+
+    inventory: Inventory
+    # The role that the application uses.
+    role: str
+    # The relations whose content is not replicated.
+    unreplicated: list[str]
+    # The settings that must wait for the last row.
+    postponed: set[str]
 
 
 @dataclass(frozen=True)
@@ -95,8 +109,13 @@ class Import:
         """
         dsn_query = f"SELECT {_literal(self._dsn(name, password))} AS source"
         there = partial(self._there, dsn_query=dsn_query)
-        self._require_ready(there(OBSTACLES + OBSTACLES_TO_BEGIN.format(self._slot)))
-        found = self._findings(there)
+        to_begin = OBSTACLES_TO_BEGIN.format(self._slot) + settings.UNLISTED
+        self._require_ready(there(OBSTACLES + to_begin))
+        source = self._inspect_source(there)
+        # This also refuses now the settings that only the cutover will declare.
+        self._missing_settings(source, last=True)
+        monetary = self._missing_settings(source).database.get("lc_monetary", "")
+        found = self._findings(there, monetary)
         filled = self._here(FILLED.format(_listed(there(TABLES).splitlines())))
         found.blocking += [
             f"{table} (pleine) : videz ici cette table, par TRUNCATE."
@@ -107,7 +126,13 @@ class Import:
             raise CitadelleError("\n  ".join((head, *obstacles.abridged(found.blocking))))
         return obstacles.abridged(found.risks)
 
-    def begin(self, name: str, password: str, warn: Callable[..., None] = lambda *_: None) -> None:
+    def begin(
+        self,
+        name: str,
+        password: str,
+        declare: Declare,
+        warn: Callable[..., None] = lambda *_: None,
+    ) -> None:
         """Start copying the database that is called ``name`` on the source server.
 
         Raises:
@@ -115,14 +140,15 @@ class Import:
         """
         warn(*self.check(name, password))
         dsn = self._dsn(name, password)
-        one = self.cluster.settings.catalog.database(self.database)
-        before, former, unreplicated = self._inspect_source(f"SELECT {_literal(dsn)} AS source")
-        here = read_inventory(self._here, one.owner)[0]
-        warn(*comparison.locale_differences(before.options, here.options))
-        if unreplicated:
-            warn(f"Contenu qui ne sera pas copié : {comparison.listed(unreplicated)}.")
-        settings = role_settings.carried(before, former, one.owner, dict(one.settings))
-        self._here(role_settings.carry_over_sql(one.owner, one.name, settings))
+        source = self._inspect_source(
+            partial(self._there, dsn_query=f"SELECT {_literal(dsn)} AS source")
+        )
+        here = read_inventory(self._here, self.cluster.settings.databases[self.database])[0]
+        warn(*comparison.locale_differences(source.inventory.options, here.options))
+        if source.unreplicated:
+            names = comparison.listed(source.unreplicated)
+            warn(f"Contenu qui ne sera pas répliqué : {names} ({UNREPLICATED}).")
+        self._carry(self._missing_settings(source), declare)
         # With synchronous_commit, whatever is confirmed to the source is also on the failover
         # candidate. The source never sends a confirmed change again.
         self._here(
@@ -152,38 +178,113 @@ class Import:
         """Return what will stop an import in progress, since either schema may have changed."""
         return obstacles.abridged(self._findings(self._there).blocking)
 
-    def _findings(self, there: RunSql) -> Findings:
-        found = obstacles.find(there, self._here)
+    def _findings(self, there: RunSql, monetary: str = "") -> Findings:
+        found = obstacles.find(there, self._here, monetary)
         absent = self._here(ABSENT.format(_listed(there(SEQUENCE_NAMES).splitlines())))
         found.blocking += [
             f"{name} (absente) : créez ici cette séquence." for name in absent.splitlines()
         ]
         return found
 
-    def _inspect_source(self, dsn_query: str = STORED_DSN) -> tuple[Inventory, str, list[str]]:
-        """Return the source's inventory, its application role and its unreplicated relations."""
+    def _inspect_source(self, there: RunSql) -> Source:
         role = self.cluster.settings.databases[self.database]
-        found, owner, empty = read_inventory(partial(self._there, dsn_query=dsn_query), role)
+        found, owner, unreplicated = read_inventory(there, role)
+        found.settings.pop(ACCOUNT, None)
         roles = {*filter(None, (owner, *found.objects.values()))} - {"postgres"}
         roles |= {role} & found.settings.keys()
-        return found, role_settings.application_role(found, roles, role, owner), empty
+        former = role_settings.application_role(found, roles, role, owner)
+        server = settings.read_source(there, found)
+        # The source has named its custom settings, and some may belong to a library.
+        server = settings.usable(server, self._privileged(), found.options["ENCODING"])
+        found.settings[EVERYBODY] = server | found.settings_of(EVERYBODY)
+        return Source(found, former, unreplicated, settings.postponed(there))
 
-    def differences(self, *, rows: bool = False) -> list[str]:
-        """Return the differences from the source; pass ``rows`` once writes have stopped."""
-        one = self.cluster.settings.catalog.database(self.database)
-        (before, former, empty), here = (
-            self._inspect_source(),
-            read_inventory(self._here, one.owner)[0],
+    def carry_settings(self, declare: Declare) -> None:
+        """Give the copy the source's settings that it lacks."""
+        self._carry(self._missing_settings(self._inspect_source(self._there)), declare)
+
+    def _missing_settings(self, source: Source, *, last: bool = False) -> settings.Carried:
+        """Return the settings to carry now; ``last`` says that no row remains to be received.
+
+        Raises:
+            CitadelleError: if a setting that changes results cannot have its value here.
+        """
+        topology = self.cluster.topology
+        found = settings.missing(
+            source.inventory,
+            source.role,
+            cluster=self._cluster_settings(),
+            privileged=self._privileged(),
+            catalog=self.cluster.settings.catalog,
+            name=self.database,
         )
-        notes = [f"Contenu non copié : {', '.join(empty)}."] if empty else []
-        if rows:
-            before.rows = count_source_rows(self._there, ACCOUNT)
-            here.rows = count_target_rows(self._here, before.rows)
-        if uncounted := self._state().tables - len(before.rows):
-            why = "trop grandes" if rows else "--finish les compte"
-            notes.append(f"Lignes non comptées ({why}) : {quantity(uncounted, 'table')}.")
+        if not last:
+            postponed = source.postponed
+            now = {name: value for name, value in found.database.items() if name not in postponed}
+            found = replace(found, database=now)
+        return settings.accepted(found, partial(declared.accepts, topology, self.leader))
+
+    def _carry(self, found: settings.Carried, declare: Declare) -> Import:
+        cluster = declare(self.cluster, self.database, found.database, found.role)
+        # These come last, because a new declaration resets the accounts' values.
+        owner = cluster.settings.databases[self.database]
+        self._here(settings.accounts_sql(owner, self.database, found.accounts))
+        return replace(self, cluster=cluster)
+
+    def _cluster_settings(self) -> dict[str, str]:
+        return settings.read_cluster(partial(run_sql, self.cluster.topology, self.leader))
+
+    def _privileged(self) -> list[str]:
+        return self._here(settings.PRIVILEGED).split()
+
+    def differences(self, *, last: bool = False) -> list[str]:
+        """Return how the catalog differs from the source's; ``last`` is for the cutover."""
+        catalog = self.cluster.settings.catalog
+        one = catalog.database(self.database)
+        source = self._inspect_source(self._there)
+        before, here = source.inventory, read_inventory(self._here, one.owner)[0]
+        shared = before.settings[EVERYBODY]
+        defaults = {n: value for n, value in self._cluster_settings().items() if n in shared}
+        here.settings[EVERYBODY] = defaults | here.settings_of(EVERYBODY)
+        # A secret setting is in a file, and not in the catalog.
+        owner = catalog.roles_by_name[one.owner]
+        for role, pairs in ((EVERYBODY, one.settings), (one.owner, catalog.settings(owner))):
+            secret = {n: value.value for n, value in pairs if isinstance(value, SecretSetting)}
+            here.settings.setdefault(role, {}).update(secret)
+            here.secret.update(secret)
+        for name in () if last else source.postponed:
+            shared.pop(name, None)
+            here.settings[EVERYBODY].pop(name, None)
         ours = (ACCOUNT, "citadelle_audit", DBA, *map(one.group_role, GROUP_PROFILES))
-        return [*comparison.differences(before, here, (former, one.owner), ours), *notes]
+        found = [*comparison.differences(before, here, (source.role, one.owner), ours)]
+        if source.unreplicated:
+            found.append(f"Contenu non répliqué : {', '.join(source.unreplicated)}.")
+        if self._there(settings.UNLISTED):
+            found.append(
+                "Réglages personnalisés de postgresql.conf (app.site…) non lus : rejouez là-bas "
+                f"{obstacles.SCRIPT}, ou déclarez-les."
+            )
+        return found
+
+    def compare(self, report: Callable[[str], None]) -> None:
+        """Compare the tables while the application writes, which leaves little to `finish`.
+
+        Raises:
+            CitadelleError: when a table differs by more than the replication's lag.
+        """
+        tables = contents.Comparison(self._there, self._here, report)
+        self._require_equal(tables.while_writing(partial(self.follow, report)))
+
+    def _require_equal(self, unequal: list[str]) -> None:
+        if not unequal:
+            return
+        head = (
+            f"« {self.database} » n'a pas le contenu de l'ancien serveur, qui reste la référence, "
+            "et le suit toujours. Recopiez ces tables (docs/import.md#si-une-table-diffère), puis "
+            "relancez cette commande :"
+        )
+        lines = (head, *obstacles.abridged(unequal), *self.current_obstacles())
+        raise CitadelleError("\n  ".join(lines))
 
     def follow(self, report: Callable[[str], None]) -> None:
         """Wait until the copy has caught up with the source; a large database takes hours.
@@ -236,20 +337,26 @@ class Import:
             lines += obstacles.abridged(found.blocking or found.risks)
         return CitadelleError("\n  ".join(lines))
 
-    def finish(self, report: Callable[[str], None]) -> list[str]:
-        """Cut over: take the last writes and the sequences, unsubscribe, return `differences`.
+    def finish(self, report: Callable[[str], None], declare: Declare) -> list[str]:
+        """Cut over: take the last writes, compare the tables, unsubscribe, return `differences`.
 
         Raises:
-            CitadelleError: when the source still has clients; replication then continues.
+            CitadelleError: when the source still has clients, or when a table differs; replication
+                then continues.
         """
         self._require_ready(self._there(OBSTACLES))
         self._require_no_clients()
         self.follow(report)
+        unequal = contents.Comparison(self._there, self._here, report).at_rest()
         self._require_no_clients()
+        self._require_equal(unequal)
+        # A client may have come and gone during the comparison.
+        self.follow(report)
         self._here(SET_SEQUENCES.format(_listed(self._there(SEQUENCES).splitlines())))
         identities = _listed(self._there(FORMER_IDENTITIES).splitlines())
         self._here(RESTORE_IDENTITIES.format(identities))
-        found = self.differences(rows=True)
+        missing = self._missing_settings(self._inspect_source(self._there), last=True)
+        found = self._carry(missing, declare).differences(last=True)
         self.leave()
         return found
 
@@ -259,6 +366,8 @@ class Import:
         Raises:
             CitadelleError: when the source's slot cannot be dropped: it would retain WAL forever.
         """
+        # PostgreSQL would leave this comment behind.
+        self._here(contents.SAVE.format("NULL"))
         try:
             self._here(f"DROP SUBSCRIPTION {SUBSCRIPTION};")
         except CitadelleError as error:
@@ -325,14 +434,14 @@ class Import:
                 "Arrêtez l'application, puis relancez cette commande ; rien n'a changé."
             )
 
-    def _here(self, text: str, seconds: float = 60) -> str:
+    def _here(self, text: str, *, seconds: float = 60) -> str:
         """Run SQL in the database, as the superuser."""
         topology = self.cluster.topology
         return run_sql(topology, self.leader, text, database=self.database, seconds=seconds).strip()
 
-    def _there(self, text: str, dsn_query: str = STORED_DSN) -> str:
+    def _there(self, text: str, *, dsn_query: str = STORED_DSN, seconds: float = 60) -> str:
         """Run SQL on the source server; ``dsn_query`` selects its connection string."""
-        return self._here(f"{HIDE_FROM_LOGS}{dsn_query} \\gset\n{CONNECT}{text}")
+        return self._here(f"{HIDE_FROM_LOGS}{dsn_query} \\gset\n{CONNECT}{text}", seconds=seconds)
 
 
 def _literal(text: str) -> str:

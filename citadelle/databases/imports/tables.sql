@@ -1,7 +1,7 @@
--- Describes each table for obstacles.py, from the catalog alone: no code of the application runs.
+-- Describes each table for an import, from the catalog alone: no code of the application runs.
 -- It works on PostgreSQL 11 and later, with any account.
 WITH RECURSIVE tables AS (
-  SELECT c.oid, c.relname, c.relkind, c.relowner, c.relreplident, n.nspname,
+  SELECT c.oid, c.relname, c.relkind, c.relowner, c.relreplident, c.relpersistence, n.nspname,
     c.relrowsecurity AND c.relforcerowsecurity AS forces_policies
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
   WHERE c.relkind IN ('r', 'p') AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'),
@@ -24,13 +24,38 @@ types AS (
         WHERE (castsource, casttarget, castmethod, castcontext) = (part, o.opcintype, 'b', 'i')))
     )) AS comparable
   FROM parts JOIN pg_type t ON t.oid = part GROUP BY whole),
+-- The types in which a column's values are stored, once its domains, arrays and fields are opened.
+stored (whole, modifier, path, part, part_modifier) AS (
+  SELECT DISTINCT atttypid, atttypmod, '', atttypid, atttypmod
+  FROM pg_attribute JOIN tables t ON t.oid = attrelid
+  UNION ALL
+  SELECT whole, modifier, path || step, inside.type, inside.type_modifier
+  FROM stored JOIN pg_type t ON t.oid = part, LATERAL (
+    SELECT '', t.typbasetype, t.typtypmod WHERE t.typtype = 'd'
+    UNION ALL SELECT '[]', t.typelem, part_modifier WHERE t.typtype = 'b' AND t.typelem <> 0 AND t.typlen = -1
+    UNION ALL SELECT '.' || row_number() OVER (ORDER BY attnum), atttypid, atttypmod FROM pg_attribute
+      WHERE attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped
+    UNION ALL SELECT '.' || t.typtype::text, rngsubtype, -1 FROM pg_range r
+      WHERE t.typtype IN ('r', 'm') AND t.oid::text IN (rngtypid::text, to_jsonb(r) ->> 'rngmultitypid')
+  ) AS inside (step, type, type_modifier)),
+bases AS (
+  SELECT whole, modifier,
+    string_agg(CASE t.typtype WHEN 'e' THEN 'enum' ELSE format_type(part, part_modifier) END || path,
+      ', ' ORDER BY path COLLATE "C") AS base,
+    jsonb_object_agg(path, ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = part ORDER BY enumsortorder))
+      FILTER (WHERE t.typtype = 'e') AS labels
+  FROM stored JOIN pg_type t ON t.oid = part
+  WHERE t.typtype = 'e' OR t.typtype = 'b' AND NOT (t.typelem <> 0 AND t.typlen = -1)
+  GROUP BY whole, modifier),
 columns AS (
   SELECT attrelid AS relation, json_object_agg(attname, json_build_object(
-    'type', format_type(atttypid, atttypmod) || CASE WHEN attnotnull THEN ' NOT NULL' ELSE '' END,
+    'number', attnum, 'type', format_type(atttypid, atttypmod), 'nullable', NOT attnotnull,
+    'base', coalesce(base, ''), 'labels', coalesce(labels, '{}'),
     'generated', coalesce(to_jsonb(a) ->> 'attgenerated', '') <> '',
     'required', attnotnull AND NOT atthasdef AND attidentity = '',
     'comparable', comparable, 'has_money', has_money) ORDER BY attnum) AS described
   FROM pg_attribute a JOIN tables t ON t.oid = attrelid JOIN types ON types.oid = atttypid
+  LEFT JOIN bases ON (bases.whole, bases.modifier) = (atttypid, atttypmod)
   WHERE attnum > 0 AND NOT attisdropped GROUP BY attrelid),
 checks AS (
   SELECT conrelid AS relation, oid, conname, convalidated FROM pg_constraint
@@ -61,6 +86,11 @@ published AS (
 SELECT jsonb_build_object(
   'path', ARRAY[nspname, relname],
   'name', format('%I.%I', nspname, relname),
+  'oid', t.oid::int8,
+  'partitioned', relkind = 'p',
+  'children', ARRAY(SELECT inhrelid::int8 FROM pg_inherits WHERE inhparent = t.oid AND relkind = 'p' ORDER BY 1),
+  'unlogged', relpersistence = 'u' AND relkind = 'r' AND NOT EXISTS (
+    SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, t.oid, 'e')),
   'columns', coalesce(columns.described, '{}'),
   'whole_rows', relreplident = 'f',
   'key', ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = t.oid AND attnum = ANY (key.numbers)),

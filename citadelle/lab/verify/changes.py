@@ -102,7 +102,9 @@ TABLE = {
     ),
     "citadelle/databases/sealed_writer.py": "backup:masking backup:preproduction",
     "citadelle/databases/driver_examples.py": "clients machines",
-    "citadelle/databases/imports/*": "current:import databases:import_obstacles",
+    "citadelle/databases/imports/*": (
+        "current:import databases:import_obstacles databases:import_meaning"
+    ),
     "citadelle/databases/*": "databases",
     "citadelle/model/catalog*": "databases",
     "citadelle/recovery/upgrade/*": "current:upgrade",

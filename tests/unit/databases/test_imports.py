@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from contextlib import nullcontext
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -12,9 +13,11 @@ import yaml
 from invoke.context import Context
 
 from citadelle.base.errors import BusyError, CitadelleError
-from citadelle.base.workspace import ROOT
+from citadelle.base.workspace import ROOT, Home
 from citadelle.commands.db import replication
 from citadelle.databases.imports import Import, State, subscription, workers
+from citadelle.model import catalog_edit
+from citadelle.model.catalog.secret_settings import protected
 from tests.unit import factory
 
 
@@ -101,5 +104,44 @@ def test_import_begins_only_when_its_turn_comes(
 
     assert places.call_count == 9
     calls = [name for name, *_ in found.method_calls if name != "known"]
-    assert calls == ["check", "begin", "follow", "differences"]
+    assert calls == ["check", "begin", "follow", "compare", "differences"]
     assert "attend son tour" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "# Rien.\ndatabases:\n",
+        "databases:\n  dpi:  # Les dossiers.\n  autre:\n",
+        "databases:\n  dpi: {}\n",
+        "databases: {dpi: {locale: C}}\n",
+        "databases:\n  dpi:\n    access: lecture\nroles:\n  dpi:\n    connection_limit: 9\n",
+        "databases:\n  dpi:\n    settings:\n      work_mem: 9MB\n\n  # Une autre.\n  autre:\n",
+        "databases:\n  dpi:\n    settings: {work_mem: 9MB}\n    locale: C",
+    ],
+)
+def test_settings_are_added_to_any_form_of_the_file(text: str, tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    home.databases.write_text(text, encoding="utf-8")
+    cluster = factory.cluster(home)
+    name = "dpi" if "dpi" in text else cluster.settings.app_database
+    owner = "dpi" if "dpi" in text else cluster.settings.app_user
+    plain = {"datestyle": "ISO, MDY", "array_nulls": "off", "search_path": '"$user", a', "a.b": ""}
+    new = protected("base", name, plain | {"app.jwt_secret": "la-clé"})
+
+    content, found = catalog_edit.with_settings(cluster, {name: new}, {owner: {"timezone": "UTC"}})
+
+    catalog = found.settings.catalog
+    assert dict(catalog.database(name).settings).items() >= new.items()
+    assert catalog.roles_by_name[owner].settings == (("timezone", "UTC"),)
+    assert re.findall("#.*", content)[-1:] == re.findall("#.*", text or catalog_edit.HEAD)[-1:]
+    assert "la-clé" not in content
+
+
+def test_settings_that_two_databases_share_are_not_edited(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    home.databases.write_text("databases:\n  a: &meme\n    locale: C\n  b: *meme\n")
+
+    with pytest.raises(CitadelleError, match="timezone: UTC à la main"):
+        catalog_edit.with_settings(factory.cluster(home), {"a": {"timezone": "UTC"}}, {})

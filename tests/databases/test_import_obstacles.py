@@ -115,7 +115,7 @@ BLOCKING = {
         KEYED,
         here="ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (n);",
         write=DELETE,
-        remedy="ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id);",
+        remedy="ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id), ALTER n DROP NOT NULL;",
     ),
     "published here": Case(
         "publiée ici sans clé",

@@ -136,7 +136,7 @@ def usable(
     return needed | {name: value for name, value in portable.items() if name not in privileged}
 
 
-def missing(  # both sides are described
+def missing(
     source: Inventory,
     former: str,
     *,

@@ -6,25 +6,32 @@ replication connection for each, on the very node that is about to be promoted.
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from contextvars import ContextVar
+from http import HTTPStatus
 from pathlib import Path
 
 from patroni.api import RestApiHandler
+from patroni.dcs import AbstractDCS
 from patroni.postgresql import Postgresql
 
-from overrides import override
+from overrides import override, require, returning
 
 METRICS = Path("/run/patroni/metrics")
 _checking = ContextVar("checking", default=False)
+_replica_checks = returning.Checks()
 
 
-def _with_metrics(
+def _write_response(
     handler: RestApiHandler, status: int, body: str, *args: object, **kwargs: object
 ) -> None:
     if handler.path == "/metrics":
         with suppress(FileNotFoundError):
             body += METRICS.read_text(encoding="utf-8")
+    if handler.path == "/replica":
+        known = _replica_checks.knows_lag(time.time(), handler.server.patroni.dcs.last_seen)
+        status = status if known else HTTPStatus.SERVICE_UNAVAILABLE
     _patroni_write_response(handler, status, body, *args, **kwargs)
 
 
@@ -43,7 +50,10 @@ def _known_timeline(server: Postgresql, leader_timeline: int | None) -> object:
     return _patroni_cached_timeline(server, leader_timeline)
 
 
-_patroni_write_response = override(RestApiHandler, "write_response", "389146d63bed", _with_metrics)
+_patroni_write_response = override(
+    RestApiHandler, "write_response", "389146d63bed", _write_response
+)
+require(AbstractDCS, "last_seen")
 _patroni_get = override(RestApiHandler, "do_GET", "277d0070dd8c", _health_check)
 _patroni_cached_timeline = override(
     Postgresql, "replica_cached_timeline", "dcc1b224dcb2", _known_timeline

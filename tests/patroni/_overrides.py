@@ -37,6 +37,16 @@ def case_metrics_have_the_monitor_s():
         assert (b"citadelle_checksum_failures" in body) == (path == "/metrics")
 
 
+def case_replica_is_not_offered_just_after_an_absence():
+    """Patroni has removed the query from the path by then."""
+    handler = MagicMock(path="/replica")
+    handler.server.patroni.dcs.last_seen = 1000
+    for now, status in ((1000, 200), (1002, 200), (1100, 503)):
+        with patch("time.time", return_value=now):
+            RestApiHandler.write_response(handler, 200, "{}")
+        assert handler.send_response.call_args.args == (status,)
+
+
 def case_health_check_asks_no_timeline_without_a_leader():
     """The timeline is still read for an election, which needs it."""
     server = MagicMock(get_replica_timeline=lambda: 7)

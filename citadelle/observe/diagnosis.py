@@ -109,6 +109,7 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
         yield Problem(ProblemKind.NO_PRIMARY, why)
     yield from quarantined(topology, keys)
     yield from _unfit_standbys(topology, keys)
+    yield from _stale_replicas(topology, keys)
     for node in topology.pg:
         health = keys.json(f"health/{node}")
         if (why := health.get("stalled", "")) and not disks.is_data_full(keys, node):
@@ -163,6 +164,19 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
                 f"nouvelles écritures n'ont qu'une seule copie, sur {primary}"
             )
             yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
+
+
+def _stale_replicas(topology: Topology, keys: Keys) -> Iterator[Problem]:
+    """Yield the running replicas that are kept from serving reads (docker/monitor/stale.py)."""
+    primary = keys.texts.get("leader")
+    stale = keys.json(f"health/{primary}").get("stale", ())
+    for node in topology.pg:
+        if node in stale and keys.json(f"members/{node}").get("state") == PatroniState.RUNNING:
+            text = (
+                f"{node} ne sert plus de lectures : il ne reçoit plus ce que {primary} écrit. Il "
+                f"reprendra seul ; si cela dure, voyez son réseau et « invoke logs --node {node} »"
+            )
+            yield Problem(ProblemKind.NOT_REPLICATING, text, node)
 
 
 def repairs(topology: Topology, keys: Keys) -> Iterator[str]:

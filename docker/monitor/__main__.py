@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from failover.others import FAILURES, Etcd
 
-from monitor import slots
+from monitor import slots, stale
 from monitor.archive import Archive
 from monitor.counters import Counters
 from monitor.health import Health
@@ -63,7 +63,8 @@ def main() -> None:
     promotions = Promotions(node.name, Etcd(etcd).call)
     incidents = Incidents(node.name, Etcd(etcd).call)
     nosync = Nosync(node.name)
-    padding = Padding(node)
+    padding = Padding(node, readers.standbys)
+    stale_etcd = Etcd(etcd)
     jobs = (
         probe.turn,
         readers.turn,
@@ -77,6 +78,7 @@ def main() -> None:
         lambda: history.turn(health.keys),
         lambda: repair.turn(health.keys),
         lambda: nosync.turn(health.keys),
+        lambda: stale.turn(node.name, stale_etcd.call, health.keys),
         lambda: padding.turn(health.keys),
         lambda: slots.turn(node),
     )

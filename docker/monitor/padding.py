@@ -15,6 +15,7 @@ from failover.keys import Keys
 from psycopg.rows import DictRow
 
 from monitor.node import Connection, Node
+from monitor.standbys import Standbys
 
 PERIOD_SECONDS = 2.0
 # The sync_priority of a standby outside the preferred site (patroni.yml).
@@ -38,8 +39,8 @@ SELECT pg_logical_emit_message(true, 'citadelle', decode(repeat('00', %s), 'hex'
 class Padding:
     """The primary's current segment, in a separate thread because each step waits for a standby."""
 
-    def __init__(self, node: Node) -> None:
-        self.node = node
+    def __init__(self, node: Node, standbys: Standbys) -> None:
+        self.node, self.standbys = node, standbys
         # The state when the segment began, and the time of it.
         self._start: DictRow = {}
         self._started_at = 0.0
@@ -74,6 +75,8 @@ class Padding:
         connection.execute("SET synchronous_commit = on")
         # The last step is left to the switch, so that no filling spills into the next segment.
         while state["position"] + 2 * STEP_BYTES < (segment + 1) * SEGMENT_BYTES:
+            # It is counted first, so that it never passes for a client's transaction.
+            self.standbys.padding_transactions += 1
             connection.execute(FILL, [STEP_BYTES])
             state = _state(connection)
         if _segment(state) == segment:

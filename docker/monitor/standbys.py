@@ -18,6 +18,7 @@ from psycopg.rows import DictRow
 
 from monitor.eligibility import Eligibility, Roles, Standby
 from monitor.node import Connection, wake_patroni
+from monitor.stale import Streams
 
 # Silence is counted in checks, so a freeze of the primary does not count against a standby.
 SILENT_CHECKS = 6
@@ -37,6 +38,13 @@ FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
 WHERE flush_lsn IS NOT NULL
 ORDER BY backend_start
 """
+# Only a transaction that writes has an ID, whereas checkpoints and segment switches also add WAL.
+WRITES = """
+SELECT pg_snapshot_xmax(snapshot)::text::bigint
+        - (SELECT count(*) FROM pg_snapshot_xip(snapshot)) AS ended_transactions,
+    (pg_current_wal_flush_lsn() - '0/0')::bigint AS position
+FROM pg_current_snapshot() AS snapshot
+"""
 
 
 class Standbys:
@@ -44,16 +52,20 @@ class Standbys:
 
     def __init__(self) -> None:
         self._checks = Counter[tuple[object, ...]]()
+        # The transactions of padding.py, which are not the clients'.
+        self.padding_transactions = 0
         self._members: set[str] = set()
+        self._replicas: set[str] = set()
         self._substitutes: set[str] = set()
         self._roles = Roles()
         self._eligibility = Eligibility()
+        self._streams = Streams()
         self._verdict: dict[str, object] = {}
         self._checked_at = 0.0
 
     @property
     def verdict(self) -> dict[str, object]:
-        """The standbys that are ``behind`` or ``excluded``; empty unless this is the primary."""
+        """The standbys that are at fault, by kind of fault; empty unless this is the primary."""
         return self._verdict if time.monotonic() < self._checked_at + LEASE_SECONDS else {}
 
     def observe(self, keys: Keys) -> None:
@@ -62,6 +74,7 @@ class Standbys:
         members = keys.below("members/")
         is_strict = bool(config.get("synchronous_mode_strict"))
         self._members = set(members)
+        self._replicas = self._members - {keys.primary}
         ranked = {name for name, row in members.items() if row.get("tags", {}).get("sync_priority")}
         self._substitutes = {
             name
@@ -77,7 +90,14 @@ class Standbys:
 
     def check(self, connection: Connection) -> None:
         """Judge each standby, and disconnect those that have acknowledged nothing for too long."""
+        if not self.verdict:  # the last check dates from an earlier term as the primary
+            self._eligibility = Eligibility()
+            self._streams = Streams()
+        writes = connection.execute(WRITES, prepare=True).fetchall()[0]
+        client_transactions = writes["ended_transactions"] - self.padding_transactions
+        self._streams.record_writes(client_transactions, writes["position"])
         rows = connection.execute(SENDERS, prepare=True).fetchall()
+        self._streams.update(self._replicas, {row["name"]: row["flushed"] for row in rows})
         self._judge([row for row in rows if row["name"] in self._members])
         awaited = (
             (row["pid"], row["name"], row["write_lsn"], row["flushed"])
@@ -102,8 +122,6 @@ class Standbys:
         return not self._roles.is_strict and (row["backlog"] or 0) < BACKLOG_BYTES
 
     def _judge(self, rows: list[DictRow]) -> None:
-        if not self.verdict:  # the last check dates from an earlier term as the primary
-            self._eligibility = Eligibility()
         eligibility, lossy = self._eligibility, _retransmitting(SOCKETS.read_text("ascii"))
         already_excluded = set(eligibility.excluded)
         standbys = {
@@ -114,7 +132,11 @@ class Standbys:
         excluded = {name: exclusion.reason for name, exclusion in eligibility.excluded.items()}
         for name in excluded.keys() - already_excluded:
             logging.warning("%s cède sa place de réplica synchrone : %s", name, excluded[name])
-        self._verdict = {"behind": sorted(eligibility.behind), "excluded": excluded}
+        self._verdict = {
+            "behind": sorted(eligibility.behind),
+            "excluded": excluded,
+            "stale": self._streams.stale,
+        }
         self._checked_at = time.monotonic()
 
 

@@ -2,6 +2,7 @@
 
 Its health checks do not ask a replica for its timeline: while no leader is known, Patroni opens a
 replication connection for each, on the very node that is about to be promoted.
+They refuse reads on a replica that the monitor has found stale.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from contextvars import ContextVar
 from http import HTTPStatus
 from pathlib import Path
 
+from failover.others import touched_within
 from patroni.api import RestApiHandler
 from patroni.dcs import AbstractDCS
 from patroni.postgresql import Postgresql
@@ -19,6 +21,8 @@ from patroni.postgresql import Postgresql
 from overrides import override, require, returning
 
 METRICS = Path("/run/patroni/metrics")
+# Touched every second by docker/monitor/stale.py. Its lifetime outlasts an election in etcd.
+STALE, STALE_SECONDS = Path("/run/patroni/stale"), 10
 _checking = ContextVar("checking", default=False)
 _replica_checks = returning.Checks()
 
@@ -32,6 +36,10 @@ def _write_response(
     if handler.path == "/replica":
         known = _replica_checks.knows_lag(time.time(), handler.server.patroni.dcs.last_seen)
         status = status if known else HTTPStatus.SERVICE_UNAVAILABLE
+        # Only the load balancers give a lag: the failover agent's check must not depend on this.
+        if "lag" in handler.path_query and touched_within(STALE, STALE_SECONDS):
+            # With a 503, which the gateway turns into 404, the replica would keep its sessions.
+            status = HTTPStatus.GONE
     _patroni_write_response(handler, status, body, *args, **kwargs)
 
 

@@ -47,6 +47,15 @@ def case_replica_is_not_offered_just_after_an_absence():
         assert handler.send_response.call_args.args == (status,)
 
 
+def case_stale_replica_is_refused_to_the_load_balancers_only():
+    """The failover agent asks without a lag."""
+    with tempfile.NamedTemporaryFile() as marker, patch("overrides.api.STALE", Path(marker.name)):
+        for query, status in (({"lag": ["16MB"]}, 410), ({}, 200)):
+            handler = MagicMock(path="/replica", path_query=query)
+            RestApiHandler.write_response(handler, 200, "{}")
+            assert handler.send_response.call_args.args == (status,)
+
+
 def case_health_check_asks_no_timeline_without_a_leader():
     """The timeline is still read for an election, which needs it."""
     server = MagicMock(get_replica_timeline=lambda: 7)

@@ -2,14 +2,15 @@
 
 import re
 import shlex
-from contextlib import contextmanager
+import time
+from contextlib import ExitStack, contextmanager
 
 import psycopg
 import pytest
 
 from citadelle.clients import connect, etcd
 from citadelle.clients.haproxy import Routing, reads_from
-from citadelle.lab.faults import containers, processes
+from citadelle.lab.faults import containers, partitions, processes
 from citadelle.lab.faults.catalogue import stalls
 from citadelle.lab.faults.run import wait_for_seconds
 from tests.resilience._scene import until
@@ -46,6 +47,53 @@ def test_lagging_replica_keeps_its_sessions_and_gets_no_new_one(scene):
         report.execute("SELECT pg_sleep(12)")
         with psycopg.connect(**named):
             assert (scene.sql(scene.standby, here), scene.sql(scene.remote, here)) == ("1", "1")
+
+
+@contextmanager
+def autovacuum_frozen(scene):
+    """Keep autovacuum from writing on the primary during the block."""
+    launcher = scene.container(scene.primary), "^postgres: .*: autovacuum launcher"
+    processes.each(*launcher, "kill", "-STOP")
+    try:
+        yield
+    finally:
+        processes.each(*launcher, "kill", "-CONT", needed=False)
+
+
+def rows_read(reader):
+    """Return how many rows a session sees; None if it has been cut."""
+    try:
+        return reader.execute("SELECT count(*) FROM kept", prepare=False).fetchone()[0]
+    except psycopg.OperationalError:
+        return None
+
+
+@pytest.mark.slow
+def test_replica_without_its_stream_serves_only_until_the_primary_writes(scene):
+    """The remote standby becomes synchronous meanwhile, so the monitor pads the primary's WAL."""
+    cluster, node = scene.cluster, scene.standby
+    with autovacuum_frozen(scene), ExitStack() as stack:
+        direct = stack.enter_context(connect.connection(cluster, "ro"))
+        pooled = stack.enter_context(connect.connection(cluster, "pooled_ro"))
+        # The primary dates a write to within half a second.
+        wait_for_seconds(3, "Dernières écritures")
+        stack.callback(partitions.heal, scene)
+        partitions.apply(scene, scene.primary, partitions.towards(cluster.topology, node))
+        until(lambda: scene.remote in etcd.read_keys(cluster).complete, "Réplica distant synchrone")
+        wait_for_seconds(30, "Cluster au repos")
+        assert (rows_read(direct), rows_read(pooled)) == (1, 1)
+
+        scene.write("INSERT INTO kept VALUES (2)")
+        written_at = time.monotonic()
+        until(lambda: 1 not in (rows_read(direct), rows_read(pooled)), "Lecteurs partis")
+        assert time.monotonic() - written_at < 30
+        wait_drained(scene)
+        for service in ("ro", "pooled_ro"):
+            with connect.connection(cluster, service) as reader:
+                assert rows_read(reader) == 2
+        scene.wait_problem(f"{node} ne sert plus de lectures")
+
+    until(lambda: reads_from(Routing(cluster).routes(), node), "Réplica de retour")
 
 
 def test_no_client_reaches_a_node_in_recovery(scene):

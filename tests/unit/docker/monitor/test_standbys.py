@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 from failover.keys import Keys, encoded
-from monitor import standbys
+from monitor import stale, standbys
 
 STREAMS = {"replication_state": "streaming"}
 
@@ -17,8 +17,11 @@ class Primary:
 
     def __init__(self, backlog=0):
         self.backlog, self.flushed, self.is_disconnected = backlog, 0, False
+        self.ended = 700
 
     def execute(self, sql, *_, **__):
+        if sql == standbys.WRITES:
+            return Mock(fetchall=lambda: [{"ended_transactions": self.ended, "position": 1000}])
         if sql != standbys.SENDERS:
             self.is_disconnected = True
             return Mock(rowcount=0)
@@ -69,6 +72,20 @@ def test_slow_standby_that_advances_is_kept():
         watch.check(primary)
 
     assert not primary.is_disconnected
+
+
+@pytest.mark.parametrize(("padding", "named"), [(5, []), (4, ["pg2", "pg3"])])
+def test_only_transactions_of_clients_make_a_replica_stale(padding, named):
+    """pg2 is connected and silent, and pg3 is not connected."""
+    watch, primary = watching(STREAMS), Primary()
+    watch.check(primary)
+    primary.ended += 5
+    watch.padding_transactions += padding
+
+    for _ in range(stale.STALE_CHECKS):
+        watch.check(primary)
+
+    assert watch.verdict["stale"] == named
 
 
 def test_peer_is_read_from_the_kernels_table():

@@ -152,7 +152,19 @@ def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:
     for node in topology.pg:
         if keys.json(f"members/{node}").get("replication_state") != PatroniState.STREAMING:
             continue
-        if why := verdict.get("excluded", {}).get(node):
+        if node in verdict.get("replaced", ()):
+            text = (
+                f"{node} laisse la place de réplica synchrone à un nœud sain, car il a des pages "
+                f"abîmées : « invoke node.rebuild {node} » (docs/reparation.md)"
+            )
+            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
+        elif node in verdict.get("nofailover", ()):
+            text = (
+                f"{node} reste synchrone, mais un nœud sain serait promu avant lui, car il a des "
+                f"pages abîmées : « invoke node.rebuild {node} » (docs/reparation.md)"
+            )
+            yield Problem(ProblemKind.UNFIT_STANDBY, text, node)
+        elif why := verdict.get("excluded", {}).get(node):
             text = (
                 f"{node} a cédé sa place de réplica synchrone : {printable(why)}. Il la reprendra "
                 "seul ; si cela dure, voyez son réseau et son disque (docs/centres.md)"

@@ -71,6 +71,7 @@ def main() -> None:
         readers.locks.turn,
         health.turn,
         health.space.turn,
+        lambda: health.damage.turn(health.keys),
         lambda: promotions.turn(health.keys),
         lambda: incidents.turn(health.keys, probe.server_error),
         Counters(node).turn,

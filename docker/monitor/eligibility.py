@@ -41,6 +41,18 @@ class Roles(NamedTuple):
     candidates: Collection[str] = ()
     wanted: int = 1
     is_strict: bool = False
+    # The nodes that are known to have damaged pages.
+    damaged: Collection[str] = ()
+
+    def sound_candidates(self) -> set[str]:
+        """Return the candidates that have no known damage."""
+        return {name for name in self.candidates if name not in self.damaged}
+
+    def not_to_promote(self) -> set[str]:
+        """Return the damaged standbys in /sync, if a sound one there can be promoted instead."""
+        if self.sound_candidates().isdisjoint(self.synchronous):
+            return set()
+        return {name for name in self.synchronous if name in self.damaged}
 
 
 @dataclass
@@ -58,6 +70,9 @@ class Eligibility:
     def __init__(self) -> None:
         self.behind: set[str] = set()
         self.excluded: dict[str, Exclusion] = {}
+        # These have damaged pages, and sound standbys take their place.
+        self.replaced: set[str] = set()
+        self._checks_before_replacing = 0
         self._check = 0
         self._positions = deque[int](maxlen=STALLED_CHECKS)
         self._troubled: set[str] = set()
@@ -94,6 +109,21 @@ class Eligibility:
             if self._has_too_many_incidents(name) or lags[name] >= STALLED_CHECKS:
                 self._exclude(name, standbys[name])
         self._troubled = troubled
+        following = {name for name, lag in lags.items() if lag < STALLED_CHECKS}
+        self._replace_damaged(following, roles)
+
+    def _replace_damaged(self, following: set[str], roles: Roles) -> None:
+        """Set the damaged nodes aside while enough sound ones follow: two copies come first."""
+        substitutes = (roles.sound_candidates() & following) - self.behind - self.excluded.keys()
+        if len(substitutes) < roles.wanted:
+            # Substitutes that have failed must be well for a while before the next exchange.
+            if self.replaced or self._checks_before_replacing:
+                self._checks_before_replacing = WELL_CHECKS
+            self.replaced = set()
+        elif self._checks_before_replacing:
+            self._checks_before_replacing -= 1
+        else:
+            self.replaced = set(roles.damaged)
 
     def _count_recovery(self, standbys: Mapping[str, Standby], to_blame: Collection[str]) -> None:
         """Release the standbys that have been well for long enough."""

@@ -10,6 +10,7 @@ from typing import Any
 
 from failover.keys import Keys, LeasedKey, read
 
+from monitor.damage import Damage
 from monitor.probe import PERIOD_SECONDS as PROBE_SECONDS
 from monitor.probe import Probe
 from monitor.readers import Readers
@@ -31,6 +32,7 @@ class Health:
     ) -> None:
         self.call, self.probe, self.readers, self.repair = call, probe, readers, repair
         self.node, self.space = probe.node, Space()
+        self.damage = Damage(self.node)
         self._full_seconds = 0.0
         self._candidates: list[str] = []
         self.keys = Keys(self.node.prefix, [])
@@ -42,7 +44,7 @@ class Health:
         """Read etcd and publish the health; return the seconds until the next update."""
         self.keys = read(self.call, self.node.prefix)
         self.readers.synchronous = self.node.name in self.keys.sync_standbys
-        self.readers.standbys.observe(self.keys)
+        self.readers.standbys.observe(self.keys, self.damage.nodes(self.keys))
         self._stall = self._update_stall()
         health = {
             "stalled": self._stall or self._update_full_disk(),

@@ -1,4 +1,4 @@
-"""Set this node's `nosync` tag for as long as there is a reason for it."""
+"""Set this node's `nosync` and `nofailover` tags for as long as there is a reason for them."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from failover.others import touched_within
 from monitor.node import wake_patroni
 
 PERIOD_SECONDS = 0.25
+NOSYNC_VERDICTS = ("behind", "excluded", "replaced")
 # Read by docker/overrides/promotion.py.
 NOSYNC = Path("/run/patroni/nosync")
+NOFAILOVER = Path("/run/patroni/nofailover")
 # The repair keeps this file until the replica is sound again (replica.py).
 RESIGNED = Path("/run/patroni/resigned")
 # `invoke prove.wan` touches this file again and again, so that it expires if that command dies.
@@ -28,7 +30,12 @@ class Nosync:
     def turn(self, keys: Keys) -> float:
         """Run one check; return the seconds until the next one."""
         verdict = keys.json(f"health/{keys.primary}")
-        is_named = self.name in (*verdict.get("behind", ()), *verdict.get("excluded", ()))
+        # Without a verdict the file is left to expire: it matters most once the primary is lost.
+        if self.name in verdict.get("nofailover", ()):
+            NOFAILOVER.touch()
+        elif "nofailover" in verdict:
+            NOFAILOVER.unlink(missing_ok=True)
+        is_named = any(self.name in verdict.get(kind, ()) for kind in NOSYNC_VERDICTS)
         wanted = is_named or RESIGNED.exists() or touched_within(TRIAL, TRIAL_SECONDS)
         if wanted and not NOSYNC.exists():
             NOSYNC.touch()

@@ -8,6 +8,8 @@ import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from backup.repository.contents import PAGES
+from backup.repository.stanzas import ROOT
 from backup.repository.timelines import Branch, forks, lsn
 
 from monitor.node import PGDATA
@@ -16,6 +18,8 @@ from monitor.node import PGDATA
 REFUSALS = (29, 44, 45, 46)
 # The repository accepts one sender at a time, and gives the others this exit code.
 LOCKED, LOCKED_SECONDS, RETRY_SECONDS = 50, 30, 0.2
+# pgBackRest exits with this for a file that does not exist.
+MISSING = 55
 
 
 class RefusedError(OSError):
@@ -30,10 +34,16 @@ def _run(*words: str) -> str:
         if done.returncode != LOCKED or time.monotonic() > deadline:
             break
         time.sleep(RETRY_SECONDS)  # until the other sender is done
+    if done.returncode == MISSING:
+        raise FileNotFoundError(_last_words(done))
     if done.returncode:
         kind = RefusedError if done.returncode in REFUSALS else OSError
-        raise kind(" ".join((done.stdout + done.stderr).split())[-200:])
+        raise kind(_last_words(done))
     return done.stdout
+
+
+def _last_words(done: subprocess.CompletedProcess[str]) -> str:
+    return " ".join((done.stdout + done.stderr).split())[-200:]
 
 
 def _info() -> dict[str, Any]:
@@ -82,6 +92,16 @@ def last_backup(branch: Branch) -> str:
         if branch.holds(timeline, lsn(backup["lsn"]["stop"])):
             return str(backup["label"])
     return ""
+
+
+def damaged_nodes() -> set[str]:
+    """Return the nodes on which a backup has read a damaged page."""
+    # The file is not encrypted. After a rotation of the key, it is outside the server's own path.
+    try:
+        text = _run(f"--repo1-path={ROOT}", "--raw", "repo-get", str(PAGES.relative_to(ROOT)))
+    except FileNotFoundError:
+        return set()
+    return set(json.loads(text))
 
 
 def local_branch(timeline: int) -> Branch:

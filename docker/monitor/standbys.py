@@ -10,6 +10,7 @@ import logging
 import sys
 import time
 from collections import Counter
+from collections.abc import Collection
 from ipaddress import IPv4Address
 from pathlib import Path
 
@@ -68,7 +69,7 @@ class Standbys:
         """The standbys that are at fault, by kind of fault; empty unless this is the primary."""
         return self._verdict if time.monotonic() < self._checked_at + LEASE_SECONDS else {}
 
-    def observe(self, keys: Keys) -> None:
+    def observe(self, keys: Keys, damaged: Collection[str] = ()) -> None:
         """Note the replicas that could become synchronous; in strict mode, any can."""
         config = keys.json("config")
         members = keys.below("members/")
@@ -86,6 +87,7 @@ class Standbys:
             set(filter(keys.priority, ranked)),
             int(config.get("synchronous_node_count", 1)),
             is_strict,
+            self._replicas.intersection(damaged),
         )
 
     def check(self, connection: Connection) -> None:
@@ -135,6 +137,8 @@ class Standbys:
         self._verdict = {
             "behind": sorted(eligibility.behind),
             "excluded": excluded,
+            "replaced": sorted(eligibility.replaced),
+            "nofailover": sorted(self._roles.not_to_promote()),
             "stale": self._streams.stale,
         }
         self._checked_at = time.monotonic()

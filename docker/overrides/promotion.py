@@ -1,4 +1,4 @@
-"""Promote onto an unused timeline number, and keep a damaged standby from being synchronous.
+"""Promote onto an unused timeline number, and keep a damaged standby from being preferred.
 
 PostgreSQL takes the first number without a history file, and reads no archive for it here
 (docker/monitor/fetch-wal). So the numbers that etcd knows get an empty one.
@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from backup.repository.timelines import MOST_SKIPPED
+from failover.others import touched_within
 from patroni.ha import Ha
 from patroni.postgresql import Postgresql
 
@@ -17,6 +18,9 @@ from overrides import override, require
 
 # Touched by docker/monitor/nosync.py.
 NOSYNC = Path("/run/patroni/nosync")
+# Touched by it too, while a sound standby should be promoted instead of this one. It expires, so
+# that this one is promoted after all if the other has not taken the lock.
+NOFAILOVER, NOFAILOVER_SECONDS = Path("/run/patroni/nofailover"), 20
 # Touched by `invoke machines.drain`: a remote standby may be synchronous, after any other.
 SYNC = Path("/run/patroni/sync")
 # Touched by `invoke failover` and `dr.promote`: replay has ended, and no session will ever open.
@@ -52,11 +56,16 @@ def _start_on_own_timeline(server: Postgresql, *args: object, **kwargs: object) 
 
 
 def _healthiest_or_closed(loop: Ha) -> bool:
-    """Let the candidate of a manual failover take the lock while PostgreSQL is still starting."""
+    """Let the candidate of a manual failover take the lock while PostgreSQL is still starting.
+
+    NOFAILOVER is checked here too, since Patroni takes its own tags from its configuration alone.
+    """
     server, order = loop.state_handler, loop.cluster.failover
     if CLOSED.exists() and server.is_starting() and order and order.candidate == server.name:
         CLOSED.unlink()
         return True
+    if touched_within(NOFAILOVER, NOFAILOVER_SECONDS):
+        return False
     return bool(_patroni_is_healthiest(loop))
 
 
@@ -65,6 +74,8 @@ def _effective_tags(loop: Ha) -> dict[str, Any]:
     tags = _patroni_tags(loop)
     if SYNC.exists() and not tags.get("nosync"):
         tags["sync_priority"] = tags.get("sync_priority") or 1
+    if touched_within(NOFAILOVER, NOFAILOVER_SECONDS):
+        tags = {**tags, "nofailover": True, "failover_priority": 0}
     if NOSYNC.exists():
         return {**tags, "nosync": True, "sync_priority": 0}
     return dict(tags)

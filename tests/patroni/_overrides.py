@@ -4,6 +4,7 @@ They call Patroni's real methods on objects that have no server behind them.
 """
 
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -150,6 +151,22 @@ def case_starting_node_takes_the_lock_only_as_a_closed_candidate():
         assert not takes("pg3")
         flag.touch()
         assert [takes(name) for name in (None, "pg2", "pg3", "pg3")] == [False, False, True, False]
+
+
+def case_damaged_standby_leaves_the_lock_to_a_sound_one():
+    """The others read its tags, and it does not run for the lock itself."""
+    loop = MagicMock(_disable_sync=0)
+    loop.patroni.tags = {"failover_priority": 100}
+    with (
+        tempfile.NamedTemporaryFile() as marker,
+        patch("overrides.promotion.NOFAILOVER", Path(marker.name)),
+        patch("overrides.promotion._patroni_is_healthiest", return_value=True),
+    ):
+        tags = Ha.get_effective_tags(loop)
+        assert (tags["nofailover"], tags["failover_priority"]) == (True, 0)
+        assert not Ha.is_healthiest_node(loop)
+        os.utime(marker.name, (0, 0))
+        assert Ha.is_healthiest_node(loop)
 
 
 def _dcs(keys, **more):

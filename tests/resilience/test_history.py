@@ -213,6 +213,7 @@ def test_damaged_page_met_by_a_backup(scene):
         assert f"{node} a des pages abîmées" in scene.task(task, code=1)
     assert [b["error"] for b in pgbackrest.state(topology)["backups"][before:]] == [False]
     assert restored_row_count(scene) == 1
+    scene.wait_problem(f"{node} laisse la place de réplica synchrone à un nœud sain")
     scene.wait_alert("PagesAbimees")
     scene.task("node.rebuild", node, "--yes")
     scene.task("backup", "--kind", "complète")

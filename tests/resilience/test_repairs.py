@@ -134,8 +134,13 @@ def test_forced_promotion_of_a_closed_replica(scene):
         scene.task("switchover")
 
 
+def sync_standby(scene):
+    """Return the standby that would be promoted, if there is one."""
+    return etcd.read_keys(scene.cluster).json("sync").get("sync_standby")
+
+
 def test_damaged_page_on_the_standby(scene):
-    """A query finds the damage, which is then reported until the node is rebuilt."""
+    """A query finds the damage, and the remote standby is synchronous until the rebuild."""
     node, read = scene.standby, "SELECT n FROM public.kept"
     path = scene.frozen_table_file()
     assert cluster_checks.replication_problems(scene.cluster) == []
@@ -148,9 +153,17 @@ def test_damaged_page_on_the_standby(scene):
         scene.sql(node, read)
     scene.wait_problem(f"{node} a des pages abîmées")
 
-    assert "aucun nœud" in scene.task("status", code=1)
+    until(lambda: sync_standby(scene) == scene.remote, "Réplica sain synchrone")
+    said = scene.task("status", code=1)
+    assert f"{node} laisse la place de réplica synchrone à un nœud sain" in said
+
+    containers.kill(scene, scene.remote)
+    until(lambda: sync_standby(scene) == node, "Réplica abîmé synchrone, faute de mieux")
+    containers.revive(scene)
+    until(lambda: sync_standby(scene) == scene.remote, "Réplica sain de nouveau synchrone")
+
     assert f"invoke node.rebuild {node}" in scene.task("doctor")
-    assert "pages abîmées" in scene.task("switchover", code=2)
+    assert "pages abîmées" in scene.task("switchover", "--to", node, code=2)
     scene.wait_alert("PagesAbimees")
     assert "est le primaire" in scene.task("node.rebuild", scene.primary, "--yes", code=2)
     scene.task("node.rebuild", node, stdin=f"{node}\n")

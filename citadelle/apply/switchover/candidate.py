@@ -81,7 +81,7 @@ def _cluster_view(patroni: Patroni, leader: str) -> ClusterView:
 
 
 def choose(topology: Topology, members: Members) -> str:
-    """Return the best synchronous standby: preferred datacentre, then priority; "" if none.
+    """Return the best synchronous standby: promotable, near, then by priority; "" if none.
 
     Patroni may still have a node that is being removed.
     """
@@ -91,8 +91,9 @@ def choose(topology: Topology, members: Members) -> str:
         if node in members and members[node]["role"] == PatroniRole.SYNC_STANDBY
     ]
 
-    def rank(node: str) -> tuple[bool, int]:
-        return topology.is_remote(node), -topology.priority(node)
+    def rank(node: str) -> tuple[bool, bool, int]:
+        is_barred = members[node].get("tags", {}).get("nofailover", False)
+        return is_barred, topology.is_remote(node), -topology.priority(node)
 
     return min(synchronous, key=rank, default="")
 

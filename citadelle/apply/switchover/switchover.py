@@ -347,20 +347,32 @@ def _may_become_synchronous(row: MemberRow) -> bool:
 def await_preferred(cluster: Cluster, leader: str, seconds: float = STANDBY_SECONDS) -> None:
     """Give a standby of the preferred datacentre the time to be synchronous again.
 
-    While it restarted, a remote one may have taken its place, and would be promoted.
+    While it restarted, a remote one may have taken its place, and would be promoted. A standby
+    that has been replaced because of its damaged pages is not waited for.
     """
     topology = cluster.topology
     patroni = Patroni(cluster)
     standbys = set(topology.present(topology.pg)) - {leader}
     preferred = {node for node in standbys if _is_preferred(topology, node)}
 
+    if not preferred:
+        return
+
     def missing() -> str | None:
         synchronous = {member.name for member in patroni.members() if member.is_sync_standby}
-        if preferred and not preferred & synchronous:
-            return "le réplica synchrone est distant"
-        return None
+        if preferred & synchronous or preferred <= _replaced_standbys(cluster, leader):
+            return None
+        return "le réplica synchrone est distant"
 
     wait_until(missing, "Réplica synchrone du centre préféré", seconds, "Voir « invoke status ».")
+
+
+def _replaced_standbys(cluster: Cluster, leader: str) -> set[str]:
+    """Return the damaged standbys whose place a sound one has (docker/monitor/eligibility.py)."""
+    try:
+        return set(etcd.read_keys(cluster).json(f"health/{leader}").get("replaced", ()))
+    except CitadelleError:
+        return set()
 
 
 def _is_preferred(topology: Topology, node: str) -> bool:

@@ -9,7 +9,7 @@ from backup.archives import collector, ordering, sealed_dump, storage
 from backup.repository import contents, copy_reports, processes, stanzas, timelines, wal_index
 from backup.restore import replay, selection
 from log import journal, log_files, spool
-from monitor import archive, counters, node, readers, replica, stale
+from monitor import archive, counters, node, nosync, readers, replica, stale
 from pod import resolver
 from postgres import disks, launch
 
@@ -75,6 +75,7 @@ LITERALS = [
     ("docker/backup/pgbackrest-push", f" {archive.KEPT} "),
     ("docker/overrides/promotion.py", f'\nSYNC = Path("{node_maintenance.SYNC}")'),
     ("docker/overrides/promotion.py", f'CLOSED = Path("{standby.PROMOTE_FLAG}")'),
+    ("docker/overrides/promotion.py", f'Path("{nosync.NOFAILOVER}")'),
     ("docker/overrides/api.py", f'Path("{stale.STALE}")'),
     ("docker/overrides/etcd3.py", f'"{etcd.QUARANTINE}'),
     ("docker/pgbouncer/console.py", f'"{pgbouncer.SOCKET_DIRECTORY}/.s.PGSQL'),

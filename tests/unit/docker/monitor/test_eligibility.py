@@ -109,3 +109,51 @@ def test_standby_returns_when_its_substitute_fails(trouble):
     primary.run(3.5, stalled=["pg2"])
 
     assert primary.run(3, **trouble) == set()
+
+
+def test_damaged_standby_is_replaced_only_while_a_sound_one_follows():
+    primary = Primary()
+    primary.roles = primary.roles._replace(damaged=["pg2"])
+    primary.run(0.5)
+    assert primary.judge.replaced == {"pg2"}
+    primary.roles = primary.roles._replace(synchronous=["pg3"], candidates=["pg3"])
+    primary.run(600)
+    assert primary.judge.replaced == {"pg2"}
+
+    primary.run(0.5, absent=["pg3"])
+    assert primary.judge.replaced == set()
+    primary.run(19)
+    assert primary.judge.replaced == set()
+    primary.run(2)
+    assert primary.judge.replaced == {"pg2"}
+
+
+@pytest.mark.parametrize(
+    ("roles", "stalled"),
+    [
+        pytest.param({"damaged": ["pg2", "pg3"]}, [], id="damaged too"),
+        pytest.param({"candidates": ["pg2"]}, [], id="never synchronous"),
+        pytest.param({"wanted": 2}, [], id="both are needed"),
+        pytest.param({}, ["pg3"], id="behind"),
+    ],
+)
+def test_damaged_standby_stays_without_a_substitute(roles, stalled):
+    primary = Primary()
+    primary.run(5, stalled=stalled)
+    primary.roles = primary.roles._replace(**{"damaged": ["pg2"]} | roles)
+
+    primary.run(60, stalled=stalled)
+
+    assert primary.judge.replaced == set()
+
+
+@pytest.mark.parametrize(
+    ("synchronous", "damaged", "barred"),
+    [
+        (["pg2", "pg3"], ["pg2"], {"pg2"}),
+        (["pg2", "pg3"], ["pg2", "pg3"], set()),
+        (["pg2"], ["pg2"], set()),
+    ],
+)
+def test_damaged_standby_is_barred_only_beside_a_sound_one(synchronous, damaged, barred):
+    assert Roles(synchronous, ["pg2", "pg3"], damaged=damaged).not_to_promote() == barred

@@ -38,7 +38,7 @@ databases:
     trace_writes: [public.patients, public.sejours]
     # Des pg_dump chiffrés pour archive_recipients, gardés au dépôt des sauvegardes.
     archives:
-      # Combien d'archives du 1er du mois sont gardées (12, par exemple), et combien du 1er janvier (10).
+      # Combien d'archives du 1er du mois sont gardées (12, par exemple), et combien du 1er janvier (10) : les deux.
       monthly:
       yearly:
     # Slots de réplication logique (CDC), qui survivent à un failover. Le premier redémarre PostgreSQL, nœud par nœud.

@@ -180,7 +180,7 @@ def archives(site, model, name):
     with site.editing("databases.yml") as contents:
         contents["archive_recipients"] = [site.public_key]
         entry = contents["databases"][name] or {}
-        contents["databases"][name] = entry | {"archives": {"monthly": 1}}
+        contents["databases"][name] = entry | {"archives": {"monthly": 1, "yearly": 0}}
     site.run_interruptibly("up")
 
 

@@ -365,11 +365,16 @@ class _Reader(yaml_files.Reader):
             "yearly": scalar_of(partial(_number, 0, 100)),
         }
         found = self.fields(node, readers) if isinstance(node, MappingNode) else None
-        # A number left blank beside another would mean 0, which deletes archives.
-        if found is None or (found and any(is_empty(value) for _, value in pairs(node))):
-            text = "archives : attendu des nombres, comme {monthly: 12, yearly: 10}"
+        written = [value for _, value in pairs(node) if not is_empty(value)]
+        # A number has no default, because 0 deletes archives.
+        if found is None or (found and len(written) < len(readers)):
+            text = (
+                "archives : attendu des nombres pour monthly et pour yearly, comme "
+                "{monthly: 12, yearly: 10} ; 0 efface les archives de cette sorte"
+            )
             raise InvalidError(line(node), text)
-        return Archives(**found) if found else None
+        # `fields` has reported a number that it could not read.
+        return Archives(**found) if len(found) == len(readers) else None
 
     def _slot(self, key: Node, node: Node) -> Slot:
         readers = {

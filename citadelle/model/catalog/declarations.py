@@ -95,8 +95,8 @@ class Server:
 class Archives(NamedTuple):
     """How many monthly and yearly archives a database keeps."""
 
-    monthly: int = 0
-    yearly: int = 0
+    monthly: int
+    yearly: int
 
     def __str__(self) -> str:
         return f"monthly: {self.monthly}, yearly: {self.yearly}"

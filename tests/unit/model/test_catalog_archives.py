@@ -33,7 +33,7 @@ def schedule(text):
 @pytest.mark.parametrize("name", ["dpi", 'l\'été "24"', "100%(x)s ;#=:", "../x"])
 def test_keeper_gets_the_rule_and_the_keys(name):
     """The name that follows a key is dropped."""
-    text = declared("{Yearly: '3'}", f"\n  - {KEY} DSI, coffre 2\n  - {KEY}", name)
+    text = declared("{Yearly: '3', monthly: 0}", f"\n  - {KEY} DSI, coffre 2\n  - {KEY}", name)
     found = {key: json.loads(value) for key, value in schedule(text).items("archives", raw=True)}
 
     assert (found["databases"], found["recipients"]) == ({name: [0, 3]}, [KEY])
@@ -50,6 +50,9 @@ def test_empty_rule_declares_nothing(rule):
     [
         ({"rule": "12"}, "ligne 4 : archives : attendu des nombres"),
         ({"rule": "{monthly: 12, yearly: }"}, "attendu des nombres"),
+        ({"rule": "{monthly: 12}"}, "ligne 4 : archives : attendu des nombres pour monthly et"),
+        ({"rule": "{yearly: 10}"}, "ligne 4 : archives : attendu des nombres pour monthly et"),
+        ({"rule": "{monthly: 12, yearly: -1}"}, "un entier de 0 à 100"),
         ({"rule": "{monthly: -1}"}, "un entier de 0 à 1200"),
         ({"rule": "{montly: 1}"}, "voulez-vous dire monthly"),
         ({"keys": ""}, "demandent une clé publique"),

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 from dataclasses import replace
 
+import pyrage
 import pytest
 
 from citadelle.audit.controls.secrets import generated_files
@@ -221,6 +222,44 @@ def test_key_leaves_however_it_is_written(home, entries):
 
     expected = catalog_file.parse("databases: {a: {pool_size: 5}, b: {pool_size: 5}}")
     assert Cluster.load(home).settings.declared == expected
+
+
+@pytest.mark.parametrize(
+    ("entries", "rules"),
+    [
+        ("  a: {archives: {monthly: 3}}\n  b: {archives: {Yearly: '2'}}\n", [(3, 0), (0, 2)]),
+        ("  {é: {archives: {monthly: 3}}, b: {archives: {yearly: 2}}}", [(3, 0), (0, 2)]),
+        ("  a:\r\n    archives:\r\n      monthly: 3  # trois\r\n    pool_size: 5", [(3, 0)]),
+        ("  a:\n    archives: &r\n      yearly: 2\n  b: {archives: *r}\n", [(0, 2), (0, 2)]),
+        ("  a: &m {archives: {monthly: 3}}\n  b:\n    <<: *m\n", [(3, 0), (3, 0)]),
+        ("  a: {pool_size: &n 5}\n  b:\n    archives:\n      monthly: *n\n", [(5, 0)]),
+        (
+            "  a: {archives: &r {monthly: 3}}\n  b: {archives: {<<: *r, yearly: 2}}\n",
+            [(3, 0), (3, 2)],
+        ),
+        ("  a: {archives: {monthly: 3, yearly: 2}}\n  b: {archives: {monthly: }}\n", [(3, 2)]),
+    ],
+)
+def test_rule_with_one_number_keeps_its_meaning_and_its_lines(home, entries, rules):
+    key = pyrage.x25519.Identity.generate().to_public()
+    text = f"archive_recipients: {key}\ndatabases:\n{entries}"
+    home.databases.write_text(text)
+    zeros = [note for name, note in notes(home).items() if name.endswith(("monthly", "yearly"))]
+    migration.write(home)
+
+    assert [*Cluster.load(home).settings.catalog.archived.values()] == rules
+    assert len(zeros) == len([rule for rule in rules if 0 in rule])
+    assert home.databases.read_text().count("\n") == text.count("\n")
+
+
+def test_conversion_never_replaces_a_number_with_zero(home):
+    home.databases.write_text(
+        "databases:\n  a: {archives: &m {monthly: 3}}\n  b: {archives: &y {yearly: 2}}\n"
+        "  c: {archives: {<<: [*m, *y]}}\n"
+    )
+
+    with pytest.raises(CitadelleError, match="ligne 2 : archives : attendu des nombres"):
+        migration.write(home)
 
 
 def test_database_and_setting_with_the_keys_name_stay(home):

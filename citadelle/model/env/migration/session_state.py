@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from yaml import Node, ScalarNode
 
 from citadelle.model.catalog import FILE, Database, catalog_file
+from citadelle.model.env.migration import database_keys
 from citadelle.model.env.migration.folder import Folder, Note
 from citadelle.model.parsing import spelling, yaml_files
 from citadelle.model.parsing.quoting import entry
@@ -74,28 +75,9 @@ def _transaction_databases(folder: Folder) -> list[Database]:
 
 def _pairs(text: str) -> Iterator[tuple[str, Node, Node]]:
     """Yield each database that has the key, with its nodes; `parse` refuses what is malformed."""
-    top = catalog_file.tree(text)
-    for title, section in yaml_files.pairs(top) if top else ():
-        if not _is_key(title, "databases"):
-            continue
-        for name, keys in yaml_files.pairs(section):
-            for key, value in yaml_files.pairs(keys):
-                scalars = isinstance(name, ScalarNode) and isinstance(value, ScalarNode)
-                if scalars and _is_key(key, KEY) and key.end_mark and value.end_mark:
-                    yield _name(name), key, value
-
-
-def _name(node: Node) -> str:
-    try:
-        return catalog_file.name(node.value)
-    except ValueError:  # `parse` refuses it, with its line
-        return str(node.value)
-
-
-def _is_key(node: Node, word: str) -> bool:
-    if not isinstance(node, ScalarNode):
-        return False
-    return yaml_files.normalised_key(spelling.unquoted(node.value)) == word
+    for name, key, value in database_keys.find(text, KEY):
+        if isinstance(value, ScalarNode) and key.end_mark and value.end_mark:
+            yield name, key, value
 
 
 def _without(text: str, pairs: list[tuple[Node, Node]]) -> str:

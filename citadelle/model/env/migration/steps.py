@@ -10,7 +10,7 @@ import base64
 from collections.abc import Callable
 
 from citadelle.model.env import env_file
-from citadelle.model.env.migration import format_1, session_state
+from citadelle.model.env.migration import archive_numbers, format_1, session_state
 from citadelle.model.env.migration.folder import Folder
 from citadelle.model.settings.rules import BESIDE_MB, SESSION_MB
 from citadelle.model.topology import credentials
@@ -134,6 +134,7 @@ STEPS: dict[int, tuple[Callable[[Folder], None], ...]] = {
     10: (
         format_1.convert,
         _add_console_account,
+        archive_numbers.complete,
         session_state.remove,
         # These replace a former unsafe default.
         _keep_two_copies,

@@ -73,5 +73,8 @@ def _missing(archive: MissingRow) -> str:
     if archive["lost"]:
         return f"{_named(archive)} manque, et cette période ne se restaure plus"
     if archive["error"]:
-        return f"{_named(archive)} a échoué ({printable(archive['error'])}), et sera réessayée"
+        return (
+            f"{_named(archive)} a échoué ({printable(archive['error'])}), et sera réessayée ; "
+            "d'ici là, ses sauvegardes n'expirent pas"
+        )
     return f"{_named(archive)} {'est en retard' if archive['late'] else 'est à venir'}"

@@ -26,11 +26,11 @@ from zoneinfo import ZoneInfo
 
 from backup import jobs
 from backup.archives import collector
+from backup.archives.owed import SCHEDULE
 from backup.repository import clocks, integrity, retention, stanzas, take
 from backup.repository.contents import BACKUPS, CHECKED, DRILL, MADE, PAGES, State, created, state
 from backup.repository.state_files import open_untrusted, replace, stored
 
-SCHEDULE = Path("/etc/citadelle/schedule.ini")
 # The metrics exporter reads this file under an account that cannot read the backups.
 MEASURES = BACKUPS / "measures.prom"
 # drill.py writes its result here. The drill has run code from the applications' databases, so the

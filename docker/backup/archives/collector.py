@@ -1,7 +1,8 @@
 """Order the monthly and yearly archives that are missing, collect them, and expire the old ones.
 
 keeper.py starts a pass at each tick. What is missing is worked out from the store, so a missed
-month is ordered again for as long as a backup leads to it.
+month is ordered again for as long as a backup leads to it. The retention keeps those backups
+(owed.py).
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ import hashlib
 import json
 import shutil
 import threading
-from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from configparser import ConfigParser
 from dataclasses import dataclass, field
@@ -37,8 +37,6 @@ SETTLE_SECONDS = 3600
 # Failed orders are given again together, at multiples of this delay and after each backup.
 RETRY_SECONDS = 6 * 3600
 LATE_SECONDS = 2 * DAY_SECONDS
-# An archive that can no longer be made raises the alert for this long.
-LOST_SECONDS = 7 * DAY_SECONDS
 # Nothing expires this soon after a rule has changed, so that a typing error can be corrected.
 GRACE_SECONDS = 7 * DAY_SECONDS
 # WAL keeps this share of the disk, and at least this many bytes.
@@ -53,8 +51,8 @@ class Missing(TypedDict, total=False):
     # These are the reason and the time of its last failure.
     error: str
     failed: float
-    # No backup has led to its period since this time; it is 0 while one does.
-    lost: float
+    # No backup leads to its period any more.
+    lost: bool
     late: bool
 
 
@@ -119,7 +117,7 @@ class Pass:
         archives = storage.listed()
         storage.cancel_expiry(archives)
         rules = self._rules()
-        months = _sound_months(archives)
+        months = storage.sound_months(archives)
         before = stored(MISSING)
         missing, orders = {}, []
         # No archive of a database expires while the one of its current period is awaited.
@@ -132,10 +130,11 @@ class Pass:
                 name = f"{key}.{period.name}"
                 row = Missing(database=database, period=period.name, error="", failed=0)
                 row |= before.get(name, {})
-                row |= self._lateness(rule, period, row.get("lost"))
+                was_owed = row["error"] or row.get("late")
+                row |= self._lateness(rule, period)
                 # An earlier rule may have expired a lost archive, or never have asked for it.
                 predates_rule = period.start <= max(rule.changed, rule.since)
-                if predates_rule and self._is_lost(rule, period):
+                if predates_rule and row["lost"] and not was_owed:
                     continue
                 order = self._order(name, rule, period, row)
                 try:
@@ -174,31 +173,23 @@ class Pass:
                 storage.record(rules, folder)
         return rules
 
-    def _backup_times(self, rule: Rule, period: Period) -> list[float]:
-        """Return the end times of the backups from which a period's archive can be made."""
-        stops = [b["stop"] for b in self.backups if sound(b) and b["stop"] < period.end]
-        if period.start == rule.since:
-            # The first archive waits for a backup, since the database may be as new as its rule.
-            return [stop for stop in stops if stop >= period.start]
-        return stops
+    @property
+    def _stops(self) -> list[float]:
+        """The end times of the sound backups."""
+        return [backup["stop"] for backup in self.backups if sound(backup)]
 
-    def _is_lost(self, rule: Rule, period: Period) -> bool:
-        """Tell whether a period is over and no backup leads to it."""
-        return self.now >= period.end and not self._backup_times(rule, period)
-
-    def _lateness(self, rule: Rule, period: Period, lost_since: float | None) -> Missing:
-        """Return since when a missing archive is ``lost``, and whether it is reported ``late``."""
-        if self._is_lost(rule, period):
-            lost_since = lost_since or self.now
-            return {"lost": lost_since, "late": self.now < lost_since + LOST_SECONDS}
+    def _lateness(self, rule: Rule, period: Period) -> Missing:
+        """Return whether a missing archive is ``lost``, and whether it is reported ``late``."""
+        if timetable.is_lost(rule, period, self._stops, self.now):
+            return {"lost": True, "late": True}
         due = period.start
         if period.start == rule.since:
-            due = min(self._backup_times(rule, period), default=self.now)
-        return {"lost": 0, "late": self.now > due + LATE_SECONDS}
+            due = min(timetable.usable_backups(rule, period, self._stops), default=self.now)
+        return {"lost": False, "late": self.now > due + LATE_SECONDS}
 
     def _order(self, name: str, rule: Rule, period: Period, row: Missing) -> Order | None:
         """Return the order for a missing archive, or None if it has to wait."""
-        last = max((backup["stop"] for backup in self.backups if sound(backup)), default=0)
+        last = max(self._stops, default=0)
         pitr = period.start != rule.since
         failed = row["failed"]
         ready = last >= period.start or (pitr and self.now >= period.start + SETTLE_SECONDS)
@@ -231,20 +222,12 @@ class Pass:
                 print(f"archive {archive.folder.name}: expired", flush=True)
 
 
-def _sound_months(archives: Sequence[Archive]) -> defaultdict[str, set[int]]:
-    found = defaultdict(set)
-    for one in archives:
-        if not one.damage:
-            found[one.key].add(one.month)
-    return found
-
-
 def _expiries(
     archives: Sequence[Archive], rules: Mapping[str, Rule]
 ) -> Iterator[tuple[Archive, int | None]]:
     """Yield each archive with the month when it expires, or None if it has no rule."""
     by_key = {storage.key(name): rule for name, rule in rules.items()}
-    months = _sound_months(archives)
+    months = storage.sound_months(archives)
     for one in archives:
         rule = by_key.get(one.key)
         yield one, timetable.expiry(rule, one.month, months[one.key]) if rule else None

@@ -14,6 +14,7 @@ import re
 import shutil
 import time
 import unicodedata
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
@@ -113,6 +114,15 @@ def listed() -> list[Archive]:
 def _archive(name: re.Match[str], manifest: Manifest, damage: str) -> Archive:
     month = int(name[2]) * YEAR + int(name[3]) - 1
     return Archive(STORE / name[0], name[1], month, manifest, damage)
+
+
+def sound_months(archives: Iterable[Archive]) -> defaultdict[str, set[int]]:
+    """Return the months that have a sound archive, by the key of their database."""
+    found = defaultdict(set)
+    for one in archives:
+        if not one.damage:
+            found[one.key].add(one.month)
+    return found
 
 
 def lost(copied: Iterable[str]) -> list[Archive]:

@@ -84,6 +84,20 @@ def missing(rule: Rule, archived: Collection[int], now: float, zone: tzinfo) -> 
     return [periods[start] for start in sorted(periods)]
 
 
+def usable_backups(rule: Rule, period: Period, stops: Sequence[float]) -> list[float]:
+    """Return those end times of sound backups from which a period's archive can be made."""
+    before_end = [stop for stop in stops if stop < period.end]
+    if period.start == rule.since:
+        # The first archive waits for a backup, since the database may be as new as its rule.
+        return [stop for stop in before_end if stop >= period.start]
+    return before_end
+
+
+def is_lost(rule: Rule, period: Period, stops: Sequence[float], now: float) -> bool:
+    """Tell whether a period is over and no backup leads to it."""
+    return now >= period.end and not usable_backups(rule, period, stops)
+
+
 def expiry(rule: Rule, month: int, archived: Collection[int]) -> int:
     """Return the month at whose start an archive expires, given the months with a sound one."""
     january = month - month % YEAR

@@ -13,6 +13,7 @@ import time
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from backup.archives import owed
 from backup.repository import clocks, expiry, file_list, stanzas
 from backup.repository.contents import BackupRow, State, state
 
@@ -48,6 +49,23 @@ def _older_than_retention(known: State) -> set[str]:
     return {name for name in dated_before if counted[name] >= seconds}
 
 
+def _after_owed_archive(known: State) -> set[str]:
+    """Return the backups and stanzas that ended after the instant of an archive still to be made.
+
+    These do not count as old, so the backup that leads to that instant stays too.
+    """
+    backups = known["backups"]
+    stops = [backup["stop"] for backup in backups if sound(backup)]
+    counted = ages(known)
+    # If the clock has jumped, a backup from before the jump still tells the true time.
+    now = time.time()
+    counted_now = min((one["stop"] + counted[one["label"]] for one in backups), default=now)
+    instants = [*owed.instants(stops, now), *owed.instants(stops, counted_now)]
+    if not instants:
+        return set()
+    return {name for name, date in _dates(known).items() if date > min(instants)}
+
+
 def _covers(backups: Sequence[BackupRow], old_labels: Collection[str]) -> bool:
     """Tell whether the first of these backups makes all the earlier ones unnecessary."""
     if not backups:
@@ -75,9 +93,9 @@ def full() -> bool:
 
 
 def expire() -> None:
-    """Delete what is beyond BACKUP_KEEP; the caller holds the write lock."""
+    """Delete what neither BACKUP_KEEP nor an archive needs; the caller holds the write lock."""
     known = state()
-    old_labels = _older_than_retention(known)
+    old_labels = _older_than_retention(known) - _after_owed_archive(known)
     count = expired(known["backups"], old_labels)
     old, kept = known["backups"][:count], known["backups"][count:]
     if full():

@@ -146,14 +146,49 @@ def test_missed_month_is_made_up(site):
     ]
 
 
-def test_lost_month_raises_the_alert_for_a_week(site):
-    """It stays listed afterwards."""
+def test_lost_month_raises_the_alert_for_as_long_as_its_rule_asks_for_it(site):
+    """A change of the rule does not hide it."""
     site.on("2027-06-10")
     assert (archive_values(), alerts()) == (["2027-03", "2027-05", "2027-06"], (1, 0))
     site.on("2027-06-18")
+    assert alerts() == (1, 0)
+    site.databases["dpi"] = (4, 2)
+    site.on("2027-07-31")
+    assert "2027-04 de « dpi » manque" in next(dump_archives.warnings(repository_state()))
 
+    site.on("2027-08-01")
     assert alerts() == (0, 0)
-    assert "2027-04 de « dpi » manque" in next(dump_archives.notes(repository_state()))
+
+
+def test_first_archive_that_failed_until_it_was_lost_keeps_the_alert(site):
+    site.databases["labo"] = (12, 0)
+    site.failing = {"labo"}
+    site.on("2027-03-17")
+    site.on("2027-03-18")
+    site.failing = set()
+    site.on("2027-05-10")
+    site.on("2027-09-01")
+
+    rows = repository_state().missing_archives
+    assert ("labo", "2027-03", True) in [(r["database"], r["period"], r["late"]) for r in rows]
+
+
+def test_rule_declared_after_the_last_backup_of_a_month_owes_nothing_for_it(site):
+    site.databases["labo"] = (12, 0)
+    site.on("2027-03-31")
+    site.on("2027-04-01")
+
+    assert (archive_values("labo"), repository_state().missing_archives) == (["2027-04"], ())
+
+
+def test_operator_gives_up_a_lost_archive_by_declaring_the_rule_anew(site):
+    site.on("2027-06-10")
+    rules, site.databases = site.databases, {}
+    site.keep()
+    site.databases = rules
+    site.on("2027-06-11")
+
+    assert (archive_values(), alerts()) == (["2027-03", "2027-05", "2027-06"], (0, 0))
 
 
 def test_failure_expires_nothing_and_blocks_no_other_database(site):

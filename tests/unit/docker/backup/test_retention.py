@@ -1,12 +1,15 @@
 """Test what the retention deletes and keeps on a full disk, or after an interruption."""
 
+import json
 import shutil
 import time
+from datetime import UTC, datetime
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 from backup import jobs
+from backup.archives import owed, storage
 from backup.repository import clocks, expiry, file_list, retention, stanzas, wal_index
 
 DAY, KEEP_DAYS = 86400, 7
@@ -73,6 +76,8 @@ def repository(tmp_path, monkeypatch):
     monkeypatch.setattr(retention, "state", lambda: found.state)
     monkeypatch.setattr(retention, "run_expire", Mock())
     monkeypatch.setattr(retention, "FULL_BYTES", 0)
+    monkeypatch.setattr(storage, "STORE", stanzas.ROOT / "backup/archives")
+    monkeypatch.setattr(owed, "SCHEDULE", tmp_path / "schedule.ini")
     found.first_stanza = add_stanza("main")
     write("backup/main/made")
     return found
@@ -247,3 +252,109 @@ def test_forgotten_backup_leaves_the_copies_with_its_dependents_and_no_other(rep
     retention.forget(flawed.label)
 
     assert set(filter(expiry.read().covers, files())) == flawed.files | dependent.files
+
+
+def declare_archives(databases):
+    """Write schedule.ini."""
+    section = f"[archives]\ndatabases = {json.dumps(databases)}\n" if databases else ""
+    owed.SCHEDULE.write_text(f"[schedule]\nzone = Europe/Paris\n{section}")
+
+
+def add_archive(month):
+    """Store a sound archive of dpi."""
+    files = {"size": 1, "sha256": "0" * 64}
+    manifest = files | {"roles": files, "database": "dpi", "instant": f"{month}-01T00:00:00+00:00"}
+    manifest |= dict.fromkeys(("postgresql", "pg_dump", "citadelle"), "1")
+    folder = storage.STORE / f"{storage.key('dpi')}.{month}.00000000"
+    folder.mkdir()
+    (folder / storage.MANIFEST).write_text(json.dumps(manifest))
+    for name in storage.files(manifest):
+        (folder / name).write_text("x")
+
+
+def record_rule(since):
+    """Record that dpi has kept twelve monthly archives since a day."""
+    start = int(datetime.fromisoformat(since).replace(tzinfo=UTC).timestamp())
+    rule = {"monthly": 12, "yearly": 0, "since": start, "changed": start}
+    (storage.STORE / storage.RULES).mkdir(parents=True, exist_ok=True)
+    (storage.STORE / storage.RULES / "1.json").write_text(json.dumps({"dpi": rule}))
+
+
+@pytest.fixture
+def owing(repository, monkeypatch):
+    """On 20 March, dpi has only its archive of February; the backups are given by their day."""
+    now = datetime(2027, 3, 20, 12, tzinfo=UTC).timestamp()
+
+    def true_ages(_path, dates):
+        return {name: now - date for name, date in dates.items()}
+
+    monkeypatch.setattr(time, "time", lambda: now)
+    monkeypatch.setattr(clocks, "ages", true_ages)
+    declare_archives({"dpi": [12, 0]})
+    record_rule("2027-02-10")
+    add_archive("2027-02")
+    days = {"02-19": 29, "02-26": 22, "03-05": 15, "03-12": 8, "03-19": 1}
+    return {day: repository.add_backup(days_ago) for day, days_ago in days.items()}
+
+
+def oldest_kept(backups):
+    """Expire, and return the day of the oldest backup that the retention keeps."""
+    retention.expire()
+    return next(day for day, backup in backups.items() if backup.label >= expiry.read().label)
+
+
+def test_backup_that_leads_to_an_owed_archive_stays_until_it_is_made(owing):
+    assert oldest_kept(owing) == "02-26"
+    retention.run_expire.assert_called_once_with("main", 4)
+
+    add_archive("2027-03")
+    assert oldest_kept(owing) == "03-12"
+
+
+@pytest.mark.usefixtures("full_disk")
+def test_full_disk_keeps_the_backups_of_an_owed_archive(owing):
+    before = files()
+    retention.expire()
+
+    assert before - files() == owing["02-19"].files
+
+
+def test_damaged_archive_is_owed_again(owing):
+    add_archive("2027-03")
+    next(storage.STORE.glob(f"*.2027-03.*/{storage.DUMP}")).unlink()
+
+    assert oldest_kept(owing) == "02-26"
+
+
+def test_owed_archive_keeps_the_backup_before_a_damaged_one(owing):
+    owing["02-26"].row["damage"] = "bundle/1 manque"
+
+    assert oldest_kept(owing) == "02-19"
+
+
+def test_owed_archive_keeps_the_first_backup_of_its_month_when_none_precedes(repository, owing):
+    del repository.state["backups"][:2]
+    retention.expire()
+
+    retention.run_expire.assert_not_called()
+
+
+def test_archive_that_no_backup_leads_to_holds_none(owing):
+    """Those of December and January are lost."""
+    record_rule("2026-12-10")
+    add_archive("2027-03")
+
+    assert oldest_kept(owing) == "03-12"
+
+
+def test_withdrawn_rule_frees_the_backups_before_it_is_recorded(owing):
+    """A full disk would not let the keeper record it."""
+    declare_archives({})
+
+    assert oldest_kept(owing) == "03-12"
+
+
+def test_clock_that_jumps_past_the_rule_frees_no_backup_of_an_owed_archive(owing, monkeypatch):
+    monkeypatch.setattr(time, "time", lambda: datetime(2037, 1, 5, tzinfo=UTC).timestamp())
+
+    assert oldest_kept(owing) == "02-26"

@@ -45,7 +45,7 @@ def disks_list(_c: Context) -> None:
 
 @task(name="forget", help=YES)
 def disks_forget(_c: Context, yes: bool = False) -> None:
-    """Supprimer les anciennes copies des volumes déplacés."""
+    """Supprimer les anciennes copies des volumes déplacés, et le WAL mis de côté."""
     from citadelle.apply.nodes import disk_moves
     from citadelle.backup import former_repositories
 

@@ -102,6 +102,26 @@ def missing(cluster: Cluster, store: Store) -> dict[str, str]:
     return {v: place for v, place in locations.items() if v not in survey(place).folders}
 
 
+def _refuse_wal_without_data(cluster: Cluster, store: Store, volumes: Collection[str]) -> None:
+    """Raise CitadelleError if a node would get empty data beside a WAL disk that may have files.
+
+    PostgreSQL's next start would delete that WAL (docker/postgres/disks.py).
+    """
+    for wal in filter(is_wal, movable(cluster, store.machine)):
+        node = node_of(wal)
+        if wal not in volumes or f"data-{node}" in volumes:
+            continue
+        location = store.locations().get(wal)
+        if not location or not prune_guard.pod_image(store.cluster, store.machine):
+            continue
+        seen = store.survey(location)
+        if not seen.mounted or seen.folders.get(wal):
+            raise CitadelleError(
+                f"Le volume data-{node} a disparu, mais pas le WAL de ces données : « invoke "
+                f"disks.accept {node} » les reprend de leur disque, ou met ce WAL de côté."
+            )
+
+
 def check(cluster: Cluster) -> None:
     """Raise CitadelleError with every reason why a volume cannot go where machines.yml says.
 
@@ -115,6 +135,8 @@ def check(cluster: Cluster) -> None:
         new = {*movable(cluster, machine)} & paths(cluster.topology).keys() - locations.keys()
         # During an unfinished move the disks cannot be judged: `up` finishes it, then checks again.
         halfway = any(volume.startswith(SWITCH) for volume in locations)
+        if not halfway:
+            _refuse_wal_without_data(cluster, store, locations)
         if (moving or new) and not halfway and prune_guard.pod_image(cluster.name, machine):
             own = [*_obstacles(cluster, store, sorted(new), moving)]
             problems += own or _space_shortages(cluster, store, moving)
@@ -204,7 +226,9 @@ def create(cluster: Cluster, machine: Machine, known: Collection[str]) -> None:
     WAL is moved.
     """
     topology, store = cluster.topology, disk_volumes.store(cluster, machine)
-    _refuse_switch(name.removeprefix(store.name("")) for name in known)
+    volumes = [name.removeprefix(store.name("")) for name in known]
+    _refuse_switch(volumes)
+    _refuse_wal_without_data(cluster, store, volumes)
     wanted = paths(topology)
     bound = devices(topology)
     own = [volume for volume in bound if topology.machine(node_of(volume)) == machine]

@@ -252,6 +252,21 @@ def test_unmounted_disk_starts_nothing(bench, one):
     assert disk_checks.absent(cluster) == {}
 
 
+def test_wal_outlives_its_data_disk(bench, one, other):
+    """It leaves the node's WAL volume, which PostgreSQL's next start would empty."""
+    bench.up(data=one, wal=other)
+    cluster = bench.cluster(data=one, wal=other)
+    one.unmount()
+    one.format()
+    one.mount()
+    disk_moves.accept(cluster, "pg1", print)
+
+    (segment,) = other.path.glob(f"{NAME}/ancien-*-wal-pg1/*/segment")
+    assert segment.read_text() == "wal\n"
+    assert bench.sh("find /v /var/lib/wal -mindepth 1") == ""
+    assert (disk_checks.absent(cluster), bench.dangling()) == ({}, [])
+
+
 def test_data_that_the_engine_forgot_come_back_when_told(bench, one):
     """This happens after `docker system prune --volumes`, or on a reinstalled machine."""
     before, cluster = bench.sh(CONTENT), bench.cluster(data=one)

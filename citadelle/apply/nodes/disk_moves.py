@@ -276,7 +276,7 @@ def clean_up(cluster: Cluster) -> None:
 
 
 def leftovers(store: Store) -> dict[str, str]:
-    """Return the location of each volume left by a move: former files and abandoned copies."""
+    """Return the location of each volume that is set aside: former files and abandoned copies."""
     return {
         v: location for v, location in store.locations().items() if v.startswith((FORMER, COPY))
     }
@@ -305,19 +305,39 @@ def accept(cluster: Cluster, node: str, confirmed: Callable[[list[str]], None]) 
     disk_checks.refuse_unfinished(cluster, [node], wal=False)
     wanted = paths(cluster.topology)
     lost = {*disk_checks.missing(cluster, store), *(wanted.keys() - store.locations())}
+    data, wal = f"data-{node}", f"wal-{node}"
+    wal_disk = store.locations().get(wal) or wanted.get(wal, ENGINE)
+    if data not in store.locations() and _has_files(store, wal, wal_disk):
+        lost.add(data)
     if not (own := {v: wanted.get(v, ENGINE) for v in sorted(lost) if node_of(v) == node}):
         raise CitadelleError(f"{node} a tous ses volumes : rien à accepter.")
     if cluster.topology.container(node) in _running(cluster, node):
         raise CitadelleError(f"{node} est en marche : rien à accepter.")
-    confirmed([_accepted(cluster, store, volume, location) for volume, location in own.items()])
+    effects = {volume: _accepted(cluster, store, volume, at) for volume, at in own.items()}
+    # On empty data, PostgreSQL's next start would delete the WAL, which may not be archived.
+    starts_empty = data in own and not _has_files(store, data, own[data])
+    keeps_wal = starts_empty and _has_files(store, wal, wal_disk)
+    if keeps_wal:
+        effects[wal] = f"{wal} est mis de côté sur {wal_disk}, jusqu'à « invoke disks.forget »."
+    confirmed([*effects.values()])
     prune_guard.protect(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
     engine.containers.remove(*_containers(cluster, node))
+    if keeps_wal:
+        store.rename(wal_disk, wal, _former(cluster, store, wal, wal_disk), RENAME)
+        store.make(wal, wal_disk)
+        # Creating a former volume has protected all the others again.
+        prune_guard.protect(cluster, store.machine, stopping=True, but=[*map(store.name, own)])
     for volume, location in own.items():
         if volume in store.locations():
             engine.volumes.remove(store.name(volume))
         if location or not is_wal(volume):
             disk_volumes.add(cluster, store.machine, volume, location)
     prune_guard.protect(cluster, store.machine)
+
+
+def _has_files(store: Store, volume: str, location: str) -> bool:
+    """Tell whether a dedicated disk has files of a volume."""
+    return bool(location and store.survey(location).folders.get(volume))
 
 
 def _accepted(cluster: Cluster, store: Store, volume: str, location: str) -> str:

@@ -277,7 +277,7 @@ def node_remove(_c: Context, node: str, yes: bool = False, discard_unlogged: boo
 
     def confirmed() -> None:
         if not yes:
-            asked = f"Données et journal de {node} perdus. Tapez son nom : "
+            asked = f"Les données de {node} seront perdues. Tapez son nom : "
             confirm(asked, node, "Rien n'a été touché.")
 
     with handle_errors(), cluster_lock("node.remove"):

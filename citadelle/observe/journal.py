@@ -15,11 +15,14 @@ from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import LocatedName
-from citadelle.model.topology.kept_logs import JOURNAL
+from citadelle.model.topology.kept_logs import JOURNAL, REMOVED
 from citadelle.model.topology.roles import UID, Role
 
 Entry = dict[str, Any]
 SEARCH = jobs.program_command("log/journal.py")
+SEARCH_REMOVED = jobs.program_command("log/removed.py")
+# This runs a program only if the folder $0 exists, which it does not in most journals.
+IF_FOLDER = '[ ! -e "$0" ] || exec "$@"'
 
 
 def volumes(cluster: Cluster, nodes: Iterable[str]) -> list[LocatedName]:
@@ -37,19 +40,33 @@ def search(
     cluster: Cluster, journals: Collection[LocatedName], start: datetime, *words: str
 ) -> Iterator[Entry]:
     """Yield the entries since about ``start`` that hold one of the words, in the order of time."""
-    image = compose.image(cluster, "log")
     with ExitStack() as stack:
         found = []
         for volume in journals:
-            reader = Confined(
-                LocatedName(image, volume.machine),
-                user=UID[Role.LOG],
-                mounts=[Volume(volume, JOURNAL, read_only=True)],
-                logged=False,
-            )
-            argv = reader.stream_command(*SEARCH, f"{start:%Y-%m-%dT%H:%M:%S}", *words)
+            argv = _reader(cluster, volume).stream_command(*SEARCH, _since(start), *words)
             found.append(entries(stack.enter_context(streams.command(argv))))
         yield from heapq.merge(*found, key=lambda entry: entry["timestamp"])
+
+
+def removed_command(
+    cluster: Cluster, volume: LocatedName, start: datetime, *words: str
+) -> list[str]:
+    """Return the command line that searches PostgreSQL's logs of removed nodes in a journal."""
+    search_if_any = ("sh", "-c", IF_FOLDER, f"{JOURNAL}/{REMOVED}", *SEARCH_REMOVED)
+    return _reader(cluster, volume).stream_command(*search_if_any, _since(start), *words)
+
+
+def _since(start: datetime) -> str:
+    return f"{start:%Y-%m-%dT%H:%M:%S}"
+
+
+def _reader(cluster: Cluster, volume: LocatedName) -> Confined:
+    return Confined(
+        LocatedName(compose.image(cluster, "log"), volume.machine),
+        user=UID[Role.LOG],
+        mounts=[Volume(volume, JOURNAL, read_only=True)],
+        logged=False,
+    )
 
 
 def entries(lines: Iterable[bytes]) -> Iterator[Entry]:

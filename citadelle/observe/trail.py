@@ -1,6 +1,7 @@
 """Search the audit trail: pgAudit's entries and every entry's refusals, from all nodes, in order.
 
 The logs are read from the volumes, so a stopped node, such as a former primary, is included.
+So is a removed node, whose logs are in the journal of another.
 """
 
 from __future__ import annotations
@@ -16,8 +17,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from itertools import repeat
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import printable
@@ -136,15 +138,17 @@ def search(
     outcomes = [f'"access":"{name}"' for name, its in OUTCOMES.items() if its == (kind or REFUSAL)]
     previous = None
     with ExitStack() as stack:
-        found = [
-            _events(
-                node,
-                stack.enter_context(streams.command(reader_command(cluster, node, start, *own))),
-            )
-            for node in nodes
-            if node in cluster.pg
-        ]
-        if outcomes and (journals := journal.volumes(cluster, nodes)):
+        found = []
+        for node in nodes:
+            if node in cluster.pg:
+                argv = reader_command(cluster, node, start, *own)
+                lines = stack.enter_context(streams.command(argv))
+                found.append(_events(zip(repeat(node), lines, strict=False)))
+        journals = journal.volumes(cluster, nodes)
+        for volume in journals:
+            argv = journal.removed_command(cluster, volume, start, *own)
+            found.append(_events(_split_nodes(stack.enter_context(streams.command(argv)))))
+        if outcomes and journals:
             found.append(_clients(journal.search(cluster, journals, start, *(words or outcomes))))
         for act in heapq.merge(*found, key=lambda act: act.moment):
             wanted = act.kind == kind if kind else act.kind != trail_kinds.LOGIN
@@ -173,21 +177,29 @@ def _clients(entries: Iterable[dict[str, Any]]) -> Iterator[Event]:
             yield Event(entry["container"], entry, number, kind, program, entry["message"])
 
 
-def _events(node: str, stream: IO[bytes]) -> Iterator[Event]:
-    """Yield the events of one node's log. A refused user name may not be valid UTF-8."""
-    entries = (json.loads(line.decode(errors="replace")) for line in stream)
-    operators: dict[str, str] = {}
-    for entry in entries:
+def _split_nodes(lines: Iterable[bytes]) -> Iterator[tuple[str, bytes]]:
+    """Yield the node and the log line of each line that docker/log/removed.py prints."""
+    for line in lines:
+        node, _, rest = line.partition(b" ")
+        yield node.decode(), rest
+
+
+def _events(lines: Iterable[tuple[str, bytes]]) -> Iterator[Event]:
+    """Yield the events of some nodes' log lines. A refused user name may not be valid UTF-8."""
+    operators: dict[tuple[str, str | None], str] = {}
+    for node, line in lines:
+        entry = json.loads(line.decode(errors="replace"))
+        session = (node, entry.get("session_id"))
         # Only the cluster's own roles use the socket, so nobody else can pose as an operator.
         local = entry.get("remote_host") == "[local]"
         entering = local and entry.get("file_name") == "postinit.c"
         if entering and (login := LOGIN.search(entry["message"])):
-            operators[entry["session_id"]] = login[1]
+            operators[session] = login[1]
         if act := parse_event(node, entry):
             # The login may be in an older file.
             named = str(entry.get("application_name", "")) if local else ""
             claimed = named.removeprefix(OPERATOR) if named.startswith(OPERATOR) else ""
-            yield replace(act, operator=operators.get(entry.get("session_id"), claimed))
+            yield replace(act, operator=operators.get(session, claimed))
 
 
 def parse_event(node: str, entry: dict[str, Any]) -> Event | None:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from log import journal
+from log import journal, removed
 from log.journal import Journal
 from log.spool import Spool
 
@@ -61,6 +61,8 @@ class Intake:
             for directory in journal.directories(self.root):
                 with self._reported(f"{directory.name}/"):
                     self._prune(directory)
+            with self._reported(f"{journal.REMOVED}/"):
+                self._expire_removed()
         if (counts := dict(self.denied)) != self.published:
             with self._reported(METRICS):
                 self._publish(counts)
@@ -69,6 +71,11 @@ class Intake:
     def _prune(self, directory: Path) -> None:
         for words in journal.bound(directory, self.days, self.size):
             self.say(words)
+
+    def _expire_removed(self) -> None:
+        for directory in removed.directories(self.root):
+            for words in removed.expire(directory, self.days):
+                self.say(words)
 
     def _publish(self, counts: dict[str, int]) -> None:
         lines = [f'{METRIC}{{entry="{name}"}} {count}\n' for name, count in counts.items()]

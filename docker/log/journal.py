@@ -20,6 +20,8 @@ from pathlib import Path
 from log import entries, log_files
 
 DIRECTORY = Path("/var/lib/journal")
+# This folder holds the logs of removed nodes (removed.py).
+REMOVED = "removed"
 # A container's share of the disk is cut into this many files, so that pruning one loses little.
 FILES = 8
 # A pruned file keeps this many lines for each address and outcome, and this many without a client.
@@ -72,6 +74,13 @@ def directories(root: Path) -> list[Path]:
     return sorted(path for path in root.glob("[a-z]*[0-9]*") if path.is_dir())
 
 
+def removed_journals(root: Path) -> Iterator[Path]:
+    """Yield the journals of removed nodes, and those that these had received in turn."""
+    for one in sorted((root / REMOVED).glob("journal-*")):
+        yield one
+        yield from removed_journals(one)
+
+
 def bound(directory: Path, days: int, size: int) -> Iterator[str]:
     """Prune a container's files, leaving room for the open one; yield a message for each."""
     for words in log_files.bound(directory, days, size - size // FILES, sample):
@@ -92,7 +101,9 @@ def sample(lines: Iterable[bytes]) -> Iterator[bytes]:
 
 def search(root: Path, since: str, *words: str) -> Iterator[bytes]:
     """Yield every container's matching lines in the order of time, with which each begins."""
-    yield from heapq.merge(*(log_files.search(one, since, *words) for one in directories(root)))
+    journals = (root, *removed_journals(root))
+    containers = [directory for one in journals for directory in directories(one)]
+    yield from heapq.merge(*(log_files.search(one, since, *words) for one in containers))
 
 
 if __name__ == "__main__":

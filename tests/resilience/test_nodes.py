@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 import pytest
 
-from citadelle.clients import engine
+from citadelle.clients import engine, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import inventory
+from citadelle.observe import trail
 from tests.resilience._clients import Seen, served_during
 
 NEW = "pg4"
 PLACE = {"datacenter": "dc1", "rack": "b", "priority": 80}
+# The new node's audit trail records this statement of the superuser.
+AUDITED = "SELECT 4711 AS audited_before_removal"
+STARTED = datetime.now(UTC)
 # This allows for copying the data and replacing two load balancers.
 UP_SECONDS = 400
 
@@ -55,6 +60,7 @@ def joined(arena: Cluster) -> Change:
 def left(arena: Cluster, joined: Change) -> Change:
     """The result of removing the node from machines.yml and running `node.remove`."""
     assert joined.seen.done.returncode == 0
+    postgres.run_sql(Cluster.load(arena.home).topology, NEW, f"{AUDITED};")
     return change(arena, None, "node.remove", NEW, "--yes")
 
 
@@ -82,3 +88,10 @@ def test_removed_node_leaves_no_container_volume_or_member(left: Change, arena: 
     assert left.touched >= {*arena.haproxy}
     assert [name for name in found if NEW in name] == []
     assert NEW not in [member.name for member in Patroni(arena).members()]
+
+
+@pytest.mark.usefixtures("left")
+def test_trail_of_the_removed_node_is_still_found(arena: Cluster) -> None:
+    found = [event.node for event in trail.search(arena, STARTED) if AUDITED in event.text]
+
+    assert found == [NEW]

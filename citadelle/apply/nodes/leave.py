@@ -1,4 +1,4 @@
-"""Remove a node and its data from a running cluster, while the other nodes keep serving."""
+"""Remove a node and its data from a running cluster; the other nodes serve, and keep its logs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from functools import partial
 
 from citadelle import pki
 from citadelle.apply import bootstrap, executor
-from citadelle.apply.nodes import etcd_member
+from citadelle.apply.nodes import etcd_member, removed_logs
 from citadelle.apply.nodes.join import with_nodes, without
 from citadelle.apply.nodes.node_restart import OperationContext
 from citadelle.apply.plan.rollout import Scope
@@ -19,7 +19,7 @@ from citadelle.clients import engine, postgres
 from citadelle.clients.oneoff import disk_volumes, prune_guard
 from citadelle.clients.oneoff.confined import owned
 from citadelle.clients.patroni import Patroni
-from citadelle.deploy import containers, delivery
+from citadelle.deploy import containers, delivery, disk_checks
 from citadelle.machines import preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import NODE, Machine, Node, kind_of
@@ -59,6 +59,9 @@ def remove(
         if reasons := list(_reasons(whole, node)):
             raise CitadelleError("\n".join(f"{node} {reason}" for reason in reasons))
         executor.check_unlogged(operation, plan)
+        # During a move, the logs are under other names.
+        disk_checks.refuse_unfinished(whole, [node], wal=False)
+        removed_logs.check(cluster, node)
     confirm()
     apply_changes = partial(executor.run, operation, Scope(balancers_first=True), strays=True)
     if kind_of(node) == "etcd":
@@ -67,8 +70,8 @@ def remove(
             etcd_member.leave(cluster, node)
     else:
         apply_changes()
-    with steps.step(f"{node} : arrêt, conteneurs et données supprimés"):
-        _delete(whole, node)
+    with steps.step(f"{node} : arrêt, journaux conservés, données supprimées") as report:
+        _delete(whole, node, report)
     if kind_of(node) == "pg":
         with steps.step(f"{node} oublié de Patroni"):
             wait_until(lambda: _listed(cluster, node), f"{node} oublié", FORGOTTEN_SECONDS)
@@ -86,6 +89,7 @@ def _reasons(whole: Cluster, node: str) -> Iterator[str]:
     if (
         not there & {*names}
         and node not in preflight.nodes_with_data(whole)
+        and not any(removed_logs.volumes(whole, node))
         and not _counted(whole, node)
     ):
         yield "n'a ni conteneur ni données : rien à retirer"
@@ -116,7 +120,7 @@ def _dependents(whole: Cluster, node: str) -> Iterator[str]:
         yield f"alimente {', '.join(followers)}"
 
 
-def _delete(whole: Cluster, node: str) -> None:
+def _delete(whole: Cluster, node: str, report: Callable[[str], None]) -> None:
     """Stop a node cleanly, its pause container last, then remove its containers and volumes.
 
     This includes the sidecars that other nodes only had because of it.
@@ -129,6 +133,7 @@ def _delete(whole: Cluster, node: str) -> None:
             if name not in whole.topology.pause_containers:
                 engine.containers.stop(container, grace=bootstrap.STOP_SECONDS)
             engine.containers.remove(container)
+    removed_logs.hand_over(without(whole, [node]), node, report)
     kept = delivery.volumes(left)
     gone = {v for v in delivery.volumes(whole.topology) if v not in kept}
     for machine in whole.topology.machines:

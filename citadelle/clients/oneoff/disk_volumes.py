@@ -169,8 +169,13 @@ class Store:
             )
             self._with_bind(location).run("sh", "-euc", MAKE, "sh", self.cluster, *words)
 
-    def rename(self, location: str, volume: str, to: str, script: str, below: str = "") -> None:
-        """Move a volume's files to another volume in the same location, without copying."""
+    def rename(
+        self, location: str, volume: str, to: str, script: str, below: str = "", *, into: str = ""
+    ) -> None:
+        """Move a volume's files to another volume in the same location, without copying.
+
+        ``below`` is a folder of the first volume, and ``into`` a folder of the second.
+        """
         if location:
             top, (one, other) = (
                 location,
@@ -181,7 +186,8 @@ class Store:
             there = PurePosixPath(engine.volumes.get(self.name(to)).mountpoint)
             top = str(there.parent.parent)
             one, other = (f"{self.name(v)}/{there.name}" for v in (volume, to))
-        self._with_bind(top).run("sh", "-euc", script, "sh", one + below, other, seconds=SECONDS)
+        folders = (one + below, other + into)
+        self._with_bind(top).run("sh", "-euc", script, "sh", *folders, seconds=SECONDS)
 
     def erase(self, volume: str, location: str) -> None:
         """Delete the folder of a volume on its disk, or warn if the disk is unavailable."""

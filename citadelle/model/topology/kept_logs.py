@@ -10,6 +10,8 @@ from citadelle.model.topology.roles import LOGGED, Container, Role
 # A container appends its log at SPOOL, and its keeper reads it at SPOOL/container. The keeper
 # stores it at JOURNAL, a volume that the container cannot reach (docker/log).
 SPOOL, JOURNAL = "/var/spool/citadelle", "/var/lib/journal"
+# This folder of a journal holds the logs of removed nodes.
+REMOVED = "removed"
 
 
 def writers(topology: Topology) -> list[Container]:

@@ -80,6 +80,7 @@ def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
         monkeypatch.setattr(pki, name, lambda _: None)
     monkeypatch.setattr(postgres, "run_sql", lambda *_: found.followers)
     monkeypatch.setattr(preflight, "nodes_with_data", lambda _: set())
+    monkeypatch.setattr(engine.volumes, "find", lambda *_, **__: [])
     return found
 
 

@@ -144,7 +144,7 @@ def test_removed_node_takes_its_leftovers_and_not_those_of_its_neighbour(
         engines.add_volume(SERVER, f"conf-{node}", {"server.key": "secret"})
         engines.add_volume(SERVER, FORMER.replace("pg2", node), ROWS)
 
-    leave._delete(leave._with_node(engines.cluster, "pg4"), "pg4")
+    leave._delete(leave._with_node(engines.cluster, "pg4"), "pg4", print)
 
     assert engines.files(SERVER).keys() == {"data-pg2", "conf-pg2", FORMER}
     assert read(disk) == {"citadelle/data-pg2/pgdata/table": "rows"}

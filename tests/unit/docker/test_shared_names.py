@@ -56,6 +56,7 @@ CONSTANTS = {
     "PostgreSQL log": (privileges.LOG, log_files.DIRECTORY),
     "spool": (kept_logs.SPOOL, spool.DIRECTORY),
     "journal": (kept_logs.JOURNAL, journal.DIRECTORY),
+    "logs of removed nodes": (kept_logs.REMOVED, journal.REMOVED),
     "resolver account": (dns_names.RESOLVER_UID, resolver.RESOLVER_UID),
     "LDAP relay domain": (ldap_auth.RELAY_DOMAIN, launch.DIRECTORY["LOCALDOMAIN"]),
     "LDAP settings": (f"{privileges.CONF}/{ldap_auth.CONFIGURATION}", launch.DIRECTORY["LDAPCONF"]),

@@ -177,7 +177,8 @@ def test_refusals_of_every_entry(
         for name, access in (("pgbouncer1", "denied"), ("haproxy1", "accepted"))
     ]
     own = json.dumps(entry("refused", state_code="28P01")).encode()
-    monkeypatch.setattr(streams, "command", lambda _: _stream([own]))
+    monkeypatch.setattr(streams, "command", lambda argv: _stream([own] if argv else []))
+    monkeypatch.setattr(journal, "removed_command", lambda *_: [])
     monkeypatch.setattr(journal, "volumes", lambda *_: ["journal-pg1"])
     monkeypatch.setattr(journal, "search", lambda *_: iter(kept))
     found = trail.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC), "al", ["pg1"], kind)
@@ -233,7 +234,7 @@ def test_operator_is_that_of_the_login() -> None:
     ]
     stream = io.BytesIO("\n".join(map(json.dumps, lines)).encode())
 
-    entered, signed, _, other = trail._events("pg1", stream)
+    entered, signed, _, other = trail._events(("pg1", line) for line in stream)
 
     assert (entered.kind, entered.operator) == ("connexion", "al@poste")
     assert (signed.operator, other.operator) == ("al@poste", "")

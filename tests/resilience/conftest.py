@@ -10,6 +10,7 @@ import pytest
 from citadelle.lab.faults import containers
 from citadelle.model.cluster import Cluster
 from tests.arena import raised
+from tests.multidc._sites import with_env
 from tests.resilience._scene import Scene
 
 
@@ -31,6 +32,13 @@ def known_healthy(last_test):
     """Whether the previous test ended healthy. The flag is cleared, as any test may do harm."""
     healthy, last_test.ended_healthy = last_test.ended_healthy, False
     return healthy
+
+
+@pytest.fixture
+def remote_may_be_synchronous(arena):
+    """Give the arena the default REMOTE_REPLICATION, for a test that marks it as used."""
+    with with_env(arena, REMOTE_REPLICATION="secours"):
+        yield
 
 
 @pytest.fixture

@@ -139,6 +139,7 @@ def sync_standby(scene):
     return etcd.read_keys(scene.cluster).json("sync").get("sync_standby")
 
 
+@pytest.mark.usefixtures("remote_may_be_synchronous")
 def test_damaged_page_on_the_standby(scene):
     """A query finds the damage, and the remote standby is synchronous until the rebuild."""
     node, read = scene.standby, "SELECT n FROM public.kept"

@@ -69,6 +69,7 @@ def rows_read(reader):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("remote_may_be_synchronous")
 def test_replica_without_its_stream_serves_only_until_the_primary_writes(scene):
     """The remote standby becomes synchronous meanwhile, so the monitor pads the primary's WAL."""
     cluster, node = scene.cluster, scene.standby

@@ -21,6 +21,8 @@ PERIOD_SECONDS = 1.0
 STALE_CHECKS = round(15 / eligibility.PERIOD_SECONDS)
 # Read by docker/overrides/api.py, for which it expires unless it is touched again.
 STALE = Path("/run/patroni/stale")
+# docker/overrides/own_writes.py adds a byte to this file before each of Patroni's transactions.
+PATRONI_COUNT = Path("/run/patroni/transactions")
 
 
 class Streams:
@@ -55,6 +57,11 @@ class Streams:
                 self._checks_without_progress[name] = 0
             elif self._flushed[name] < self._written:
                 self._checks_without_progress[name] += 1
+
+
+def patroni_transactions() -> int:
+    """Return how many transactions Patroni has begun in this container."""
+    return PATRONI_COUNT.stat().st_size if PATRONI_COUNT.exists() else 0
 
 
 def turn(name: str, call: Callable[..., Any], keys: Keys) -> float:

@@ -17,9 +17,9 @@ from pathlib import Path
 from failover.keys import LEASE_SECONDS, Keys
 from psycopg.rows import DictRow
 
+from monitor import stale
 from monitor.eligibility import Eligibility, Roles, Standby
 from monitor.node import Connection, wake_patroni
-from monitor.stale import Streams
 
 # Silence is counted in checks, so a freeze of the primary does not count against a standby.
 SILENT_CHECKS = 6
@@ -60,7 +60,7 @@ class Standbys:
         self._substitutes: set[str] = set()
         self._roles = Roles()
         self._eligibility = Eligibility()
-        self._streams = Streams()
+        self._streams = stale.Streams()
         self._verdict: dict[str, object] = {}
         self._checked_at = 0.0
 
@@ -94,9 +94,10 @@ class Standbys:
         """Judge each standby, and disconnect those that have acknowledged nothing for too long."""
         if not self.verdict:  # the last check dates from an earlier term as the primary
             self._eligibility = Eligibility()
-            self._streams = Streams()
+            self._streams = stale.Streams()
         writes = connection.execute(WRITES, prepare=True).fetchall()[0]
-        client_transactions = writes["ended_transactions"] - self.padding_transactions
+        own_transactions = self.padding_transactions + stale.patroni_transactions()
+        client_transactions = writes["ended_transactions"] - own_transactions
         self._streams.record_writes(client_transactions, writes["position"])
         rows = connection.execute(SENDERS, prepare=True).fetchall()
         self._streams.update(self._replicas, {row["name"]: row["flushed"] for row in rows})

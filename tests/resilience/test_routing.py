@@ -69,8 +69,9 @@ def rows_read(reader):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("remote_may_be_synchronous")
 def test_replica_without_its_stream_serves_only_until_the_primary_writes(scene):
-    """No standby takes its place here: Patroni would write when it names one."""
+    """The remote standby becomes synchronous meanwhile, so Patroni and the monitor both write."""
     cluster, node = scene.cluster, scene.standby
     with autovacuum_frozen(scene), ExitStack() as stack:
         direct = stack.enter_context(connect.connection(cluster, "ro"))
@@ -79,7 +80,7 @@ def test_replica_without_its_stream_serves_only_until_the_primary_writes(scene):
         wait_for_seconds(3, "Dernières écritures")
         stack.callback(partitions.heal, scene)
         partitions.apply(scene, scene.primary, partitions.towards(cluster.topology, node))
-        until(lambda: not etcd.read_keys(cluster).sync_standbys, "Plus de réplica synchrone")
+        until(lambda: scene.remote in etcd.read_keys(cluster).complete, "Réplica distant synchrone")
         wait_for_seconds(30, "Cluster au repos")
         assert (rows_read(direct), rows_read(pooled)) == (1, 1)
 

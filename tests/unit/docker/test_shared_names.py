@@ -78,6 +78,7 @@ LITERALS = [
     ("docker/overrides/promotion.py", f'CLOSED = Path("{standby.PROMOTE_FLAG}")'),
     ("docker/overrides/promotion.py", f'Path("{nosync.NOFAILOVER}")'),
     ("docker/overrides/api.py", f'Path("{stale.STALE}")'),
+    ("docker/overrides/own_writes.py", f'Path("{stale.PATRONI_COUNT}")'),
     ("docker/overrides/etcd3.py", f'"{etcd.QUARANTINE}'),
     ("docker/pgbouncer/console.py", f'"{pgbouncer.SOCKET_DIRECTORY}/.s.PGSQL'),
     ("docker/extension/pool.c", f'"{pools.NEXT_CLIENT}"'),

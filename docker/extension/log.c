@@ -32,13 +32,20 @@ static const char *const places[] = {
 static const char prepared[] = "";
 static MemoryContext context;
 
+/* Returns the program or library that holds an address, or NULL. dladdr() would search its symbols. */
+static void *
+object_of(const void *address)
+{
+	struct dl_find_object found;
+
+	return _dl_find_object((void *) address, &found) == 0 ? found.dlfo_link_map : NULL;
+}
+
 /* Whether a constant lies in the same program or library as a function. */
 static bool
 is_beside(const char *constant, void *function)
 {
-	Dl_info		first, second;
-
-	return dladdr(constant, &first) && dladdr(function, &second) && first.dli_fbase == second.dli_fbase;
+	return object_of(constant) == object_of(function);
 }
 
 static bool
@@ -58,12 +65,10 @@ has_format(const ErrorData *message)
 static bool
 is_from_server(const ErrorData *message)
 {
-	Dl_info		place;
-
 	if (!message->message_id)
 		return false;
 	return is_beside(message->message_id, errfinish) ||
-		(has_format(message) && !dladdr(message->message_id, &place));
+		(has_format(message) && object_of(message->message_id) == NULL);
 }
 
 static bool

@@ -12,8 +12,21 @@ INTEGERS = {"smallint": 5, "integer": 10, "bigint": 19}
 # These types are written in the same way by any session, so a text column keeps their meaning.
 PLAIN_TEXT = {
     *INTEGERS,
-    *("numeric", "uuid", "text", "character varying", "character", "json", "jsonb", "xml"),
-    *("point", "line", "lseg", "box", "path", "polygon", "circle"),
+    "numeric",
+    "uuid",
+    "text",
+    "character varying",
+    "character",
+    "json",
+    "jsonb",
+    "xml",
+    "point",
+    "line",
+    "lseg",
+    "box",
+    "path",
+    "polygon",
+    "circle",
 }
 OTHER_WIDENINGS = {("json", "jsonb"), ("jsonb", "json"), ("real", "double precision")}
 # The modifier of these types is a maximum: a length, or the decimals of a second.

@@ -362,7 +362,8 @@ def _result(pair: Pair, source_line: str, target_line: str) -> Result:
     target_horizon, target = _buckets(target_line)
     unequal, unverified = {}, []
     for number in source.keys() | target.keys():
-        there, here = source.get(number, Bucket()), target.get(number, Bucket())
+        there = source.get(number, Bucket())
+        here = target.get(number, Bucket())
         if (there.rows, there.digest) != (here.rows, here.digest):
             unequal[number] = (there, here)
         if number in unequal or there.recent or here.recent:

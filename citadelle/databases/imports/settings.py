@@ -26,17 +26,36 @@ from citadelle.model.parsing.variables import READER_SUFFIX, SECOND_SUFFIX
 # The settings of a server that change what a query reads, stores or returns (manual, 19.11, 19.13).
 AFFECT_RESULTS = (
     # Dates and times.
-    *("timezone", "timezone_abbreviations", "datestyle", "intervalstyle"),
+    "timezone",
+    "timezone_abbreviations",
+    "datestyle",
+    "intervalstyle",
     # Other formats.
-    *("lc_monetary", "lc_numeric", "lc_time", "extra_float_digits", "bytea_output"),
-    *("xmlbinary", "xmloption", "client_encoding"),
+    "lc_monetary",
+    "lc_numeric",
+    "lc_time",
+    "extra_float_digits",
+    "bytea_output",
+    "xmlbinary",
+    "xmloption",
+    "client_encoding",
     # The meaning of a statement.
-    *("search_path", "standard_conforming_strings", "backslash_quote", "array_nulls"),
-    *("transform_null_equals", "quote_all_identifiers", "plpgsql.variable_conflict"),
-    *("default_transaction_isolation", "default_transaction_deferrable", "row_security"),
+    "search_path",
+    "standard_conforming_strings",
+    "backslash_quote",
+    "array_nulls",
+    "transform_null_equals",
+    "quote_all_identifiers",
+    "plpgsql.variable_conflict",
+    "default_transaction_isolation",
+    "default_transaction_deferrable",
+    "row_security",
     # Searches.
-    *("default_text_search_config", "gin_fuzzy_search_limit", "pg_trgm.similarity_threshold"),
-    *("pg_trgm.word_similarity_threshold", "pg_trgm.strict_word_similarity_threshold"),
+    "default_text_search_config",
+    "gin_fuzzy_search_limit",
+    "pg_trgm.similarity_threshold",
+    "pg_trgm.word_similarity_threshold",
+    "pg_trgm.strict_word_similarity_threshold",
 )
 # These are declared only after the last row, like lc_monetary if amounts are sent in another one.
 READ_BY_WORKER = ("array_nulls", "xmloption")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NoReturn
 
 from citadelle import pki
@@ -73,8 +73,8 @@ def up(cluster: Cluster, spare: Collection[str] = (), steps: Steps | None = None
     spare = _replace_full_primary(cluster, steps, spare)
     with steps.step("PostgreSQL : primaire"):
         _start_postgres(cluster, ran, spare)
-    with steps.step("Comptes et configuration partagée"):
-        refused = reconcile(cluster)
+    with steps.step("Comptes et configuration partagée") as report:
+        refused = reconcile(cluster, report)
         data_volumes.ensure_unarchived(cluster, *cluster.topology.present(cluster.pg))
     backups.open_repository(cluster, steps)
     election.release_empty(cluster)
@@ -350,13 +350,15 @@ def stop_in_order(cluster: Cluster, names: Sequence[str], grace: int = 0) -> Non
         engine.containers.stop(*map(topology.container, group), grace=grace)
 
 
-def reconcile(cluster: Cluster) -> declared.RefusedError | None:
+def reconcile(cluster: Cluster, report: Callable[[str], None]) -> declared.RefusedError | None:
     """Bring the accounts and Patroni's dynamic configuration in line with the files.
 
     A refusal of databases.yml is returned, because the rest of the cluster must start anyway.
     """
     refused, leader = None, Patroni(cluster).require_leader()
     withdrawn_access.refuse_remembered(cluster, leader)
+    dynamic_config.leave_strict_if_chosen(cluster)
+    readiness.wait_commits(cluster, report)
     try:
         with withdrawn_access.changing_accounts(cluster, leader):
             accounts.ensure(cluster.topology, leader)

@@ -109,6 +109,8 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
 
 def _apply_sql(cluster: Cluster, report: Callable[[str], None]) -> None:
     """Apply the accounts and databases, then end the sessions that have lost their access."""
+    dynamic_config.leave_strict_if_chosen(cluster)
+    readiness.wait_commits(cluster, report)
     leader = Patroni(cluster).require_leader()
     try:
         with withdrawn_access.changing_accounts(cluster, leader):

@@ -15,19 +15,16 @@ from citadelle.model.topology import Topology
 
 
 def suspend_strict(cluster: Cluster) -> None:
-    """Let a primary without replicas commit, until `ensure_dynamic_configuration` runs."""
+    """Let a primary without replicas commit, until it has one (docker/monitor/strict.py)."""
     if cluster.settings.synchronous_strict == "oui":
         Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
-        warn("SYNCHRONOUS_STRICT suspendu : le primaire est seul.")
+        warn("Le primaire acquitte seul ses commits, jusqu'à ce qu'un réplica soit synchrone.")
 
 
-def resume_strict(cluster: Cluster) -> None:
-    """Undo `suspend_strict`, once a replica streams."""
-    if cluster.settings.synchronous_strict == "oui":
-        patroni, strict = Patroni(cluster), {"synchronous_mode_strict": True}
-        if cluster.topology.lacks_postgresql:
-            strict = applicable(cluster.topology, strict, patroni.members())
-        patroni.ensure_configuration(strict)
+def leave_strict_if_chosen(cluster: Cluster) -> None:
+    """Apply SYNCHRONOUS_STRICT=non before any SQL, whose commit could wait for a standby."""
+    if cluster.settings.synchronous_strict == "non":
+        Patroni(cluster).ensure_configuration({"synchronous_mode_strict": False})
 
 
 def ensure_dynamic_configuration(cluster: Cluster) -> None:

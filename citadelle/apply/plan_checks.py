@@ -18,7 +18,7 @@ from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import Scope
 from citadelle.base.errors import CitadelleError
-from citadelle.clients.patroni import PatroniState
+from citadelle.clients.patroni import Patroni, PatroniState
 from citadelle.databases import declared
 from citadelle.deploy import site_authorities
 from citadelle.deploy.disk_checks import check as check_disks
@@ -30,6 +30,7 @@ from citadelle.model.validation import catalog_rules
 def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan:
     """Return the plan with its causes and warnings; raise CitadelleError if it must not run."""
     refusals.check(cluster, plan)
+    _refuse_blocked_commits(cluster, plan)
     if not strays:
         preflight.refuse_undeclared_nodes(cluster)
     backup_key.check_plan(cluster, plan)
@@ -52,6 +53,13 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
     plan = planner.with_causes(cluster, plan, scope)
     plan = planner.with_unlogged(cluster, plan)
     return replace(plan, warnings=warnings)
+
+
+def _refuse_blocked_commits(cluster: Cluster, plan: Plan) -> None:
+    """Refuse a change whose commits would wait for a replica that the plan does not bring back."""
+    is_alone = cluster.topology.present(cluster.pg) == (plan.observed.health.leader,)
+    if is_alone and cluster.settings.synchronous_strict == "oui":
+        Patroni(cluster).require_writable_leader()
 
 
 def catalog_warnings(observed: Observed) -> list[str]:

@@ -10,8 +10,8 @@ import psycopg
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
 from citadelle.base.waiting import wait_progressing, wait_until
-from citadelle.clients import connect
-from citadelle.clients.patroni import Patroni, PatroniRole
+from citadelle.clients import connect, etcd
+from citadelle.clients.patroni import COMMITS_BLOCKED, GO_ALONE, Patroni, PatroniRole
 from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
@@ -37,6 +37,31 @@ def wait_primary(cluster: Cluster, seconds: float = PRIMARY_SECONDS) -> None:
 
     marks = partial(node_progress.markers, cluster.topology)
     wait_progressing(missing, marks, "Primaire", seconds, "« invoke status » dit pourquoi.")
+
+
+def wait_commits(cluster: Cluster, report: Callable[[str], None] = lambda _: None) -> None:
+    """Wait until the primary can acknowledge a commit, which in strict mode needs a standby."""
+    patroni = Patroni(cluster)
+
+    def missing() -> str | None:
+        leader = patroni.require_leader()
+        if not patroni.configuration(leader).get("synchronous_mode_strict"):
+            return None
+        senders = patroni.state(leader).get("replication", [])
+        if any(sender["sync_state"] == "sync" for sender in senders):
+            return None
+        quarantined = etcd.read_keys(cluster).below(etcd.QUARANTINE)
+        if not set(cluster.topology.present(cluster.pg)) - {leader, *quarantined}:
+            raise CitadelleError(f"{leader} est seul, et {COMMITS_BLOCKED}.")
+        states = _states(patroni)
+        report(states)
+        return states
+
+    advice = (
+        "« invoke status » dit ce qui retient chaque réplica. Pour écrire sans eux, avec une seule "
+        f"copie : « {GO_ALONE} »."
+    )
+    node_progress.wait(cluster, missing, "Seconde copie des commits", REPLICAS_SECONDS, advice)
 
 
 def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: None) -> None:

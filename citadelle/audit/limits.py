@@ -64,11 +64,6 @@ LIMITS = {
         "PgBouncer n'offre pas SCRAM-SHA-256-PLUS à ses clients. Ils vérifient le serveur "
         "(sslmode=verify-full) ; les ports de HAProxy, eux, offrent la liaison au canal."
     ),
-    "LI-14": KnownLimit(
-        "Sans réplica sain, le primaire continue seul : la disponibilité est préférée à l'arrêt. "
-        "« invoke status » le signale, et RE-01 échoue tant que cela dure. SYNCHRONOUS_STRICT=oui "
-        "fait l'autre choix."
-    ),
     "LI-15": KnownLimit(
         "Sans collecteur désigné dans .env, les journaux restent dans les volumes de la machine. "
         "En production, renseignez SYSLOG_ADDRESS."

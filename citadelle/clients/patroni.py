@@ -15,6 +15,12 @@ from citadelle.base.errors import CitadelleError
 from citadelle.clients import https
 from citadelle.model.cluster import Cluster
 
+GO_ALONE = "invoke patronictl --arguments 'edit-config --force -s synchronous_mode_strict=false'"
+COMMITS_BLOCKED = (
+    "les écritures attendent : aucun réplica à jour ne peut en garder la seconde copie. "
+    f"Relancez-en un (« invoke up »). Pour écrire sans lui, avec une seule copie : « {GO_ALONE} »"
+)
+
 
 class PatroniRole(StrEnum):
     """The roles that Citadelle acts on."""
@@ -68,6 +74,13 @@ class ClusterView(TypedDict, total=False):
     scheduled_switchover: dict[str, str]
 
 
+class Sender(TypedDict):
+    """One row of pg_stat_replication."""
+
+    application_name: str
+    sync_state: str
+
+
 class NodeStatus(TypedDict, total=False):
     """The answer to GET /patroni and to the health checks, which describes the node itself."""
 
@@ -78,6 +91,7 @@ class NodeStatus(TypedDict, total=False):
     server_version: int
     postmaster_start_time: str
     pending_restart: bool
+    replication: list[Sender]
     tags: Tags
 
 
@@ -168,11 +182,18 @@ class Patroni:
 
     def damaged(self, node: str) -> bool | None:
         """Tell whether a node reports a page checksum failure; None if it does not answer."""
+        return self._is_positive(node, "citadelle_checksum_failures")
+
+    def commits_blocked(self, leader: str) -> bool:
+        """Tell whether the primary reports that its commits wait for a standby that it lacks."""
+        return bool(self._is_positive(leader, "citadelle_commits_blocked"))
+
+    def _is_positive(self, node: str, metric: str) -> bool | None:
         try:
             metrics = self.request(node, "GET", "/metrics").text
         except httpx.HTTPError:
             return None
-        return bool(re.search(r"^citadelle_checksum_failures [1-9]", metrics, re.M))
+        return bool(re.search(rf"^{metric} [1-9]", metrics, re.M))
 
     def leader(self) -> str | None:
         """Return the node that reports itself as the running primary, if any.
@@ -188,6 +209,13 @@ class Patroni:
             raise CitadelleError(
                 "Aucun primaire : « invoke status » dit pourquoi. Relancez quand il y en a un."
             )
+        return leader
+
+    def require_writable_leader(self) -> str:
+        """Return the primary, or raise CitadelleError unless it can acknowledge a commit."""
+        leader = self.require_leader()
+        if self.commits_blocked(leader):
+            raise CitadelleError(f"Rien n'a été changé, car {COMMITS_BLOCKED}.")
         return leader
 
     def _is_primary(self, node: str) -> bool:

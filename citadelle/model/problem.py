@@ -30,6 +30,7 @@ class ProblemKind(Enum):
     PATRONI_PAUSED = auto()
     NO_PRIMARY = auto()
     NO_STANDBY = auto()
+    COMMITS_BLOCKED = auto()
     UNFIT_STANDBY = auto()
     NOT_REPLICATING = auto()
     QUARANTINE = auto()

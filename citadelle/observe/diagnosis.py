@@ -19,7 +19,7 @@ from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, Keys, Member
-from citadelle.clients.patroni import PatroniState
+from citadelle.clients.patroni import COMMITS_BLOCKED, PatroniState
 from citadelle.databases import access
 from citadelle.databases.dump.loader import LOADER
 from citadelle.model.problem import Problem, ProblemKind
@@ -107,6 +107,8 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
     """Yield the problems recorded in etcd that need an operator."""
     if why := nobody_promoted(topology, keys):
         yield Problem(ProblemKind.NO_PRIMARY, why)
+    if keys.json(f"health/{keys.texts.get('leader')}").get("commits_blocked"):
+        yield Problem(ProblemKind.COMMITS_BLOCKED, COMMITS_BLOCKED)
     yield from quarantined(topology, keys)
     yield from _unfit_standbys(topology, keys)
     yield from _stale_replicas(topology, keys)
@@ -195,7 +197,10 @@ def repairs(topology: Topology, keys: Keys) -> Iterator[str]:
     """Yield warnings on self-repairs, stalled replay, cancelled statements and strict mode."""
     suspended = keys.json("config").get("synchronous_mode_strict") is False
     if suspended and topology.settings.synchronous_strict == "oui":
-        yield "SYNCHRONOUS_STRICT n'est pas en vigueur : « invoke up », dès qu'un réplica suit"
+        yield (
+            "SYNCHRONOUS_STRICT est suspendu, et les commits n'ont qu'une copie : il reprendra dès "
+            "qu'un réplica sera synchrone"
+        )
     for node in topology.pg:
         health = keys.json(f"health/{node}")
         if health.get("repair") and not health.get("repair_blocked"):

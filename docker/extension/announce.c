@@ -58,6 +58,7 @@ _PG_init(void)
 	define_pools();
 	define_drain();
 	define_needs();
+	count_only_standbys();
 	keep_internal_tls();
 	keep_readers_from_writing();
 	define_secret_settings();

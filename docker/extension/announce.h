@@ -76,7 +76,7 @@ typedef struct State
 	Loss		loss;
 } State;
 
-/* For all connections: announce.c, commit.c, directory.c, log.c, needs.c, probe.c, tls.c, trail.c */
+/* For all connections: announce.c, commit.c, directory.c, log.c, needs.c, probe.c, senders.c, tls.c, trail.c */
 extern Shared *shared;
 extern void keep_waiting(ErrorData *message);
 extern char *read_directory_password(char *written);
@@ -86,6 +86,7 @@ extern void log_without_values(ErrorData *message);
 extern char *without_secrets(const char *entry);
 extern void define_needs(void);
 extern void drop_probe_login(ErrorData *message);
+extern void count_only_standbys(void);
 extern void keep_internal_tls(void);
 extern void keep_readers_from_writing(void);
 extern void define_secret_settings(void);

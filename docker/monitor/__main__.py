@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from failover.others import FAILURES, Etcd
 
-from monitor import slots, stale
+from monitor import slots, stale, strict
 from monitor.archive import Archive
 from monitor.counters import Counters
 from monitor.health import Health
@@ -80,6 +80,7 @@ def main() -> None:
         lambda: repair.turn(health.keys),
         lambda: nosync.turn(health.keys),
         lambda: stale.turn(node.name, stale_etcd.call, health.keys),
+        lambda: strict.turn(node.name, health.keys),
         lambda: padding.turn(health.keys),
         lambda: slots.turn(node),
     )

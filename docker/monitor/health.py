@@ -123,6 +123,7 @@ class Health:
         promoted = int(self.keys.json("promotion").get("time", 0))
         return (
             f"citadelle_failover_last_timestamp_seconds {promoted}\n"
+            f"citadelle_commits_blocked {int(bool(own.get('commits_blocked')))}\n"
             f"citadelle_checksum_failures {own['checksum_failures']}\n"
             f"citadelle_repair_blocked {int(bool(own['repair_blocked']))}\n{''.join(stalled)}"
         )

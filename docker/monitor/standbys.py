@@ -26,6 +26,8 @@ SILENT_CHECKS = 6
 # A standby only reconnects once it has replayed what it has. Without a substitute, one that has
 # more than this to replay is left to wal_sender_timeout.
 BACKLOG_BYTES = 64 * 2**20
+# Commits are reported as blocked after this many checks, which outlast a change of standby.
+BLOCKED_CHECKS = 10
 SOCKETS = Path("/proc/net/tcp")
 # This reads no catalog, on which a session may hold a lock.
 SENDERS = """
@@ -43,7 +45,9 @@ ORDER BY backend_start
 WRITES = """
 SELECT pg_snapshot_xmax(snapshot)::text::bigint
         - (SELECT count(*) FROM pg_snapshot_xip(snapshot)) AS ended_transactions,
-    (pg_current_wal_flush_lsn() - '0/0')::bigint AS position
+    (pg_current_wal_flush_lsn() - '0/0')::bigint AS position,
+    current_setting('synchronous_standby_names') <> '' AND NOT EXISTS (
+        SELECT FROM pg_stat_get_wal_senders() WHERE sync_state = 'sync') AS lacks_standby
 FROM pg_current_snapshot() AS snapshot
 """
 
@@ -63,6 +67,7 @@ class Standbys:
         self._streams = stale.Streams()
         self._verdict: dict[str, object] = {}
         self._checked_at = 0.0
+        self._checks_without_standby = 0
 
     @property
     def verdict(self) -> dict[str, object]:
@@ -95,7 +100,12 @@ class Standbys:
         if not self.verdict:  # the last check dates from an earlier term as the primary
             self._eligibility = Eligibility()
             self._streams = stale.Streams()
+            self._checks_without_standby = 0
         writes = connection.execute(WRITES, prepare=True).fetchall()[0]
+        if writes["lacks_standby"] and self._roles.is_strict:
+            self._checks_without_standby += 1
+        else:
+            self._checks_without_standby = 0
         own_transactions = self.padding_transactions + stale.patroni_transactions()
         client_transactions = writes["ended_transactions"] - own_transactions
         self._streams.record_writes(client_transactions, writes["position"])
@@ -141,6 +151,7 @@ class Standbys:
             "replaced": sorted(eligibility.replaced),
             "nofailover": sorted(self._roles.not_to_promote()),
             "stale": self._streams.stale,
+            "commits_blocked": self._checks_without_standby >= BLOCKED_CHECKS,
         }
         self._checked_at = time.monotonic()
 

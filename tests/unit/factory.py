@@ -37,7 +37,7 @@ VALUES = {
     "APP_LOCALE": "fr-FR",
     "EXTRA_DATABASES": "",
     "REMOTE_REPLICATION": "asynchrone",
-    "SYNCHRONOUS_STRICT": "non",
+    "SYNCHRONOUS_STRICT": "oui",
     "HAPROXY_RO_MAX_LAG_MB": "16",
     "HAPROXY_RO_PREFERENCE": "locale",
     "HAPROXY_RO_PRIMARY": "jamais",

@@ -189,6 +189,11 @@ SCENES = (
         ("PagesAbimees",),
     ),
     Scene("seul", {patroni("sync_standby", "pg2"): "0"}, ("PasDeRepliqueSynchrone",)),
+    Scene(
+        "commits sans réplica",
+        {series("citadelle_commits_blocked", instance="pg1"): "1"},
+        ("EcrituresEnAttente",),
+    ),
     Scene("maintenance oubliée", {series("patroni_is_paused"): "1"}, ("PatroniEnPause",)),
     Scene(
         "réplica en retard",

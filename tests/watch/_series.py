@@ -23,7 +23,7 @@ COPY_SECONDS = 600
 # This gives the scrape job of a metric that a healthy cluster lacks, by the start of its name.
 JOBS = {
     "citadelle_(database|logical|import)|pg_": "postgresql",
-    "citadelle_(primary|repair|checksum|failover)|patroni_": "patroni",
+    "citadelle_(primary|repair|checksum|failover|commits)|patroni_": "patroni",
     "pgbouncer_": "pgbouncer",
     "alertmanager_": "alertes",
     "citadelle_|node_": "depot",

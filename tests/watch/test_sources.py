@@ -38,6 +38,7 @@ MEASURES = (
     "pg_stat_archiver_failed_count",
     "pg_database_wraparound_age_datfrozenxid_seconds",
     "pg_database_wraparound_age_datminmxid_seconds",
+    "citadelle_commits_blocked",
     "citadelle_failover_last_timestamp_seconds",
     'node_filesystem_avail_bytes{job="machine"}',
     'node_filesystem_avail_bytes{job="depot"}',

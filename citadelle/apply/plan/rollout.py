@@ -211,9 +211,10 @@ def _is_indispensable(topology: Topology, node: str, leader: str | None) -> bool
     others = [one for one in topology.present(topology.of(kind)) if one != node]
     if kind == "etcd":
         return 2 * len(others) <= len(topology.etcd)
-    if kind == "pg" and topology.lacks_postgresql:
-        if node == leader:
-            return not successors(topology, node)
+    if kind == "pg":
+        if node == leader and topology.lacks_postgresql and not successors(topology, node):
+            return True
+        # After its switchover, the former primary is a replica too.
         return len(others) == 1 and topology.settings.synchronous_strict == "oui"
     if kind == "haproxy":
         return not others and len(topology.haproxy) > 1

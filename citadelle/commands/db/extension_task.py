@@ -49,6 +49,8 @@ def db_extension(
     with handle_errors(), lock:
         cluster = available_cluster()
         leader, s = Patroni(cluster).require_leader(), cluster.settings
+        if update or base:
+            Patroni(cluster).require_writable_leader()
         if update:
             _update_extension(cluster, leader, name, base, schema)
             return

@@ -94,7 +94,7 @@ def open_dump(cluster: Cluster, path: Path, key_file: str, *, script: bool) -> D
             console.print(plain(f"{text}, {masked}."), soft_wrap=True)
     elif key_file:
         warn(f"{path} n'est pas chiffré : --identity ne sert pas.")
-    return DumpFile(cluster.topology, Patroni(cluster).require_leader(), path, script, key)
+    return DumpFile(cluster.topology, Patroni(cluster).require_writable_leader(), path, script, key)
 
 
 def _require_masked(path: Path) -> None:

@@ -94,7 +94,7 @@ def declare(cluster: Cluster, name: str, keys: Mapping[str, object]) -> Cluster:
     given = {key: value for key, value in keys.items() if value}
     if name in WORKLOAD_DATABASES:
         raise CitadelleError(f"« {name} » est réservé à la charge mixte : prenez un autre nom.")
-    leader = Patroni(cluster).require_leader()
+    leader = Patroni(cluster).require_writable_leader()
     if name not in cluster.settings.databases:
         future = catalog_edit.added(cluster, name, given)[1]
         found = declared.observe(cluster.topology, leader)

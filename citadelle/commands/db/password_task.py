@@ -51,7 +51,7 @@ def db_password(
         if second and reader:
             raise CitadelleError("--second ou --reader : un compte à la fois.")
         base, role = _account(cluster, valid_name(name), of_base=second or reader)
-        leader = Patroni(cluster).require_leader()
+        leader = Patroni(cluster).require_writable_leader()
         roles = declared.observe(cluster.topology, leader).roles
         if role not in roles:
             raise CitadelleError(f"« {role} » n'existe pas encore : « invoke up » le crée.")

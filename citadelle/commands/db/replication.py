@@ -193,7 +193,7 @@ def _import_of(name: str) -> Import:
     if name not in cluster.settings.databases:
         known = ", ".join(cluster.settings.databases)
         raise CitadelleError(f"Pas une base : {name} (connues : {known}).")
-    return Import(cluster, Patroni(cluster).require_leader(), name)
+    return Import(cluster, Patroni(cluster).require_writable_leader(), name)
 
 
 def _has_place(found: Import) -> bool:

@@ -64,6 +64,7 @@ def _drop(cluster: Cluster, removal: Removal, *, ask: bool) -> None:
     if listed:
         catalog_edit.without_role(cluster, name)
         planner.refuse_pending(cluster, online=True)
+    Patroni(cluster).require_writable_leader()
     if ask:
         confirm(f"Tapez « {name} » pour le supprimer : ", name, "Rien n'a été supprimé.")
     if listed:

@@ -124,7 +124,7 @@ def db_clone(_c: Context, source: str, name: str) -> None:
         cluster = available_cluster()
         source = valid_name(source)
         name = valid_name(name)
-        s, leader = cluster.settings, Patroni(cluster).require_leader()
+        s, leader = cluster.settings, Patroni(cluster).require_writable_leader()
         found = declared.observe(cluster.topology, leader)
         if source in SYSTEM_DATABASES or source not in found.databases:
             raise CitadelleError(f"Pas une base : {source} (connues : {', '.join(s.databases)}).")
@@ -213,7 +213,7 @@ def db_drop(_c: Context, name: str, yes: bool = False) -> None:
         name = valid_name(name)
         if name == cluster.settings.app_database or name in SYSTEM_DATABASES:
             raise CitadelleError(f"« {name} » ne se supprime pas : le cluster en a besoin.")
-        leader = Patroni(cluster).require_leader()
+        leader = Patroni(cluster).require_writable_leader()
         one = dropping.plan_drop(cluster.topology, leader, name)
         future = cluster
         if listed := name in cluster.settings.databases:

@@ -50,7 +50,7 @@ class Settings:
     virtual_address: IPv4Interface | None = network_variables.virtual_address()
 
     remote_replication: str = variables.choice("asynchrone", "secours", "synchrone")
-    synchronous_strict: str = variables.choice("non", "oui")
+    synchronous_strict: str = variables.choice("oui", "non")
 
     etcd_client_port: int = variables.port("etcd")
     etcd_peer_port: int = variables.port("etcd")

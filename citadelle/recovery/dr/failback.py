@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import httpx
 
-from citadelle.apply import bootstrap, dynamic_config, readiness, restart_stopped
+from citadelle.apply import bootstrap, readiness, restart_stopped
 from citadelle.apply.degraded import missed_restore
 from citadelle.apply.nodes import etcd_member
 from citadelle.apply.switchover import switchover, unlogged
@@ -134,7 +134,6 @@ def run(
         if outdated:
             catch_up.reload(cluster)
         readiness.wait_settled(cluster)
-        dynamic_config.resume_strict(cluster)
     before()
     done = _switch_back(cluster, steps, discard_unlogged)
     dr_state.forget(cluster.home)

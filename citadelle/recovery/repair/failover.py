@@ -124,6 +124,7 @@ def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) ->
         readiness.wait_primary(cluster)
     if len({*plan.survivors} - {*plan.left_out}) == 1:
         dynamic_config.suspend_strict(cluster)
-    with steps.step("Écriture par chaque entrée"):
+    with steps.step("Écriture par chaque entrée") as report:
+        readiness.wait_commits(cluster, report)
         promote.wait_writable(cluster)
     console.print(f"{Patroni(cluster).require_leader()} est le primaire.")

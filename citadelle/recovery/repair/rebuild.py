@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from citadelle.apply import bootstrap, dynamic_config, readiness
+from citadelle.apply import bootstrap, readiness
 from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
@@ -125,7 +125,6 @@ def _rebuild_replica(
         advice = f"Voir « invoke logs --node {node} »."
         node_progress.wait(cluster, missing, node, readiness.REPLICAS_SECONDS, advice)
     pgbackrest.record_rebuild(cluster.topology, node)
-    dynamic_config.resume_strict(cluster)
 
 
 def _verify_source(cluster: Cluster, report: Callable[[str], None]) -> None:

@@ -109,7 +109,7 @@ class Properties(TypedDict, total=False):
 
 def swap_of(cluster: Cluster, name: str) -> Swap:
     """Return the `Swap` of a declared database, on the current primary."""
-    leader = Patroni(cluster).require_leader()
+    leader = Patroni(cluster).require_writable_leader()
     return Swap(cluster.topology, leader, cluster.settings.catalog.database(name))
 
 

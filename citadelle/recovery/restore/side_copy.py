@@ -179,7 +179,7 @@ def needs_password(cluster: Cluster, database: str) -> bool:
 def _owner_psql(cluster: Cluster, database: str, password: str) -> Iterator[tuple[list[str], str]]:
     """Yield a psql command with the owner's rights, and the lines that it reads first."""
     s, topology = cluster.settings, cluster.topology
-    leader = Patroni(cluster).require_leader()
+    leader = Patroni(cluster).require_writable_leader()
     psql = [*postgres.WITH_PASSWORD, *table_load.PSQL]
     if table_role.is_admitted(topology, leader):
         owner = s.databases[database]

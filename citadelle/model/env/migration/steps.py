@@ -45,6 +45,16 @@ def _keep_two_copies(folder: Folder) -> None:
         )
 
 
+def _wait_for_a_standby(folder: Folder) -> None:
+    """Replace the default of releases up to 1.6.0, under which a lone primary acknowledged."""
+    if folder.parsed("SYNCHRONOUS_STRICT") == "non":
+        folder.assign_default(
+            "SYNCHRONOUS_STRICT",
+            "Quand il ne reste aucun réplica, les commits attendent son retour, au lieu de "
+            f"n'avoir qu'une copie. {CHOICE}",
+        )
+
+
 def _tolerate_paused_machines(folder: Folder) -> None:
     """Replace the former default, SUCCESSION_SECONDS, under which a snapshot caused a failover."""
     name = "SILENT_MACHINE_SECONDS"
@@ -138,6 +148,7 @@ STEPS: dict[int, tuple[Callable[[Folder], None], ...]] = {
         session_state.remove,
         # These replace a former unsafe default.
         _keep_two_copies,
+        _wait_for_a_standby,
         _tolerate_paused_machines,
         _outlast_etcd_elections,
         _pin_base_image,

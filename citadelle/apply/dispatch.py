@@ -22,7 +22,7 @@ from citadelle.apply.switchover import switchover
 from citadelle.base.errors import CitadelleError
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import accounts
+from citadelle.databases import accounts, collations
 from citadelle.databases.declared import RefusedError
 from citadelle.deploy import delivery, reloadable
 from citadelle.model.cluster import Cluster
@@ -82,6 +82,9 @@ def act(operation: OperationContext, batch: Sequence[Action]) -> None:
         return
     if action.kind in node_maintenance.KINDS:
         node_maintenance.act(operation, action)
+        return
+    if action.kind is Kind.REINDEX:
+        collations.ensure(collations.on_primary(cluster), operation.steps)
         return
     title = f"{planner.TITLES[action.kind]} : {planner.targets(batch)}"
     with operation.steps.step(title) as report:

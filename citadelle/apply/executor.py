@@ -35,7 +35,7 @@ from citadelle.apply.dispatch import HEALTH_SECONDS
 from citadelle.apply.maintenance import maintenance_plan
 from citadelle.apply.nodes import disk_moves
 from citadelle.apply.nodes.node_restart import OperationContext
-from citadelle.apply.plan import diff, planner, wal_room
+from citadelle.apply.plan import diff, planner, reindexing, wal_room
 from citadelle.apply.plan.actions import Action, Kind
 from citadelle.apply.plan.planner import Plan
 from citadelle.apply.plan.rollout import PENDING, Scope
@@ -69,6 +69,11 @@ def require_rolling(plan: Plan) -> None:
     if plan.desired.topology.present(plan.observed.health.drained):
         raise CitadelleError(f"{plan.observed.health.maintenance}.")
     _refuse_outage(plan)
+    if rebuilds := plan.of(Kind.REINDEX):
+        raise CitadelleError(
+            f"Pas sans coupure, car {rebuilds[0].reason} : {rebuilds[0].effect}. « invoke up » "
+            "l'applique ; aucun nœud n'a été touché."
+        )
     if moves := plan.of(Kind.MOVE):
         raise CitadelleError(f"{moves[0].target} change de serveur : « invoke up » d'abord.")
     for action in plan.of(Kind.START, Kind.ADD):
@@ -157,7 +162,7 @@ def _converge(operation: OperationContext, plan: Plan, scope: Scope, approve: Ap
         if _needs_other_routes(plan):
             routes.require_open(cluster.topology)
         check_unlogged(operation, plan)
-        approve(plan)
+        plan = _approved(operation, plan, approve)
         changed_names += [change.name for action in plan.actions for change in action.changes]
         scope = rounds.carry_out(operation, plan, scope)
         plan = _plan_again(cluster, scope)
@@ -173,6 +178,18 @@ def _converge(operation: OperationContext, plan: Plan, scope: Scope, approve: Ap
     if ldap_changed and not scope.node:
         with operation.steps.step("Annuaire joint depuis chaque PostgreSQL"):
             ldap_check.confirm(cluster, plan)
+    return plan
+
+
+def _approved(operation: OperationContext, plan: Plan, approve: Approve) -> Plan:
+    """Have a plan approved; and again if its new image, once built, needs indexes rebuilt."""
+    approve(plan)
+    if plan.of(Kind.REINDEX) or not reindexing.has_new_image(plan):
+        return plan
+    bootstrap.build_images(operation.cluster, operation.steps)
+    plan = reindexing.added(plan)
+    if plan.of(Kind.REINDEX):
+        approve(plan)
     return plan
 
 

@@ -41,7 +41,7 @@ def show_in_force(plan: Plan, names: Iterable[str]) -> None:
 
 
 def finish(operation: OperationContext, plan: Plan) -> Status | None:
-    """Check that the cluster serves, then see to backups, collations and etcd's leader.
+    """Check that the cluster serves, then see to collations, backups and etcd's leader.
 
     Return the status, or None if a step that ran after it was observed has made it outdated.
     """
@@ -70,11 +70,11 @@ def finish(operation: OperationContext, plan: Plan) -> Status | None:
     steps_before = len(steps.durations)
     observed_status = observing.result()
 
+    if outdated_collations and outdated_collations.result():
+        collations.ensure(collations.on_primary(cluster), steps)
     if postgres_is_current and not _has_current_backup(cluster, observed_status):
         backups.open_repository(cluster, steps)
         backups.ensure_first(cluster, steps)
-    if outdated_collations and outdated_collations.result():
-        collations.ensure(collations.on_primary(cluster), steps)
     maintenance.end_if_replaced(operation, health.maintenance)
     if health.better_etcd_leader:
         etcd_member.place_leader(cluster, steps)

@@ -12,7 +12,7 @@ from citadelle.apply import (
     libraries,
 )
 from citadelle.apply.degraded import refusals
-from citadelle.apply.plan import engine_limits, planner, rollout, wal_room
+from citadelle.apply.plan import engine_limits, planner, reindexing, rollout, wal_room
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.planner import Plan
@@ -52,6 +52,8 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
     plan = planner.with_causes(cluster, plan, scope)
     plan = planner.with_unlogged(cluster, plan)
+    if not plan.of(Kind.BUILD):
+        plan = reindexing.added(plan)
     return replace(plan, warnings=warnings)
 
 

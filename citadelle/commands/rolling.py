@@ -153,7 +153,8 @@ def _approver(*, yes: bool) -> Callable[[Plan], None]:
             confirm_on_terminal(f"{'. '.join(losses.values())}.", yes=yes)
             losses_accepted.update(losses)
         if outage := _outage(found):
-            asks = sys.stdin.isatty() or bool(found.desired.topology.absence.names)
+            is_degraded = bool(found.desired.topology.absence.names)
+            asks = sys.stdin.isatty() or is_degraded or bool(found.of(Kind.REINDEX))
             confirm_outage(outage, yes=yes or not asks)
             restarts_accepted = True
         elif found.of(Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from invoke.context import Context
@@ -16,8 +17,10 @@ from citadelle.commands.shared import (
     cluster_lock,
     confirm,
     confirm_on_terminal,
+    confirm_outage,
     current_cluster,
     handle_errors,
+    is_attended,
 )
 
 if TYPE_CHECKING:
@@ -48,6 +51,11 @@ def _confirm(cluster: Cluster, *, back: bool, yes: bool) -> None:
     console.print(warning)
     if not yes:
         confirm(f"Tapez « {sentence} » : ", sentence, "Rien n'a été touché.")
+
+
+def _accept_closure(announcement: str, *, yes: bool) -> None:
+    """Announce the databases that stay closed; a script has already accepted an outage."""
+    confirm_outage(announcement, yes=yes or not is_attended())
 
 
 @task(
@@ -96,7 +104,7 @@ def upgrade(
                 f"PostgreSQL s'arrêtera pour passer en version {to}, et coupera ses sessions.",
                 yes=yes,
             )
-            upgrade_.run(cluster, to, steps)
+            upgrade_.run(cluster, to, steps, partial(_accept_closure, yes=yes))
         elif back:
             _confirm(cluster, back=True, yes=yes)
             upgrade_.roll_back(cluster, steps, discard_unlogged=discard_unlogged)

@@ -11,7 +11,7 @@ from citadelle.deploy import render
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.settings import Settings
 
-LOOKUP = "pooler_lookup"
+LOOKUP, COLLATION = "pooler_lookup", "collation"
 # The keys are those of config/postgresql/ouverture.sql.j2.
 REASONS = {
     "absent": "n'existe plus",
@@ -53,7 +53,12 @@ def parse(s: Settings, output: str) -> dict[str, Refusal]:
 def messages(found: Mapping[str, Refusal]) -> Iterator[str]:
     """Yield the refusals in French, each with the next command."""
     for name, one in found.items():
-        if one.reason != LOOKUP:
+        if one.reason == COLLATION:
+            yield printable(
+                f"la base « {name} » est fermée, car ses index de textes suivent l'ordre d'une "
+                "autre version d'ICU ou de la libc : « invoke up » les refait"
+            )
+        elif one.reason != LOOKUP:
             what = REASONS[one.reason].format(role=one.role)
             yield printable(f"la base « {name} » {what} : « invoke plan » dit quoi faire")
     if any(one.reason == LOOKUP for one in found.values()):

@@ -18,6 +18,7 @@ before_log(ErrorData *message)
 {
 	if (is_without_values(message))
 		return;
+	refuse_outdated_collation(message);
 	keep_waiting(message);
 	drop_probe_login(message);
 	note_startup_error(message);

@@ -76,8 +76,12 @@ typedef struct State
 	Loss		loss;
 } State;
 
-/* For all connections: announce.c, commit.c, directory.c, log.c, needs.c, probe.c, senders.c, tls.c, trail.c */
+/*
+ * For all connections: announce.c, collations.c, commit.c, directory.c, log.c, needs.c, probe.c,
+ * senders.c, tls.c, trail.c
+ */
 extern Shared *shared;
+extern void refuse_outdated_collation(const ErrorData *message);
 extern void keep_waiting(ErrorData *message);
 extern char *read_directory_password(char *written);
 extern void prepare_log(void);

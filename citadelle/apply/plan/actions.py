@@ -27,6 +27,8 @@ class Kind(StrEnum):
     SWITCHOVER = "switchover"
     # Restart in place: a parameter that standbys must match has to be lowered on the primary first.
     RESTART_PRIMARY = "restart_primary"
+    # Rebuild the text indexes that a new image sorts differently.
+    REINDEX = "reindex"
     # For a machine's maintenance: let a remote standby be synchronous, stop a node, start it again.
     SYNCHRONOUS = "synchronous"
     STOP = "stop"

@@ -42,6 +42,7 @@ TITLES = {
     Kind.REPLACE: "Remplacement",
     Kind.SWITCHOVER: "Bascule",
     Kind.RESTART_PRIMARY: "Redémarrage du primaire sur place",
+    Kind.REINDEX: "Réindexation",
     Kind.SYNCHRONOUS: "Réplica synchrone provisoire",
     Kind.STOP: "Arrêt",
     Kind.RESUME: "Relance",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from citadelle.base.errors import CitadelleError
@@ -12,7 +13,7 @@ from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.base.signals import uninterrupted
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
-from citadelle.databases import sealed_writer
+from citadelle.databases import collations, sealed_writer
 from citadelle.databases.dump.source import Source
 from citadelle.databases.masking import checks, job, tables
 from citadelle.databases.masking.mask_file import Mask
@@ -59,6 +60,8 @@ def dump(
             plan = Plan(mask, name, tables.read(source))
             checks.require(plan)
             warn(*[warning for warning in checks.warnings(plan) if warning not in warned])
+            # The rules run without a superuser's rights, and may search these indexes.
+            collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
             with steps.step("Pseudonymisation") as report:
                 found = job.run(source, plan, key, copies.STATE_FOLDER, report, zone=s.time_zone)
             console.print(job.COMPARED)

@@ -145,7 +145,7 @@ def deliver(cluster: Cluster, steps: Steps) -> None:
     copy = copy_of(cluster)
     try:
         collations.ensure(partial(copy.sql, seconds=collations.SECONDS), steps)
-    except CitadelleError as error:  # its tables can still be read
+    except CitadelleError as error:  # the superuser can still read its tables
         warn(f"Dans la copie : {error}")
     engine.execute(copy.name, "touch", DELIVERED)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from citadelle.base import shell
@@ -137,18 +137,12 @@ class DataDirectory:
         return LocatedName(f"{self.volume}-pg_upgrade", engine.where(self.image))
 
 
-def reindex_and_analyze(ask: RunSql, report: Callable[[str], None]) -> tuple[list[str], list[str]]:
-    """After an upgrade, rebuild text indexes, update extensions and refresh statistics.
-
-    Returns:
-        The failures in French: those of the indexes, then the others.
-    """
+def update_and_analyze(ask: RunSql) -> list[str]:
+    """After an upgrade, update extensions and refresh statistics; return the failures in French."""
     found = every_database.read(ask, EXTENSIONS)
-    indexes = [str(one) for one in found.unread if one.has_data]
-    others = [str(one) for one in found.unread if not one.has_data]
+    failures = [str(one) for one in found.unread]
     for name, outdated in found.outputs.items():
-        indexes += collations.rebuild(ask, name, report, upgraded=True)
         extensions = (update_sql(int(number)) for number in outdated.split())
         # ANALYZE also calls index functions, and may fail. Autovacuum covers the skipped tables.
-        others += collations.try_statements(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
-    return indexes, others
+        failures += collations.try_statements(ask, name, [*extensions, "ANALYZE (SKIP_LOCKED);"])
+    return failures

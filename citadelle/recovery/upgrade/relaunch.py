@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 
@@ -20,11 +20,13 @@ from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, etcd, haproxy, postgres
 from citadelle.clients.haproxy import Routing
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import collations
 from citadelle.deploy import compose, containers
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model import env
 from citadelle.model.cluster import Cluster
+from citadelle.model.parsing.quoting import ENTRIES, entry
 from citadelle.model.settings import MAJOR
 from citadelle.observe.operations import upgrade_state
 from citadelle.observe.operations.upgrade_state import TRASH, Change, Stage
@@ -75,8 +77,10 @@ def stop(cluster: Cluster, steps: Steps, *, whole: bool) -> None:
         bootstrap.stop_postgres(cluster)
 
 
-def serve_from(new: Cluster, node: str, change: Change, held: Pause, steps: Steps) -> None:
-    """Start the node as primary on its current data, and resume the clients that write."""
+def serve_from(
+    new: Cluster, node: str, change: Change, steps: Steps, providers: Collection[str] = ()
+) -> None:
+    """Start the node as primary on its data; pg_upgrade has changed these collation providers."""
     with steps.step(f"{node} : primaire, PostgreSQL {new.settings.pg_major}"):
         env.change(new.home, {MAJOR: new.settings.pg_major})
         compose.write(new)
@@ -85,13 +89,20 @@ def serve_from(new: Cluster, node: str, change: Change, held: Pause, steps: Step
     bootstrap.install_postgres(new, steps)
     with steps.step(f"{node} : démarrage"):
         bootstrap.start_primary(new, node)
-        if change.stage is Stage.UNDONE:  # HAProxy is still stopped, so no client gets in yet
+        # HAProxy is still stopped, so no client gets in yet.
+        collations.forget_versions(collations.on_primary(new), providers)
+        if change.stage is Stage.UNDONE:
             enforcement.run(new, node, node, rollback=True)
         upgrade_state.save(new.home, change)
     admit_clients(new, node, steps)
+
+
+def resume_writers(cluster: Cluster, held: Pause, closed: Collection[str] = ()) -> None:
+    """Resume the clients that write, except those of the ``closed`` databases."""
+    waiting = {entry(name, suffix) for name in closed for suffix in ENTRIES}
     # Read-only clients wait for a replica, unless the primary may serve them meanwhile.
-    everybody = new.settings.haproxy_ro_primary == "secours"
-    held.resume(lambda database: everybody or not database.read_only)
+    everybody = cluster.settings.haproxy_ro_primary == "secours"
+    held.resume(lambda one: one.name not in waiting and (everybody or not one.read_only))
 
 
 def admit_clients(cluster: Cluster, leader: str, steps: Steps) -> None:

@@ -7,6 +7,7 @@ copied from it again. The synchronous replica keeps its former data, for a rollb
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -51,7 +52,7 @@ if [ -e {FORMER}/global/pg_control ] || [ "$(cat {PGDATA}/PG_VERSION)" = "$1" ];
 """
 SIZE = "SELECT sum(pg_database_size(oid)) FROM pg_database;"
 
-UPGRADED, REINDEXED = "pg_upgrade", "Index de textes, extensions, statistiques"
+UPGRADED, ANALYZED = "pg_upgrade", "Extensions, statistiques"
 
 
 def with_version(cluster: Cluster, version: str) -> Cluster:
@@ -79,28 +80,57 @@ def prepare_images(cluster: Cluster, new: Cluster, steps: Steps) -> None:
     image_build.send(new, steps)
 
 
-def run(cluster: Cluster, version: str, steps: Steps) -> None:
+def run(
+    cluster: Cluster, version: str, steps: Steps, confirm: Callable[[str], None] = lambda _: None
+) -> None:
     """Upgrade to this version, or resume an interrupted upgrade.
+
+    ``confirm`` is told of the databases that will stay closed, and raises to refuse.
 
     Raises:
         CitadelleError: before any change, if the cluster is unhealthy or an earlier upgrade can
             still be rolled back. If pg_upgrade fails, the former version serves again.
     """
     interrupted = _interrupted(cluster, version)
-    change = interrupted or _begin(cluster, version, steps)
+    change = interrupted or _begin(cluster, version, steps, confirm)
     old = with_version(cluster, change.before)
     new = with_version(cluster, version)
     if change.stage is Stage.FORTH:
+        providers = collations.library_changes(old.topology, new.topology)
         with relaunch.pause_clients(old, change, steps, resumed=bool(interrupted)) as held:
             _upgrade(old, new, change, held, steps)
             change = dataclasses.replace(change, stage=Stage.AHEAD)
-            relaunch.serve_from(new, change.node, change, held, steps)
-            relaunch.reclone_replicas(new, change.before, {change.kept: FORMER}, steps)
+            relaunch.serve_from(new, change.node, change, steps, providers)
+            failed = _open_databases(new, change, held, steps)
             relaunch.wait_replica(new, held, steps)
     else:
         relaunch.reclone_replicas(new, change.before, {change.kept: FORMER}, steps)
-    _finish(new, steps, f"invoke upgrade --to {version}")
+        failed = _reindex(new, steps)
+    _finish(new, steps)
+    collations.raise_if_failed(failed, f"invoke upgrade --to {version}")
     upgrade_state.save(cluster.home, dataclasses.replace(change, stage=Stage.KEPT))
+
+
+def _open_databases(new: Cluster, change: Change, held: Pause, steps: Steps) -> list[str]:
+    """Resume the writers of each database once its text indexes are right; return the errors."""
+    run = collations.on_primary(new)
+    indexes = collations.outdated(run)
+    closed = set(indexes)
+
+    def opened(name: str) -> None:
+        closed.remove(name)
+        relaunch.resume_writers(new, held, closed)
+
+    relaunch.resume_writers(new, held, closed)
+    relaunch.reclone_replicas(new, change.before, {change.kept: FORMER}, steps)
+    return collations.rebuild(run, indexes, steps, opened)
+
+
+def _reindex(cluster: Cluster, steps: Steps) -> list[str]:
+    """Rebuild the text indexes that are still outdated, and return the errors."""
+    readiness.wait_primary(cluster)
+    run = collations.on_primary(cluster)
+    return collations.rebuild(run, collations.outdated(run), steps)
 
 
 def roll_back(cluster: Cluster, steps: Steps, *, discard_unlogged: bool = False) -> None:
@@ -137,7 +167,8 @@ def roll_back(cluster: Cluster, steps: Steps, *, discard_unlogged: bool = False)
             with steps.step(f"{change.kept} : données de PostgreSQL {change.before}"):
                 data_volumes.run_on_node(old, change.kept, RESTORE_FORMER)
             change = dataclasses.replace(change, stage=Stage.UNDONE)
-            relaunch.serve_from(old, change.kept, change, held, steps)
+            relaunch.serve_from(old, change.kept, change, steps)
+            relaunch.resume_writers(old, held)
             relaunch.reclone_replicas(old, change.to, {}, steps)
             relaunch.wait_replica(old, held, steps)
     else:
@@ -148,7 +179,9 @@ def roll_back(cluster: Cluster, steps: Steps, *, discard_unlogged: bool = False)
             # Its machine died during pg_upgrade.
             _data_directory(old, change).undo(change.before)
         relaunch.reclone_replicas(old, change.to, {}, steps)
-    _finish(old, steps, "invoke upgrade --back")
+    failed = _reindex(old, steps)
+    _finish(old, steps)
+    collations.raise_if_failed(failed, "invoke upgrade --back")
     show(snapshot.load(old, change.kept).report)
     snapshot.forget(old, change.kept)
     upgrade_state.forget(cluster.home)
@@ -192,7 +225,9 @@ def _require_stage(cluster: Cluster, *stages: Stage) -> Change:
     return change
 
 
-def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
+def _begin(
+    cluster: Cluster, version: str, steps: Steps, confirm: Callable[[str], None]
+) -> Change:
     """Check the cluster and return the upgrade to run; raise CitadelleError if it is unsafe."""
     before, new = cluster.settings.pg_major, with_version(cluster, version)
     if int(version) <= int(before):
@@ -200,6 +235,12 @@ def _begin(cluster: Cluster, version: str, steps: Steps) -> Change:
     planner.refuse_pending(cluster)
     # Build first: the leader may change during a build of several minutes.
     prepare_images(cluster, new, steps)
+    image_build.build(cluster, steps)
+    providers = collations.library_changes(cluster.topology, new.topology)
+    if closure := collations.announcement(collations.on_primary(cluster), providers):
+        confirm(f"PostgreSQL {version} trie le texte autrement : {closure}.")
+    # pg_upgrade would lose the sign that an index is already outdated.
+    collations.ensure(collations.on_primary(cluster), steps)
     with steps.step("Cluster sain, place pour les données de maintenant"):
         seen = status.health(cluster).require()
         kept = next(m.name for m in seen.members if m.is_sync_standby)
@@ -243,12 +284,12 @@ def _upgrade(old: Cluster, new: Cluster, change: Change, held: Pause, steps: Ste
     data.take()
 
 
-def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
-    """Run the steps that clients need not wait for, starting with the possibly invalid indexes."""
+def _finish(cluster: Cluster, steps: Steps) -> None:
+    """Run the steps that clients need not wait for."""
     bootstrap.prepare(cluster, steps)
     backups.open_repository(cluster, steps)
-    with steps.step("Index de textes, extensions, statistiques") as report:
-        indexes, problems = pg_upgrade.reindex_and_analyze(collations.on_primary(cluster), report)
+    with steps.step(ANALYZED):
+        problems = pg_upgrade.update_and_analyze(collations.on_primary(cluster))
     with steps.step("Réplicas copiés du primaire") as report:
         readiness.wait_replicas(cluster, report)
     problems += enforcement.start_cluster(cluster, steps)
@@ -256,7 +297,6 @@ def _finish(cluster: Cluster, steps: Steps, again: str) -> None:
         with steps.step("Sauvegarde de cette version") as report:
             backups.take(cluster, "full", report)
     warn(*problems)
-    collations.raise_if_failed(indexes, again)
 
 
 @dataclass(frozen=True)
@@ -303,11 +343,12 @@ def rehearse(cluster: Cluster, version: str, steps: Steps) -> Rehearsal:
             data.take()
         upgraded.start(plan, fresh=False)
         upgraded.wait(Steps())
-        with steps.step(REINDEXED) as report:
-            indexes, refused = pg_upgrade.reindex_and_analyze(
-                partial(upgraded.sql, seconds=collations.SECONDS), report
-            )
-            collations.raise_if_failed(indexes, f"invoke upgrade --to {version} --rehearse")
+        run = partial(upgraded.sql, seconds=collations.SECONDS)
+        collations.forget_versions(run, collations.library_changes(cluster.topology, new.topology))
+        failed = collations.rebuild(run, collations.outdated(run), steps)
+        collations.raise_if_failed(failed, f"invoke upgrade --to {version} --rehearse")
+        with steps.step(ANALYZED):
+            refused = pg_upgrade.update_and_analyze(run)
     finally:
         copy.remove()
     return Rehearsal(size, dict(steps.durations), refused)
@@ -318,9 +359,12 @@ def show_rehearsal(seen: Rehearsal) -> None:
     console.print(
         f"{count(seen.size / 2**20)} Mio : pg_upgrade en {decimal(seen.durations[UPGRADED])} s. "
         "Les clients du pooler attendront une vingtaine de secondes de plus, pour l'arrêt et le "
-        "départ. Les index de textes sont refaits ensuite, en service, en "
-        f"{decimal(seen.durations[REINDEXED])} s ici : d'ici là, une recherche sur du texte peut "
-        "manquer des lignes."
+        "départ."
     )
+    if seconds := seen.durations.get(collations.TITLE):
+        console.print(
+            f"Les index de textes ont été refaits en {decimal(seconds)} s : chaque base concernée "
+            "restera fermée jusqu'à la fin des siens."
+        )
     for reason in seen.refused:
         warn(f"Pas refait : {reason}")

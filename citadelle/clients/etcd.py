@@ -39,8 +39,9 @@ LEADER_STATE_KEYS = (
 
 # With a node's name appended, this key keeps its Patroni from running (docker/overrides/etcd3.py).
 QUARANTINE = "quarantine/"
-# Its value is the promoted node, or tells that a restore is doing or has done without this one.
-RESTORING, RESTORED = "restoring ", "restored"
+# Its value is the node that `invoke failover` promoted, or tells that a restore is doing or has
+# done without this one, or that its site was lost.
+RESTORING, RESTORED, SITE_LOST = "restoring ", "restored", "site-lost"
 
 
 @dataclass(frozen=True)
@@ -315,12 +316,17 @@ def write_keys(client: Etcd, seen: Keys, values: Mapping[str, str]) -> None:
         key_of(start + name) | {"target": "MOD", "mod_revision": seen.revisions.get(name, "0")}
         for name in ("leader", "sync")
     ]
-    puts = [
-        {"request_put": key_of(start + name) | {"value": base64.b64encode(text.encode()).decode()}}
+    transaction = {"compare": same, "success": puts(client.topology, values)}
+    if not client.call("/kv/txn", transaction).get("succeeded"):
+        raise CitadelleError("Un nœud vient de prendre le verrou : voir « invoke status ».")
+
+
+def puts(topology: Topology, values: Mapping[str, str]) -> list[object]:
+    """Return the requests of a transaction that writes these keys."""
+    return [
+        {"request_put": key_of(prefix(topology) + name) | {"value": _b64(text.encode())}}
         for name, text in values.items()
     ]
-    if not client.call("/kv/txn", {"compare": same, "success": puts}).get("succeeded"):
-        raise CitadelleError("Un nœud vient de prendre le verrou : voir « invoke status ».")
 
 
 def put_key(cluster: Cluster, name: str, text: str) -> None:

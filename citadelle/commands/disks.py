@@ -45,13 +45,17 @@ def disks_list(_c: Context) -> None:
 
 @task(name="forget", help=YES)
 def disks_forget(_c: Context, yes: bool = False) -> None:
-    """Supprimer les anciennes copies des volumes déplacés, et le WAL mis de côté."""
+    """Supprimer les anciennes copies des volumes, et ce qui a été mis de côté."""
     from citadelle.apply.nodes import disk_moves
     from citadelle.backup import former_repositories
+    from citadelle.recovery.dr import abandoned
 
     with handle_errors(), cluster_lock("disks.forget"):
         cluster = available_cluster()
-        if not (found := [name for own in _stores(cluster) for name in disk_moves.leftovers(own)]):
+        found = [name for own in _stores(cluster) for name in disk_moves.leftovers(own)]
+        failed_back = abandoned.copies(cluster)
+        found += [f"les écritures non répliquées que garde {node}" for node in failed_back]
+        if not found:
             console.print("Aucune ancienne copie.")
             return
         warn(
@@ -64,6 +68,8 @@ def disks_forget(_c: Context, yes: bool = False) -> None:
             asked = f"{', '.join(found)} : à supprimer. Tapez le nom du cluster : "
             confirm(asked, cluster.name, "Rien n'a été supprimé.")
         disk_moves.forget(cluster)
+        for node in failed_back:
+            abandoned.forget(cluster, node)
         console.print(f"Supprimé : {', '.join(found)}.")
 
 

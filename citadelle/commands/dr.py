@@ -84,14 +84,19 @@ def promote(
         "confirm": CONFIRM,
         "rebuild": "Recopier un PostgreSQL sur lequel pg_rewind échoue.",
         **UNLOGGED_HELP,
+        "discard_writes": "Effacer les écritures non répliquées sans en garder de copie.",
     }
 )
 def failback(
-    _c: Context, confirm: str = "", rebuild: bool = False, discard_unlogged: bool = False
+    _c: Context,
+    confirm: str = "",
+    rebuild: bool = False,
+    discard_unlogged: bool = False,
+    discard_writes: bool = False,
 ) -> None:
     """Réintégrer le centre perdu, puis lui rendre le primaire.
 
-    Ses membres etcd sont effacés et reviennent un à un ; ses PostgreSQL passent par pg_rewind.
+    Ses écritures non répliquées sont copiées à part, puis ses PostgreSQL passent par pg_rewind.
     Exemple : invoke dr.failback
     """
     from citadelle.apply.plan import planner
@@ -101,18 +106,23 @@ def failback(
     with handle_errors(RESUME), cluster_lock("dr.failback"):
         cluster = current_cluster()
         outcome = failback_.run(
-            cluster, Steps(), _ask(confirm), rebuild=rebuild, discard_unlogged=discard_unlogged
+            cluster,
+            Steps(),
+            _ask(confirm),
+            rebuild=rebuild,
+            discard_unlogged=discard_unlogged,
+            discard_writes=discard_writes,
         )
         failback_.show(outcome)
         warn(*planner.pending(cluster, status.health(cluster))[0])
 
 
-def _drill(task_name: str, name: str, yes: bool, runs: int = 1, *, discard_unlogged: bool) -> None:
+def _drill(task_name: str, yes: bool, runs: int = 1, *, discard_unlogged: bool) -> None:
     """Show a drill's plan, get it confirmed, run it and report the outcome."""
     from citadelle.lab.faults import command, drills
 
     with handle_errors():
-        (fault,) = command.select_faults(name, everything=False)
+        fault = drills.BY_TASK[task_name]
         cluster = current_cluster()
         if fault is drills.LINK:
             require_one_machine(cluster, FAULTS_ADVICE)
@@ -131,7 +141,7 @@ def _drill(task_name: str, name: str, yes: bool, runs: int = 1, *, discard_unlog
 @task(name="remote", help={"yes": YES, **UNLOGGED_HELP})
 def drill_remote(_c: Context, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Exercice : perdre le site distant sous charge."""
-    _drill("drill.remote", "site-distant-perdu", yes, discard_unlogged=discard_unlogged)
+    _drill("drill.remote", yes, discard_unlogged=discard_unlogged)
 
 
 @task(name="node", help={"yes": YES, "runs": "Nombre d'essais.", **UNLOGGED_HELP})
@@ -142,16 +152,16 @@ def drill_node(
 
     Exemple : invoke drill.node --runs 10
     """
-    _drill("drill.node", "noeud-prefere-perdu", yes, runs, discard_unlogged=discard_unlogged)
+    _drill("drill.node", yes, runs, discard_unlogged=discard_unlogged)
 
 
 @task(name="link", help={"yes": YES, **UNLOGGED_HELP})
 def drill_link(_c: Context, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Exercice : couper le lien entre les centres sous charge."""
-    _drill("drill.link", "lien-coupe", yes, discard_unlogged=discard_unlogged)
+    _drill("drill.link", yes, discard_unlogged=discard_unlogged)
 
 
 @task(name="site", help={"yes": YES, **UNLOGGED_HELP})
 def drill_site(_c: Context, yes: bool = False, discard_unlogged: bool = False) -> None:
     """Exercice : perdre le centre préféré, promouvoir le distant, revenir."""
-    _drill("drill.site", "centre-prefere-perdu", yes, discard_unlogged=discard_unlogged)
+    _drill("drill.site", yes, discard_unlogged=discard_unlogged)

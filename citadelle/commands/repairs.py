@@ -99,7 +99,7 @@ def failover(
         cluster = current_cluster()
         found = failover_.prepare(cluster)
         failover_.show(found)
-        slots.warn_of_loss(cluster.topology)
+        slots.announce_invalidation(cluster.topology)
         if plan:
             console.print(f'Pour le faire : invoke failover --confirm "{found.sentence}"')
             return

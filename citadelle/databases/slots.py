@@ -26,8 +26,12 @@ WAKE = "SELECT WHERE NOT pg_reload_conf();"
 COPIED = f"{WAKE} {USABLE} AND synced;"
 # Lets a slot advance when the cluster is idle.
 SNAPSHOT = "SELECT WHERE pg_log_standby_snapshot() IS NULL;"
+VALIDITY = """
+SELECT slot_name, invalidation_reason IS NULL FROM pg_replication_slots WHERE slot_type = 'logical';
+"""
 DESCRIBED = """
 SELECT format('Slot %s (base %s) : %s', slot_name, database, CASE
+  WHEN invalidation_reason = 'wal_level_insufficient' THEN 'perdu (promotion forcée)'
   WHEN invalidation_reason IS NOT NULL THEN 'perdu (' || invalidation_reason || ')'
   ELSE CASE WHEN active THEN 'lu' ELSE 'sans consommateur' END || ', '
     || pg_size_pretty(pg_current_wal_lsn() - confirmed_flush_lsn) || ' de retard' END)
@@ -112,11 +116,25 @@ def describe(topology: Topology, leader: str, name: str) -> str:
     return f"{output} ; copié sur : {', '.join(copies) or 'aucun réplica'}."
 
 
-def warn_of_loss(topology: Topology, when: str = "ensuite") -> None:
-    """Warn that the cluster will discard commits that slot consumers may have received."""
+def announce_invalidation(topology: Topology) -> None:
+    """Say that a forced promotion invalidates the logical slots, if any is declared."""
     if names := ", ".join(slot.name for slot in topology.settings.catalog.slots):
         warn(
-            f"Slots logiques ({names}) : un consommateur qui a reçu des transactions "
-            "abandonnées en manquerait d'autres. Arrêtez-le. Avec le nouveau primaire, « invoke "
-            f"db.slot NOM --drop » ; {when}, « invoke up » et sa copie initiale."
+            f"Les slots logiques seront invalidés ({names}), car leurs consommateurs ont pu "
+            "recevoir des transactions abandonnées."
+        )
+
+
+def check_invalidated(topology: Topology, leader: str) -> None:
+    """After a forced promotion, name the lost slots; raise CitadelleError if one is still valid."""
+    rows = [line.split("|") for line in run_sql(topology, leader, VALIDITY).splitlines()]
+    if valid := ", ".join(name for name, is_valid in rows if is_valid == "t"):
+        raise CitadelleError(
+            f"{leader} est le primaire, mais n'a pas invalidé ces slots, dont les consommateurs "
+            f"manqueraient des lignes : {valid}. Arrêtez-les, puis « invoke db.slot NOM --drop »."
+        )
+    if names := ", ".join(name for name, _ in rows):
+        warn(
+            f"Slots logiques invalidés : {names}. Pour chacun, lancez « invoke db.slot NOM --drop "
+            "», puis « invoke up », et refaites la copie initiale de son consommateur."
         )

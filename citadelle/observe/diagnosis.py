@@ -18,7 +18,7 @@ from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import duration
 from citadelle.base.progress import printable
 from citadelle.clients import engine, postgres
-from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, Keys, Member
+from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, SITE_LOST, Keys, Member
 from citadelle.clients.patroni import COMMITS_BLOCKED, PatroniState
 from citadelle.databases import access
 from citadelle.databases.dump.loader import LOADER
@@ -268,14 +268,18 @@ def quarantined(topology: Topology, keys: Keys) -> Iterator[Problem]:
                 f"{node} a manqué une restauration, et reste arrêté : une fois celle-ci finie, "
                 "« invoke up » met ses données de côté et le recopie"
             )
-            yield Problem(ProblemKind.QUARANTINE, text, node)
+        elif reason == SITE_LOST:
+            text = (
+                f"{node} est en quarantaine depuis « invoke dr.promote » : « invoke dr.failback » "
+                "garde une copie de ses écritures non répliquées, puis le remet en service"
+            )
         else:
             text = (
                 f"{node} est en quarantaine depuis « invoke failover » : il peut avoir des "
                 f"écritures que le primaire n'a pas (docs/reparation.md). « invoke node.rebuild "
                 f"{node} » les efface et le remet en service"
             )
-            yield Problem(ProblemKind.QUARANTINE, text, node)
+        yield Problem(ProblemKind.QUARANTINE, text, node)
 
 
 def nobody_promoted(topology: Topology, keys: Keys) -> str:

@@ -60,6 +60,7 @@ _PG_init(void)
 	define_drain();
 	define_needs();
 	count_only_standbys();
+	invalidate_slots_if_forced();
 	keep_internal_tls();
 	keep_readers_from_writing();
 	define_secret_settings();

@@ -78,7 +78,7 @@ typedef struct State
 
 /*
  * For all connections: announce.c, collations.c, commit.c, directory.c, log.c, needs.c, probe.c,
- * senders.c, tls.c, trail.c
+ * senders.c, slots.c, tls.c, trail.c
  */
 extern Shared *shared;
 extern void refuse_outdated_collation(const ErrorData *message);
@@ -91,6 +91,7 @@ extern char *without_secrets(const char *entry);
 extern void define_needs(void);
 extern void drop_probe_login(ErrorData *message);
 extern void count_only_standbys(void);
+extern void invalidate_slots_if_forced(void);
 extern void keep_internal_tls(void);
 extern void keep_readers_from_writing(void);
 extern void define_secret_settings(void);

@@ -20,14 +20,13 @@ from psycopg.rows import DictRow
 from monitor import stale
 from monitor.eligibility import Eligibility, Roles, Standby
 from monitor.node import Connection, wake_patroni
+from monitor.strict import SecondCopy
 
 # Silence is counted in checks, so a freeze of the primary does not count against a standby.
 SILENT_CHECKS = 6
 # A standby only reconnects once it has replayed what it has. Without a substitute, one that has
 # more than this to replay is left to wal_sender_timeout.
 BACKLOG_BYTES = 64 * 2**20
-# Commits are reported as blocked after this many checks, which outlast a change of standby.
-BLOCKED_CHECKS = 10
 SOCKETS = Path("/proc/net/tcp")
 # This reads no catalog, on which a session may hold a lock.
 SENDERS = """
@@ -67,7 +66,7 @@ class Standbys:
         self._streams = stale.Streams()
         self._verdict: dict[str, object] = {}
         self._checked_at = 0.0
-        self._checks_without_standby = 0
+        self._second_copy = SecondCopy()
 
     @property
     def verdict(self) -> dict[str, object]:
@@ -100,18 +99,17 @@ class Standbys:
         if not self.verdict:  # the last check dates from an earlier term as the primary
             self._eligibility = Eligibility()
             self._streams = stale.Streams()
-            self._checks_without_standby = 0
+            self._second_copy = SecondCopy()
         writes = connection.execute(WRITES, prepare=True).fetchall()[0]
-        if writes["lacks_standby"] and self._roles.is_strict:
-            self._checks_without_standby += 1
-        else:
-            self._checks_without_standby = 0
         own_transactions = self.padding_transactions + stale.patroni_transactions()
         client_transactions = writes["ended_transactions"] - own_transactions
         self._streams.record_writes(client_transactions, writes["position"])
         rows = connection.execute(SENDERS, prepare=True).fetchall()
         self._streams.update(self._replicas, {row["name"]: row["flushed"] for row in rows})
-        self._judge([row for row in rows if row["name"] in self._members])
+        nodes = [row for row in rows if row["name"] in self._members]
+        flushed = max((row["flushed"] for row in nodes), default=0)
+        self._second_copy.update(writes["position"], flushed, missing=writes["lacks_standby"])
+        self._judge(nodes)
         awaited = (
             (row["pid"], row["name"], row["write_lsn"], row["flushed"])
             for row in rows
@@ -151,7 +149,7 @@ class Standbys:
             "replaced": sorted(eligibility.replaced),
             "nofailover": sorted(self._roles.not_to_promote()),
             "stale": self._streams.stale,
-            "commits_blocked": self._checks_without_standby >= BLOCKED_CHECKS,
+            "commits_blocked": self._roles.is_strict and self._second_copy.is_late,
         }
         self._checked_at = time.monotonic()
 

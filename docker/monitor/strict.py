@@ -1,8 +1,9 @@
-"""Put SYNCHRONOUS_STRICT back in force once a primary that went on alone has a standby again."""
+"""Report commits that SYNCHRONOUS_STRICT blocks, and end its suspension once a standby is back."""
 
 from __future__ import annotations
 
 import logging
+from collections import deque
 
 from failover.keys import Keys
 
@@ -12,6 +13,30 @@ PERIOD_SECONDS = 1.0
 # A site that has chosen SYNCHRONOUS_STRICT=non is not asked every second.
 CHOSEN_SECONDS = 60.0
 SETTING = "synchronous_mode_strict"
+# Commits count as blocked after this many of the primary's checks, which outlast a failover.
+BLOCKED_CHECKS = 10
+
+
+class SecondCopy:
+    """The primary's record of how long its commits have been waiting for any standby."""
+
+    def __init__(self) -> None:
+        self._positions = deque[int](maxlen=BLOCKED_CHECKS)
+        self._checks_without_standby = 0
+        self._flushed = 0
+
+    def update(self, position: int, flushed: int, *, missing: bool) -> None:
+        """Take one check into account; ``flushed`` is the most advanced standby's position."""
+        self._positions.append(position)
+        self._flushed = max(self._flushed, flushed)
+        self._checks_without_standby = self._checks_without_standby + 1 if missing else 0
+
+    @property
+    def is_late(self) -> bool:
+        """Whether no standby is synchronous, or none has what was written that long ago."""
+        if self._checks_without_standby >= BLOCKED_CHECKS:
+            return True
+        return len(self._positions) == BLOCKED_CHECKS and self._flushed < self._positions[0]
 
 
 def turn(name: str, keys: Keys) -> float:

@@ -82,7 +82,7 @@ def _load_if_it_has_users(dcs: Etcd3, path: str) -> object:
 
 def _from_filtered_nodes(dcs: Etcd3, nodes: dict[str, dict[str, Any]]) -> object:
     if dcs._shared and f"quarantine/{dcs._name}" in nodes:
-        # Exit before PostgreSQL starts: pg_rewind would erase what `invoke failover` gave up.
+        # Exit before PostgreSQL starts: pg_rewind would erase what a forced promotion gave up.
         sys.exit(f"{dcs._name} est en quarantaine : voir « invoke status ».")
     dcs.timeline_taken = filters.taken(nodes)
     dcs._history = nodes.get("history", {}).get("value")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -100,10 +99,12 @@ def test_version_changes_under_load(
     """Pooled clients wait without an error, and the data are intact and can be restored."""
     # Clients wait only as long as the poolers hold them (docs/mises-a-jour.md).
     monkeypatch.setattr(load, "ANSWER_SECONDS", relaunch.HOLD_SECONDS)
+    announced = []
     with served(arena, STAY_SECONDS) as (writers, readers):
         remove_column_versions(arena)
-        upgrade.run(Cluster.load(arena.home), "18", Steps())
+        upgrade.run(Cluster.load(arena.home), "18", Steps(), announced.append)
 
+    assert arena.settings.app_database in announced[0]
     after = Cluster.load(arena.home)
     print(writers.result.longest_gap_seconds, readers.result.longest_gap_seconds)
     assert (writers.result.errors, readers.result.errors) == ((), ())
@@ -114,23 +115,15 @@ def test_version_changes_under_load(
 
 
 def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:
-    """An index that cannot be rebuilt is reported instead of stopping the upgrade."""
+    """Statistics that cannot be computed are reported instead of stopping the upgrade."""
     cluster = Cluster.load(arena.home)
     with connect.connection(cluster, "rw") as connection:
         connection.execute(BROKEN)
-    run = partial(postgres.run_sql, cluster.topology, str(Patroni(cluster).leader()))
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(collations, "INDEXES", "SELECT to_regclass('public.piege')::oid;")
-        indexes, others = pg_upgrade.reindex_and_analyze(
-            lambda sql, name: run(sql, database=name), print
-        )
+    failures = pg_upgrade.update_and_analyze(collations.on_primary(cluster))
     with connect.connection(cluster, "rw") as connection:
         connection.execute("DROP TABLE pieges")
 
-    # One failure is for the index, and the other for the statistics of its expression.
-    assert [line.partition(" : ")[0] for line in (*indexes, *others)] == [
-        cluster.settings.app_database
-    ] * 2
+    assert [line.partition(" : ")[0] for line in failures] == [cluster.settings.app_database]
 
 
 def test_way_back(arena: Cluster, filled: tuple[object, ...]) -> None:

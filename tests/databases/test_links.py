@@ -9,13 +9,14 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
-from citadelle.apply import readiness
+from citadelle.apply import dynamic_config, readiness
 from citadelle.audit.controls import replication, roles
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
 from citadelle.clients.patroni import Patroni
 from citadelle.model.parsing.quoting import literal
 from tests.current import _former
+from tests.operator import invoke
 
 SECONDS = 180
 FILE = """
@@ -147,6 +148,39 @@ def test_consumers_miss_no_row(site, other):
     controls = (*roles.CONTROLS, *replication.CONTROLS)
     assert [found for one in controls if not (found := one.check(site.cluster)).ok] == []
     assert json.loads(site.task("plan", "--json"))["actions"] == []
+
+
+def test_forced_failover_invalidates_the_slots(site, other):
+    """The subscriber has a row that the promoted node lacks, and would skip its first commits."""
+    topology, lost = site.cluster.topology, site.leader
+    replicas = [topology.container(node) for node in site.cluster.pg if node != lost]
+    for name in ("abonne", "texte"):
+        until(lambda n=name: site.task("db.slot", n).count("pg") == 2, "Copies du slot")
+    engine.cli.docker("kill", *replicas)
+    until(lambda: Patroni(site.cluster).commits_blocked(lost), "Commits en attente")
+    dynamic_config.suspend_strict(site.cluster)
+    site.run("registre", "registre", "INSERT INTO ledger VALUES (0)")
+    until(lambda: other.sql("SELECT 1 FROM ledger WHERE n = 0;").strip(), "Consommateur en avance")
+    engine.cli.docker("kill", topology.container(lost))
+    engine.cli.docker("start", *replicas)
+    until(lambda: invoke(site.home, "failover", "--plan").returncode == 0, "Fin du bail")
+
+    sentence = site.task("failover", "--plan").split('"')[1]
+    said = site.task("failover", "--without-archive", "--confirm", sentence)
+
+    assert "Slots logiques invalidés" in said
+    assert "perdu (promotion forcée)" in site.task("db.slot", "abonne")
+    site.task("node.rebuild", lost, "--yes")
+    other.sql(
+        "ALTER SUBSCRIPTION abonne DISABLE; ALTER SUBSCRIPTION abonne SET (slot_name = NONE);"
+    )
+    other.sql("DROP SUBSCRIPTION abonne;")
+    for name in ("abonne", "texte"):
+        site.task("db.slot", name, "--drop")
+    site.task("up")
+    other.sql("DROP TABLE ledger;")
+    consume(site, other)
+    until(lambda: " lu, " in site.task("db.slot", "abonne"), "Nouveau consommateur")
 
 
 def test_slot_that_is_gone_is_reported_and_not_made_anew(site, other):

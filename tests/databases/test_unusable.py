@@ -63,8 +63,7 @@ def test_other_databases_are_served_and_the_unusable_one_is_named(server, fault,
 
     with pytest.raises(CitadelleError, match="l'été"):
         pg_upgrade.drop_triggers(run)
-    indexes, others = pg_upgrade.reindex_and_analyze(run, print)
-    [failure] = indexes if has_data else others
+    [failure] = pg_upgrade.update_and_analyze(run)
     assert BASE in failure
 
 

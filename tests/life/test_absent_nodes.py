@@ -170,8 +170,6 @@ def test_restore_goes_on_without_the_node_that_began_it(jobs):
 
 
 def test_ordinary_jobs_after_a_takeover(jobs):
-    operator.change_env(jobs.home, SYNCHRONOUS_STRICT="oui")
-    jobs.run("up")
     docker(jobs, "kill", SITE)
     jobs.absent = SITE
     jobs.run("dr.promote", "--confirm", "promouvoir pg3, dc1 est perdu")

@@ -51,14 +51,14 @@ def test_fault_meets_its_targets(cluster, fault):
     assert outcome.pooled.gap < 15
 
 
-def test_single_copy_is_reported_until_the_remote_standby_is_level(cluster):
+def test_waiting_commits_are_reported_until_the_remote_standby_is_level(cluster):
     sites = Sites(cluster)
     standby = sites.field.standby
     emulation.slow(cluster, unsteady.NARROW)
     postgres.run_sql(cluster.topology, sites.field.primary, unsteady.BULK)
     sites.kill(standby)
 
-    wait_problem(cluster, "qu'une seule copie")
+    wait_problem(cluster, "les écritures attendent")
     emulation.off(cluster)
     sites.wait_synchronous(sites.remote)
 

@@ -1,6 +1,8 @@
 """A healthy cluster with a table of known rows, and helpers for the tests that break it."""
 
 import json
+import re
+import shlex
 from contextlib import closing, contextmanager
 
 import psycopg
@@ -37,6 +39,13 @@ class Scene(FaultContext):
         """Run SQL on the primary as the application."""
         with connect.connection(self.cluster, "rw") as rw:
             rw.execute(sql)
+
+    def go_alone(self):
+        """Wait until `status` says that writes wait, then run the command that it gives."""
+        self.wait_problem("les écritures attendent")
+        said = " ".join(self.status()["problems"])
+        (command,) = re.findall(r"« invoke (patronictl [^»]*) »", said)
+        self.task(*shlex.split(command))
 
     def frozen_table_file(self):
         """Freeze the test table, and return its file.

@@ -23,6 +23,7 @@ def write_without_replicas(scene):
     """Kill both replicas, then commit a row that only the primary has."""
     until(lambda: scene.sql(scene.remote, "SELECT to_regclass('public.kept')"), "Table répliquée")
     containers.kill(scene, scene.standby, scene.remote)
+    scene.go_alone()
     scene.write("INSERT INTO kept VALUES (2)")
 
 

@@ -6,6 +6,7 @@ interrupted and whichever node comes back meanwhile.
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,11 +19,12 @@ from citadelle.apply.nodes import etcd_member
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
-from citadelle.clients import engine, etcd
+from citadelle.base.workspace import ROOT
+from citadelle.clients import connect, engine, etcd
 from citadelle.clients.etcd import Etcd, EtcdError
 from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
-from citadelle.lab.faults import drills
+from citadelle.lab.faults import drills, run
 from citadelle.lab.faults.containers import kill
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.faults.outcome import within
@@ -31,11 +33,13 @@ from citadelle.lab.faults.run import wait_for_seconds
 from citadelle.lab.load.load_plan import LoadPlan
 from citadelle.lab.load.run import running
 from citadelle.lab.wan import emulation
+from citadelle.lab.wan.link import Link
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import dr_state
-from citadelle.recovery.dr import assessment, failback, fence, promote, quorum
+from citadelle.recovery.dr import abandoned, assessment, failback, fence, promote, quorum
 from tests.laboratory import ETCD, PG
+from tests.operator import invoke
 from tests.probes.operations import in_progress
 
 # This covers an etcd election, a lease and a promotion, after which a second primary would show.
@@ -247,22 +251,62 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: SplitBrain
     assert watched.violations == []
 
 
+def rows_of_the_kept_copy(arena: Cluster, node: str) -> str:
+    """Open the copy with the commands of the manual, and return its rows."""
+    page = (ROOT / "docs/deux-centres.md").read_text(encoding="utf-8")
+    start, _, stop = re.findall(r"^pg1\$ (.+)$", page, re.MULTILINE)
+    s = arena.settings
+    query = f"psql -XAt -h /tmp -p {s.pg_port} -U {s.postgres_user} -d {s.app_database}"
+    script = f"{start} > /dev/null; {query} -c 'TABLE public.last_commits'; {stop} > /dev/null"
+    return engine.execute(arena.topology.container(node), "sh", "-ec", script, seconds=120)
+
+
 @pytest.mark.slow
 def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: SplitBrainDetector) -> None:
-    """The old etcd members are rejected, and the old PostgreSQL nodes follow the new primary."""
+    """Its nodes stay in quarantine, and the failback keeps the commit that only they have."""
+    primary = Patroni(arena).require_leader()
+    with connect.connection(arena, "rw") as rw:
+        rw.execute("CREATE TABLE last_commits AS SELECT 1 AS n")
+        connect.round_trip(arena)
+        run.await_health(run.instruments(arena), SETTLED_SECONDS, "")
+        emulation.cut(arena)
+        rw.execute("INSERT INTO last_commits VALUES (2)")
     lose(arena)
+    emulation.off(arena)
     take_over(arena)
     come_back(arena, *assessment.lost_site(arena.topology))
 
     def missing() -> str | None:
         states = containers.health(arena)
-        turned_away = all(
-            states[node] == "exited" for node in assessment.lost_site(arena.topology, ETCD)
-        )
-        members = Patroni(arena).members()
-        streaming = sum(member.state == "streaming" for member in members)
-        return None if turned_away and streaming == len(PG) - 1 else f"{states}, {members}"
+        members = [states[node] for node in assessment.lost_site(arena.topology, ETCD)]
+        nodes = map(arena.topology.container, assessment.lost_site(arena.topology, PG))
+        refused = all("est en quarantaine" in engine.logs(name) for name in nodes)
+        return None if refused and set(members) == {"exited"} else str(states)
 
     wait_until(missing, "Ancien centre à sa place", 2 * SETTLED_SECONDS)
     assert Patroni(arena).leader() == REMOTE
+    assert "dr.failback" in " ".join(map(str, status.observe(arena).problems()))
+    failback.run(arena, Steps(), agree)
+
+    assert abandoned.copies(arena) == [primary]
+    assert rows_of_the_kept_copy(arena, primary).split() == ["1", "2"]
+    with connect.connection(arena, "rw") as rw:
+        assert rw.execute("TABLE last_commits").fetchall() == [(1,)]
+        rw.execute("DROP TABLE last_commits")
+    assert invoke(arena.home, "disks.forget", "--yes").returncode == 0
+    assert abandoned.copies(arena) == []
     assert watched.violations == []
+
+
+@pytest.mark.slow
+def test_drill_loses_no_commit_of_a_lagging_replica(arena: Cluster) -> None:
+    """Over this link, a killed site would take its last commits with it."""
+    invoke(arena.home, "disks.forget", "--yes")
+    emulation.slow(arena, Link(latency_ms=200))
+    try:
+        outcome = run.once(drills.SITE_DRILL, FaultContext(arena), run.instruments(arena))
+    finally:
+        emulation.off(arena)
+
+    assert outcome.failures() == []
+    assert abandoned.copies(arena) == []

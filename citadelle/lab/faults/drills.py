@@ -5,18 +5,22 @@ A drill makes its own extra checks; an unexpected primary is recorded as an inci
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import decimal
-from citadelle.base.progress import Steps, console, warn
+from citadelle.base.progress import Steps, console
 from citadelle.base.waiting import wait_until
+from citadelle.clients import postgres
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import slots
 from citadelle.lab.faults import containers, partitions, proofs
 from citadelle.lab.faults.containers import pod
 from citadelle.lab.faults.fault import REBUILD_SECONDS, Fault, FaultContext
 from citadelle.lab.faults.loads import IN_FLIGHT
 from citadelle.model.topology import Topology
 from citadelle.observe.operations import dr_state
-from citadelle.recovery.dr import failback, promote, takeover_plan
+from citadelle.recovery.dr import assessment, failback, promote, standby, takeover_plan
 
 # This is longer than a lease, so that whatever the loss of the site triggers has happened.
 AWAY_SECONDS = 30.0
@@ -73,8 +77,41 @@ def _kill_preferred(context: FaultContext) -> None:
     node = takeover_plan.default_candidate(context.cluster.topology)
     takeover_plan.check_node(context.cluster.topology, node)
     containers.kill(context, *site(context.cluster.topology, remote=False))
+    _promote(context, node, lossless=False)
+
+
+def _stop_preferred(context: FaultContext) -> None:
+    """Stop the preferred site so that its last commits reach the remote one, then promote it.
+
+    A primary that shuts down first sends all its WAL to the standbys that are connected.
+    """
+    cluster, primary = context.cluster, context.primary
+    node = takeover_plan.default_candidate(cluster.topology)
+    takeover_plan.check_node(cluster.topology, node)
+    slots.await_copies(cluster.topology, primary, node)
+    postgres.checkpoint(cluster.topology, primary)
+    preferred = site(cluster.topology, remote=False)
+    containers.kill(context, *(name for name in preferred if name != primary))
+    if primary in preferred:
+        containers.stop(context, primary)
+    control = standby.control_data(standby.on_data(cluster, primary))
+    # Without etcd, Patroni may have had time to restart it as a replica.
+    is_clean = control["Database cluster state"] in ("shut down", "shut down in recovery")
+    checkpoint = standby.lsn(control["Latest checkpoint location"])
+    replayed = standby.lsn(control["Minimum recovery ending location"])
+    # A stopped replica, which Patroni has left without etcd, is read from its files.
+    received = assessment.read_candidate(cluster, node).received.received or 0
+    if not is_clean or received <= checkpoint or received < replayed:
+        raise CitadelleError(
+            f"{node} n'a pas reçu tout le WAL de {primary} : personne n'est promu, et le centre "
+            "préféré redémarre sans rien perdre."
+        )
+    _promote(context, node, lossless=True)
+
+
+def _promote(context: FaultContext, node: str, *, lossless: bool) -> None:
     context.mark("dr.promote")
-    done = promote.run(context.cluster, Steps(), node, lambda sentence: sentence)
+    done = promote.run(context.cluster, Steps(), node, lambda sentence: sentence, lossless=lossless)
     known = done.takeover
     if known.since is not None and known.until is not None:
         context.foretold = (known.since, known.until)
@@ -111,8 +148,6 @@ def show(topology: Topology, fault: Fault, runs: int) -> None:
     console.print(f"{fault.title}. {fault.what}")
     if fault.name in where:
         console.print(f"  Conteneurs : {', '.join(where[fault.name])}")
-    if fault is SITE:
-        warn("Les dernières écritures de vos applications peuvent être perdues.")
     console.print("  1. cluster sain exigé ; charge par le pooler et en direct, veilleur")
     console.print("  2. la panne, puis la remise en état, quoi qu'il arrive")
     console.print("  3. cluster sain de nouveau ; écritures acquittées comparées au primaire")
@@ -170,3 +205,12 @@ SITE = Fault(
     promotes=True,
 )
 FAULTS = (REMOTE, NODE, LINK, SITE)
+# Unlike `chaos.run`, a drill may be played on the servers that hold the applications' data.
+SITE_DRILL = replace(
+    SITE,
+    what="Ses nœuds tués (-9), sauf le primaire, arrêté proprement ; dr.promote, puis dr.failback.",
+    inject=_stop_preferred,
+    expectation="Le site distant sert ; aucun commit n'est perdu ; un seul primaire.",
+    loses_nothing=True,
+)
+BY_TASK = {"drill.remote": REMOTE, "drill.node": NODE, "drill.link": LINK, "drill.site": SITE_DRILL}

@@ -1,8 +1,8 @@
 """Fail back: rejoin the lost site as replicas, then switch over to it.
 
 Its etcd members were removed from the quorum, so they are wiped and rejoin one by one as learners.
-Patroni rewinds its PostgreSQL nodes, which discards the writes that were never replicated. An
-ordinary planned switchover follows.
+Patroni rewinds its PostgreSQL nodes, once the writes that were never replicated have been copied.
+An ordinary planned switchover follows.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from citadelle.model.topology.disk_layout import node_of, paths
 from citadelle.observe import node_progress
 from citadelle.observe.operations import dr_state
 from citadelle.observe.operations.dr_state import Takeover
-from citadelle.recovery.dr import assessment, catch_up, fence, quorum
+from citadelle.recovery.dr import abandoned, assessment, catch_up, fence, quorum
 
 # This covers crash recovery and the start of streaming; a rewind or a copy extends the wait.
 STREAM_SECONDS = 180
@@ -67,13 +67,14 @@ def require_takeover(home: Home) -> Takeover:
     return takeover
 
 
-def run(
+def run(  # noqa: PLR0913  # the command's options
     cluster: Cluster,
     steps: Steps,
     ask: Ask,
     *,
     rebuild: bool = False,
     discard_unlogged: bool = False,
+    discard_writes: bool = False,
     before: Callable[[], None] = lambda: None,
 ) -> Failback:
     """Rejoin the lost site and switch over to it.
@@ -100,6 +101,8 @@ def run(
         raise CitadelleError(
             f"Phrase « {confirmation_phrase(takeover)} » non confirmée : rien n'a été changé."
         )
+    if recreated:
+        _keep_lost_commits(cluster, steps, takeover, discard=discard_writes)
     rebuilt: tuple[str, ...] = ()
     outdated = (
         catch_up.deliver(cluster, steps, _returning_nodes(cluster.topology)) if recreated else ()
@@ -139,6 +142,21 @@ def run(
     dr_state.forget(cluster.home)
     _require_healthy(cluster, steps)
     return Failback(tuple(steps.durations), time.monotonic() - start, rebuilt, done)
+
+
+def _keep_lost_commits(
+    cluster: Cluster, steps: Steps, takeover: Takeover, *, discard: bool
+) -> None:
+    """Copy the data that pg_rewind is about to change, then end the site's quarantine."""
+    with steps.step(f"{takeover.lost} a-t-il des écritures non répliquées ?"):
+        held = abandoned.hold_back(cluster)
+        nodes = [] if discard else abandoned.with_lost_commits(cluster, held)
+    for place in abandoned.keep(cluster, steps, takeover, nodes):
+        console.print(
+            f"  Les données d'avant sont dans {place}, jusqu'à « invoke disks.forget » "
+            "(docs/deux-centres.md)."
+        )
+    abandoned.release(cluster, held)
 
 
 def _returning_nodes(topology: Topology) -> tuple[str, ...]:

@@ -26,6 +26,7 @@ from citadelle.base.waiting import wait_until
 from citadelle.base.workspace import Home
 from citadelle.clients import connect, engine
 from citadelle.clients.patroni import Patroni, PatroniRole, PatroniState
+from citadelle.databases import slots
 from citadelle.deploy import containers
 from citadelle.deploy.containers import DISCONNECTED
 from citadelle.model.cluster import Cluster
@@ -71,8 +72,9 @@ def run(
     ask: Ask,
     *,
     although_alive: bool = False,
+    lossless: bool = False,
 ) -> Promotion:
-    """Promote a node of the remote site.
+    """Promote a node of the remote site; ``lossless`` if it is proven to have all the WAL.
 
     Raises:
         CitadelleError: before any change, if the promotion is refused or not confirmed. Later
@@ -83,7 +85,7 @@ def run(
         # This is a new loss, to be assessed and confirmed. The fence may not be wholly lifted.
         new = _confirm_plan(cluster, steps, node, ask, although_alive)
         new.policies = {n: takeover.policies.get(n, one) for n, one in new.policies.items()}
-        _run_steps(cluster, steps, new)
+        _run_steps(cluster, steps, new, lossless=lossless)
         return Promotion(new, changed=True)
     if takeover is not None and takeover.node != node:
         raise CitadelleError(
@@ -103,7 +105,7 @@ def run(
                 takeover, foreseen=again.foreseen, since=again.since, until=again.until
             )
         console.print(f"Reprise de la promotion commencée à {takeover.started}.")
-    _run_steps(cluster, steps, takeover)
+    _run_steps(cluster, steps, takeover, lossless=lossless)
     return Promotion(takeover, changed=True)
 
 
@@ -162,7 +164,7 @@ def _confirm_plan(
     )
 
 
-def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
+def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover, *, lossless: bool) -> None:
     member = assessment.remote_etcd_members(cluster.topology)[0]
     takeover.save(cluster.home)
     with _recorded_step(cluster.home, steps, takeover, f"{takeover.lost} arrêté, sans redémarrage"):
@@ -171,6 +173,8 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
     _warn_unreachable(takeover)
     with _recorded_step(cluster.home, steps, takeover, f"Quorum d'etcd refait de {member} seul"):
         _start_survivors(cluster, but=member)
+        # A standby that etcd believes synchronous promotes itself as soon as it has a quorum.
+        _mark_slots(cluster, takeover.node, lossless=lossless)
         _recreate_quorum(cluster, takeover, member)
     if Patroni(cluster).state(takeover.node).get("role") != PatroniRole.PRIMARY:
         with _recorded_step(
@@ -179,6 +183,7 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
             _catch_up(cluster, takeover)
     with _recorded_step(cluster.home, steps, takeover, f"{takeover.node} promu"):
         _require_still_lost(cluster, takeover)
+        _mark_slots(cluster, takeover.node, lossless=lossless)
         standby.force_promotion(cluster, takeover.node)
         _promote(cluster, takeover)
     dynamic_config.suspend_strict(cluster)
@@ -186,6 +191,13 @@ def _run_steps(cluster: Cluster, steps: Steps, takeover: Takeover) -> None:
         wait_writable(cluster)
     takeover.finished = takeover.finished or _now()
     takeover.save(cluster.home)
+    if not lossless:
+        slots.check_invalidated(cluster.topology, takeover.node)
+
+
+def _mark_slots(cluster: Cluster, node: str, *, lossless: bool) -> None:
+    if not lossless and Patroni(cluster).state(node).get("role") != PatroniRole.PRIMARY:
+        standby.invalidate_slots_on_promotion(cluster, node)
 
 
 @contextmanager

@@ -1,5 +1,5 @@
 # shellcheck shell=dash
-# The script reads one JSON line each for the login, a key to write (or null) and the range query,
+# The script reads one JSON line each for the login, a transaction that writes, and the range query,
 # then etcd's configuration. It prints one JSON line per response: anonymous request, login,
 # members, users, roles, keys. The token is passed in a file, never as an argument.
 set -eu
@@ -37,7 +37,7 @@ sed -n 's/.*"token":"\([^"]*\)".*/Authorization: \1/p' /tmp/answer > /tmp/token
 call /cluster/member/list '{}'
 call /auth/user/list '{}'
 call /auth/role/list '{}'
-if [ "$put" != null ]; then call /kv/put "$put" > /dev/null; fi
+call /kv/txn "$put" > /dev/null
 call /kv/range @/tmp/question
 kill "$pid"
 wait "$pid" || true  # its status is the signal just sent

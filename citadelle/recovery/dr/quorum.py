@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import base64
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NotRequired, TypedDict
 
@@ -23,7 +24,16 @@ from citadelle.base import shell
 from citadelle.base.errors import CitadelleError
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine
-from citadelle.clients.etcd import Etcd, EtcdError, key_of, prefix, range_of
+from citadelle.clients.etcd import (
+    QUARANTINE,
+    SITE_LOST,
+    Etcd,
+    EtcdError,
+    Keys,
+    prefix,
+    puts,
+    range_of,
+)
 from citadelle.clients.oneoff.confined import Confined, Tmpfs, Volume, labels
 from citadelle.deploy import render
 from citadelle.model.cluster import Cluster
@@ -81,6 +91,7 @@ class MemberState:
     # The name of the key that holds the highest timeline in use, and that timeline.
     timeline_key: str = ""
     timeline: int = 0
+    quarantined: frozenset[str] = frozenset()
 
 
 def rehearse(cluster: Cluster, node: str) -> MemberState:
@@ -96,21 +107,25 @@ def recreate(cluster: Cluster, node: str, taken: int, margin: int) -> MemberStat
     """Make the node the only member of its quorum, restart it, and return its state.
 
     The next promotion will skip ``margin`` timelines beyond ``taken`` and those that etcd knows.
-    This is recorded while the member has no network, since a synchronous standby promotes itself
-    as soon as it finds a quorum.
+    The lost site's nodes go into quarantine, or pg_rewind would erase their last commits. Both are
+    recorded while the member has no network, since a synchronous standby promotes itself as soon
+    as it finds a quorum.
 
     Raises:
         CitadelleError: if it does not come up, or no longer requires authentication.
     """
     known = rehearse(cluster, node)
-    value = json.dumps({"timeline": max(taken, known.timeline) + margin})
-    put = key_of(prefix(cluster.topology) + known.timeline_key)
-    put["value"] = base64.b64encode(value.encode()).decode()
-    engine.containers.stop(cluster.topology.container(node), grace=30)
-    found = _parse_state(cluster.topology, _force_new_cluster(cluster, node, copy=False, put=put))
-    if found.timeline < taken + margin:
+    topology = cluster.topology
+    lost = {name for name in topology.pg if not topology.is_remote(name)}
+    values = {QUARANTINE + name: SITE_LOST for name in sorted(lost - known.quarantined)}
+    values[known.timeline_key] = json.dumps({"timeline": max(taken, known.timeline) + margin})
+    engine.containers.stop(topology.container(node), grace=30)
+    answers = _force_new_cluster(cluster, node, copy=False, put=puts(topology, values))
+    found = _parse_state(topology, answers)
+    if found.timeline < taken + margin or lost - found.quarantined:
         raise CitadelleError(
-            f"{node} n'a pas inscrit la timeline de la promotion : relancez la même commande."
+            f"{node} n'a pas inscrit la timeline de la promotion et la quarantaine du centre "
+            "perdu : relancez la même commande."
         )
     engine.containers.start(cluster.topology.container(node))
     wait_until(
@@ -198,7 +213,7 @@ def configuration(cluster: Cluster, node: str, *, copy: bool) -> dict[str, Any]:
 
 
 def _force_new_cluster(
-    cluster: Cluster, node: str, *, copy: bool, put: dict[str, object] | None = None
+    cluster: Cluster, node: str, *, copy: bool, put: Sequence[object] = ()
 ) -> list[Answer]:
     """Run SCRIPT on the member's data or on a copy, and return its responses in order."""
     s = cluster.settings
@@ -206,7 +221,7 @@ def _force_new_cluster(
     engine.containers.remove(name)
     login = {"name": "root", "password": s.etcd_root_password.reveal()}
     query = range_of(prefix(cluster.topology))
-    parts = (login, put, query, configuration(cluster, node, copy=copy))
+    parts = (login, {"success": put}, query, configuration(cluster, node, copy=copy))
     text = "\n".join(json.dumps(part) for part in parts)
     command = ("sh", "-c", SCRIPT, "sh", str(s.etcd_client_port), str(ONCE_SECONDS))
     member = _container(cluster, node, name, copy=copy)
@@ -251,6 +266,7 @@ def _parse_state(topology: Topology, answers: list[Answer]) -> MemberState:
         optime=_optime(values.get("status", "")),
         timeline_key=timeline_key,
         timeline=int(json.loads(values.get(timeline_key, "{}")).get("timeline", 0)),
+        quarantined=frozenset(Keys(values).below(QUARANTINE)),
     )
 
 

@@ -39,10 +39,12 @@ STILL_SECONDS = 8
 SEGMENT = re.compile(r"startup (?:recovering|waiting for) [0-9A-F]{8}([0-9A-F]{16})")
 # docker/overrides/promotion.py reads this file.
 PROMOTE_FLAG = "/run/patroni/promote-closed"
+# docker/extension/slots.c reads this file.
+MARK_SLOTS = f"touch {PGDATA}/pg_replslot/invalidate; sync {PGDATA}/pg_replslot"
 
 READ_SECONDS = 1800
 READ_WAL_END = shell.load(__file__, "read_wal_end.sh", pgdata=PGDATA)
-LSN = r"([0-9A-F]+)/([0-9A-F]+)"
+LSN = r"([0-9A-F]+/[0-9A-F]+)"
 
 
 def replay_archive(cluster: Cluster, node: str) -> bool:
@@ -140,19 +142,40 @@ def force_promotion(cluster: Cluster, node: str) -> None:
         engine.execute(cluster.topology.container(node), "touch", PROMOTE_FLAG)
 
 
-def read_data_files(cluster: Cluster, node: str) -> tuple[int, ReplicaProgress]:
-    """Read a stopped replica's timeline and positions; CitadelleError if it is not a replica."""
-    container = engine.containers.get(cluster.topology.container(node))
+def invalidate_slots_on_promotion(cluster: Cluster, node: str) -> None:
+    """Have the node invalidate its logical slots at its first login as the primary."""
+    on_data(cluster, node, read_only=False).run("sh", "-euc", MARK_SLOTS)
+
+
+def on_data(cluster: Cluster, node: str, *, read_only: bool = True) -> Confined:
+    """Return a container that has a node's data and WAL, and PostgreSQL's own account."""
+    topology = cluster.topology
+    container = engine.containers.get(topology.container(node))
     mounts = [
-        Volume(name, path, read_only=True)
+        Volume(name, path, read_only=read_only)
         for path, name in container.volumes.items()
         if path in (DATA, "/var/lib/wal")
     ]
-    reader = Confined(
-        container.image_id, user="postgres", mounts=[*mounts, Tmpfs()], environment={"TZ": "UTC"}
-    )
+    image = topology.there(container.image_id, node)
+    return Confined(image, user="postgres", mounts=[*mounts, Tmpfs()], environment={"TZ": "UTC"})
+
+
+def lsn(position: str) -> int:
+    """Return a position in the WAL as a number."""
+    high, low = position.split("/")
+    return int(high, 16) << 32 | int(low, 16)
+
+
+def control_data(reader: Confined) -> dict[str, str]:
+    """Return what pg_controldata says in a container of `on_data`."""
     rows = (line.partition(":") for line in reader.run("pg_controldata", PGDATA).splitlines())
-    control = {name: value.strip() for name, _, value in rows}
+    return {name: value.strip() for name, _, value in rows}
+
+
+def read_data_files(cluster: Cluster, node: str) -> tuple[int, ReplicaProgress]:
+    """Read a stopped replica's timeline and positions; CitadelleError if it is not a replica."""
+    reader = on_data(cluster, node)
+    control = control_data(reader)
     state = control.get("Database cluster state")
     if state not in ("shut down in recovery", "in archive recovery"):
         raise CitadelleError(f"ses données ne sont pas celles d'un réplica ({state})")
@@ -163,9 +186,8 @@ def read_data_files(cluster: Cluster, node: str) -> tuple[int, ReplicaProgress]:
     replayed = control["Minimum recovery ending location"]
     start = control["Latest checkpoint's REDO location"] if timeline == first else replayed
     output = reader.run("sh", "-c", READ_WAL_END, "sh", str(timeline), start, seconds=READ_SECONDS)
-    ends = [int(high, 16) << 32 | int(low, 16) for high, low in re.findall(LSN, replayed)]
     reached = re.findall(rf"(?:record at|length at|lsn:) {LSN}", output)
-    ends += [int(high, 16) << 32 | int(low, 16) for high, low in reached]
+    ends = [lsn(position) for position in (replayed, *reached)]
     # The replica has every commit made before its last checkpoint began.
     moment = datetime.strptime(control["Time of latest checkpoint"], "%c").replace(tzinfo=UTC)
     if commit := re.search(r"COMMIT (\S+ \S+) UTC", output):

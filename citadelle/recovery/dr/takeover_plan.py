@@ -22,7 +22,7 @@ from citadelle.recovery.dr.data_loss import UNKNOWN, format_time
 OVERRIDE = "--although-alive"
 STEPS = (
     "arrêter ce qui tourne encore dans {lost}, et ne plus le laisser redémarrer",
-    "refaire le quorum d'etcd de {member} seul, authentification comprise",
+    "refaire le quorum d'etcd de {member} seul, et mettre les PostgreSQL de {lost} en quarantaine",
     "faire rejouer à {node} le WAL archivé qui lui manque, si le dépôt répond",
     "vérifier que {lost} n'est pas revenu entre-temps",
     "promouvoir {node} par Patroni, une fois éteint le bail de l'ancien primaire",
@@ -125,7 +125,7 @@ def show(found: PromotionPlan) -> None:
     for number, text in enumerate(STEPS, 1):
         step = text.format(lost=found.lost, member=member, node=found.node)
         console.print(f"  {number}. {step}")
-    slots.warn_of_loss(found.topology, "après « invoke dr.failback »")
+    slots.announce_invalidation(found.topology)
 
 
 def _lost_site_table(seen: Assessment) -> Table:

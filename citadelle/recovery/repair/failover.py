@@ -14,6 +14,7 @@ from citadelle.base.progress import Steps, console
 from citadelle.clients import etcd, etcd_users
 from citadelle.clients.etcd import Etcd
 from citadelle.clients.patroni import Patroni
+from citadelle.databases import slots
 from citadelle.model.cluster import Cluster
 from citadelle.observe import diagnosis
 from citadelle.recovery.dr import assessment, data_loss, promote, standby
@@ -119,6 +120,7 @@ def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) ->
         console.print(f"  Perte possible désormais : {left}.")
     with steps.step(f"{plan.node} promu"):
         _refuse_living(cluster, plan.absent)
+        standby.invalidate_slots_on_promotion(cluster, plan.node)
         election.appoint(cluster, plan.keys, plan.node, plan.left_out)
         standby.force_promotion(cluster, plan.node)
         readiness.wait_primary(cluster)
@@ -128,3 +130,4 @@ def run(cluster: Cluster, plan: FailoverPlan, steps: Steps, *, archive: bool) ->
         readiness.wait_commits(cluster, report)
         promote.wait_writable(cluster)
     console.print(f"{Patroni(cluster).require_leader()} est le primaire.")
+    slots.check_invalidated(cluster.topology, plan.node)

@@ -225,9 +225,7 @@ def _require_stage(cluster: Cluster, *stages: Stage) -> Change:
     return change
 
 
-def _begin(
-    cluster: Cluster, version: str, steps: Steps, confirm: Callable[[str], None]
-) -> Change:
+def _begin(cluster: Cluster, version: str, steps: Steps, confirm: Callable[[str], None]) -> Change:
     """Check the cluster and return the upgrade to run; raise CitadelleError if it is unsafe."""
     before, new = cluster.settings.pg_major, with_version(cluster, version)
     if int(version) <= int(before):

@@ -239,7 +239,8 @@ def refuse_doubtful(cluster: Cluster, known: Record | None = None) -> None:
     found = [*cluster.settings.declared.unlimited()]
     addresses = [*doubts.of_addresses(cluster.settings)]
     names = [*doubts.of_names(cluster.settings)]
-    if not (found or addresses or names):
+    numbers = [*doubts.of_numbers(cluster.settings)]
+    if not (found or addresses or names or numbers):
         return
     if known is None and cluster.home.applied.is_file() and owned(cluster, "volume"):
         with ignoring(CitadelleError):
@@ -253,6 +254,7 @@ def refuse_doubtful(cluster: Cluster, known: Record | None = None) -> None:
         if before.get(f"rôle {role.name}") != catalog_inputs.role_digest(role)
     ]
     new += [why for name, why in names if name not in before]
+    new += [why for key, why in numbers if before.get(key) != inputs(cluster)[key]]
     for name, address, why in addresses:
         if address.lower() not in before.get(name, "").lower():
             new.append(why)

@@ -69,11 +69,12 @@ def require_rolling(plan: Plan) -> None:
     if plan.desired.topology.present(plan.observed.health.drained):
         raise CitadelleError(f"{plan.observed.health.maintenance}.")
     _refuse_outage(plan)
-    if rebuilds := plan.of(Kind.REINDEX):
-        raise CitadelleError(
-            f"Pas sans coupure, car {rebuilds[0].reason} : {rebuilds[0].effect}. « invoke up » "
-            "l'applique ; aucun nœud n'a été touché."
-        )
+    for action in plan.actions:
+        if action.needs_consent:
+            raise CitadelleError(
+                f"Ce qui attend coupe des applications ({action.reason}) : {action.effect}. "
+                "« invoke up » l'applique après confirmation ; aucun nœud n'a été touché."
+            )
     if moves := plan.of(Kind.MOVE):
         raise CitadelleError(f"{moves[0].target} change de serveur : « invoke up » d'abord.")
     for action in plan.of(Kind.START, Kind.ADD):

@@ -12,7 +12,14 @@ from citadelle.apply import (
     libraries,
 )
 from citadelle.apply.degraded import refusals
-from citadelle.apply.plan import engine_limits, planner, reindexing, rollout, wal_room
+from citadelle.apply.plan import (
+    access_effects,
+    engine_limits,
+    planner,
+    reindexing,
+    rollout,
+    wal_room,
+)
 from citadelle.apply.plan.actions import Kind
 from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.planner import Plan
@@ -25,6 +32,7 @@ from citadelle.deploy.disk_checks import check as check_disks
 from citadelle.machines import dns, pooled_path, preflight
 from citadelle.model.cluster import Cluster
 from citadelle.model.validation import catalog_rules
+from citadelle.observe import diagnosis
 
 
 def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan:
@@ -40,6 +48,7 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
         first_start.check_volumes(cluster)
     if plan.actions:
         _refuse_older_files(cluster, plan)
+        _refuse_faulty_lines(cluster, plan)
     check_declared(cluster, plan)
     _check_authorities(cluster, plan)
     libraries.check_settings(cluster, plan.observed.record)
@@ -52,6 +61,7 @@ def checked(cluster: Cluster, plan: Plan, scope: Scope, *, strays: bool) -> Plan
         raise CitadelleError("Les PostgreSQL ont une image plus ancienne : « invoke up » d'abord.")
     plan = planner.with_causes(cluster, plan, scope)
     plan = planner.with_unlogged(cluster, plan)
+    plan = access_effects.added(cluster, plan)
     if not plan.of(Kind.BUILD):
         plan = reindexing.added(plan)
     return replace(plan, warnings=warnings)
@@ -97,6 +107,18 @@ def _refuse_older_files(cluster: Cluster, plan: Plan) -> None:
             raise CitadelleError(problem)
     else:
         applied.refuse_older(cluster)
+
+
+def _refuse_faulty_lines(cluster: Cluster, plan: Plan) -> None:
+    """Refuse to reload or to restart a PostgreSQL that would reject a line typed by hand."""
+    targets = {action.target for action in plan.actions}
+    for node, server in plan.observed.servers.items():
+        if server.refused_line and (node in targets or plan.of(Kind.CONFIGURE, Kind.REPLACE_ALL)):
+            remedy = diagnosis.disable_line(cluster.topology, node, server.refused_line)
+            raise CitadelleError(
+                f"PostgreSQL refuse la ligne {server.refused_line} du postgresql.auto.conf de "
+                f"{node}, et rien n'a été touché. {remedy} ; relancez ensuite."
+            )
 
 
 def _check_authorities(cluster: Cluster, plan: Plan) -> None:

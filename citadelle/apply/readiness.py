@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from functools import partial
 
 import psycopg
 
+from citadelle.base.call_log import ignoring
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps, warn
 from citadelle.base.waiting import wait_progressing, wait_until
@@ -16,7 +18,7 @@ from citadelle.deploy import containers
 from citadelle.machines import vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.problem import joined
-from citadelle.observe import node_progress, probe, routes, status, translate
+from citadelle.observe import diagnosis, node_progress, probe, routes, status, translate
 
 # These timeouts are sized for a machine with two slow cores.
 PRIMARY_SECONDS = 180
@@ -61,7 +63,10 @@ def wait_commits(cluster: Cluster, report: Callable[[str], None] = lambda _: Non
         "« invoke status » dit ce qui retient chaque réplica. Pour écrire sans eux, avec une seule "
         f"copie : « {GO_ALONE} »."
     )
-    node_progress.wait(cluster, missing, "Seconde copie des commits", REPLICAS_SECONDS, advice)
+    with _unless_a_node_cannot_start(cluster, missing) as condition:
+        node_progress.wait(
+            cluster, condition, "Seconde copie des commits", REPLICAS_SECONDS, advice
+        )
 
 
 def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: None) -> None:
@@ -77,7 +82,31 @@ def wait_replicas(cluster: Cluster, report: Callable[[str], None] = lambda _: No
         report(found or "")
         return found
 
-    node_progress.wait(cluster, missing, "Réplicas", REPLICAS_SECONDS, advice)
+    with _unless_a_node_cannot_start(cluster, missing) as condition:
+        node_progress.wait(cluster, condition, "Réplicas", REPLICAS_SECONDS, advice)
+
+
+@contextmanager
+def _unless_a_node_cannot_start(
+    cluster: Cluster, missing: Callable[[], str | None]
+) -> Iterator[Callable[[], str | None]]:
+    """Yield a condition that also ends on a refused setting, which is then raised as an error."""
+    topology = cluster.topology
+    refusals: list[str] = []
+
+    def condition() -> str | None:
+        if (state := missing()) is None:
+            return None
+        with ignoring(CitadelleError):  # the wait goes on without etcd
+            keys = etcd.read_keys(cluster)
+            for node in topology.present(topology.pg):
+                if refusal := diagnosis.refused_setting(topology, keys, node):
+                    refusals.append(f"{refusal} ; relancez ensuite.")
+        return None if refusals else state
+
+    yield condition
+    if refusals:
+        raise CitadelleError("\n".join(refusals))
 
 
 def _unready(patroni: Patroni) -> str | None:
@@ -163,7 +192,8 @@ def wait_healthy(
 
     advice = "Voir « invoke status » et « invoke logs »."
     # No progress marks here: a caller that starts a clone follows it with `wait_replicas`.
-    wait_progressing(missing, set, "Cluster sain", seconds, advice)
+    with _unless_a_node_cannot_start(cluster, missing) as condition:
+        wait_progressing(condition, set, "Cluster sain", seconds, advice)
 
 
 def wait_vip(cluster: Cluster, steps: Steps) -> None:

@@ -131,7 +131,7 @@ class Judge:
     def refused(self, node: Snapshot) -> Iterator[Session]:
         """Yield the sessions of a PostgreSQL that must end."""
         for session in node.sessions:
-            if self._is_internal(session.account):
+            if is_internal(self.settings, session.account):
                 continue
             if not self._admits(node.rules, session) or self._may_act_as_lost_role(session):
                 yield session
@@ -148,7 +148,7 @@ class Judge:
         ``entries`` gives the database of each entry. PostgreSQL sees a pooler at ``addresses``.
         """
         for client in clients:
-            if self._is_internal(client.account):
+            if is_internal(self.settings, client.account):
                 continue
             database = entries.get(client.database, "")
             relayed = [client._replace(database=database, address=one) for one in addresses]
@@ -159,7 +159,7 @@ class Judge:
     def is_late(self, node: Snapshot) -> bool:
         """Tell whether a replica would still give an account something that it has lost."""
         for name, there in node.roles.items():
-            if not there.login or self._is_internal(name):
+            if not there.login or is_internal(self.settings, name):
                 continue
             now = self.primary.rights(name)
             # A replica has the databases that the primary has just dropped or renamed.
@@ -167,12 +167,6 @@ class Judge:
             if not now.login or lost_databases or there.groups - now.groups:
                 return True
         return False
-
-    def _is_internal(self, account: str) -> bool:
-        """Tell whether an account is the cluster's; a load uses a database that is not declared."""
-        s = self.settings
-        own = (s.replicator_user, s.rewind_user, s.pgbouncer_auth_user, s.monitoring_user)
-        return account in own or account.startswith("citadelle_load")
 
     def _admits(self, rules: Sequence[Rule], session: Session) -> bool:
         rights = self.primary.rights(session.account)
@@ -196,6 +190,12 @@ class Judge:
             if not is_profile or session.database in self.primary.rights(role).databases:
                 return True
         return False
+
+
+def is_internal(s: Settings, account: str) -> bool:
+    """Tell whether an account is the cluster's; a load uses a database that is not declared."""
+    own = (s.replicator_user, s.rewind_user, s.pgbouncer_auth_user, s.monitoring_user)
+    return account in own or account.startswith("citadelle_load")
 
 
 def end(topology: Topology, leader: str) -> None:
@@ -238,19 +238,23 @@ def _on_server(topology: Topology, node: str, judge: Judge) -> None:
     wait_until(remaining, f"Fin des accès retirés sur {node}", SECONDS, ADVICE)
 
 
+def pooler_clients(topology: Topology, node: str) -> list[Session]:
+    """Return the applications' clients of a pooler; each one's database is the name of an entry."""
+    return [
+        Session(int(row["id"]), row["user"], row["database"], row["addr"])
+        for row in pgbouncer.show_locally(topology, node, "CLIENTS")
+        if row["database"] not in (pgbouncer.CONSOLE, pgbouncer.LOOKUP)
+        if row["state"] in CLIENT_STATES and row["addr"] != "unix"
+    ]
+
+
 def _on_pooler(topology: Topology, node: str, judge: Judge) -> None:
     try:
-        rows = pgbouncer.show_locally(topology, node, "CLIENTS")
+        clients = pooler_clients(topology, node)
     except CitadelleError:
         if _answers(topology, node, pgbouncer.SOCKET_DIRECTORY, topology.settings.pgbouncer_port):
             raise
         return
-    clients = [
-        Session(int(row["id"]), row["user"], row["database"], row["addr"])
-        for row in rows
-        if row["database"] not in (pgbouncer.CONSOLE, pgbouncer.LOOKUP)
-        if row["state"] in CLIENT_STATES and row["addr"] != "unix"
-    ]
     if not clients:
         return
     rules = hba_rules.parse(engine.execute(topology.container(node), "cat", POOLER_RULES))

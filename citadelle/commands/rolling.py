@@ -132,7 +132,9 @@ def _without(cluster: Cluster, typed: str) -> Cluster:
 
 def _outage(found: Plan) -> str:
     """Return the announcement of a plan's outage, if it has one."""
-    causes = "; ".join(f"{one.target} : {one.reason}" for one in found.actions if one.outage)
+    outages = (one for one in found.actions if one.outage)
+    texts = (one.effect if one.needs_consent else f"{one.target} : {one.reason}" for one in outages)
+    causes = "; ".join(dict.fromkeys(texts))
     return f"Coupure du service à venir ({causes}). Les données restent." if causes else ""
 
 
@@ -154,7 +156,8 @@ def _approver(*, yes: bool) -> Callable[[Plan], None]:
             losses_accepted.update(losses)
         if outage := _outage(found):
             is_degraded = bool(found.desired.topology.absence.names)
-            asks = sys.stdin.isatty() or is_degraded or bool(found.of(Kind.REINDEX))
+            lasts = any(action.needs_consent for action in found.actions)
+            asks = sys.stdin.isatty() or is_degraded or lasts
             confirm_outage(outage, yes=yes or not asks)
             restarts_accepted = True
         elif found.of(Kind.RESTART, Kind.REPLACE, Kind.SWITCHOVER, Kind.RESTART_PRIMARY):
@@ -189,7 +192,7 @@ def up(
     """Amener le cluster à l'état décrit, prêt à servir.
 
     Par SQL ou rechargement quand c'est possible, sinon nœud par nœud. Une coupure inévitable est
-    annoncée, et confirmée sur un terminal. « invoke plan » le montre d'avance.
+    annoncée, et confirmée sur un terminal ; un accès retiré demande --yes à un script.
     """
     from citadelle import pki
     from citadelle.apply import applied, backup_key, bootstrap, executor, revert, teardown

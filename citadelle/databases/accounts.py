@@ -65,6 +65,8 @@ class Pending:
     drift: tuple[Drift, ...] = ()
     # The declared databases that refuse logins or writes.
     refusals: Mapping[str, access.Refusal] = field(default_factory=dict)
+    # The accounts that clients use, and whose password changes.
+    new_passwords: tuple[str, ...] = ()
 
 
 def ensure(topology: Topology, leader: str, report: Callable[[str], None] = lambda _: None) -> bool:
@@ -83,11 +85,13 @@ def pending(topology: Topology, leader: str) -> Pending:
     verifiers, refusals, rest = re.split(r"(?m)^\n", run_sql(topology, leader, sql), maxsplit=2)
     stored_verifiers = _by_role(verifiers.splitlines())
     digest, catalog, observed = drift.parse(rest)
-    reasons = []
+    reasons, passwords = [], []
     for prefix in (*PATRONI_ROLES, *OWN_ROLES):
         user, password = _credentials(settings, prefix)
         if not password_matches(stored_verifiers.get(user, ""), password):
             reasons.append(f"mot de passe de {user}")
+            if user in stored_verifiers and user in (settings.app_user, settings.monitoring_user):
+                passwords.append(user)
     wanted = state.wanted(topology, observed)
     differences = tuple(state.differences(topology, observed, wanted))
     if differences or digest != internal.schema_digest(settings):
@@ -100,7 +104,9 @@ def pending(topology: Topology, leader: str) -> Pending:
     lost = tuple(state.lost(settings, observed))
     unstartable = tuple(state.startup_blockers(settings, observed))
     closed = access.parse(settings, refusals)
-    return Pending(tuple(reasons), differences, lost, unstartable, tuple(drifts), closed)
+    return Pending(
+        tuple(reasons), differences, lost, unstartable, tuple(drifts), closed, tuple(passwords)
+    )
 
 
 def ensure_roles(

@@ -8,12 +8,15 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 
 from citadelle.base.errors import CitadelleError
+from citadelle.base.numbers import quantity
+from citadelle.base.progress import printable
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
 from citadelle.databases import (
     every_database,
     exposed_secrets,
     extensions,
     kept_databases,
+    replica_identity,
     role_settings,
     slots,
     state,
@@ -39,6 +42,8 @@ from citadelle.model.settings import Settings
 from citadelle.model.topology import Topology
 
 TRIAL_TARGET = "DATABASE template1"
+PUBLICATIONS = "SELECT pubname FROM pg_publication;"
+SHOWN_TABLES = 20
 # A cluster created before the image had these locales lacks their collations in template0.
 COLLATIONS = """
 SELECT pg_import_system_collations('pg_catalog')
@@ -80,6 +85,8 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
             for e in one.extensions
             if e.name not in known
         ]
+    existing = (one for one in databases if found.databases.get(one.name, {}).get("open"))
+    problems += [text for one in existing for text in _breaking_slots(topology, leader, one)]
     trials: dict[Database | Role, str] = {
         **{one: _trial_sql(one, new=one.name not in found.databases) for one in databases},
         **{
@@ -96,6 +103,27 @@ def check(topology: Topology, leader: str, *, new_image: bool = False) -> None:
                 problems.append(_rejection(one, error))
     if problems:
         raise CitadelleError("\n".join(problems))
+
+
+def _breaking_slots(topology: Topology, leader: str, database: Database) -> Iterator[str]:
+    """Yield a refusal for each new publication under which some table could not be updated."""
+    if not (wanted := [slot for slot in database.slots if slot.all_tables]):
+        return
+    published = run_sql(topology, leader, PUBLICATIONS, database=database.name).splitlines()
+    new = [slot for slot in wanted if slot.name not in published]
+    tables = replica_identity.unusable(topology, leader, database.name) if new else []
+    if not tables:
+        return
+    shown = ", ".join(tables[:SHOWN_TABLES])
+    if len(tables) > SHOWN_TABLES:
+        shown += f" et {quantity(len(tables) - SHOWN_TABLES, 'autre')}"
+    for slot in new:
+        text = (
+            f"avec all_tables, le slot {slot.name} ferait échouer UPDATE et DELETE sur {shown}. "
+            "Donnez-leur une clé primaire ou REPLICA IDENTITY FULL, ou créez votre propre "
+            "publication"
+        )
+        yield printable(refusal(slot.line, text))
 
 
 def accepts(topology: Topology, leader: str, settings: Pairs) -> bool:
@@ -262,6 +290,9 @@ def _apply_database(
             return
         _create_extensions(topology, leader, database, wanted)
     if database.slots or database.servers:
+        # A first start has made no `check`, and an extension may have brought such a table.
+        if refusals := [*_breaking_slots(topology, leader, database)]:
+            raise CitadelleError(refusals[0])
         relay = topology.address("import", "pg")
         inside(render.template("postgresql/acces.sql.j2", d=database, relay=relay))
     spec = state.spec(topology, database, int(oid.split()[-1]))

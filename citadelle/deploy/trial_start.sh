@@ -6,7 +6,8 @@ set -eu
 cd /tmp
 cat > base.conf
 set -- -c config_file=/tmp/base.conf "$@"
-small=(-c shared_buffers=16MB -c huge_pages=off)
+# These modes have no timer for a transaction. The file's value is checked all the same.
+small=(-c shared_buffers=16MB -c huge_pages=off -c transaction_timeout=0)
 refused() { grep -E 'WARNING|FATAL|PANIC|HINT|DETAIL|LOG: .*parameter' log >&2; exit 1; }
 mkdir -m 700 boot
 mkdir -p boot/{global,base/1,pg_multixact/{members,offsets},pg_logical/{snapshots,mappings}} \

@@ -129,7 +129,9 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
                 f"node.rebuild {node} »"
             )
             yield Problem(ProblemKind.DAMAGED, text, node)
-        if why := health.get("repair_blocked", ""):
+        if refusal := refused_setting(topology, keys, node):
+            yield Problem(ProblemKind.STARTUP_FAILURE, refusal, node)
+        elif why := health.get("repair_blocked", ""):
             # The monitor copies the node itself once it has evidence against the data.
             text = (
                 f"{node} ne se répare pas seul : {why}. La cause levée, il reprend "
@@ -144,6 +146,23 @@ def causes(topology: Topology, keys: Keys) -> Iterator[Problem]:
                 f"« invoke node.rebuild {node} » (docs/reparation.md)"
             )
             yield Problem(ProblemKind.DAMAGED, text, node)
+
+
+def refused_setting(topology: Topology, keys: Keys, node: str) -> str:
+    """Say, in French, which line keeps a node from starting, and how to mend it; else nothing."""
+    health = keys.json(f"health/{node}")
+    if not (line := int(health.get("refused_line", 0))):
+        return ""
+    cause = printable(health.get("repair_blocked", ""))
+    return f"{node} ne démarre pas : {cause}. {disable_line(topology, node, line)}"
+
+
+def disable_line(topology: Topology, node: str, line: int) -> str:
+    """Say, in French, how to comment out a line of a node's postgresql.auto.conf."""
+    return (
+        f"Sur sa machine, « docker exec {topology.container(node)} sed -i '{line}s/^/#/' "
+        f"{PGDATA}/postgresql.auto.conf » met cette ligne en commentaire"
+    )
 
 
 def _unfit_standbys(topology: Topology, keys: Keys) -> Iterator[Problem]:

@@ -32,7 +32,7 @@ def recent(keys: Keys, node: str, kind: str) -> Incident | None:
 
 
 def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
-    """Yield, in French, each node's recent crash recovery and the error of its recent stall."""
+    """Yield, in French, each node's recent crash recovery and the cause of its recent stall."""
     for node in topology.pg:
         advice = f"« invoke logs --node {node} »"
         if crash := recent(keys, node, "crash"):
@@ -43,6 +43,6 @@ def warnings(topology: Topology, keys: Keys) -> Iterator[str]:
             )
         if stall := recent(keys, node, "stall"):
             yield (
-                f"{node} s'est déclaré bloqué le {format_time(stall.time, topology.settings)}. "
-                f"PostgreSQL a donné cette erreur : {stall.cause} ({advice})"
+                f"{node} s'est déclaré bloqué le {format_time(stall.time, topology.settings)} : "
+                f"{stall.cause} ({advice})"
             )

@@ -23,7 +23,7 @@ from citadelle.deploy.images import freshness
 from citadelle.machines import survey, vip
 from citadelle.model.cluster import Cluster
 from citadelle.model.problem import Problem, ProblemKind
-from citadelle.observe import diagnosis, disks, drift, incidents, operations, probe
+from citadelle.observe import diagnosis, disks, drift, incidents, links, operations, probe
 from citadelle.observe.operations import maintenance_state
 from citadelle.observe.snapshot import Status
 from citadelle.pki import ca_rotation
@@ -33,6 +33,8 @@ from citadelle.pki.site import activation
 READERS = 7
 # The verdict on health depends on the primary's answer, so a busy one is asked again for this long.
 BUSY_PRIMARY_SECONDS = 30
+# A link that drops large packets gives these problems.
+LINK_SYMPTOMS = (ProblemKind.NOT_REPLICATING, ProblemKind.ETCD_MEMBER, ProblemKind.CONTAINER_DOWN)
 
 
 def health(cluster: Cluster, looked: containers.Observation | None = None) -> Status:
@@ -169,6 +171,9 @@ def observe(
         ],
     )
     cut = [*_cut_from_primary(runtime, seen.leader)] if seen.leader else []
+    if cut or any(problem.kind in LINK_SYMPTOMS for problem in status.problems()):
+        faulty = links.problems(cluster.topology, seen.containers)
+        status = replace(status, causes=[*faulty, *status.causes])
     if cut:
         return replace(status, closed_entries=cut)
     if status.problems() or not seen.leader:  # a closed endpoint would only be their symptom

@@ -56,6 +56,7 @@ class Health:
             "replay_blocker": self.readers.blocker(),
             "repair": self.repair.doing,
             "repair_blocked": self.repair.blocked,
+            "refused_line": self.repair.refused_line,
             **self.readers.standbys.verdict,
         }
         self._key.keep(json.dumps(health))

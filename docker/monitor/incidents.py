@@ -71,7 +71,8 @@ class Incidents:
         # This is why PostgreSQL last stopped or restarted, until it has recovered.
         self._cause = ""
         self._is_recovering = False
-        self._was_stalled = False
+        # This is the error recorded for the current stall; it is None outside a stall.
+        self._stall: str | None = None
         self._records: dict[str, dict[str, Any]] = {}
 
     def turn(self, keys: Keys, probe_error: str) -> float:
@@ -80,12 +81,15 @@ class Incidents:
         for line in lines:
             if ROUTINE not in line or any(mark in line for mark in SUPERVISORS):
                 self._read(line)
-        is_stalled = bool(keys.json(f"health/{self.name}").get("stalled"))
-        if not is_stalled:
-            self._was_stalled = False
-        elif not self._was_stalled and (error := probe_error or self._recent_fault(time.time())):
-            self._records["stall"] = {"time": int(time.time()), "cause": error[:TEXT_LENGTH]}
-            self._was_stalled = True
+        # This names the step of the probe that does not end, such as a write of the WAL.
+        step = keys.json(f"health/{self.name}").get("stalled")
+        error = probe_error or self._recent_fault(time.time())
+        if not step:
+            self._stall = None
+        elif self._stall is None or (error and not self._stall):
+            cause = f"{step} ; PostgreSQL a donné cette erreur : {error}" if error else step
+            self._records["stall"] = {"time": int(time.time()), "cause": cause[: 2 * TEXT_LENGTH]}
+            self._stall = error
         self._store(keys)
         more_are_waiting = sum(map(len, lines)) >= log_files.BATCH_BYTES
         return 0 if more_are_waiting else PERIOD_SECONDS

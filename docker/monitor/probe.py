@@ -28,7 +28,7 @@ DAMAGE = re.compile(
 )
 REFUSALS = 3
 # A refused login has no SQLSTATE. "The database system is…" only follows from another error.
-SERVER_ERROR = re.compile(r"(?:FATAL|PANIC): +(?!the database system is)(.*)")
+SERVER_ERROR = re.compile(r"(?:FATAL|PANIC): ++(?!the database system is)(.*)")
 # Together with the failover timeout, this is well beyond wal_sender_timeout (patroni.yml), after
 # which a working walsender has dropped a silent standby.
 WALSENDER_SECONDS = 3

@@ -31,6 +31,8 @@ class Repair:
     def __init__(self, name: str, prefix: str, call: Callable[..., Any], replica: Replica) -> None:
         self.name, self.prefix, self.call, self.replica = name, prefix, call, replica
         self.doing = self.blocked = ""
+        # PostgreSQL does not start because of this line of postgresql.auto.conf.
+        self.refused_line = 0
         self._tried: list[str] = []
         self._marks: set[str] = set()
         self._workers: set[int] = set()
@@ -59,9 +61,11 @@ class Repair:
             self.replica.resign()  # replay is no progress while logins fail
         elif self._record_progress():
             self._stuck_seconds, self.blocked = 0.0, ""
-        if self._stuck_seconds >= FETCH_SECONDS and not self.doing:
+        begins = self._stuck_seconds >= FETCH_SECONDS and not self.doing
+        if begins:
             self.doing = "recherche du WAL manquant"
-            self.blocked = self.replica.refused_settings()
+        if begins or self.refused_line:
+            self.blocked, self.refused_line = self.replica.refused_settings()
         # A failover candidate never reads the archive: its promotion would wait for the repository.
         if self.doing and self.name not in keys.sync_standbys:
             self.replica.fetch(timeline)
@@ -74,6 +78,7 @@ class Repair:
     def _reset(self) -> None:
         self.replica.repaired()
         self.doing = self.blocked = ""
+        self.refused_line = 0
         self._tried = []
         self._marks = set()
         self._workers = set()

@@ -199,10 +199,10 @@ class Replica:
             size = sum(path.stat().st_size for path in PGDATA.glob("base/[0-9]*/*"))
             if time.monotonic() < self._followed + size / COPY_BYTES_PER_SECOND:
                 return "il attend le dépôt des sauvegardes, qui ne répond pas"
-        return self.refused_settings() or unique_data(control_data(), source)
+        return self.refused_settings().text or unique_data(control_data(), source)
 
-    def refused_settings(self) -> str:
-        """Return which setting keeps PostgreSQL from starting, in French."""
+    def refused_settings(self) -> settings.Refusal:
+        """Return which setting keeps PostgreSQL from starting."""
         return settings.refusal()
 
     def kill(self) -> None:

@@ -40,7 +40,7 @@ class Site:
     def apply(self, text):
         """Replace databases.yml, and run `up`."""
         self.write(text)
-        said = self.task("up")
+        said = self.task("up", "--yes")
         self.cluster = Cluster.load(self.home)
         return said
 

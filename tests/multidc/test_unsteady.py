@@ -1,20 +1,25 @@
 """Test that slow and intermittent faults cause no outage with REMOTE_REPLICATION=secours."""
 
+import re
+import shlex
+
 import pytest
 
+from citadelle.apply import readiness
 from citadelle.base.progress import Steps
 from citadelle.base.waiting import wait_until
 from citadelle.clients import engine, postgres
 from citadelle.lab.faults import cleanup, containers, drills, run
-from citadelle.lab.faults.catalogue import unsteady
+from citadelle.lab.faults.catalogue import named, unsteady
 from citadelle.lab.faults.fault import FaultContext
 from citadelle.lab.wan import emulation, stability
 from citadelle.lab.wan.link import Link
 from citadelle.machines.data_volumes import PGDATA
 from citadelle.model.problem import joined
-from citadelle.observe import status
+from citadelle.observe import links, status
 from citadelle.recovery.dr import failback, promote
 from tests.multidc._sites import Sites, with_env
+from tests.operator import invoke
 
 pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
@@ -85,8 +90,36 @@ def test_wrong_setting_typed_on_a_replica_is_named(cluster, line, name):
         engine.containers.restart(container, grace=containers.STOP_SECONDS)
         wait_problem(cluster, f"{file}, ligne {len(before.splitlines()) + 1} ({name})")
         assert ".env" not in joined(status.observe(cluster).problems())
+        refusal = invoke(cluster.home, "up", seconds=readiness.REPLICAS_SECONDS)
+        assert refusal.returncode == 2
+        (remedy,) = re.findall(r"« docker (exec [^»]*) »", refusal.stderr)
+        engine.cli.docker(*shlex.split(remedy))
+        run.await_health(run.instruments(cluster), run.READY_SECONDS, "")
     finally:
         engine.execute(container, "sed", "-i", "$d", file)
+
+
+def test_wrong_setting_stops_a_change_before_the_replica_restarts(cluster):
+    node, file = Sites(cluster).remote, f"{PGDATA}/postgresql.auto.conf"
+    container = cluster.topology.container(node)
+    engine.execute(container, "tee", "-a", file, stdin=b"work_men = '8MB'\n")
+    try:
+        refusal = invoke(cluster.home, "roll", "--node", node, "--yes")
+    finally:
+        engine.execute(container, "sed", "-i", "$d", file)
+
+    assert (refusal.returncode, "rien n'a été touché" in refusal.stderr) == (2, True)
+
+
+def test_link_that_drops_large_packets_is_named(cluster):
+    (fault,) = named("gros-paquets-perdus")
+    context = FaultContext(cluster)
+    assert list(links.problems(cluster.topology, dict.fromkeys(cluster.pg, "healthy"))) == []
+    fault.inject(context)
+    try:
+        wait_problem(cluster, "perd les gros paquets")
+    finally:
+        fault.restore(context)
 
     run.await_health(run.instruments(cluster), run.READY_SECONDS, "")
 

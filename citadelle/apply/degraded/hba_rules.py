@@ -81,6 +81,15 @@ def admits(
     return _method(own, address) != REJECT
 
 
+def admits_somewhere(
+    rules: Sequence[Rule], account: str, groups: Collection[str], database: str
+) -> bool:
+    """Tell whether a client may authenticate from at least one address."""
+    names = _user_names(account, groups)
+    own = [rule for rule in rules if rule.users & names and rule.databases & {ALL, database}]
+    return _loses_access(own, [], database)
+
+
 def _user_names(account: str, groups: Collection[str]) -> set[str]:
     return {ALL, account, *(f"+{group}" for group in (account, *groups))}
 

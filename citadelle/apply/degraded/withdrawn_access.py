@@ -56,10 +56,11 @@ def _absent(topology: Topology, kind: str) -> list[str]:
 def delivered_rules(cluster: Cluster) -> dict[str, str]:
     """Return, for each kind of node of which one is absent, the rules that the others have now."""
     topology = cluster.topology
-    return {kind: _delivered(cluster, kind) for kind in FILES if _absent(topology, kind)}
+    return {kind: delivered(cluster, kind) for kind in FILES if _absent(topology, kind)}
 
 
-def _delivered(cluster: Cluster, kind: str) -> str:
+def delivered(cluster: Cluster, kind: str) -> str:
+    """Return the access rules that the present nodes of a kind have now."""
     topology, script = cluster.topology, '[ ! -e "/volume/$1" ] || cat "/volume/$1"'
     for node in topology.present(topology.of(kind)):
         volume = delivery.volume(topology, f"conf-{node}")
@@ -141,7 +142,7 @@ def remember_rules(cluster: Cluster, changing: Collection[str] = ()) -> None:
     remembered = _remembered(cluster)
     kinds = {kind for kind in FILES if FILES[kind] in changing or _absent(cluster.topology, kind)}
     if kinds := kinds - remembered.keys():
-        former = remembered | {kind: _delivered(cluster, kind) for kind in kinds}
+        former = remembered | {kind: delivered(cluster, kind) for kind in kinds}
         files.replace(cluster.home.former_rules, json.dumps(former).encode())
 
 
@@ -164,12 +165,16 @@ def _warn(warning: str) -> None:
     warn(warning)
 
 
+def wanted(cluster: Cluster, node: str) -> str:
+    """Return the access rules that a node should have."""
+    container = next(one for one in cluster.topology.containers if one.name == node)
+    return delivery.files(cluster, container)[FILES[kind_of(node)]].decode()
+
+
 def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[str]:
     topology, settings = cluster.topology, cluster.settings
-    container = next(candidate for candidate in topology.containers if candidate.name == node)
-    wanted = delivery.files(cluster, container)[FILES[kind_of(node)]].decode()
-    old = _for_clients(topology, former)
-    new = _for_clients(topology, wanted)
+    old = for_clients(topology, former)
+    new = for_clients(topology, wanted(cluster, node))
     if node in topology.pg:
         databases = hba_rules.databases([*old, *new])
     else:  # PostgreSQL refuses a database that is no longer declared, whatever a pooler lets by
@@ -187,7 +192,7 @@ def _restricted(cluster: Cluster, primary: str, node: str, former: str) -> list[
     return hba_rules.restricted(old, new, accounts, databases)
 
 
-def _for_clients(topology: Topology, text: str) -> list[Rule]:
+def for_clients(topology: Topology, text: str) -> list[Rule]:
     """Parse rules without those for the cluster's own nodes, which change when one joins."""
     internal = (topology.subnets["pg"], topology.subnets["pool"])
     rules = hba_rules.parse(text)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from citadelle.apply.plan.actions import Action, Kind
+from citadelle.apply.plan.actions import NO_EFFECT, Action, Kind
 from citadelle.apply.plan.rollout import EFFECTS, VIP_MOVES, WRITERS_CUT
 from citadelle.model.network import vip
 from citadelle.model.problem import Problem, ProblemKind
@@ -90,7 +90,7 @@ def resume(seen: Status, machine: str) -> Iterator[Action]:
     """Yield the actions that start a machine's stopped containers, unchanged."""
     for _, target, names in _parts(seen.topology, machine, STARTING):
         if left := tuple(name for name in names if seen.containers[name] in STOPPED):
-            yield Action(Kind.RESUME, target, f"arrêté sur {machine}", containers=left)
+            yield Action(Kind.RESUME, target, f"arrêté sur {machine}", NO_EFFECT, containers=left)
 
 
 def repairs(seen: Status) -> Iterator[Action]:

@@ -6,6 +6,8 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Any
 
+NO_EFFECT = "rien"
+
 
 class Kind(StrEnum):
     """The kind of an action; the values appear in `invoke plan --json`."""
@@ -57,11 +59,18 @@ class Action:
     kind: Kind
     target: str
     reason: str
-    effect: str = "rien"
+    effect: str
     changes: tuple[Change, ...] = ()
     containers: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     outage: bool = False
+    # These accounts lose an access or a right.
+    restricts: tuple[str, ...] = ()
+
+    @property
+    def needs_consent(self) -> bool:
+        """Whether applications may stay shut out, so that even a script must accept it."""
+        return self.kind is Kind.REINDEX or bool(self.restricts)
 
     def as_json(self) -> dict[str, Any]:
         """Return the stable interface documented in docs/scripts.md."""

@@ -7,7 +7,7 @@ from typing import Any
 
 from citadelle.apply import dynamic_config
 from citadelle.apply.plan import parameters, rollout
-from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.actions import NO_EFFECT, Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.observed import Observed
 from citadelle.apply.plan.rollout import PENDING, Scope
@@ -36,6 +36,7 @@ ROLLING = (
 UNRECORDED = {"TRANSACTION_POOLING": "oui"}
 CLUSTER = "cluster"
 OUTAGE = "coupure du service, pour tous les clients"
+NEW_SETTINGS = "leurs sessions restent ouvertes, et prennent ces valeurs"
 
 
 def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[Action]:
@@ -53,7 +54,7 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
         Change(d.title, d.found, d.declared) for d in observed.drift if d.repair is Repair.UP
     )
     changes = (*repairs, *observed.declarations)
-    sql = Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts), changes=changes)
+    sql = Action(Kind.SQL, CLUSTER, ", ".join(observed.accounts), _sql_effect(observed), changes)
     accounts = [sql] if observed.accounts else []
     # SQL comes after the restarts if the image changes: the schema may need the new image.
     late = any(rollout.new_image(desired, observed, node) for node in desired.topology.pg)
@@ -76,9 +77,16 @@ def plan(desired: Desired, observed: Observed, scope: Scope = PENDING) -> list[A
     ]
 
 
+def _sql_effect(observed: Observed) -> str:
+    """Return the effect of new passwords; access_effects.py adds that of the declarations."""
+    users = ", ".join(observed.new_passwords)
+    return f"l'ancien mot de passe de {users} n'ouvre plus de session" if users else NO_EFFECT
+
+
 def _build(observed: Observed) -> Iterator[Action]:
     if observed.missing_images:
-        yield Action(Kind.BUILD, "images", f"absentes : {', '.join(observed.missing_images)}")
+        reason = f"absentes : {', '.join(observed.missing_images)}"
+        yield Action(Kind.BUILD, "images", reason, NO_EFFECT)
 
 
 def _moves(desired: Desired, observed: Observed) -> Iterator[Action]:
@@ -88,7 +96,7 @@ def _moves(desired: Desired, observed: Observed) -> Iterator[Action]:
             reason = f"il passe de {old} à {new} avec ses données ; {old} garde les anciennes"
         else:
             reason = f"il sert sur {new} ; {old} l'arrête et garde ses anciennes données"
-        yield Action(Kind.MOVE, move.node, f"{reason} jusqu'à « invoke disks.forget »")
+        yield Action(Kind.MOVE, move.node, f"{reason} jusqu'à « invoke disks.forget »", NO_EFFECT)
 
 
 def left_behind(desired: Desired, observed: Observed) -> dict[str, str]:
@@ -164,7 +172,9 @@ def _start(desired: Desired, observed: Observed) -> Iterator[Action]:
     if new and health.leader:
         reasons = {move.node: "démarrage sur son nouveau serveur" for move in observed.misplaced}
         reasons |= left_behind(desired, observed)
-        yield from (Action(Kind.ADD, node, reasons.get(node, "nouveau nœud")) for node in new)
+        yield from (
+            Action(Kind.ADD, node, reasons.get(node, "nouveau nœud"), NO_EFFECT) for node in new
+        )
     elif problems := unhealthy(observed):
         yield Action(Kind.START, CLUSTER, joined(problems), "ce qui sert continue")
 
@@ -182,11 +192,11 @@ def _containers(desired: Desired, observed: Observed) -> Iterator[Action]:
     topology = desired.topology
     for name in observed.containers:
         if name not in topology.container_names and name.partition("-")[0] in topology.nodes:
-            effect = rollout.VIP_GONE if name.endswith("-vip") else "rien"
+            effect = rollout.VIP_GONE if name.endswith("-vip") else NO_EFFECT
             reason = "conteneur qui n'est plus décrit"
             yield Action(Kind.REMOVE, name, reason, effect, containers=(name,))
     for name in observed.health.new_containers:
-        yield Action(Kind.ADD, name, "nouveau conteneur", containers=(name,))
+        yield Action(Kind.ADD, name, "nouveau conteneur", NO_EFFECT, containers=(name,))
 
 
 def _undelivered(desired: Desired, observed: Observed, consumer: str) -> set[str]:
@@ -205,7 +215,9 @@ def _deliver(desired: Desired, observed: Observed) -> Iterator[Action]:
             continue
         if paths := tuple(sorted(_undelivered(desired, observed, consumer.name))):
             changes = desired.causes.get(consumer.name, ())
-            yield Action(Kind.DELIVER, consumer.name, _named(paths), changes=changes, files=paths)
+            yield Action(
+                Kind.DELIVER, consumer.name, _named(paths), NO_EFFECT, changes, files=paths
+            )
 
 
 def _configure(desired: Desired, observed: Observed) -> Iterator[Action]:
@@ -213,7 +225,9 @@ def _configure(desired: Desired, observed: Observed) -> Iterator[Action]:
         return
     wanted = dynamic_config.applicable(desired.topology, desired.shared, observed.health.members)
     if changes := tuple(_differences(wanted, observed.shared)):
-        yield Action(Kind.CONFIGURE, CLUSTER, "configuration partagée de Patroni", changes=changes)
+        yield Action(
+            Kind.CONFIGURE, CLUSTER, "configuration partagée de Patroni", NO_EFFECT, changes
+        )
 
 
 def _differences(wanted: Mapping[str, Any], found: object) -> Iterator[Change]:
@@ -240,8 +254,9 @@ def reloads(desired: Desired, observed: Observed, *, replacing: bool = True) -> 
         if paths:
             server = observed.servers.get(container.name)
             changes = parameters.reloaded(desired, server) if server else ()
+            effect = NEW_SETTINGS if changes else NO_EFFECT
             yield Action(
-                Kind.RELOAD, container.name, _named(paths), changes=changes, files=tuple(paths)
+                Kind.RELOAD, container.name, _named(paths), effect, changes, files=tuple(paths)
             )
 
 

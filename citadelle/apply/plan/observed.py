@@ -40,9 +40,13 @@ Found = TypeVar("Found")
 ANSWER_SECONDS = 10
 # If the superuser's role overrides a parameter, report the file's value, which other roles get.
 PARAMETERS = f"""
-WITH file AS (SELECT lower(name) AS name, setting, sourcefile, applied FROM pg_file_settings)
+WITH file AS (SELECT lower(name) AS name, setting, sourcefile, sourceline, applied, error
+  FROM pg_file_settings)
 SELECT json_build_object(
   'wal_mb', (SELECT coalesce(sum(size), 0)::bigint >> 20 FROM pg_ls_waldir()),
+  'refused_line', (SELECT coalesce(min(sourceline), 0) FROM file
+    WHERE sourcefile ~ '/postgresql.auto.conf$' AND error IS NOT NULL AND NOT EXISTS (
+      SELECT FROM pg_settings s WHERE lower(s.name) = file.name AND context = 'postmaster')),
   'written', (SELECT json_object_agg(name, setting) FROM file
     WHERE sourcefile = '/etc/citadelle/{reloadable.PARAMETERS}' AND name IS NOT NULL),
   'settings', (SELECT json_object_agg(lower(s.name), json_build_array(
@@ -71,6 +75,8 @@ class Server:
     written: Mapping[str, str]
     settings: Mapping[str, Setting]
     wal_mb: int = 0
+    # It could neither reload nor start again with this line of postgresql.auto.conf.
+    refused_line: int = 0
 
 
 @dataclass(frozen=True)
@@ -96,6 +102,8 @@ class Observed:
     shared: Mapping[str, Any] | None = None
     # What differs in PostgreSQL's roles and databases, in French.
     accounts: tuple[str, ...] = ()
+    # The accounts of clients whose password .env changes.
+    new_passwords: tuple[str, ...] = ()
     declarations: tuple[Change, ...] = ()
     # Declared databases and slots that have vanished, in French.
     lost: tuple[str, ...] = ()
@@ -162,6 +170,7 @@ def observe(cluster: Cluster, health: Status | None = None) -> Observed:
         servers={node: output for node, asked in servers.items() if (output := asked.result())},
         shared=shared.result() if shared else None,
         accounts=sql.reasons,
+        new_passwords=sql.new_passwords,
         declarations=tuple(Change(*row) for one in sql.differences for row in one.values()),
         lost=sql.lost,
         unstartable=sql.unstartable,
@@ -204,7 +213,7 @@ def server(cluster: Cluster, node: str) -> Server:
         postgres.run_sql(cluster.topology, node, PARAMETERS, seconds=ANSWER_SECONDS)
     )
     settings = {name: Setting(*row) for name, row in output["settings"].items()}
-    return Server(output["written"] or {}, settings, output["wal_mb"])
+    return Server(output["written"] or {}, settings, output["wal_mb"], output["refused_line"])
 
 
 def _instance(found: engine.Container, pause_container: engine.Container | None) -> Instance:

@@ -10,7 +10,7 @@ from jinja2 import UndefinedError
 
 from citadelle.apply import applied
 from citadelle.apply.plan import desired, observed
-from citadelle.apply.plan.actions import Action, Change, Kind
+from citadelle.apply.plan.actions import NO_EFFECT, Action, Change, Kind
 from citadelle.apply.plan.desired import Desired
 from citadelle.apply.plan.diff import plan
 from citadelle.apply.plan.observed import Observed
@@ -215,12 +215,13 @@ def show(actions: Sequence[Action]) -> None:
     for number, batch in enumerate(batches(actions), 1):
         first = batch[0]
         reasons = dict.fromkeys(word for one in batch for word in one.reason.split(", "))
+        effects = dict.fromkeys(one.effect for one in batch if one.effect != NO_EFFECT)
         lines = [
             f"Raison : {', '.join(reasons)}",
             *map(str, dict.fromkeys(change for one in batch for change in one.changes)),
-            f"Pour les clients : {first.effect}",
+            f"Pour les clients : {' ; '.join(effects) or NO_EFFECT}",
         ]
-        mark = "[yellow]⚠[/] " if first.outage else ""
+        mark = "[yellow]⚠[/] " if any(one.outage for one in batch) else ""
         console.print(f"{number:2}. {mark}[bold]{TITLES[first.kind]}[/] : {targets(batch)}")
         for line in lines:
             console.print(f"      {plain(line)}", soft_wrap=True)

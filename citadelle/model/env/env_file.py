@@ -53,6 +53,13 @@ ESCAPED_SIGN = re.compile(r"""\\([\\'"])""")
 NAME = re.compile(r"[\w-]+")
 START = re.compile(r"\A\s*(?:export\s+)?")
 SWALLOWED = re.compile(rf"\n[^\S\n]*(export +)?({'|'.join(FIELDS)}) *=")
+# An item of one of these lists, after a comment on the same line, would be lost without a word.
+HIDDEN_ITEMS = {
+    "PG_HBA_EXTRA": re.compile(r"\bhostssl\s"),
+    "PG_SETTINGS": re.compile(r";\s*[\w.]+\s*="),
+    "TRACE_READS": re.compile(r",\s*\w+\.\w+"),
+    "TRACE_WRITES": re.compile(r",\s*\w+\.\w+"),
+}
 
 
 class NewerFormatError(CitadelleError):
@@ -180,7 +187,13 @@ def read(env_file: Path) -> Lines:
             f"et cette version de Citadelle lit jusqu'au format {FORMAT}. Installez la version qui "
             "l'a converti (« git pull », pip ou bundle : docs/mises-a-jour.md), puis relancez."
         )
-    _refuse(found.problems)
+    hiding = [
+        f"ligne {found.numbers[name]} : {name} : tout ce qui suit « # » serait ignoré, y compris "
+        "la fin de la liste. Mettez le commentaire sur sa propre ligne"
+        for name in found.hiding
+        if found.format == FORMAT
+    ]
+    _refuse([*found.problems, *hiding])
     return found
 
 
@@ -285,6 +298,8 @@ class Lines:
     values: dict[str, str] = field(default_factory=dict)
     numbers: dict[str, int] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
+    # These lists seem to go on in the comment that ends their line.
+    hiding: list[str] = field(default_factory=list)
 
     @property
     def format(self) -> int:
@@ -311,6 +326,8 @@ def parse_lines(text: str, *, guessed: bool = False) -> Lines:
             found.problems.append(f"ligne {line} : {name} : {ambiguity}")
         else:
             found.values[name], found.numbers[name] = value, line
+            if name in HIDDEN_ITEMS and HIDDEN_ITEMS[name].search(_comment(raw, value)):
+                found.hiding.append(name)
     return found
 
 
@@ -386,7 +403,8 @@ def replace_values(text: str, values: Mapping[str, str], *, comments: bool = Fal
         if name in values:
             line = format_line(name, values[name])
             if comments and (comment := _comment(raw, binding.value)):
-                same_line = parse_lines(line + comment).values == {name: values[name]}
+                together = parse_lines(line + comment)
+                same_line = together.values == {name: values[name]} and not together.hiding
                 line = line + comment if same_line else f"{line}\n{comment.strip()}"
             raw = f"{''.join(START.findall(raw))}{line}\n"
         parts.append(raw)

@@ -113,6 +113,8 @@ QUANTITY = re.compile(r"(-?(?:[0-9]{1,3}(?:\s[0-9]{3})+|[0-9]+)(?:[.,][0-9]+)?)\
 POSTGRESQL_QUANTITY = re.compile(rf"{NUMBER} *(B|kB|MB|GB|TB|us|ms|s|min|h|d)?")
 # "1,000" may mean one or one thousand, and PostgreSQL would silently round it.
 AMBIGUOUS = re.compile(r"[1-9][0-9]{0,2},[0-9]{3}")
+# So may "1.000", which PostgreSQL reads as one (model/validation/doubts.py).
+DOTTED = re.compile(r"([1-9][0-9]{0,2}\.[0-9]{3}) *([A-Za-z]*)")
 BYTES = {"B": 1, "kB": 2**10, "MB": 2**20, "GB": 2**30, "TB": 2**40}
 # This maps lower-case spellings to PostgreSQL's units (manual, 19.1.1).
 UNITS = (
@@ -205,11 +207,22 @@ def _canonical(name: str, value: str) -> str:
         return SWITCHES.get(value.lower(), value)
     number, written_unit = quantity[1], quantity[2]
     if AMBIGUOUS.fullmatch(number):
-        whole = number.replace(",", "")
-        decimal = number.replace(",", ".")
-        raise ValueError(f"« {name}={value} » : écrivez {whole} ou {decimal}")
+        raise ValueError(_two_readings(name, value, number))
     unit = "min" if written_unit == "m" and DURATION.fullmatch(name) else UNITS[written_unit]
     return "".join(number.split()).replace(",", ".") + unit
+
+
+def doubt(name: str, value: str) -> str:
+    """Return, in French, why a number may not be read as it was meant; empty if it will."""
+    found = None if TEXT.fullmatch(name) else DOTTED.fullmatch(value)
+    return _two_readings(name, value, found[1]) if found else ""
+
+
+def _two_readings(name: str, value: str, number: str) -> str:
+    units, thousandths = re.split("[.,]", number)
+    # Any other number of decimals than three is clear.
+    decimals = thousandths[:2] if thousandths.endswith("0") else f"{thousandths}0"
+    return f"« {name}={value} » : écrivez {units}{thousandths} ou {units}.{decimals}"
 
 
 def format_pairs(chosen: Iterable[tuple[str, str]]) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from citadelle.model.catalog import refusal
-from citadelle.model.parsing import mailboxes
+from citadelle.model.parsing import mailboxes, pg_settings
 from citadelle.model.parsing.pg_settings import CONTROL
 from citadelle.model.parsing.variables import Secret
 from citadelle.model.settings import FIELDS, KINDS, Settings
@@ -19,6 +19,7 @@ def warnings(s: Settings) -> Iterator[str]:
     """Yield every doubt, in French."""
     yield from (problem for _, _, problem in of_addresses(s))
     yield from (problem for _, problem in of_names(s))
+    yield from (problem for _, problem in of_numbers(s))
     for name, field in FIELDS.items():
         value = getattr(s, name.lower())
         text = value.reveal() if isinstance(value, Secret) else value
@@ -45,3 +46,16 @@ def of_names(s: Settings) -> Iterator[tuple[str, str]]:
             "« : », ou mettez ce nom entre guillemets"
         )
         yield f"{kind} {name}", refusal(line, problem)
+
+
+def of_numbers(s: Settings) -> Iterator[tuple[str, str]]:
+    """Yield each setting whose dot may separate thousands, with the input that holds it."""
+    for name, value in s.pg_settings:
+        if problem := pg_settings.doubt(name, value):
+            yield "PG_SETTINGS", f".env : PG_SETTINGS, {problem}"
+    owners = [(f"base {one.name}", one.line, one.settings) for one in s.declared.databases]
+    owners += [(f"rôle {one.name}, settings", one.line, one.settings) for one in s.declared.roles]
+    for key, line, settings in owners:
+        for name, value in settings:
+            if problem := pg_settings.doubt(name, value):
+                yield key, refusal(line, problem)

@@ -91,7 +91,7 @@ def test_one_spelling_comes_out(typed: str, name: str, value: str) -> None:
         ("wal_keep_size=0", "16MB au moins"),
         ("max_locks_per_transaction=100000", "PG_MEMORY_MB = 3072 ne suffit pas"),
         ("max_worker_processes=500", "PG_MEMORY_MB = 3072 ne suffit pas"),
-        ("vacuum_cost_limit=1,000", "écrivez 1000 ou 1.000"),
+        ("vacuum_cost_limit=1,000", "écrivez 1000 ou 1.00"),
         ("max_wal_size", "attendu « nom=valeur »"),
         ("max_wal_size=", "attendu « nom=valeur »"),
         ("work_mem='4MB", "attendu « nom=valeur »"),

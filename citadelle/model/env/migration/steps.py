@@ -114,6 +114,17 @@ def _keep_the_mail_greeting(folder: Folder) -> None:
         )
 
 
+def _move_hiding_comments(folder: Folder) -> None:
+    """Keep a list as it was applied; its comment goes to a line of its own when it is written."""
+    for name in env_file.parse_lines(folder.env_text).hiding:
+        folder.assign(
+            name,
+            folder.values[name],
+            "Rien ne change, mais un commentaire cachait la fin de cette liste, qui n'a jamais été "
+            "appliquée. Il passe à la ligne suivante : reprenez-y ce qui doit compter.",
+        )
+
+
 def _fit_new_variables(folder: Folder) -> None:
     """Give another value to a new variable whose default the site's own values would refuse."""
     fitted = {}
@@ -146,6 +157,7 @@ STEPS: dict[int, tuple[Callable[[Folder], None], ...]] = {
         _add_console_account,
         archive_numbers.complete,
         session_state.remove,
+        _move_hiding_comments,
         # These replace a former unsafe default.
         _keep_two_copies,
         _wait_for_a_standby,

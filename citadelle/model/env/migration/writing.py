@@ -63,7 +63,7 @@ def _env_text(folder: Folder) -> str:
     ring = keyring.load(folder.home)
     changed = {env_file.FORMAT_VARIABLE: str(env_file.FORMAT)}
     for name, value in folder.values.items():
-        if before.get(name) != value:
+        if before.get(name) != value or name in lines.hiding:
             changed[name] = encrypted_values.encrypt(ring, name, value) if ring else value
     text = env_file.remove_values(folder.env_text, before.keys() - folder.values.keys())
     text = env_file.replace_values(text, changed, comments=True)

@@ -82,7 +82,8 @@ def _was_shipped(entry: Deviation) -> bool:
     return (
         entry.reviewer == SHIPPED_REVIEWER
         and (str(entry.reviewed), str(entry.until)) == SHIPPED_DATES.get(entry.identifier)
-        and entry.one_machine == LIMITS[entry.identifier].one_machine
+        and entry.one_machine
+        == (entry.identifier in LIMITS and LIMITS[entry.identifier].one_machine)
     )
 
 

@@ -12,7 +12,8 @@ import pytest
 import yaml
 
 from citadelle.audit import deviations
-from citadelle.audit.controls import CONTROLS, known_limits
+from citadelle.audit import limits
+from citadelle.audit.controls import CONTROLS
 from citadelle.audit.inspection import privileges
 from citadelle.base.workspace import ROOT
 from citadelle.model.env import defaults
@@ -35,7 +36,7 @@ LINK = re.compile(r"\]\(([^)\s]+)\)")
 PRINTED_LINK = re.compile(r"\b(docs/[a-z-]+\.md)(?:#([\w-]+))?")
 SESSION = re.compile(r"^def ([a-z]\w*)\(session", re.MULTILINE)
 KNOWN = {control.identifier for control in CONTROLS}
-LIMITS = {control.identifier for control in known_limits.CONTROLS}
+LIMITS = {name for name in limits.LIMITS if name.startswith("LI-")}
 TOPOLOGY = factory.topology()
 # Only a pointer is left of these pages.
 MERGED = ("applications.md", "delais.md", "env.md", "fencer.md", "restauration-base.md")

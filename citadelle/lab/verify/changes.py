@@ -135,6 +135,8 @@ TABLE = {
     "docker/pgbouncer/*": "pgbouncer clients databases:fifty",
     "docker/extension/log.c": "security:leaks security:trail watch sanitizers",
     "docker/extension/trail.c": "security:leaks security:trail security:trail_tables sanitizers",
+    "docker/extension/collations.c": "backup:collations current:upgrade sanitizers",
+    "docker/extension/slots.c": "databases:links chaos:takeover sanitizers",
     "docker/extension/read_only.c": "databases:access databases:access_sql pgbouncer",
     "docker/extension/secret_settings.c": "databases:access databases:access_sql",
     "docker/extension/*": (

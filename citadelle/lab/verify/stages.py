@@ -54,6 +54,7 @@ NESTED = {
 PAGES = {
     "docs/compatibilite.md": ("clients",),
     "docs/connexion.md": ("clients",),
+    "docs/deux-centres.md": ("chaos",),
     "docs/machines.md": ("airgap",),
     "docs/pooler.md": ("pgbouncer",),
     "docs/tutoriel.md": ("lifecycle",),

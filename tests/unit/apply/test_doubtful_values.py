@@ -2,7 +2,7 @@
 
 import pytest
 
-from citadelle.apply import applied
+from citadelle.apply import applied, catalog_inputs
 from citadelle.base.errors import CitadelleError
 from citadelle.model.validation import doubts, inventory_rules
 from tests.unit import factory
@@ -35,6 +35,31 @@ def test_new_value_is_refused_and_an_applied_one_gets_a_warning(typed, inputs, w
     (warning,) = doubts.warnings(cluster.settings)
     assert words in warning
     assert warning in inventory_rules.warnings(cluster.topology)
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        {"PG_SETTINGS": "vacuum_cost_limit=2.000"},
+        {"databases": "databases: {a: {settings: {work_mem: 2.000kB}}}"},
+        {"databases": "roles: {anne: {settings: {statement_timeout: 2.000}}}"},
+    ],
+)
+def test_dot_that_may_separate_thousands_is_refused_with_both_readings(monkeypatch, typed):
+    cluster = factory.cluster(**typed)
+    inputs = catalog_inputs.inputs(cluster.settings.declared) | typed
+    monkeypatch.setattr(applied, "inputs", lambda _cluster: inputs)
+
+    with pytest.raises(CitadelleError, match=r"écrivez 2000 ou 2\.00\b"):
+        applied.refuse_doubtful(cluster, record({}))
+    applied.refuse_doubtful(cluster, record(inputs))
+
+
+@pytest.mark.parametrize("value", ["1.1", "0.125", "1.25", "1.1250"])
+def test_clear_decimal_raises_no_doubt(value):
+    settings = factory.topology(PG_SETTINGS=f"random_page_cost={value}").settings
+
+    assert not [*doubts.warnings(settings)]
 
 
 @pytest.mark.parametrize(

@@ -91,7 +91,8 @@ def test_plan_shows_old_and_new_values(certified_cluster):
         a for a in planned(certified_cluster, PG_SETTINGS="work_mem=9MB") if a.kind is Kind.RELOAD
     )
 
-    assert (reload.changes, reload.effect) == ((Change("work_mem", "4MB", "9MB"),), "rien")
+    assert reload.changes == (Change("work_mem", "4MB", "9MB"),)
+    assert not reload.outage
 
 
 def test_lowered_on_the_primary_first(certified_cluster):

@@ -43,9 +43,10 @@ def test_node_gets_what_it_missed_when_it_returns(certified_cluster):
     ("absent", "leader", "variables", "outages", "switchovers"),
     [
         ("", "pg1", {}, "", "pg1"),
-        ("etcd2 pg2", "pg1", {"REMOTE_REPLICATION": "secours"}, "etcd1 etcd3", "pg1 pg3"),
-        ("pg2", "pg1", {"REMOTE_REPLICATION": "asynchrone"}, "pg1", ""),
-        ("pg3", "pg1", {"SYNCHRONOUS_STRICT": "oui"}, "pg2", "pg1"),
+        ("etcd2 pg2", "pg1", {"REMOTE_REPLICATION": "secours"}, "etcd1 etcd3 pg1 pg3", "pg1 pg3"),
+        ("pg2", "pg1", {"REMOTE_REPLICATION": "asynchrone"}, "pg1 pg3", ""),
+        ("pg3", "pg1", {}, "pg1 pg2", "pg1"),
+        ("pg3", "pg1", {"SYNCHRONOUS_STRICT": "non"}, "", "pg1"),
         (SITE, "pg3", {}, "etcd3 haproxy2 pg3 pgbouncer2", ""),
     ],
 )

@@ -36,7 +36,7 @@ def refused():
 
 def plan_of(kind):
     observed = SimpleNamespace(health=SimpleNamespace(leader="pg1"))
-    return Plan([Action(kind, "pg1", "demandé")], None, observed)
+    return Plan([Action(kind, "pg1", "demandé", effect="rien")], None, observed)
 
 
 @pytest.mark.usefixtures("filled")

@@ -149,7 +149,7 @@ def test_mistake_is_refused_at_its_line(tmp_path: Path, text: str, problem: str)
 
 def test_known_limits_are_those_that_the_manual_announces() -> None:
     names = {one.identifier for one in CONTROLS if one.identifier.startswith("LI-")}
-    assert set(LIMITS) == {"CT-24", *names}
+    assert set(LIMITS) == {"CT-24", *names} - {"LI-14"}
 
 
 def test_site_without_a_file_has_accepted_nothing(tmp_path: Path) -> None:

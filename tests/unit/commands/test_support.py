@@ -105,7 +105,8 @@ def test_status_without_a_leader_quotes_no_component(monkeypatch):
 
 
 def test_plan_has_no_value(monkeypatch):
-    action = Action(Kind.SQL, "cluster", "CANARY", changes=(Change("app.a", "CANARY", "CANARY"),))
+    changes = (Change("app.a", "CANARY", "CANARY"),)
+    action = Action(Kind.SQL, "cluster", "CANARY", effect="CANARY", changes=changes)
     drift = Drift("role", "app", "CANARY", "CANARY", "CANARY", Effect.NONE, undo="CANARY")
     plan = SimpleNamespace(actions=[action], observed=SimpleNamespace(drift=[drift]))
     monkeypatch.setattr(parts.planner, "make", lambda _: plan)

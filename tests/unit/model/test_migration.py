@@ -165,6 +165,32 @@ def test_choice_made_after_the_conversion_is_kept(tmp_path):
     assert Cluster.load(home).settings.remote_replication == "asynchrone"
 
 
+def test_lone_primary_no_longer_acknowledges_unless_that_is_chosen_again(tmp_path):
+    home = home_of(FORMAT_9, tmp_path)
+    assert str(notes(home)["SYNCHRONOUS_STRICT"]) == "SYNCHRONOUS_STRICT : non → oui"
+    migration.write(home)
+
+    env.change(home, {"SYNCHRONOUS_STRICT": "non"})
+
+    assert Cluster.load(home).settings.synchronous_strict == "non"
+
+
+def test_comment_that_hid_a_rule_moves_and_is_refused_from_then_on(tmp_path):
+    kept, hidden = "hostssl app app 192.0.2.0/24 scram-sha-256", "hostssl all all all reject"
+    line = f"PG_HBA_EXTRA={kept} # le bureau ; {hidden}\n"
+    home = home_of(FORMAT_9, tmp_path, without="PG_HBA_EXTRA")
+    home.env_file.write_text(home.env_file.read_text() + line)
+    assert "un commentaire cachait" in notes(home)["PG_HBA_EXTRA"].effect
+
+    migration.write(home)
+
+    assert env_file.read(home.env_file).values["PG_HBA_EXTRA"] == kept
+    assert f"\n# le bureau ; {hidden}\n" in home.env_file.read_text()
+    home.env_file.write_text(re.sub("(?m)^PG_HBA_EXTRA=.*\n", line, home.env_file.read_text()))
+    with pytest.raises(CitadelleError, match="PG_HBA_EXTRA : tout ce qui suit « # » serait ignoré"):
+        Cluster.load(home)
+
+
 def test_value_is_written_where_the_default_would_cut_the_site_off(tmp_path):
     home = home_of(FORMAT_2, tmp_path, CLUSTER_NAME="dpi_prod", ALERT_MAIL_ADDRESS="192.0.2.25")
     home.machines.write_text(SEVERAL_MACHINES)
@@ -363,7 +389,7 @@ def test_encrypted_folder_keeps_its_ciphertexts(home, alice):
 
     migration.write(home)
 
-    del stored["PGBOUNCER_SESSION_STATE"]
+    del stored["PGBOUNCER_SESSION_STATE"], stored["SYNCHRONOUS_STRICT"]
     assert Cluster.load(home) == before
     assert stored.items() <= env_file.read(home.env_file).values.items()
     assert [one.reveal() for one in before.settings.secrets().values()].count(password) == 1

@@ -98,7 +98,7 @@ def test_setting_that_postgresql_reads_stays_as_typed(name, typed):
 
 
 def test_ambiguous_setting_is_refused():
-    with pytest.raises(CitadelleError, match=r"ligne 1 : .*écrivez 1000 ou 1\.000"):
+    with pytest.raises(CitadelleError, match=r"ligne 1 : .*écrivez 1000 ou 1\.00\b"):
         catalog_file.parse("databases: {a: {settings: {work_mem: '1,000'}}}")
 
 

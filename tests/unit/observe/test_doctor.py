@@ -204,7 +204,7 @@ def test_names_drive_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     ],
 )
 def test_remote_replica_is_proposed_as_the_second_copy(mode, near, expected):
-    topology = factory.topology(REMOTE_REPLICATION=mode)
+    topology = factory.topology(REMOTE_REPLICATION=mode, SYNCHRONOUS_STRICT="non")
     seen = status_with(*near, replica("replica", name="pg3"), topology=topology)
 
     assert [a.urgency for a in doctor.advise(seen, QUIET) if "=secours" in a.remedy] == expected

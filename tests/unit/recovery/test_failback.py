@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from citadelle.apply import dynamic_config, readiness, restart_stopped
+from citadelle.apply import readiness, restart_stopped
 from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import Steps
 from citadelle.base.workspace import Home
@@ -13,7 +13,7 @@ from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import Topology, inventory
 from citadelle.observe.operations import dr_state
-from citadelle.recovery.dr import failback, fence, quorum
+from citadelle.recovery.dr import abandoned, failback, fence, quorum
 from tests.laboratory import NAMES
 from tests.several import ENTRIES, SEVERAL
 from tests.unit import factory
@@ -27,9 +27,9 @@ def fail_back(monkeypatch, home, restarting):
     monkeypatch.setattr(restart_stopped, "HEALTHY_SECONDS", 0)
     for module, name in (
         (quorum, "has_own_quorum"),
+        (abandoned, "hold_back"),
         (fence, "lift"),
         (readiness, "wait_settled"),
-        (dynamic_config, "resume_strict"),
         (failback, "_switch_back"),
     ):
         monkeypatch.setattr(module, name, lambda *_: None)

@@ -42,7 +42,6 @@ def patroni(engines, monkeypatch):
         (engine, "execute"),
         (rebuild.operations, "check"),
         (rebuild.pgbackrest, "record_rebuild"),
-        (rebuild.dynamic_config, "resume_strict"),
     ):
         monkeypatch.setattr(owner, name, lambda *_, **__: None)
     monkeypatch.setattr(rebuild.node_progress, "wait", lambda *_: None)

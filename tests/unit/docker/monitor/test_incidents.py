@@ -101,7 +101,9 @@ def test_application_can_forge_neither_a_crash_nor_the_cause_of_a_stall(node):
     node.log("client backend", "faux", "ERROR", state_code="XX000", context="PL/pgSQL function")
     node.stored["health/pg1"] = json.dumps({"stalled": "son WAL ne s'écrit plus"})
 
-    assert node.warnings() == ""
+    (warning,) = node.warnings().splitlines()
+    assert "son WAL ne s'écrit plus" in warning
+    assert "faux" not in warning
 
 
 @pytest.mark.parametrize(("probe_error", "expected"), [("", NO_SPACE), ("refus", "refus")])

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 from failover.keys import read
-from monitor import repair, replica
+from monitor import repair, replica, settings
 
 from tests.unit.docker.failover_lab import CONFIG, PREFIX, SYNC, Etcd
 
@@ -26,7 +26,7 @@ class Stuck:
         self.activity, self.obstacle = lambda: ({"same"}, set()), lambda _: ""
         self.copies_fail = lambda: False
         self.refuses, self.broken, self.unreadable = lambda: False, lambda: True, lambda _: ""
-        self.resign, self.refused_settings = lambda: None, lambda: ""
+        self.resign, self.refused_settings = lambda: None, settings.Refusal
         self.kill = lambda: self.done.append("restart")
 
     def fetch(self, timeline):

@@ -21,7 +21,8 @@ class Primary:
 
     def execute(self, sql, *_, **__):
         if sql == standbys.WRITES:
-            return Mock(fetchall=lambda: [{"ended_transactions": self.ended, "position": 1000}])
+            writes = {"ended_transactions": self.ended, "position": 1000, "lacks_standby": False}
+            return Mock(fetchall=lambda: [writes])
         if sql != standbys.SENDERS:
             self.is_disconnected = True
             return Mock(rowcount=0)

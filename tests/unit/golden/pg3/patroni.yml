@@ -118,9 +118,9 @@ etcd3:
     # REMOTE_REPLICATION=synchrone, de quoi en compter toujours un dans un autre centre. Quand l'un
     # tombe, un autre prend sa place, ou le commit se contente de ceux qui restent.
     synchronous_node_count: 1
-    # SYNCHRONOUS_STRICT. Sans réplica sain, « false » : le primaire continue seul, et ne peut alors être
-    # remplacé ; « true » : ses commits attendent un réplica, même distant.
-    synchronous_mode_strict: false
+    # SYNCHRONOUS_STRICT. Avec « true », les commits attendent un réplica, même distant. Avec « false », un
+    # primaire sans réplica continue seul, et aucun nœud ne peut alors le remplacer.
+    synchronous_mode_strict: true
     # Patroni supprime les emplacements de réplication qu'il ne connaît pas, sauf ceux-ci : les vôtres, avec
     # wal_level=logical.
     ignore_slots:

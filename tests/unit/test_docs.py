@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from citadelle.audit import deviations
-from citadelle.audit import limits
+from citadelle.audit import deviations, limits
 from citadelle.audit.controls import CONTROLS
 from citadelle.audit.inspection import privileges
 from citadelle.base.workspace import ROOT

@@ -259,7 +259,8 @@ COPY failover/start log/capture /usr/local/bin/
 COPY monitor /usr/local/lib/citadelle/monitor
 COPY log/log_files.py /usr/local/lib/citadelle/log/
 COPY backup/drill.py backup/jobs.py backup/keeper.py backup/new_stanza.py \
-     backup/forks backup/keep-wal backup/pgbackrest-push /usr/local/lib/citadelle/backup/
+     backup/forks backup/keep-wal backup/pgbackrest-push backup/process-max \
+     /usr/local/lib/citadelle/backup/
 COPY backup/repository /usr/local/lib/citadelle/backup/repository
 COPY backup/restore /usr/local/lib/citadelle/backup/restore
 COPY backup/archives /usr/local/lib/citadelle/backup/archives

@@ -26,7 +26,7 @@ from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import dns_names, ldap_auth, timeouts
 from citadelle.model.network.flows import external_servers, published
-from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, tuning
+from citadelle.model.settings import FIELDS, FROZEN, MAJOR, Settings, backup_processes, tuning
 from citadelle.model.topology import (
     LOAD_BALANCERS,
     NETWORKS,
@@ -167,6 +167,7 @@ def values(topology: Topology, ca_fingerprint: str, tags: Mapping[str, str]) -> 
         kind = field.metadata["kind"]
         if kind.startswith("port/") and kind not in UNUSED_PORT_KINDS:
             ports[name] = str(getattr(s, field.name))
+    backup = backup_processes.bounds(s)
     return {
         "CLUSTER_NAME": s.cluster_name,
         "BIND_ADDRESS": s.bind_address,
@@ -179,6 +180,9 @@ def values(topology: Topology, ca_fingerprint: str, tags: Mapping[str, str]) -> 
         "GENERATION": str(GENERATION),
         "PG_MEMORY_MB": str(s.pg_memory_mb),
         "PG_PROCESSES": str(tuning.processes(s)),
+        "BACKUP_MEMORY_MB": str(backup.scaled(512)),
+        "BACKUP_JOBS_MEMORY_MB": str(backup.scaled(1024)),
+        "BACKUP_PIDS": str(backup.scaled(64)),
         **ports,
         **{f"SUBNET_{net.upper()}": str(topology.subnets[net]) for net in NETWORKS},
         **{f"UID_{role.upper()}": str(uid) for role, uid in UID.items()},

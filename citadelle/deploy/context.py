@@ -11,7 +11,7 @@ from citadelle.model.network.flows import POOLED, flows_of
 from citadelle.model.network.listeners import LISTENERS, Listener, listeners_of
 from citadelle.model.parsing import hba_lines
 from citadelle.model.parsing.variables import ALL_TABLES
-from citadelle.model.settings import preload, tuning
+from citadelle.model.settings import backup_processes, preload, tuning
 from citadelle.model.topology import LOAD_BALANCERS, Topology, kept_logs
 from citadelle.model.topology.certificate_specs import ETCD_PEER_NAME, WATCH, certificates
 from citadelle.model.topology.inventory import kind_of, possible_names
@@ -52,6 +52,7 @@ def _common(topology: Topology, container: Container) -> dict[str, object]:
     values: dict[str, object] = {
         "s": topology.settings,
         "pg_shared": tuning.shared(topology.settings),
+        "backup_processes": backup_processes.bounds(topology.settings),
         "node_libraries": preload.on_nodes(topology.settings),
         "copy_libraries": preload.on_copies(topology.settings),
         "node": container.node,
@@ -157,6 +158,9 @@ def _listener_limits(topology: Topology, listener: Listener, own: str) -> dict[s
     nodes = [node for node in topology.nodes if kind_of(node) in sources and node != own]
     balancers = topology.haproxy if POOLED in flows else ()
     each, others = CONNECTION_LIMITS[listener.name]
+    if each and listener.name in ("archive", "agent"):
+        # Each process of pgBackRest opens a connection.
+        each = backup_processes.bounds(topology.settings).scaled(each)
     if each:
         # Beyond four nodes, the allowance of four is shared among them.
         each = 4 * each // max(4, len(nodes))

@@ -32,6 +32,7 @@ FILES = {
         **dict.fromkeys(ldap_auth.FILES, Effect.NEXT_USE),
         secret_settings.DELIVERED_FILE: Effect.NEXT_USE,
         "restore.conf": Effect.NEXT_USE,
+        "processes.conf": Effect.NEXT_USE,
         # This covers only the values that Patroni takes from etcd: see `at_start`.
         "patroni.yml": Effect.NEXT_USE,
     },
@@ -42,9 +43,10 @@ FILES = {
     Role.HOLDER: {FILTER: Effect.RELOAD},
     Role.GUARD: {FILTER: Effect.RELOAD},
     Role.COPY: dict.fromkeys(
-        ("pg_hba.conf", "restore.conf", secret_settings.DELIVERED_FILE), Effect.NEXT_USE
+        ("pg_hba.conf", "restore.conf", "processes.conf", secret_settings.DELIVERED_FILE),
+        Effect.NEXT_USE,
     ),
-    Role.JOBS: {"schedule.ini": Effect.NEXT_USE},
+    Role.JOBS: dict.fromkeys(("schedule.ini", "processes.conf"), Effect.NEXT_USE),
     Role.WATCH: dict.fromkeys((EXPIRY_RULES, "alertes.yml"), Effect.RELOAD),
 }
 # Roles that keep their certificates in memory; the others read them for each connection.

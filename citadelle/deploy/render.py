@@ -32,6 +32,7 @@ TEMPLATES = {
         "postgresql.base.conf": "postgresql/postgresql.base.conf.j2",
         "pgbackrest.conf": "backup/archive.conf.j2",
         "restore.conf": "backup/restore.conf.j2",
+        "processes.conf": "backup/processes.conf.j2",
     },
     Role.GATEWAY: {"haproxy.cfg": "gateway/haproxy.cfg.j2"},
     Role.HAPROXY: {
@@ -65,6 +66,7 @@ TEMPLATES = {
     Role.JOBS: {
         "pgbackrest.conf": "backup/jobs.conf.j2",
         "schedule.ini": "backup/schedule.ini.j2",
+        "processes.conf": "backup/processes.conf.j2",
     },
     Role.MIRROR: {"mirror.ini": "backup/mirror.ini.j2"},
     Role.S3: {"mirror.ini": "backup/mirror.ini.j2", "rclone.conf": "backup/s3.conf.j2"},
@@ -72,6 +74,7 @@ TEMPLATES = {
     Role.COPY: {
         "pgbackrest.conf": "backup/copy.conf.j2",
         "restore.conf": "backup/restore.conf.j2",
+        "processes.conf": "backup/processes.conf.j2",
         "pg_hba.conf": "backup/copy_hba.conf.j2",
         "pg_ident.conf": "backup/copy_ident.conf.j2",
     },

@@ -20,7 +20,6 @@ import select
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterable
@@ -29,18 +28,11 @@ from typing import NamedTuple
 
 CGROUP = Path("/sys/fs/cgroup")
 SETTINGS = Path("/etc/citadelle/postgresql.base.conf")
-# These are shares of the container's memory: the limit for one process, unless the settings grant
-# more; the total allocation beyond which large sessions get no more; and the total use beyond which
-# one is terminated. The rest is a margin for growth between checks.
+# These are shares of the container's memory: the least that one process may allocate; the total
+# allocation beyond which large sessions get no more; and the total use beyond which one is
+# terminated. The rest is a margin for growth between checks.
 ONE, PROMISED, ALL = 1 / 4, 0.7, 0.85
-# A process allocates this many bytes for each byte that a setting grants: a sort grows by doubling.
-OVERHEAD = 1.5
-GRANT = re.compile(
-    r"^(\w*work_mem|temp_buffers|hash_mem_multiplier) = '(\d+(?:\.\d+)?)([kMGT]?B)?'$", re.M
-)
-BYTES = {"B": 1, "kB": 2**10, "MB": 2**20, "GB": 2**30, "TB": 2**40}
-# The unit of a bare number, where it is not the kB.
-BARE = {"temp_buffers": 8192, "hash_mem_multiplier": 1}
+BUFFERS_MB = re.compile(r"^shared_buffers = '(\d+)MB'$", re.M)
 # A session below SMALL always gets memory. While total use is below CALM, no session is inspected.
 SMALL, CALM = 1 / 64, 1 / 4
 # Beyond this total use, large idle pooled sessions are recycled, at this interval at most.
@@ -60,9 +52,13 @@ SESSION = re.compile(
 )
 # A session's temporary files, or a folder of them that its workers share, are named after it.
 TEMPORARY = re.compile(r"pgsql_tmp(\d+)\.")
-# When the lock table is full, reading a shared catalog fails. The query therefore uses functions
-# instead of views, and the governor sends a signal instead of calling pg_terminate_backend().
+# PostgreSQL holds more locks than its settings say, so the first query asks it for a few locks for
+# each connection, until it refuses. Reading a shared catalog then fails too. The second query
+# therefore uses functions instead of views, and the governor sends a signal instead of calling
+# pg_terminate_backend().
 LOCKS = """
+SELECT FROM generate_series(1, 2 * current_setting('max_connections')::int) AS number
+HAVING count(pg_try_advisory_xact_lock_shared(-1, number)) = 0 \\watch 0.5
 WITH held AS (
     SELECT pid, backend_type, count(*) AS locks,
         sum(count(*)) OVER (PARTITION BY usesysid) AS of_role, sum(count(*)) OVER () AS of_all
@@ -71,11 +67,14 @@ WITH held AS (
 )
 SELECT pid, locks FROM held
 WHERE backend_type = 'client backend'
-    AND of_all > current_setting('max_locks_per_transaction')::int
-        * current_setting('max_connections')::int
+    -- The locks may have been released since the refusal.
+    AND of_all > current_setting('max_locks_per_transaction')::bigint
+        * current_setting('max_connections')::int * 3 / 4
     -- Locks that replay holds for the primary are no reason to end every small reader.
     AND (NOT pg_is_in_recovery() OR locks > current_setting('max_locks_per_transaction')::int)
-ORDER BY of_role DESC, locks DESC LIMIT 1 \\watch 0.5
+ORDER BY of_role DESC, locks DESC LIMIT 1;
+SELECT pg_sleep(0.2) \\gset
+\\echo again
 """
 # PgBouncer shows a certificate, and only in a transaction pool does the name of an application end
 # with an address but no port (docker/extension/settings.c). Such a session has no client while it
@@ -150,16 +149,6 @@ def greediest(sessions: Iterable[Session]) -> Session:
     return max(found, key=lambda one: (roles[one.role], one.held))
 
 
-def granted(settings: str) -> float:
-    """Return the bytes that the largest of these settings lets one operation take."""
-    sizes = {
-        name: float(number) * BYTES.get(unit, BARE.get(name, 1024))
-        for name, number, unit in GRANT.findall(settings)
-    }
-    hashed = sizes.pop("hash_mem_multiplier", 2) * sizes.get("work_mem", 0)
-    return max([hashed, *sizes.values()])
-
-
 class Shares:
     """Keeps all sessions together within the container's memory."""
 
@@ -174,7 +163,8 @@ class Shares:
     def follow(self, settings: str) -> tuple[int, int]:
         """Take the settings as they are now; return the bounds of one process, soft and hard."""
         limit = self._memory.limit
-        most = int(min(max(limit * ONE, granted(settings) * OVERHEAD), limit * PROMISED))
+        buffers = sum(map(int, BUFFERS_MB.findall(settings))) * 2**20
+        most = int(max(limit * ONE, limit * PROMISED - buffers))
         self._short |= most != self._most  # every session gets its bound anew
         self._most = most
         return most, limit
@@ -288,30 +278,50 @@ class Recycler:
             )
 
 
-def watch_locks(user: str, port: str) -> subprocess.Popen[str]:
-    """Start a psql that polls the locks and prints the session to terminate, if any."""
-    # The sleep limits attempts to one a second, since a starting or stopping server logs each
-    # refusal. stdbuf makes psql print each line at once. psql exits with the governor, because
-    # `invoke audit` takes its connection as evidence that the governor runs.
-    argv = ["setpriv", "--pdeathsig", "TERM", "sh", "-c", 'sleep 1; exec "$@"', "sh"]
-    argv += ["stdbuf", "--output=L", *psql(user, port)]
-    names = {"PGAPPNAME": "governor", "PGOPTIONS": "-c search_path=pg_catalog"}
-    with tempfile.TemporaryFile() as script:
-        script.write(LOCKS.encode())
-        script.seek(0)
-        return subprocess.Popen(
-            argv,
-            stdin=script,
+class LockWatch:
+    """Ends the greediest session when the lock table is about to be full, as a psql reports."""
+
+    def __init__(self, user: str, port: str) -> None:
+        # The sleep limits attempts to one a second, since a starting or stopping server logs each
+        # refusal. stdbuf makes psql print each line at once. psql exits with the governor, because
+        # `invoke audit` takes its connection as evidence that the governor runs.
+        argv = ["setpriv", "--pdeathsig", "TERM", "sh", "-c", 'sleep 1; exec "$@"', "sh"]
+        self._command = [*argv, "stdbuf", "--output=L", *psql(user, port)]
+        self._start()
+
+    def _start(self) -> None:
+        names = {"PGAPPNAME": "governor", "PGOPTIONS": "-c search_path=pg_catalog"}
+        self._psql = subprocess.Popen(
+            self._command,
+            bufsize=0,  # select() does not see the lines of a buffer
+            stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,  # of a server that takes no connection yet, or no longer
             env=os.environ | names,
-            text=True,
         )
+        self._ask()
+
+    def _ask(self) -> None:
+        with contextlib.suppress(BrokenPipeError):  # `wait` will see that it has exited
+            self._psql.stdin.write(LOCKS.encode())
+
+    def wait(self, seconds: float) -> None:
+        """Wait for psql's next line, for that long at most, and act on it."""
+        if not select.select([self._psql.stdout], [], [], seconds)[0]:
+            return
+        match self._psql.stdout.readline().decode().split():
+            case [pid, locks]:
+                end(Path("/proc") / pid, f"{locks} verrous quand ils manquaient")
+            case ["again"]:  # in the same session, since a new one may not get in
+                self._ask()
+            case _:  # end of file
+                self._psql.communicate()
+                self._start()
 
 
 def main(postmaster: int, user: str, port: str) -> None:
     """Watch for as long as this PostgreSQL lives."""
-    shares, watcher = Shares(Memory()), watch_locks(user, port)
+    shares, locks = Shares(Memory()), LockWatch(user, port)
     recycler = Recycler(user, port)
     temporary = Path(f"/proc/{postmaster}/cwd/base/pgsql_tmp")
     while Path(f"/proc/{postmaster}").exists():
@@ -322,14 +332,7 @@ def main(postmaster: int, user: str, port: str) -> None:
         with contextlib.suppress(OSError):  # there may be no memory left for a psql
             recycler.recycle(shares.recyclable)
         leave_room(temporary)
-        seconds = min(POLL_SECONDS, max(free / BYTES_PER_SECOND, LEAST_SECONDS))
-        if not select.select([watcher.stdout], [], [], seconds)[0]:
-            continue
-        if found := watcher.stdout.readline().split():
-            end(Path("/proc") / found[0], f"{found[1]} verrous quand ils manquaient")
-        else:  # end of file: psql has exited
-            watcher.wait()
-            watcher = watch_locks(user, port)
+        locks.wait(min(POLL_SECONDS, max(free / BYTES_PER_SECOND, LEAST_SECONDS)))
 
 
 if __name__ == "__main__":

@@ -28,6 +28,7 @@ hot_standby = off
 shared_buffers = 64MB
 allow_in_place_tablespaces = on
 END
+echo least=2 most=8 > /etc/citadelle/processes.conf
 touch {PAUSE}
 push='while [ -e {PAUSE} ]; do sleep 0.1; done; sh /tmp/pgbackrest.sh archive-push %p'
 postgres.distrib -D {PRIMARY} --fsync=off --autovacuum=off \

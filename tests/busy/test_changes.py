@@ -64,7 +64,7 @@ def test_plan_says_and_changes_nothing(cluster):
 def test_one_parameter_lowered_and_another_raised(cluster):
     """A standby may never have either value below the primary's, so the restart order matters."""
     wanted = str(cluster.settings.pg_max_connections - 20)
-    settings = "max_locks_per_transaction=128; max_prepared_transactions=5; wal_keep_size=300MB"
+    settings = "max_locks_per_transaction=1280; max_prepared_transactions=5; wal_keep_size=300MB"
     change_env(cluster.home, PG_MAX_CONNECTIONS=wanted, PG_SETTINGS=settings)
     seen = served_during(cluster, COMMAND_SECONDS, "roll", "--pending")
     print(seen.done.stdout)
@@ -72,7 +72,7 @@ def test_one_parameter_lowered_and_another_raised(cluster):
     assert seen.done.returncode == 0, seen.done.stderr
     assert (seen.writers.problems(), seen.writers.errors, seen.readers.errors) == ([], (), ())
     assert shown(cluster, "max_connections") == {wanted}
-    assert shown(cluster, "max_locks_per_transaction") == {"128"}
+    assert shown(cluster, "max_locks_per_transaction") == {"1280"}
     assert shown(cluster, "wal_keep_size") == {"300MB"}
     audit.assert_clean(cluster)
 

@@ -12,6 +12,7 @@ import pytest
 from citadelle.base.waiting import wait_until
 from citadelle.clients import connect, engine, postgres
 from citadelle.model.cluster import Cluster
+from citadelle.model.settings import tuning
 from tests.laboratory import PG
 from tests.security import _flood
 
@@ -19,7 +20,7 @@ pytestmark = [pytest.mark.disruptive, pytest.mark.slow]
 
 OUT_OF_MEMORY = "53200"  # out_of_memory, of the process or of the locks' table
 ENDED = "57P01"  # admin_shutdown: the governor ended the session
-# Each session stays below the limit for one, but together they exceed the container's memory.
+# Together, these sessions ask for more than the container's memory.
 SESSIONS = 8
 # One pooler has this many connections for the application, and more.
 POOLED_SESSIONS = 30
@@ -30,6 +31,7 @@ GREED = {
     "tableau de pl/pgsql": "DO $$ DECLARE a text[]; BEGIN LOOP"
     " a := a || array_fill(repeat('x', 1000), ARRAY[20000]); END LOOP; END $$",
 }
+TAKE_LOCKS = "SELECT count(pg_advisory_lock(g)) FROM generate_series(1, %s::int) g"
 # The longest wait allowed for a legitimate write, while two cores also run the greedy sessions.
 GAP_SECONDS = 3.0
 # The governor checks twice a second, and the session then has to notice the signal.
@@ -65,13 +67,31 @@ def test_session_that_fills_the_lock_table_is_ended(copy: Cluster) -> None:
     """Session locks outlive the error, so without the governor nobody could log in."""
     with connect.connection(copy, "rw") as thief:
         with pytest.raises(psycopg.Error, match="out of shared memory"):
-            thief.execute("SELECT count(pg_advisory_lock(g)) FROM generate_series(1, 1000000) g")
+            thief.execute(TAKE_LOCKS, [10_000_000])
         start = time.monotonic()
         with pytest.raises(psycopg.Error) as ended:
             thief.execute("SELECT pg_sleep(60)")
 
     assert (ended.value.sqlstate, time.monotonic() - start < FREED_SECONDS) == (ENDED, True)
     connect.connection(copy, "rw").close()
+
+
+def test_session_may_hold_more_locks_than_the_settings_promise(copy: Cluster) -> None:
+    """PostgreSQL itself holds that many, and others can still log in."""
+    promised = tuning.count(copy.settings, tuning.LOCKS) * copy.settings.pg_max_connections
+    with connect.connection(copy, "rw") as large:
+        large.execute(TAKE_LOCKS, [promised * 11 // 10])
+        large.execute("SELECT pg_sleep(%s)", [FREED_SECONDS])
+
+        assert _state(copy, "SELECT 1") is None
+
+
+def test_session_alone_may_take_more_than_a_third_of_the_memory(copy: Cluster) -> None:
+    """A load of many rows needs that much for the pending checks of its foreign keys."""
+    hold = """SELECT num_nonnulls(repeat(a, size), repeat(a, size), repeat(a, size), pg_sleep(2))
+        FROM unnest(ARRAY['a']) AS a, unnest(ARRAY[%s::int]) AS size"""
+    with connect.connection(copy, "rw") as large:
+        assert large.execute(hold, [copy.settings.pg_memory_mb // 8 * 2**20]).fetchone() == (4,)
 
 
 def test_governor_comes_back(copy: Cluster) -> None:

@@ -26,6 +26,7 @@ from citadelle.lab.load import cluster_checks
 from citadelle.machines import data_volumes
 from citadelle.machines.data_volumes import DATA
 from citadelle.model.cluster import Cluster
+from citadelle.model.settings import backup_processes
 from citadelle.model.topology.disk_layout import WAL, wal
 from citadelle.recovery.restore import target
 from citadelle.recovery.restore.copies import RESTORED
@@ -178,7 +179,9 @@ def plain_pgbackrest(cluster: Cluster) -> Iterator[Callable[..., str]]:
     mounts += [Volume(volume, WAL, read_only=True) for volume in wal(topology, leader)]
     pause = topology.container(f"{leader}-net")
     network = f"container:{pause}"
-    values = {"key": secrets.token_hex(), "processes": min(max(os.cpu_count() or 2, 2), 8)}
+    bounds = backup_processes.bounds(cluster.settings)
+    processes = min(max(os.cpu_count() or 1, bounds.least), bounds.most)
+    values = {"key": secrets.token_hex(), "processes": processes}
     text = render.template("bench/pgbackrest.conf.j2", s=cluster.settings, **values)
     Confined(
         images.name(topology, "pg"),

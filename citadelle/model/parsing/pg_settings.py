@@ -82,7 +82,7 @@ NUMBERS = {
     "max_replication_slots": (10, 10),
     "max_worker_processes": (8, 2),
     "max_prepared_transactions": (0, 0),
-    "max_locks_per_transaction": (64, 32),
+    "max_locks_per_transaction": (1024, 32),
     "wal_keep_size": (256, 16),
 }
 # Likewise for enumerated settings: each spelling maps to its value, and the first is the default.

@@ -193,6 +193,7 @@ class Settings:
     backup_archive_seconds: int = variables.integer(10, 3600, SECONDS)
     backup_min_free_mb: int = variables.integer(0, 999999999, MB)
     backup_queue_mb: int = variables.integer(64, 1048576, MB)
+    backup_processes: int = variables.integer(0, 64)
     backup_copy_address: str = network_variables.server()
     backup_copy_port: int = variables.port("copie", low=1)
     backup_s3_address: str = network_variables.server()

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from citadelle.model.parsing import pg_settings
 from citadelle.model.parsing.pg_settings import MIB, NUMBERS, WORDS
+from citadelle.model.settings import backup_processes
 from citadelle.model.settings.fields import Settings
 from citadelle.model.settings.majors import MAJORS
 
@@ -20,9 +21,10 @@ LOCK, PREDICATE, PREPARED, SLOT, STATEMENT = 450, 300, 4096, 400, 500
 CACHES = re.compile(
     r"(commit_timestamp|multixact_\w+|notify|serializable|(sub)?transaction)_buffers"
 )
-# As in docker/postgres/governor.py, these are the share of the container's memory that all sessions
-# may commit, and the bytes that a process takes per byte that a setting grants it.
+# These are the share of the container's memory that all sessions may commit, as in
+# docker/postgres/governor.py, and the bytes that a process takes per byte that a setting grants it.
 PROMISED, OVERHEAD = 0.7, 1.5
+LOCKS = "max_locks_per_transaction"
 NEVER_BANNED = "credcheck.whitelist_auth_failure"
 
 
@@ -53,6 +55,9 @@ def count(s: Settings, name: str, default: int = 0) -> int:
     if not value and name in ("max_wal_senders", "max_replication_slots") and s.catalog.slots:
         # Grow by tens, as a change needs a restart; a subscriber's initial copy takes two more.
         return NUMBERS[name][0] + (len(s.catalog.slots) + 12) // 10 * 10
+    if not value and name == LOCKS:
+        # The connections are bounded by the memory too, so the table takes under a tenth of it.
+        return next((n for n in (4096, 2048) if s.pg_memory_mb >= 32 * n), NUMBERS[name][0])
     return int(value) if value.isdecimal() else NUMBERS.get(name, (default,))[0]
 
 
@@ -111,7 +116,8 @@ def more_workers(s: Settings) -> int:
 def processes(s: Settings) -> int:
     """Return a container's process limit; no reloadable setting affects it."""
     vacuum = MAJORS[s.pg_major].autovacuum_limit
-    return s.pg_max_connections + PROCESSES + more_workers(s) + _above_default(s, *vacuum)
+    more = more_workers(s) + _above_default(s, *vacuum) + backup_processes.bounds(s).extra
+    return s.pg_max_connections + PROCESSES + more
 
 
 def more_shared_mb(s: Settings) -> int:
@@ -119,7 +125,7 @@ def more_shared_mb(s: Settings) -> int:
     prepared = count(s, "max_prepared_transactions")
     holders = s.pg_max_connections + more_workers(s) + prepared
     each = (
-        LOCK * _above_default(s, "max_locks_per_transaction")
+        LOCK * (_above_default(s, LOCKS) if LOCKS in dict(s.pg_settings) else 0)
         + PREDICATE * _above_default(s, "max_pred_locks_per_transaction", 64)
         + size(s, "track_activity_query_size", 1)
     )

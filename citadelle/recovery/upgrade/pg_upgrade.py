@@ -94,9 +94,7 @@ class DataDirectory:
         )
         s = self.cluster.settings
         slots = max(tuning.count(s, "max_replication_slots"), SLOTS)
-        counts = (
-            tuning.count(s, n) for n in ("max_prepared_transactions", "max_locks_per_transaction")
-        )
+        counts = (tuning.count(s, name) for name in ("max_prepared_transactions", tuning.LOCKS))
         limits = (slots, *counts, s.pg_max_connections)
         modules = dict.fromkeys(("pg_stat_statements", *preload.on_copies(s)))
         arguments = (

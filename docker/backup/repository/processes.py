@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
 from pathlib import Path
 
 from backup.repository.state_files import stored
 
 LOCKS = Path("/tmp/pgbackrest")  # noqa: S108  # a tmpfs there
-# Each process opens a connection, which the packet filters count (citadelle/deploy/context.py).
-MOST_PROCESSES = 8
+PROCESS_MAX = Path(__file__).parents[1] / "process-max"
 
 
 def transferred(group: int) -> int:
@@ -24,10 +24,8 @@ def transferred(group: int) -> int:
 
 
 def processes() -> str:
-    """Return pgBackRest's option for as many processes as the machine has cores."""
-    cores = len(os.sched_getaffinity(0))
-    count = min(max(cores, 2), MOST_PROCESSES)
-    return f"--process-max={count}"
+    """Return pgBackRest's option for its number of processes."""
+    return subprocess.check_output(PROCESS_MAX, text=True).strip()
 
 
 def copied(command: str) -> dict[str, int]:

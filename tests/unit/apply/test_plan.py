@@ -24,7 +24,7 @@ CHOICES = {
         "",
         "work_mem=9MB",
         "wal_buffers=6MB",
-        "max_locks_per_transaction=128; work_mem=8MB",
+        "max_locks_per_transaction=2048; work_mem=8MB",
         "max_prepared_transactions=10; wal_level=logical",
     ],
     "PG_MAX_CONNECTIONS": ["200", "150", "250"],
@@ -65,7 +65,7 @@ def planned(certified_cluster, **variables):
             [*(f"reload pg{n}" for n in "123"), "restart pg3", "restart pg2", "switchover pg1"],
         ),
         (
-            {"PG_SETTINGS": "max_locks_per_transaction=128"},
+            {"PG_SETTINGS": "max_locks_per_transaction=2048"},
             ["configure cluster", "restart pg3", "restart pg2", "switchover pg1"],
         ),
         ({"PG_PORT": "5433"}, ["replace_all cluster"]),

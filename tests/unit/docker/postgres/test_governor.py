@@ -210,19 +210,10 @@ def test_temporary_files_leave_room_for_the_wal(
     assert found == ended
 
 
-@pytest.mark.parametrize(
-    ("settings", "mebibytes"),
-    [
-        ("work_mem = '64MB'\n", 1000),
-        ("maintenance_work_mem = '1GB'\nautovacuum_work_mem = '-1'\n", 1536),
-        ("work_mem = '262144'\nhash_mem_multiplier = '4.0'\n", 1536),
-        ("temp_buffers = '131072'\n", 1536),
-        ("work_mem = '1TB'\n", 2800),
-    ],
-)
-def test_session_gets_what_the_settings_grant(settings: str, mebibytes: int) -> None:
-    """It gets at least a quarter of the memory, and at most the share of all sessions."""
-    limit = 4000 * 2**20
+@pytest.mark.parametrize(("buffers", "mebibytes"), [(128, 2672), (1000, 1800), (3000, 1000)])
+def test_one_session_may_take_the_share_of_all_sessions(buffers: int, mebibytes: int) -> None:
+    """That share is what the buffers leave, and at least a quarter of the memory."""
+    limit, settings = 4000 * 2**20, f"work_mem = '64MB'\nshared_buffers = '{buffers}MB'\n"
     soft, hard = governor.Shares(SimpleNamespace(limit=limit)).follow(settings)
 
     assert (round(soft / 2**20), hard) == (mebibytes, limit)

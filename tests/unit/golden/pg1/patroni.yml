@@ -140,7 +140,7 @@ etcd3:
         max_replication_slots: 10
         max_worker_processes: 8
         max_prepared_transactions: 0
-        max_locks_per_transaction: 64
+        max_locks_per_transaction: 1024
         wal_keep_size: 256
         wal_level: "replica"
         track_commit_timestamp: "off"

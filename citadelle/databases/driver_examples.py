@@ -11,15 +11,27 @@ from citadelle.deploy import render
 from citadelle.model.network.connection_strings import Target
 
 # Each driver has a template of this name in config/clients/pilotes/.
-DRIVERS = ("libpq", "sqlalchemy", "django", "pdo", "jdbc", "asyncpg", "node-postgres", "pgx", "url")
+DRIVERS = (
+    "libpq",
+    "sqlalchemy",
+    "django",
+    "pdo",
+    "jdbc",
+    "npgsql",
+    "asyncpg",
+    "node-postgres",
+    "pgx",
+    "url",
+)
 SPELLINGS = {
     **dict.fromkeys(("psql", "psycopg", "psycopg2", "psycopg3"), "libpq"),
     **dict.fromkeys(("node", "nodejs", "node-pg", "pg"), "node-postgres"),
-    "java": "jdbc",
+    **dict.fromkeys((".net", "dotnet", "c#", "csharp"), "npgsql"),
+    **dict.fromkeys(("java", "pgjdbc"), "jdbc"),
     "php": "pdo",
 }
 # These lack a time-out, which the kernel of the application's host must then provide.
-NEED_SYSCTL = ("jdbc", "node-postgres", "url")
+NEED_SYSCTL = ("jdbc", "npgsql", "node-postgres", "url")
 
 
 @dataclass(frozen=True)

@@ -67,7 +67,7 @@ def _size(one: dict[str, Any]) -> str:
     help={
         "name": "La base.",
         **JSON,
-        "driver": "libpq, sqlalchemy, django, pdo, jdbc, asyncpg, node-postgres, pgx, ou url.",
+        "driver": "libpq, sqlalchemy, django, pdo, jdbc, npgsql, asyncpg, node-postgres, pgx, url.",
         "entry": "Avec --driver : session (défaut), pooled, pooled_ro, rw, ro, ou bulk (COPY).",
         "one_host": "Avec --driver : l'adresse virtuelle, ou à défaut le premier hôte.",
     },
@@ -138,8 +138,8 @@ def _describe(one: dict[str, Any]) -> Iterator[str]:
         yield f"\n{TITLES[way].format(one['pool_mode'])}"
         yield from (f"  {title:<12} {forms[form]}" for form, title in FORMS.items())
     yield (
-        "\nJDBC demande en plus un réglage de sa machine, et les pilotes qui ne sont pas bâtis sur "
-        "libpq ont leur propre forme : ajoutez --driver jdbc, asyncpg, node-postgres, pgx…"
+        "\nJDBC et les longs COPY demandent en plus un réglage de leur machine, et les pilotes qui "
+        "ne sont pas bâtis sur libpq ont leur propre forme : ajoutez --driver jdbc, npgsql, pgx…"
     )
 
 

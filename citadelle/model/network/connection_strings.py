@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from urllib.parse import quote, urlencode
@@ -100,10 +101,39 @@ class Target:
 
     @property
     def jdbc(self) -> str:
-        """The JDBC URL. It has no socketTimeout, which would also end long queries."""
-        own = {"connectTimeout": self.timeouts.connect_seconds, "tcpKeepAlive": "true"}
+        """The JDBC URL. It has no socketTimeout, which would also end long queries.
+
+        pgjdbc 42.7.11 to 42.7.15 share connectTimeout among the hosts (pgjdbc#4514), so it has a
+        part for each. The sysctl file limits a silent host to its part, and sslResponseTimeout a
+        frozen one.
+        """
+        own = {
+            "connectTimeout": self.timeouts.connect_seconds * len(self.hosts),
+            "sslResponseTimeout": 1000 * self.timeouts.connect_seconds,
+            "tcpKeepAlive": "true",
+        }
         query = _query({**self.tls, "user": self.user, **own})
         return f"jdbc:postgresql://{self._hosts}/{_escaped(self.database)}?{query}"
+
+    @property
+    def npgsql(self) -> str:
+        """The connection string of Npgsql, whose Timeout applies to each host."""
+        given = {
+            "Host": self._hosts,
+            "Database": _ado_value(self.database),
+            "Username": _ado_value(self.user),
+            "SSL Mode": "VerifyFull",
+            "Root Certificate": _ado_value(self.authority),
+            # Otherwise it tries twice to cancel its query on a lost host, and takes over 20 s.
+            "GSS Encryption Mode": "Disable",
+            "Timeout": self.timeouts.connect_seconds,
+            "Host Recheck Seconds": timeouts.NPGSQL_RECHECK_SECONDS,
+            "Tcp Keepalive Time": self.timeouts.idle_seconds,
+            "Tcp Keepalive Interval": self.timeouts.interval_seconds,
+        }
+        if self.timeouts.bulk:
+            given["Command Timeout"] = 0
+        return ";".join(f"{key}={value}" for key, value in given.items())
 
     @property
     def sqlalchemy(self) -> str:
@@ -132,6 +162,13 @@ class Target:
 
 def _escaped(name: str) -> str:
     return quote(name, safe="")
+
+
+def _ado_value(value: str) -> str:
+    """Quote a value, if necessary, for an ADO.NET connection string."""
+    if re.fullmatch(r"[\w./-]+", value):
+        return value
+    return '"' + value.replace('"', '""') + '"'
 
 
 def _query(parameters: Mapping[str, object]) -> str:

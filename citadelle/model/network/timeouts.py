@@ -15,6 +15,11 @@ from citadelle.model.settings import Settings
 SHORTEST_PAUSE_SECONDS = 8
 # A client tries the next host after this long. A login takes about six round trips.
 CONNECT_SECONDS = 3
+# Linux ends a connection attempt after CONNECT_SECONDS if it may repeat its SYN this many times.
+SYN_RETRIES = 1
+# Npgsql leaves out a host that failed for this long. Its own 10 s would add to a failover, during
+# which every host fails.
+NPGSQL_RECHECK_SECONDS = 5
 # A client sends its first keepalive probe after this much silence.
 CLIENT_IDLE_SECONDS = 3
 # The nodes send a probe at this interval.
@@ -68,6 +73,7 @@ class ClientTimeouts:
     bulk: bool = False
 
     connect_seconds = CONNECT_SECONDS
+    syn_retries = SYN_RETRIES
     idle_seconds = CLIENT_IDLE_SECONDS
 
     @property

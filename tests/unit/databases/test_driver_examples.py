@@ -44,6 +44,35 @@ def test_pdo_cannot_name_a_database_with_a_semicolon():
         driver_examples.example("pdo", replace(AWKWARD, database="a;b"))
 
 
+@pytest.mark.parametrize(("hosts", "seconds"), [(1, "3"), (2, "6"), (3, "9")])
+def test_jdbc_has_a_share_of_its_time_out_for_each_host(hosts, seconds):
+    """The kernel ends an attempt on a silent host, and the driver one on a frozen host."""
+    example = driver_examples.example("jdbc", replace(AWKWARD, hosts=HOSTS[:1] * hosts))
+    parameters = parse_qs(example.text.split()[-1].partition("?")[2])
+
+    assert parameters["connectTimeout"] == [seconds]
+    assert parameters["sslResponseTimeout"] == ["3000"]
+    assert "loadBalanceHosts" not in parameters
+    assert "net.ipv4.tcp_syn_retries = 1" in example.sysctl.splitlines()
+
+
+def test_names_stay_text_for_npgsql():
+    """Npgsql 8, 10 and 11 read these names back."""
+    target = replace(AWKWARD, database=" a;Host=x;\"' ", user="a=b")
+
+    assert driver_examples.example("npgsql", target).text.splitlines()[-1].split(";SSL ") == [
+        'Host=192.0.2.11:6432,192.0.2.12:6432;Database=" a;Host=x;""\' ";Username="a=b"',
+        'Mode=VerifyFull;Root Certificate="/dépôt 100%/ca.crt";GSS Encryption Mode=Disable;'
+        "Timeout=3;Host Recheck Seconds=5;Tcp Keepalive Time=3;Tcp Keepalive Interval=1",
+    ]
+
+
+def test_npgsql_lets_a_bulk_load_wait_for_a_lock():
+    bulk = replace(AWKWARD, timeouts=replace(DEFAULT, bulk=True))
+
+    assert bulk.npgsql == f"{AWKWARD.npgsql};Command Timeout=0"
+
+
 def test_former_json_keys_have_no_parameter_that_asyncpg_would_send_to_the_server():
     for forms in listing.addresses(factory.CLUSTER, "app", "app_owner").values():
         for key in ("url", "one_host"):
@@ -68,14 +97,16 @@ def test_strings_of_the_manual_have_the_default_time_outs():
     assert [key for key, value in wanted.items() if f"{key}={value}" not in example] == []
 
 
-@pytest.mark.parametrize(("typed", "meant"), [("JDBC", "jdbc"), ("psycopg", "libpq")])
+@pytest.mark.parametrize(
+    ("typed", "meant"), [("JDBC", "jdbc"), ("psycopg", "libpq"), (".NET", "npgsql")]
+)
 def test_command_needs_no_running_cluster(certified_cluster, typed, meant):
     done = operator.invoke(certified_cluster.home, "db.show", "app", "--driver", typed, "--json")
     shown = json.loads(done.stdout)
 
     assert shown["driver"] == meant
-    assert "/app_session?" in shown["text"]
-    assert bool(shown["sysctl"]) == (meant == "jdbc")
+    assert re.search(r"/app_session\?|=app_session;", shown["text"])
+    assert bool(shown["sysctl"]) == (meant != "libpq")
 
 
 @pytest.mark.parametrize(

@@ -30,10 +30,12 @@ REPLICATION_SECONDS = 30
 SAMPLE = (0x41, 0xE9, 0x20AC, 0x1F600)
 TABLE_NAME = f"unicode_{uuid.uuid4().hex}"
 TABLE = sql.Identifier(TABLE_NAME)
-# These are the time-outs that `invoke db.show` gives by default. A bulk load leaves out the last
-# one, which would also end a COPY that waits for a lock.
-BULK_TIMEOUTS = "connect_timeout=3&keepalives_idle=3&keepalives_interval=1&keepalives_count=11"
-TIMEOUTS = f"{BULK_TIMEOUTS}&tcp_user_timeout=14000"
+# These are the time-outs that `invoke db.show` gives by default. The last one would also end a COPY
+# that waits for a lock, but nobody else uses this table.
+TIMEOUTS = (
+    "connect_timeout=3&keepalives_idle=3&keepalives_interval=1&keepalives_count=11"
+    "&tcp_user_timeout=14000"
+)
 
 
 def uri(env: dict[str, str], ca: Path, service: str, attributes: str) -> str:
@@ -47,7 +49,7 @@ def uri(env: dict[str, str], ca: Path, service: str, attributes: str) -> str:
     return (
         f"postgresql://{env['APP_USER']}@{hosts}/{env['APP_DATABASE']}"
         f"?sslmode=verify-full&sslrootcert={quote(str(ca))}"
-        f"&target_session_attrs={attributes}&{BULK_TIMEOUTS if service == 'rw' else TIMEOUTS}"
+        f"&target_session_attrs={attributes}&{TIMEOUTS}"
     )
 
 

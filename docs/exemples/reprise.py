@@ -2,9 +2,10 @@
 
     reprise.replay(connecter, lambda connexion: facturer(connexion, identifiant))
 
-``connecter`` ouvre une connexion ; le travail est une transaction entière. Son identifiant est
-choisi avant le premier essai, et va dans une colonne UNIQUE : un essai validé dont la réponse s'est
-perdue ne compte alors qu'une fois (INSERT … ON CONFLICT DO NOTHING).
+``connecter`` ouvre une connexion, par l'URI d'« invoke db.show --driver psycopg ». Le travail est
+une transaction entière. Son identifiant est choisi avant le premier essai, et va dans une colonne
+UNIQUE : un essai validé dont la réponse s'est perdue ne compte alors qu'une fois (INSERT … ON
+CONFLICT DO NOTHING).
 """
 
 from __future__ import annotations

@@ -16,7 +16,12 @@ def installed(name, package):
     own = ROOT / "build" / name
     found = own / "bin" / name
     if not found.exists():
-        assert shutil.which("micromamba"), f"ce test demande {name}, ou micromamba qui l'installe"
-        install = ["micromamba", "create", "-qy", "-p", own, "-c", "conda-forge", package]
-        subprocess.run(install, check=True)
+        create(own, package)
     return found
+
+
+def create(folder, *packages):
+    """Install packages in a folder of their own."""
+    assert shutil.which("micromamba"), f"ce test demande micromamba, qui installe {packages[0]}"
+    install = ["micromamba", "create", "-qy", "-p", folder, "-c", "conda-forge", *packages]
+    subprocess.run(install, check=True)

@@ -10,7 +10,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import psycopg
@@ -57,6 +57,11 @@ PACKAGED = (
     Driver("jdbc", "jdbc", ("java", "-cp", f"{JARS}:/drivers", "Jdbc")),
     Driver("node-pg", "node-postgres", ("node", "node-pg.js")),
     Driver("pdo", "pdo", ("php", "pdo.php")),
+)
+# The newest pgx is another major version, which has its own rows in differences.yml.
+NEWEST = (
+    replace(PSYCOPG, argv=("python3", "with_psycopg.py")),
+    *(replace(one, name="pgx5") if one.name == "pgx" else one for one in PACKAGED),
 )
 
 

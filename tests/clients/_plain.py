@@ -38,36 +38,36 @@ psql --host=/tmp --username=postgres --quiet --set=ON_ERROR_STOP=1
 class Plain:
     """The container that holds the stock server and PostgreSQL's client programs."""
 
-    def __init__(self, cluster: Cluster, container: str) -> None:
-        self._container = container
+    def __init__(self, container: str, network: str) -> None:
+        self.container = container
         [found] = engine.api.inspect("container", container)
         networks = found["NetworkSettings"]["Networks"]
-        self.address = str(networks[f"{cluster.name}_front"]["IPAddress"])
+        self.address = str(networks[network]["IPAddress"])
 
     def put(self, name: str, content: bytes) -> None:
         """Write a file that only the server's account reads."""
         script = ("sh", "-c", 'umask 077; cat > "$0"', f"/tmp/{name}")  # a private tmpfs
-        engine.execute(self._container, *script, stdin=content)
+        engine.execute(self.container, *script, stdin=content)
 
     def run(self, script: str, stdin: str = "") -> str:
         """Run a shell script and return its output; raise CitadelleError if a command fails."""
         argv = ("bash", "-euc", f"exec 2>&1\nexport PGPASSFILE=/tmp/pgpass\n{script}")
-        return engine.execute(self._container, *argv, stdin=stdin.encode(), seconds=STEP_SECONDS)
+        return engine.execute(self.container, *argv, stdin=stdin.encode(), seconds=STEP_SECONDS)
 
 
 @contextmanager
-def running(cluster: Cluster) -> Iterator[Plain]:
+def running(cluster: Cluster, network: str, node: str = "plain") -> Iterator[Plain]:
     """Run the server during the block, with the application's role, password and database."""
-    name = cluster.topology.container("plain")
+    name = cluster.topology.container(node)
     if engine.cli.docker("container", "ls", "--all", "--quiet", f"--filter=name=^{name}$").strip():
         engine.cli.docker("rm", "--force", name)
     uid = UID[Role.TOOLS]
     options = ["--detach", f"--name={name}", "--pids-limit=500", *labels(cluster)]
     options += [f"--tmpfs=/tmp:mode=0700,uid={uid}", "--env=HOME=/tmp"]
     image = images.name(cluster.topology, "tools")
-    Confined(image, f"{cluster.name}_front", uid, options=options).run("sleep", str(LIFE_SECONDS))
+    Confined(image, network, uid, options=options).run("sleep", str(LIFE_SECONDS))
     try:
-        yield _started(cluster, Plain(cluster, name))
+        yield _started(cluster, Plain(name, network))
     finally:
         engine.cli.docker("rm", "--force", name)
 

@@ -19,7 +19,7 @@
   reason: the same
   told: ne dure que le temps d'une transaction
   refused: true
-  got: {psycopg: nothing, asyncpg: nothing, pgx: nothing, node-pg: nothing, pdo: nothing}
+  got: {psycopg: nothing, asyncpg: nothing, pgx: nothing, pgx5: nothing, node-pg: nothing, pdo: nothing}
 
 - entrance: "6432"
   work: prepared

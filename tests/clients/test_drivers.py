@@ -12,10 +12,9 @@ from functools import cache
 
 import pytest
 
-from citadelle.deploy.images import image_build
 from citadelle.model.cluster import Cluster
 from tests.clients import _differences, _places
-from tests.clients._drivers import PACKAGED, PROGRAMS, PSYCOPG, Driver, work
+from tests.clients._drivers import NEWEST, PACKAGED, PSYCOPG, Driver, work
 from tests.clients._plain import Plain
 
 ENTRANCES = {"5000": "rw", "6432": "pooled", "session": "pooled_session"}
@@ -25,10 +24,16 @@ POOLED = {
     "psycopg": "{('Asia/Tokyo',)}",
     "asyncpg": "True",
     "pgx": "[7s 7s 7s 7s 7s 7s]",
+    "pgx5": "[7s 7s 7s 7s 7s 7s]",
     "jdbc": "[7s read committed, serializable]",
     "node-pg": "7s,7s,7s,7s,7s,7s",
 }
-Outcomes = Callable[[Driver], dict[str, dict[str, str]]]
+DRIVERS = [
+    pytest.param(PSYCOPG, "", id="psycopg", marks=pytest.mark.essential),
+    *(pytest.param(driver, "pinned", id=driver.name) for driver in PACKAGED),
+    *(pytest.param(driver, "newest", id=f"newest-{driver.name}") for driver in NEWEST),
+]
+Outcomes = Callable[[Driver, str], dict[str, dict[str, str]]]
 
 pytestmark = [
     pytest.mark.usefixtures("needs_forgotten"),
@@ -37,16 +42,14 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
+def outcomes(cluster: Cluster, plain: Plain, drivers_image: Callable[[str], str]) -> Outcomes:
     """A function that runs a driver's workload at all endpoints and caches the results."""
     places = {name: _places.entrance(cluster.topology, svc) for name, svc in ENTRANCES.items()}
     places[PLAIN] = _places.plain(plain)
 
     @cache
-    def of(driver: Driver) -> dict[str, dict[str, str]]:
-        image = (
-            "" if driver == PSYCOPG else image_build.build_standalone(cluster.settings, PROGRAMS)
-        )
+    def of(driver: Driver, versions: str) -> dict[str, dict[str, str]]:
+        image = drivers_image(versions) if versions else ""
         with ThreadPoolExecutor(len(places)) as pool:
             done = pool.map(lambda place: work(cluster, driver, place, image), places.values())
             return dict(zip(places, done, strict=True))
@@ -55,17 +58,13 @@ def outcomes(cluster: Cluster, plain: Plain) -> Outcomes:
 
 
 @pytest.mark.parametrize("entrance", ENTRANCES)
-@pytest.mark.parametrize(
-    "driver",
-    [pytest.param(PSYCOPG, marks=pytest.mark.essential), *PACKAGED],
-    ids=lambda driver: driver.name,
-)
+@pytest.mark.parametrize(("driver", "versions"), DRIVERS)
 @pytest.mark.ci
 def test_work_is_as_with_plain_postgresql(
-    cluster: Cluster, outcomes: Outcomes, driver: Driver, entrance: str
+    cluster: Cluster, outcomes: Outcomes, driver: Driver, versions: str, entrance: str
 ) -> None:
     """Only the documented differences are allowed."""
-    found = outcomes(driver)
+    found = outcomes(driver, versions)
     plain, here = found[PLAIN], found[entrance]
     if entrance == "session":
         plain = {name: got for name, got in plain.items() if name != "crowd"}

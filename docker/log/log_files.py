@@ -33,6 +33,9 @@ BATCH_BYTES = 1 << 20
 NAME = "%Y-%m-%dT%H%M%S"
 # This file of each directory keeps the counted age of its log files.
 AGES = "ages"
+# An empty file with one of these suffixes stands for deleted ones, up to the next file: they held
+# audit lines, or only others. `invoke trace` reports them (search.py).
+LOST, TRIMMED = ".lost", ".trimmed"
 
 # Chooses the lines that remain of a pruned file.
 Keep = Callable[[Iterable[bytes]], Iterable[bytes]]
@@ -132,7 +135,7 @@ def bound(
             victim.unlink()
             yield f"{victim.name} supprimé : journal plein"
         elif ".trail" in victim.suffixes:
-            victim.unlink()
+            _delete(victim, LOST)
             yield f"{victim.name} supprimé, trace comprise : journal plein"
         else:
             _keep_trail(victim, keep)
@@ -216,9 +219,22 @@ def _keep_trail(path: Path, keep: Keep) -> None:
         target.writelines(keep(iter(lambda: next_line(source) or b"", b"")))
     if part.stat().st_size:
         part.rename(path.with_suffix(".trail.json"))
+        path.unlink()
     else:
         part.unlink()
-    path.unlink()
+        _delete(path, TRIMMED)
+
+
+def _delete(path: Path, suffix: str) -> None:
+    """Delete a file and leave a marker, unless the same marker comes just before it on that day."""
+    opened = _opened(path.name)
+    of_the_day = (one.name for one in path.parent.glob(f"{opened[:10]}*.*"))
+    previous = max((name for name in of_the_day if name < opened), default="")
+    if previous.endswith(suffix):
+        path.unlink()
+    else:
+        # Unlike creating a file, this works on a full disk.
+        path.rename(path.with_name(opened + suffix)).write_bytes(b"")
 
 
 def search(directory: Path, since: str, *words: str) -> Iterator[bytes]:

@@ -24,6 +24,7 @@ from monitor.promotions import Promotions
 from monitor.readers import Readers
 from monitor.repair import Repair
 from monitor.replica import Replica
+from monitor.trail_record import TrailRecord
 
 RETRY_SECONDS = 1.0
 
@@ -64,6 +65,7 @@ def main() -> None:
     incidents = Incidents(node.name, Etcd(etcd).call)
     nosync = Nosync(node.name)
     padding = Padding(node, readers.standbys)
+    trail_record = TrailRecord(node.connect)
     stale_etcd = Etcd(etcd)
     jobs = (
         probe.turn,
@@ -82,6 +84,7 @@ def main() -> None:
         lambda: stale.turn(node.name, stale_etcd.call, health.keys),
         lambda: padding.turn(health.keys),
         lambda: slots.turn(node),
+        lambda: trail_record.turn(health.keys.below("members/"), health.space.full),
     )
     for turn in jobs:
         threading.Thread(target=_repeat, args=(turn, ended), daemon=True).start()

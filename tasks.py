@@ -26,6 +26,7 @@ from citadelle.commands import (
     rotate,
     secrets,
     terminals,
+    trace,
     tune,
     upgrade,
     watch,
@@ -53,7 +54,7 @@ namespace = Collection(
     cluster.status_,
     cluster.doctor,
     diagnostic.logs,
-    diagnostic.trace,
+    trace.trace,
     cluster.render,
     cluster.restart,
     # These change it while it runs.

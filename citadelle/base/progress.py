@@ -40,6 +40,8 @@ def printable(text: str) -> str:
 
     The escapes are JSON's (RFC 8259, 7), so a JSON text keeps its meaning.
     """
+    if text.isprintable():
+        return text
     return "".join(c if c.isprintable() or c in BLANKS else json.dumps(c)[1:-1] for c in text)
 
 

@@ -1,4 +1,4 @@
-"""The diagnostic tasks: live sessions, slow queries, container logs and the audit trail."""
+"""The diagnostic tasks: live sessions, slow queries and container logs."""
 
 from __future__ import annotations
 
@@ -12,12 +12,11 @@ from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.tasks import task
 
-from citadelle.base import files, terminal
+from citadelle.base import files
 from citadelle.base.errors import CitadelleError
 from citadelle.base.numbers import count
 from citadelle.base.progress import Steps, console, plain, warn
 from citadelle.commands.shared import current_cluster, exit_with, handle_errors, require_container
-from citadelle.observe.trail_kinds import KINDS, LOGIN, REFUSAL
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -214,50 +213,3 @@ def _readable(cluster: Cluster, keepers: Sequence[str]) -> tuple[list[str], list
     if {f"{cluster.name}_journal-{node}" for node in nodes} - {*journal.volumes(cluster, nodes)}:
         sys.stderr.write(NO_JOURNAL)
     return nodes, silent
-
-
-@task(
-    help={
-        "user": "Un seul rôle de PostgreSQL.",
-        "since": "Depuis quand : 30min, 24h, 7j, 2026-01-31, hier 18 h.",
-        "about": "Table, identifiant, adresse, ou tout texte de l'ordre et de ses paramètres.",
-        "kind": f"Une seule sorte : {', '.join((*KINDS.values(), REFUSAL, LOGIN))}.",
-        "json": "Écrire chaque ligne du journal en entier, en JSON.",
-        "base": "Une seule base, même supprimée depuis.",
-        "by": "Les sessions de superutilisateur d'un seul exploitant (« invoke psql »).",
-    }
-)
-def trace(
-    _c: Context,
-    user: str = "",
-    since: str = "24h",
-    about: str = "",
-    kind: str = "",
-    json: bool = False,
-    base: str = "",
-    by: str = "",
-) -> None:
-    """Dire qui a fait quoi dans les données, et qui a été refusé.
-
-    Exemple : invoke trace --user dr_martin --since 7j --about public.patients
-    """
-    from citadelle.model.network import pools
-    from citadelle.observe import trail
-
-    with handle_errors():
-        known = (*KINDS.values(), REFUSAL, LOGIN)
-        if kind and kind not in known:
-            raise CitadelleError(f"« {kind} » : attendu {', '.join(known)}.")
-        cluster = current_cluster()
-        start = trail.parse_since(since)
-        nodes, silent = _readable(cluster, cluster.topology.keepers)
-        # PgBouncer names its entry, such as app_ro.
-        bases = {base, *(e.name for e in pools.entries(cluster.topology) if e.database == base)}
-        for act in trail.search(cluster, start, user, nodes, kind):
-            chosen = not base or act.entry.get("dbname") in bases
-            chosen &= by in ("", act.operator, act.operator.rpartition("@")[0])
-            chosen &= about in f"{act.target} {act.text}" or about == act.entry.get("remote_host")
-            if chosen:
-                sys.stdout.write((terminal.exact_json(act.json) if json else str(act)) + "\n")
-        if silent:
-            raise Exit(f"Trace incomplète : {', '.join(silent)} ne répond pas.", code=1)

@@ -15,14 +15,12 @@ from citadelle.clients.oneoff.confined import Confined, Volume, owned
 from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import LocatedName
-from citadelle.model.topology.kept_logs import JOURNAL, REMOVED
+from citadelle.model.topology.kept_logs import JOURNAL
 from citadelle.model.topology.roles import UID, Role
 
 Entry = dict[str, Any]
 SEARCH = jobs.program_command("log/journal.py")
-SEARCH_REMOVED = jobs.program_command("log/removed.py")
-# This runs a program only if the folder $0 exists, which it does not in most journals.
-IF_FOLDER = '[ ! -e "$0" ] || exec "$@"'
+SEARCH_POSTGRESQL = jobs.program_command("log/log_files.py")
 
 
 def volumes(cluster: Cluster, nodes: Iterable[str]) -> list[LocatedName]:
@@ -48,12 +46,16 @@ def search(
         yield from heapq.merge(*found, key=lambda entry: entry["timestamp"])
 
 
-def removed_command(
-    cluster: Cluster, volume: LocatedName, start: datetime, *words: str
-) -> list[str]:
-    """Return the command line that searches PostgreSQL's logs of removed nodes in a journal."""
-    search_if_any = ("sh", "-c", IF_FOLDER, f"{JOURNAL}/{REMOVED}", *SEARCH_REMOVED)
-    return _reader(cluster, volume).stream_command(*search_if_any, _since(start), *words)
+def postgresql_command(cluster: Cluster, node: str, start: datetime) -> list[str]:
+    """Return the command line of a confined container that prints a PostgreSQL's log."""
+    volume = Volume(f"{cluster.name}_log-{node}", "/var/log/citadelle", read_only=True)
+    reader = Confined(
+        cluster.topology.there(compose.image(cluster, "log"), node),
+        user=UID[Role.LOG],
+        mounts=[volume],
+        logged=False,
+    )
+    return reader.stream_command(*SEARCH_POSTGRESQL, _since(start), '"timestamp"')
 
 
 def _since(start: datetime) -> str:

@@ -36,7 +36,7 @@ def lines(
 
 def _postgresql(cluster: Cluster, node: str, start: datetime) -> Iterator[tuple[str, str]]:
     """Yield the time and text of PostgreSQL's lines, except the audit trail."""
-    with streams.command(trail.reader_command(cluster, node, start, '"timestamp"')) as stream:
+    with streams.command(journal.postgresql_command(cluster, node, start)) as stream:
         for entry in journal.entries(stream):
             if entry.get("file_name") != trail.SOURCE:
                 # A line that was too long may have been cut before its message.

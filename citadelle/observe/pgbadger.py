@@ -22,7 +22,7 @@ from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology.inventory import HERE
 from citadelle.model.topology.roles import UID, Role
-from citadelle.observe import trail
+from citadelle.observe import journal, trail
 
 # pgBadger reads these fields of a log entry: names, free texts, and values that PostgreSQL sets.
 NAMES = ("user", "dbname", "application_name", "remote_host", "backend_type")
@@ -70,7 +70,7 @@ class Counts:
 
 def read(cluster: Cluster, node: str, start: datetime, database: str = "") -> Iterator[Any]:
     """Yield a node's log entries since ``start``, for one database or all; it may be stopped."""
-    reader = trail.reader_command(cluster, node, start, '"timestamp"')
+    reader = journal.postgresql_command(cluster, node, start)
     with streams.command(reader) as stream:
         yield from entries(stream, start, database)
 

@@ -11,3 +11,4 @@ KINDS = {
     "MISC": "autre",
 }
 REFUSAL, LOGIN = "refus", "connexion"
+READ, WRITE, CALL = KINDS["READ"], KINDS["WRITE"], KINDS["FUNCTION"]

@@ -113,8 +113,8 @@ def test_declared_keys_hold(new, before):
 
 
 def test_refusal_by_a_pooler_is_still_listed(new, before):
-    """It was logged before the upgrade."""
-    assert "refus pgbouncer" in new.invoke(*REFUSALS)
+    """It was logged before the upgrade, when nothing recorded what the logs lost."""
+    assert "refus pgbouncer" in new.invoke(*REFUSALS, code=1)
 
 
 def test_old_backup_restores(new, before):

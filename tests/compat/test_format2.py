@@ -89,7 +89,7 @@ def test_old_vault_opens(new, before, tmp_path):
 
 
 def test_old_audit_log_is_read(new, before):
-    assert "CREATE TABLE" in new.invoke("trace", "--about", "plongements")
+    assert "CREATE TABLE" in new.invoke("trace", "--about", "plongements", code=1)
 
 
 def test_nothing_is_left_to_do(new, before):

@@ -18,9 +18,9 @@ from citadelle.clients import connect, pgbouncer
 from citadelle.deploy import secret_scan
 from citadelle.model.cluster import Cluster
 from citadelle.model.env import keyring, private_files
-from citadelle.observe import trail
 from tests import team
 from tests.operator import change_env, invoke
+from tests.probes import trail
 
 pytestmark = [pytest.mark.slow, pytest.mark.lengthy, pytest.mark.disruptive]
 ROUNDS = 3
@@ -114,7 +114,7 @@ def test_two_operators_on_two_clones(arena, copy, tmp_path, monkeypatch, capsys)
     run(his, bob, "psql", "--path=superuser", stdin=f"{STATEMENT};\n")
 
     def unnamed():
-        names = [act.operator for act in trail.search(cluster, start) if STATEMENT in act.text]
+        names = [act.operator for act in trail.events(cluster, start) if STATEMENT in act.text]
         return None if any(one.endswith(f"/{bob.recipient.short}") for one in names) else str(names)
 
     wait_until(unnamed, "Trace", TRAIL_SECONDS)

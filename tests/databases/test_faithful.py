@@ -14,6 +14,7 @@ from citadelle.databases.dump.rewrite import Rewriter
 from citadelle.databases.dump.source import Source
 from citadelle.model.catalog import Database
 from citadelle.model.cluster import Cluster
+from tests.operator import invoke
 from tests.probes import audit
 
 pytestmark = pytest.mark.disruptive
@@ -148,7 +149,7 @@ def test_a_key_reaches_neither_the_declaration_nor_the_trail(site, load):
     assert "jwt_secret" not in site.sql("TABLE pg_db_role_setting;")
     (control,) = [one for one in roles.CONTROLS if one.identifier == "PG-38"]
     audit.assert_holds(Cluster.load(site.home), control)
-    trail = site.task("trace", "--about", "jwt_secret")
+    trail = invoke(site.home, "trace", "--about", "jwt_secret").stdout
     assert KEY not in said + trail + site.home.databases.read_text()
     site.task("db.drop", "api", "--yes")
     assert (site.home.path / file).read_text() == f"{KEY}2\n"

@@ -13,12 +13,17 @@ from citadelle.observe.trail import Event
 SECONDS = 20.0
 
 
+def events(cluster: Cluster, since: datetime) -> list[Event]:
+    """Return the events from ``since``."""
+    return list(trail.Answer(cluster, trail.Question(since)).events())
+
+
 def until(cluster: Cluster, since: datetime, last: str) -> tuple[Event, ...]:
     """Wait until the statement ``last`` is in the trail, and return the events from ``since``."""
     found: list[Event] = []
 
     def missing() -> str | None:
-        found[:] = trail.search(cluster, since)
+        found[:] = events(cluster, since)
         return None if any(act.text == last for act in found) else f"{len(found)} lignes"
 
     wait_until(missing, "Trace", SECONDS)

@@ -12,7 +12,7 @@ from citadelle.clients.patroni import Patroni
 from citadelle.deploy import containers
 from citadelle.model.cluster import Cluster
 from citadelle.model.topology import inventory
-from citadelle.observe import trail
+from tests.probes import trail
 from tests.resilience._clients import Seen, served_during
 
 NEW = "pg4"
@@ -92,6 +92,6 @@ def test_removed_node_leaves_no_container_volume_or_member(left: Change, arena: 
 
 @pytest.mark.usefixtures("left")
 def test_trail_of_the_removed_node_is_still_found(arena: Cluster) -> None:
-    found = [event.node for event in trail.search(arena, STARTED) if AUDITED in event.text]
+    found = [event.node for event in trail.events(arena, STARTED) if AUDITED in event.text]
 
     assert found == [NEW]

@@ -7,6 +7,7 @@ to stop the auditing, so a trigger grants it again (config/postgresql/base.sql.j
 from __future__ import annotations
 
 import contextlib
+import subprocess
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 
@@ -20,10 +21,9 @@ from citadelle.databases import accounts
 from citadelle.lab.wire import receivers
 from citadelle.lab.wire.scenario import TABLE
 from citadelle.model.cluster import Cluster
-from citadelle.observe import trail
 from citadelle.observe.trail import Event
 from tests.laboratory import PG
-from tests.operator import change_env
+from tests.operator import change_env, invoke
 from tests.probes import trail as trails
 from tests.security import _logins
 from tests.security.conftest import PATIENTS
@@ -121,6 +121,29 @@ def test_reader_of_samples_is_traced(acts: tuple[Event, ...]) -> None:
     assert [a.target for a in acts if a.text == SAMPLES] == ["SELECT pg_catalog.pg_statistic"]
 
 
+def test_monitors_vouch_for_the_answer_about_a_traced_table(copy: Cluster) -> None:
+    """The running monitors write the record, as tests/databases/test_trail_answer.py does."""
+
+    def ask(table: str, since: str) -> subprocess.CompletedProcess[str]:
+        return invoke(copy.home, "trace", "--table", table, "--kind", "lecture", "--since", since)
+
+    def unproven() -> str | None:
+        done = ask(TABLE, "20s")
+        return done.stderr if done.returncode else None
+
+    wait_until(unproven, "Relevé des moniteurs", 180)
+    since = datetime.now(UTC).isoformat()
+    database = copy.settings.app_database
+    for node in PG:
+        postgres.run_sql(copy.topology, node, f"TABLE {TABLE};", database=database)
+    traced = ask(TABLE, since)
+    other = ask("public.jamais_creee", since)
+
+    assert traced.returncode == 0, traced.stderr
+    assert all(f" {node} " in traced.stdout for node in PG)
+    assert (other.returncode, other.stdout) == (1, "")
+
+
 def _audit_tables(copy: Cluster, leader: str, tables: Sequence[str]) -> None:
     """Name the audited tables in .env, and apply that to the catalogue as ``up`` does."""
     names = ",".join(tables)
@@ -177,7 +200,7 @@ def test_flood_costs_no_trail(copy: Cluster) -> None:
         return None if size <= copy.settings.log_max_mb else f"{size} Mio"
 
     wait_until(missing, "Journal dans ses bornes", BOUND_SECONDS)
-    assert act in [found.text for found in trail.search(copy, since)]
+    assert act in [found.text for found in trails.events(copy, since)]
 
 
 @pytest.fixture(scope="module")

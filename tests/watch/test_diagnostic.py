@@ -22,6 +22,7 @@ from citadelle.base.workspace import ROOT
 from citadelle.clients import connect, postgres
 from citadelle.clients.prometheus import Prometheus
 from citadelle.model.cluster import Cluster
+from tests import operator
 from tests.watch import _browser
 
 pytestmark = pytest.mark.disposable(reason="They end the first blocking session listed.")
@@ -114,7 +115,9 @@ def test_top_ends_the_blocker(cluster: Cluster, leader: str) -> None:
             os.close(theirs)
             top.wait()
 
-    assert " pg_activity : " not in invoke("trace", "--since", "1h", "--kind", "lecture")
+    reads = operator.invoke(cluster.home, "trace", "--since", "1h", "--kind", "lecture")
+    assert reads.returncode in (0, 1), reads.stderr
+    assert " pg_activity : " not in reads.stdout
 
 
 def test_report_has_the_slow_query(cluster: Cluster, leader: str, tmp_path: Path) -> None:

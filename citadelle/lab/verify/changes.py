@@ -73,7 +73,10 @@ TABLE = {
     "citadelle/apply/rotation.py": "current:rotation lifecycle:backup_key",
     "citadelle/apply/departure.py": "lifecycle:backup_key",
     "citadelle/apply/backup_key.py": "lifecycle:backup_key compat:1_2_0",
-    "docker/log/*": "security attacks site:logs",
+    "citadelle/commands/trace.py": "databases:trail_answer attacks:trail_tables site:logs",
+    "citadelle/observe/trail/*": "databases:trail_answer attacks:trail_tables site:logs",
+    "docker/monitor/trail_record.py": "databases:trail_answer attacks:trail_tables",
+    "docker/log/*": "security attacks site:logs databases:trail_answer",
     "config/log/*": "security attacks site:logs",
     # Changes made by hand.
     "citadelle/model/drift.py": "e2e security databases chaos:diagnoses",

@@ -1,24 +1,20 @@
 """The audit trail of a removed node stays searchable, on another server, until its date."""
 
 import configparser
-import io
 import json
 import shutil
-from contextlib import nullcontext
 from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 from backup.repository import clocks
-from log import journal as kept_journal
-from log import removed
 from log.intake import Intake
 
 from citadelle.apply.nodes import leave, removed_logs
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import streams
 from citadelle.clients.oneoff.disk_volumes import Store
-from citadelle.observe import journal, trail
+from citadelle.observe import trail
+from tests.unit import factory, trail_lab
 from tests.unit.fake_engines import Engines, read, with_machines, write
 
 OLD, KEEPER, DISK = "srv2", "srv1", "/srv/logs"
@@ -56,25 +52,16 @@ def engines(certified_cluster, tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def events(engines, monkeypatch):
+def events(engines, tmp_path, monkeypatch):
     """Return a function that searches pg1's journal, with the programs of the log image."""
-    root = engines.folder(KEEPER, "journal-pg1")
-
-    def search_removed(_cluster, _volume, _start, *words):
-        return removed.search(root, "2026-01-01T00:00:00", *words)
-
-    def search_journal(_cluster, _journals, _start, *words):
-        return journal.entries(kept_journal.search(root, "2026-01-01T00:00:00", *words))
+    root = tmp_path / "mounts"
+    root.mkdir()
+    (root / "journal-pg1").symlink_to(engines.folder(KEEPER, "journal-pg1"))
 
     def search(user=""):
         with monkeypatch.context() as patch:
-            patch.setattr(trail, "reader_command", lambda *_: [])
-            patch.setattr(journal, "removed_command", search_removed)
-            patch.setattr(journal, "search", search_journal)
-            patch.setattr(
-                streams, "command", lambda lines: nullcontext(io.BytesIO(b"".join(lines)))
-            )
-            found = trail.search(engines.cluster, START, user, ["pg1"])
+            trail_lab.search_in(root, patch)
+            found = trail.Answer(factory.CLUSTER, trail.Question(START, user=user)).events()
             return [(event.node, event.text) for event in found]
 
     return search

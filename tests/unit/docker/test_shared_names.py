@@ -8,8 +8,8 @@ from backup import keeper
 from backup.archives import collector, ordering, sealed_dump, storage
 from backup.repository import contents, copy_reports, processes, stanzas, timelines, wal_index
 from backup.restore import replay, selection
-from log import journal, log_files, spool
-from monitor import archive, counters, node, nosync, readers, replica, stale
+from log import journal, log_files, search, spool
+from monitor import archive, counters, node, nosync, readers, replica, stale, trail_record
 from pod import resolver
 from postgres import disks, launch
 
@@ -30,6 +30,7 @@ from citadelle.model.parsing import backup_keys
 from citadelle.model.topology import disk_layout, kept_logs
 from citadelle.observe import diagnosis
 from citadelle.observe.operations import restore_state
+from citadelle.observe.trail import readers as trail_readers
 from citadelle.recovery.dr import standby
 from citadelle.recovery.restore import copies, one_database
 
@@ -54,9 +55,12 @@ CONSTANTS = {
     "roles suffix": (sealed_writer.PARTS["roles"], sealed_dump.ROLES_SUFFIX),
     "age header": (identity.AGE_HEADER, ordering.AGE_HEADER.rstrip()),
     "PostgreSQL log": (privileges.LOG, log_files.DIRECTORY),
-    "spool": (kept_logs.SPOOL, spool.DIRECTORY),
+    "spool": (kept_logs.SPOOL, spool.DIRECTORY, trail_record.SPOOL),
     "journal": (kept_logs.JOURNAL, journal.DIRECTORY),
     "logs of removed nodes": (kept_logs.REMOVED, journal.REMOVED),
+    "searched volumes": (trail_readers.MOUNTS, search.ROOT),
+    "record of the trail": (search.RECORD, trail_record.FOLDER),
+    "last check of the trail": (search.CHECKED, trail_record.CHECKED),
     "resolver account": (dns_names.RESOLVER_UID, resolver.RESOLVER_UID),
     "LDAP relay domain": (ldap_auth.RELAY_DOMAIN, launch.DIRECTORY["LOCALDOMAIN"]),
     "LDAP settings": (f"{privileges.CONF}/{ldap_auth.CONFIGURATION}", launch.DIRECTORY["LDAPCONF"]),

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import io
 import json
+import time
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -11,11 +11,9 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, streams
-from citadelle.deploy import compose
 from citadelle.model.parsing import timestamps
-from citadelle.observe import journal, show, trail
-from tests.unit import factory
+from citadelle.observe import show, trail
+from citadelle.observe.trail import events
 
 LINE = {
     "timestamp": "2026-01-02 03:04:05.678 UTC",
@@ -104,24 +102,6 @@ def test_whole_line_is_harmless_json() -> None:
     assert json.loads(found)["message"].endswith("SELECT 'é\x9b2J',<none>")
 
 
-@pytest.fixture
-def image(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Fake the image and the volumes that would be looked up on a running cluster."""
-    monkeypatch.setattr(compose, "image", lambda *_: "log")
-    monkeypatch.setattr(journal, "volumes", lambda *_: [])
-
-
-@pytest.mark.usefixtures("image")
-def test_a_name_that_is_no_text_hides_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Anyone can try to log in with a name that is not UTF-8, which PostgreSQL logs as it is."""
-    refused = json.dumps(entry("no pg_hba.conf entry", state_code="28000", user="NAME"))
-    lines = [refused.encode().replace(b"NAME", b"\xff")]
-    monkeypatch.setattr(streams, "command", lambda _: _stream(lines))
-    found = list(trail.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC)))
-
-    assert [a.kind for a in found] == ["refus"] * 3
-
-
 @pytest.mark.parametrize(("text", "hours"), [("24h", 24), ("7j", 168), ("30min", 0.5)])
 def test_since_accepts_a_duration(text: str, hours: int) -> None:
     found = datetime.now(UTC) - trail.parse_since(text)
@@ -134,64 +114,50 @@ def test_since_accepts_a_local_date() -> None:
     assert trail.parse_since("2026-01-31T08:00") == datetime(2026, 1, 31, 8).astimezone()
 
 
+@pytest.fixture
+def in_paris(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "Europe/Paris")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.usefixtures("in_paris")
+@pytest.mark.parametrize(
+    ("since", "until"),
+    [
+        ("2026-03-01", "2026-03-31"),
+        ("01/03/2026", "31/03/2026"),
+        ("1er mars 2026", "31\xa0mars 2026"),
+        ("01/03/2026 0 h", "01/04/2026 0 h"),
+    ],
+)
+def test_march_includes_its_last_day_and_the_change_of_clocks(since, until):
+    assert trail.parse_since(since) == datetime(2026, 2, 28, 23, tzinfo=UTC)
+    assert trail.parse_until(until) == datetime(2026, 3, 31, 22, tzinfo=UTC)
+
+
+@pytest.mark.parametrize("text", ["patients", "dpi.public.patients", "a.b,c.d", 'a."b'])
+def test_table_needs_exactly_its_schema_and_its_name(text):
+    with pytest.raises(CitadelleError, match=r"comme public\.patients"):
+        trail.parse_table(text)
+
+
+def test_period_that_ends_before_it_begins_is_refused():
+    """With only --until, an empty answer would read as "nobody"."""
+    with pytest.raises(CitadelleError, match="24h par défaut"):
+        trail.Question(trail.parse_since("24h"), trail.parse_until("2026-03-31"))
+
+
+def test_table_is_refused_with_a_kind_that_names_none():
+    with pytest.raises(CitadelleError, match="avec --about"):
+        trail.Question(trail.parse_since("1h"), kind="droit", table=trail.parse_table("a.b"))
+
+
 def test_since_is_explained() -> None:
     with pytest.raises(CitadelleError, match="attendu 30min, 24h, 7j"):
         trail.parse_since("tantôt")
-
-
-@pytest.mark.usefixtures("image")
-def test_nodes_are_merged_in_the_order_of_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The two lines that pgAudit writes for one statement give a single event."""
-
-    def command(argv: list[str]) -> Any:  # noqa: ANN401  # a context manager
-        node = next(a for a in argv if "log-pg" in a).partition("log-")[2][:3]
-        second = {"pg1": 1, "pg2": 2, "pg3": 3}[node]
-        lines = [
-            entry(
-                READ.format(f"{node}{turn}", ""), timestamp=f"2026-01-02 0{turn}:00:0{second} UTC"
-            )
-            for turn in (1, 1, 2)
-        ]
-        lines[2]["message"] = lines[2]["message"].replace(",4,1,", ",5,1,")
-        return _stream([json.dumps(line).encode() for line in lines])
-
-    monkeypatch.setattr(streams, "command", command)
-    monkeypatch.setattr(engine.cli, "command", lambda *argv: list(argv))
-    found = trail.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC))
-
-    assert [a.text for a in found] == ["pg11", "pg21", "pg31", "pg12", "pg22", "pg32"]
-
-
-@pytest.mark.usefixtures("image")
-@pytest.mark.parametrize(
-    ("kind", "wanted"),
-    [("", ["pgbouncer1", "pg1"]), ("refus", ["pgbouncer1", "pg1"]), ("connexion", ["haproxy1"])],
-)
-def test_refusals_of_every_entry(
-    monkeypatch: pytest.MonkeyPatch, kind: str, wanted: list[str]
-) -> None:
-    """The proxies' refusals are merged with PostgreSQL's, and logins are shown on request."""
-    early = {"timestamp": "2026-01-02 01:00:00.000 UTC", "user": "al", "line_num": 0}
-    kept = [
-        early | {"container": name, "access": access, "program": "x", "message": "m"}
-        for name, access in (("pgbouncer1", "denied"), ("haproxy1", "accepted"))
-    ]
-    own = json.dumps(entry("refused", state_code="28P01")).encode()
-    monkeypatch.setattr(streams, "command", lambda argv: _stream([own] if argv else []))
-    monkeypatch.setattr(journal, "removed_command", lambda *_: [])
-    monkeypatch.setattr(journal, "volumes", lambda *_: ["journal-pg1"])
-    monkeypatch.setattr(journal, "search", lambda *_: iter(kept))
-    found = trail.search(factory.CLUSTER, datetime(2026, 1, 1, tzinfo=UTC), "al", ["pg1"], kind)
-
-    assert [one.node for one in found] == wanted
-
-
-class _stream(list[bytes]):  # noqa: N801  # stands for a function's result
-    def __enter__(self) -> _stream:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        return
 
 
 def test_postgresql_s_line_is_readable() -> None:
@@ -232,9 +198,8 @@ def test_operator_is_that_of_the_login() -> None:
         entry(login, session_id="c.d", file_name="postinit.c"),
         entry(read, session_id="c.d", application_name="exploitant:al@poste"),
     ]
-    stream = io.BytesIO("\n".join(map(json.dumps, lines)).encode())
 
-    entered, signed, _, other = trail._events(("pg1", line) for line in stream)
+    entered, signed, _, other = events.parse_events(("pg1", line) for line in lines)
 
     assert (entered.kind, entered.operator) == ("connexion", "al@poste")
     assert (signed.operator, other.operator) == ("al@poste", "")

@@ -285,7 +285,9 @@ def test_lines_dropped_on_a_full_disk_are_named_even_if_no_check_saw_it(scene):
     assert "sur pg2 : le disque des journaux était plein" in while_full.stderr
     assert (done.numbers[-1], done.returncode) == (2, 1)
     assert len(done.numbers) < 50
-    assert "sur pg2 : des lignes n'ont pas été écrites" in done.stderr
+    # The line that was cut is about another table, but any line may have been lost after it.
+    for answer in (done, reads(scene, "public.patients_anonymes")):
+        assert "sur pg2 : des lignes n'ont pas été écrites" in answer.stderr
     assert reads(scene, since=since).returncode == 0
 
 

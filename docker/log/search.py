@@ -129,7 +129,8 @@ class Log:
 
     def lines(self, groups: Filter, always: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the time and the output line of each match, and of each damaged part."""
-        since, until = _as_logged(self.since), _as_logged(self.until)
+        since = _as_logged(self.since)
+        until = _as_logged(self.until)
         prefix = f"{self.node} ".encode()
         for file in self.chosen:
             try:

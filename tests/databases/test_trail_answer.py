@@ -27,7 +27,8 @@ WHOLE = "Aucune partie de cette trace ne manque."
 
 @pytest.fixture(scope="module")
 def servers(request, tmp_path_factory):
-    image, folder = standalone.pg_image(request), tmp_path_factory.mktemp("trail")
+    image = standalone.pg_image(request)
+    folder = tmp_path_factory.mktemp("trail")
     with _trail.scene(image, folder, standby_log_size="16m") as found:
         yield found
 

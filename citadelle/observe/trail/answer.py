@@ -167,7 +167,8 @@ class Answer:
     def coverage(self) -> str:
         """Return, in French, the period, the nodes and the tables that were searched."""
         since, until = self._period
-        logs, classes = self._postgresql_logs(), self._audit_classes()
+        logs = self._postgresql_logs()
+        classes = self._audit_classes()
         nodes = ", ".join(sorted({log.node for log in logs if log.files})) or "aucun nœud"
         sentences = [f"Cherché {format_period(since, until)}, sur {nodes}."]
         if scopes := self._scopes:

@@ -127,7 +127,8 @@ def topmost(tables: Sequence[Table]) -> list[str]:
 
 def family(oids: Collection[str], tables: Iterable[Table]) -> set[str]:
     """Return some tables with their partitions, and with the parents that give their rows."""
-    parents, children = defaultdict(set), defaultdict(set)
+    parents = defaultdict(set)
+    children = defaultdict(set)
     for table in tables:
         for parent in table.parents.split():
             parents[table.oid].add(parent)
@@ -162,7 +163,8 @@ def facts_during(
         start = states[number - 1].last if number else state.first
         end = states[number + 1].first if number + 1 < len(states) else log.now
         is_checked = state.first < until and since <= state.last
-        start, end = max(start, since), min(end, until)
+        start = max(start, since)
+        end = min(end, until)
         if is_checked or (start < end and log.running(start, end)):
             found |= state.facts
     return found

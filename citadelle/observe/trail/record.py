@@ -159,8 +159,10 @@ class Log:
     @property
     def lifetime(self) -> Period | None:
         """The period from the first file or check to the last, unless there is none."""
-        times = [file.last or file.opened for file in self.files[-1:]]
-        times += [file.opened for file in self.files[:1]]
+        times = []
+        if self.files:
+            newest = self.files[-1]
+            times += [self.files[0].opened, newest.last or newest.opened]
         if self.recorded_since is not None:
             times += [self.recorded_since, max(self.checked, self.recorded_since)]
         return (min(times), max(times)) if times else None

@@ -56,9 +56,8 @@ class NamedTable:
         newest = max(logs, key=lambda log: log.checked, default=None)
         if newest is not None:
             for base in _databases([newest], question):
-                for state in newest.states(base, self._is_named)[-1:]:
-                    for fact in state.facts:
-                        found[base].add(fact[2])
+                for fact in newest.states(base, self._is_named)[-1].facts:
+                    found[base].add(fact[2])
         return found
 
     def _find_functions(self, log: Log) -> None:
@@ -85,7 +84,8 @@ class NamedTable:
 
     def _had_name(self, event: Event, name: Name) -> bool:
         """Tell whether a name, whose schema may be empty, gave the table's rows at that time."""
-        base, moment = event.entry.get("dbname", ""), event.moment.timestamp()
+        base = event.entry.get("dbname", "")
+        moment = event.moment.timestamp()
         periods = []
         for definition in self._brief_names.get((base, name.name), ()):
             start = definition.moment.timestamp()

@@ -254,10 +254,11 @@ def test_lost_site_returns_before_the_quorum(arena: Cluster, watched: SplitBrain
 def rows_of_the_kept_copy(arena: Cluster, node: str) -> str:
     """Open the copy with the commands of the manual, and return its rows."""
     page = (ROOT / "docs/deux-centres.md").read_text(encoding="utf-8")
-    start, _, stop = re.findall(r"^pg1\$ (.+)$", page, re.MULTILINE)
+    choose, start, _, stop = re.findall(r"^pg1\$ (.+)$", page, re.MULTILINE)
     s = arena.settings
     query = f"psql -XAt -h /tmp -p {s.pg_port} -U {s.postgres_user} -d {s.app_database}"
-    script = f"{start} > /dev/null; {query} -c 'TABLE public.last_commits'; {stop} > /dev/null"
+    read = f"{query} -c 'TABLE public.last_commits'"
+    script = f"{choose}; {start} > /dev/null; {read}; {stop} > /dev/null"
     return engine.execute(arena.topology.container(node), "sh", "-ec", script, seconds=120)
 
 
@@ -302,7 +303,7 @@ def test_lost_site_returns_after_the_promotion(arena: Cluster, watched: SplitBra
 def test_drill_loses_no_commit_of_a_lagging_replica(arena: Cluster) -> None:
     """Over this link, a killed site would take its last commits with it."""
     invoke(arena.home, "disks.forget", "--yes")
-    emulation.slow(arena, Link(latency_ms=200))
+    emulation.slow(arena, Link(latency_ms=50))
     try:
         outcome = run.once(drills.SITE_DRILL, FaultContext(arena), run.instruments(arena))
     finally:

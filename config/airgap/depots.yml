@@ -24,12 +24,14 @@ variables:
   epel: "https://dl.fedoraproject.org/pub/epel"
   # Racine des dépôts de Docker pour RHEL.
   docker: "https://download.docker.com/linux/rhel"
-  # Version de la distribution, par version majeure. Machines figées sur une version mineure :
-  # donnez-la ici (9: "9.6").
+  # Version de la distribution. Chez chaque éditeur, la majeure seule désigne la dernière mineure.
+  # Machines figées sur une mineure : donnez-la ici (9: "9.8") si votre miroir la garde. Sinon,
+  # changez aussi l'« url » des dépôts, car les éditeurs déplacent les anciennes mineures vers
+  # dl.rockylinux.org/vault/rocky, vault.almalinux.org et dl.fedoraproject.org/pub/archive/epel.
   version: {8: "8", 9: "9", 10: "10"}
-  # La même pour PGDG, qui publie aussi par version mineure (10: "10.0").
+  # La même pour PGDG, qui publie aussi pour les trois dernières mineures (10: "10.2").
   pgdg_version: {8: "8", 9: "9", 10: "10"}
-  # La même pour EPEL ; EPEL 10 suit la mineure la plus récente (10: "10.1" pour une plus ancienne).
+  # La même pour EPEL, dont seule la version 10 a des mineures. « 10s » est celle de CentOS Stream.
   epel_version: {8: "8", 9: "9", 10: "10"}
   # Nom du dépôt des bibliothèques rares : il a changé entre EL 8 et EL 9.
   crb: {8: PowerTools, 9: CRB, 10: CRB}
@@ -142,7 +144,7 @@ depots:
     repo_gpgcheck: true
   # etcd et HAProxy, plus récents que ceux de la distribution.
   pgdg-extras:
-    url: "{pgdg}/common/pgdg-rhel{el}-extras/redhat/rhel-{pgdg_version}-{arch}/"
+    url: "{pgdg}/extras/redhat/rhel-{pgdg_version}-{arch}/"
     cle: "pgdg-{arch}"
     priorite: 50
     repo_gpgcheck: true

@@ -137,6 +137,23 @@ def test_mirror_login_is_read_from_netrc(
         upstream.names()
 
 
+@pytest.mark.parametrize("cached", [False, True])
+def test_no_list_is_written_without_one_of_the_repositories(
+    upstream: Upstream, place: Path, mirror: Mirror, cached: bool
+) -> None:
+    """The others would suffice, and dnf's cache may still hold its index."""
+    extras = upstream.add("extras", Spec("tool"))
+    upstream.wanted = ["app", {"paquet": "tool", "facultatif": True}]
+    if cached:
+        upstream.resolve()
+        upstream.request().urls.unlink()
+    (extras / "repodata" / "repomd.xml").unlink()
+
+    with pytest.raises(CitadelleError, match=r"(?s)Dépôt illisible.*'extras'"):
+        upstream.resolve()
+    assert not upstream.request().urls.exists()
+
+
 def test_unreadable_repository_is_named_with_the_file_to_fix(
     upstream: Upstream, place: Path, mirror: Mirror
 ) -> None:

@@ -57,7 +57,7 @@ iptables|réseaux des conteneurs|iptables|iptables
 ca-certificates|autorités des téléchargements HTTPS|ca-certificates|ca-certificates'
 readonly PODMAN_TOOLS='podman|moteur de conteneurs|podman|podman
 aardvark-dns|DNS des conteneurs|aardvark-dns|aardvark-dns
-catatonit|processus 1 des tâches ponctuelles|catatonit|catatonit
+catatonit|processus 1 des tâches ponctuelles|catatonit|podman
 nft|filtre des ponts|nftables|nftables'
 
 say() { printf '%s\n' "$*"; }
@@ -280,8 +280,31 @@ plan_engine_apt() {
     fi
 }
 
+# Le noyau qui tourne, puis ceux qui peuvent lui succéder au prochain démarrage.
+current_and_newer_kernels() {
+    local index
+    for index in /lib/modules/*/modules.dep; do basename "${index%/*}"; done |
+        sort -V | awk -v running="$(uname -r)" '$0 == running { reached = 1 } reached'
+}
+
+# EL 10 range les modules d'iptables dans un paquet propre à chaque noyau, dont Docker ne dépend pas.
+plan_extra_modules() {
+    local kernel package
+    for kernel in $(current_and_newer_kernels); do
+        ! grep -qs /xt_addrtype.ko "/lib/modules/$kernel"/modules.{dep,builtin} || continue
+        package=kernel-modules-extra-$kernel
+        [[ $kernel != *+* ]] || package=kernel-${kernel#*+}-modules-extra-${kernel%+*}  # +64k, +rt
+        dnf_offers "$package" ||
+            die 2 "Docker demande $package, qu'aucun dépôt configuré ne fournit. Prenez-le là d'où" \
+                "vient ce noyau, ou installez le dernier noyau avec son kernel-modules-extra et" \
+                "redémarrez ; relancez ensuite."
+        PACKAGES+=("$package")
+    done
+}
+
 plan_engine_dnf() {
     local wanted=()
+    plan_extra_modules
     present iptables || PACKAGES+=(iptables)
     present ca-certificates || PACKAGES+=(ca-certificates)
     have dockerd && have docker && present compose && return
@@ -302,6 +325,8 @@ plan_podman() {
     [[ -d $SERVER_FILES ]] || die 2 "copiez tout le dossier scripts, puis relancez."
     ! have podman || require_recent_podman
     while IFS='|' read -r tool _ package _; do
+        # Le podman de RHEL apporte catatonit, dont EL 9 n'a le paquet que dans son dépôt CRB.
+        [[ $FAMILY-$tool != dnf-catatonit ]] || continue
         present "$tool" || PACKAGES+=("$package")
     done <<<"$PODMAN_TOOLS"
     if [[ $SERVER == 1 ]]; then plan_relay; else plan_client; fi
@@ -707,23 +732,32 @@ install_units() {
 
 # --- Modules du noyau ----------------------------------------------------------------------------
 
+# Podman ne passe par iptables que sur EL 9 (citadelle/machines/survey_hardening.sh).
+modules_text() {
+    if [[ $ENGINE == docker || $(uname -r) == *.el9* ]]; then
+        cat "$SERVER_FILES/modules.conf"
+    else
+        grep -vE '^(nft_compat|xt_)' "$SERVER_FILES/modules.conf"
+    fi
+}
+
 # Écrit ceux qui restent à charger. « invoke machines.check » nomme ceux que le noyau n'a pas.
 unloaded_modules() {
     local module
     while read -r module; do
         [[ -d /sys/module/$module || $(modinfo -n "$module" 2>/dev/null) != /* ]] || echo "$module"
-    done < <(grep '^[a-z]' "$SERVER_FILES/modules.conf")
+    done < <(modules_text | grep '^[a-z]')
 }
 
 # Une machine sans modules a un noyau d'un seul bloc, ou partage celui de son hôte.
 modules_ready() {
     [[ ! -r /lib/modules/$(uname -r)/modules.dep ]] ||
-        { cmp -s "$SERVER_FILES/modules.conf" "$MODULES" && [[ -z $(unloaded_modules) ]]; }
+        { cmp -s <(modules_text) "$MODULES" && [[ -z $(unloaded_modules) ]]; }
 }
 
 install_modules() {
     local left
-    install -D -m 0644 "$SERVER_FILES/modules.conf" "$MODULES"
+    modules_text | install -D -m 0644 /dev/stdin "$MODULES"
     # Comme au démarrage, un module en liste noire n'est pas chargé. L'échec est dit ensuite.
     unloaded_modules | xargs -r modprobe --all --use-blacklist || true
     left=$(unloaded_modules | paste -sd' ')

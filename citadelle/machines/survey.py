@@ -30,13 +30,16 @@ NETWORK_SCRIPT = shell.load(__file__, "survey_network.sh")
 
 Facts = Mapping[str, Sequence[str]]
 
-# Every cluster needs these kernel modules: Docker's, then those of the pods' packet filters.
+# Every cluster needs these kernel modules: the engine's, then those of the pods' packet filters.
 # scripts/server/modules.conf adds those that only some settings need.
 MODULES = (
-    "overlay bridge veth nf_nat nft_compat nft_chain_nat xt_addrtype xt_conntrack xt_MASQUERADE "
-    "xt_nat xt_tcpudp nft_connlimit nft_ct nft_limit nft_log nfnetlink_log nft_masq nft_nat "
-    "nft_reject_inet"
+    "overlay bridge veth nf_nat nft_chain_nat nft_connlimit nft_ct nft_limit nft_log nfnetlink_log "
+    "nft_masq nft_nat nft_reject_inet"
 )
+# Docker writes its rules with iptables, and so does Podman on EL 9.
+IPTABLES_MODULES = "nft_compat xt_addrtype xt_conntrack xt_MASQUERADE xt_nat xt_tcpudp"
+# The filter of Podman's bridges needs this one.
+PODMAN_MODULES = "nft_fib_inet"
 # These are needed too where they exist, as on RHEL. Newer kernels have them inside nf_tables.
 MERGED_MODULES = "nft_counter nf_tables_set"
 # This prints 1 if SELinux is enforcing, 0 if it is permissive, and nothing if it is disabled.
@@ -50,7 +53,12 @@ SELINUX_SETTINGS = {
     engine.system.PODMAN: "« label = true » dans /etc/containers/containers.conf",
 }
 HARDENING_SCRIPT = shell.load(
-    __file__, "survey_hardening.sh", modules=MODULES, merged_modules=MERGED_MODULES
+    __file__,
+    "survey_hardening.sh",
+    modules=MODULES,
+    iptables_modules=IPTABLES_MODULES,
+    podman_modules=PODMAN_MODULES,
+    merged_modules=MERGED_MODULES,
 )
 
 
@@ -214,8 +222,9 @@ def hardening_blockers(facts: Facts, *, remaps: bool = False) -> Iterator[str]:
         )
     if absent := facts.get("absent"):
         yield (
-            f"modules absents du noyau ({', '.join(absent)}) : installez kernel-modules-extra "
-            "(RHEL) ou linux-modules-extra (Ubuntu)"
+            f"modules absents du noyau ({', '.join(absent)}) : sur RHEL, "
+            "« invoke machines.prepare » installe le kernel-modules-extra de ce noyau ; sur "
+            "Ubuntu, installez linux-modules-extra"
         )
     for line in facts.get("banned", ()):
         yield f"{_quoted(line)} interdit un module nécessaire : ôtez cette ligne"

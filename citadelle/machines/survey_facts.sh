@@ -27,5 +27,10 @@ listening=' *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F]*:[0-9A-F]* 0A .*'
 cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | sed -n "s/^$listening$/port=\1/p"
 command -v dockerd | sed 's/.*/engine=Docker/'
 command -v podman | sed 's/.*/engine=Podman/'
+# machines.prepare makes the same choice, and survey_hardening.sh reads it.
+if [ -e "$podman_unit" ] || { command -v podman && ! command -v dockerd; } >/dev/null; then
+  # shellcheck disable=SC2034
+  engine=podman
+fi
 if [ -S "$socket" ] && [ ! -w "$socket" ]; then echo "closed=$(id -un)"; fi
 [ ! -x /usr/sbin/nft ] || echo nft=1

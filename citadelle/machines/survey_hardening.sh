@@ -1,7 +1,7 @@
 # shellcheck shell=dash
-# This runs after survey_facts.sh, which sets $service. It follows sysctl.d(5): files are sorted by
-# name, /etc wins for a given name, and sysctl(8) then reads /etc/sysctl.conf.
-: "${modules:?}" "${merged_modules:?}"
+# This runs after survey_facts.sh, which sets $service and $engine. It follows sysctl.d(5): files are
+# sorted by name, /etc wins for a given name, and sysctl(8) then reads /etc/sysctl.conf.
+: "${modules:?}" "${iptables_modules:?}" "${podman_modules:?}" "${merged_modules:?}"
 folders='/etc/sysctl.d /run/sysctl.d /usr/local/lib/sysctl.d /usr/lib/sysctl.d'
 # shellcheck disable=SC2010,SC2086  # the names in several folders, without their paths
 { ls $folders 2>/dev/null | grep '\.conf$' | sort -u | while read -r name; do
@@ -13,6 +13,11 @@ find /etc/sysctl.conf /etc/sysctl.d /etc/modprobe.d ! -readable -printf 'unread=
 sed 's/^/modules_disabled=/' /proc/sys/kernel/modules_disabled 2>/dev/null
 ! systemctl -q is-active fapolicyd 2>/dev/null || echo fapolicyd=1
 kernel=/lib/modules/$(uname -r)
+case ${engine-}:$kernel in
+  podman:*.el9*) modules="$modules $podman_modules $iptables_modules" ;;
+  podman:*) modules="$modules $podman_modules" ;;
+  *) modules="$modules $iptables_modules" ;;
+esac
 for module in $merged_modules; do
   ! grep -qs "/$module.ko" "$kernel/modules.dep" || modules="$modules $module"
 done

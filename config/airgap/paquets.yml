@@ -27,6 +27,10 @@ roles:
     # Docker pose ses règles par iptables.
     - {paquet: iptables, el: [8]}
     - {paquet: iptables-nft, el: [9, 10]}
+    # EL 10 range à part les modules d'iptables. Ils ne servent qu'au noyau de la même version, qui
+    # vient donc avec eux.
+    - {paquet: kernel-modules-extra, el: [10]}
+    - {paquet: kernel, el: [10]}
 
   postgresql:
     # Serveur (tire le client et les bibliothèques) et extensions livrées avec lui.
@@ -61,6 +65,7 @@ roles:
 
   podman:
     # Un serveur dont Podman est le moteur (docs/podman.md) ; celui d'EL 8 est trop ancien.
+    # Il apporte catatonit.
     - {paquet: podman, el: [9, 10]}
     - {paquet: container-selinux, el: [9, 10]}
     # Les réseaux des conteneurs, leur DNS, et le filtre de leurs ponts.

@@ -48,6 +48,36 @@ def test_each_repository_is_proven(tmp_path: Path, target: Target, distribution:
         ), one.name
 
 
+@pytest.mark.parametrize("distribution", DISTRIBUTIONS)
+@pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
+def test_addresses_are_those_of_the_publishers(
+    tmp_path: Path, target: Target, distribution: str
+) -> None:
+    """The sources are pgdg-redhat-repo 42.0-72, epel-release, rocky-release and Alma's mirrors.
+
+    PGDG's file names the minor version, and its major version is a link to the latest one.
+    """
+    el, arch = target.el, target.arch
+    root = {"rocky": "dl.rockylinux.org/pub/rocky", "alma": "repo.almalinux.org/almalinux"}
+    parts = ("BaseOS", "AppStream", "PowerTools" if el == "8" else "CRB")
+    pgdg = "https://download.postgresql.org/pub/repos/yum"
+
+    assert [one.url for one in depots(target, distribution, tmp_path).repositories] == [
+        *(f"https://{root[distribution]}/{el}/{part}/{arch}/os/" for part in parts),
+        *(f"{pgdg}/{part}/redhat/rhel-{el}-{arch}/" for part in ("17", "common", "extras")),
+        f"https://dl.fedoraproject.org/pub/epel/{el}/Everything/{arch}/",
+        f"https://download.docker.com/linux/rhel/{el}/{arch}/stable/",
+    ]
+
+
+@pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
+def test_only_docker_on_el_10_takes_the_extra_modules(target: Target) -> None:
+    found = config.load_packages(config.PACKAGES_FILE, target)
+    roles = [one.role for one in found if one.package == "kernel-modules-extra"]
+
+    assert roles == (["docker"] if target.el == "10" else [])
+
+
 def test_every_pinned_key_is_used(tmp_path: Path) -> None:
     """A pinned key that no repository uses would be trusted needlessly."""
     pinned = yaml.safe_load(config.REPOSITORIES_FILE.read_text(encoding="utf-8"))["cles"]

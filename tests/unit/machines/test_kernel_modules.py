@@ -102,6 +102,7 @@ def test_check_requires_the_modules_of_the_default_filters():
     }
 
     assert modules <= {*REQUIRED} <= {*AT_BOOT}
+    assert {*survey.IPTABLES_MODULES.split(), *survey.PODMAN_MODULES.split()} <= {*AT_BOOT}
 
 
 def test_new_keyword_is_noticed():

@@ -35,13 +35,17 @@ PATIENCE = {"RES_OPTIONS": "timeout:10 attempts:1"}
 
 @dataclass
 class Server:
-    """One name and port; ``seen`` is when the DNS last gave each address."""
+    """One name and port; ``seen`` is when the DNS last gave each address.
+
+    With ``keep_open``, a connection outlives its address in the DNS.
+    """
 
     number: int
     name: str
     port: int
     virtual: str
     relay: int
+    keep_open: bool = False
     seen: dict[IPv4Address, float] = field(default_factory=dict)
     loaded: str = ""
     said: str = ""
@@ -108,6 +112,8 @@ def table(servers: list[Server], dns: list[str], nameservers: list[str]) -> str:
             f"add set {TABLE} adresses{one.number} {{ type ipv4_addr; }}",
         ]
         nat, chain = ("relais", "passage") if one.relay else ("appel", "sortie")
+        if one.keep_open:
+            rules.append(f"{chain} {one.match} ct direction original ct state established {ALLOW}")
         rules += [
             f"{nat} {one.match} jump serveur{one.number}",
             f"{chain} {one.match} ct direction original ip daddr @adresses{one.number} {ALLOW}",

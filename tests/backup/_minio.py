@@ -28,6 +28,12 @@ LOCK = (
     "<DefaultRetention><Mode>{}</Mode><Days>{}</Days></DefaultRetention>"
     "</Rule></ObjectLockConfiguration>"
 )
+KMS_KEY = "sauvegardes"
+ENCRYPTION = (
+    "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>"
+    f"<SSEAlgorithm>aws:kms</SSEAlgorithm><KMSMasterKeyID>{KMS_KEY}</KMSMasterKeyID>"
+    "</ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
+)
 
 
 def program():
@@ -68,6 +74,10 @@ class Minio:
     def lock(self, bucket, mode, days=60):
         """Set a bucket's default retention."""
         assert self.ask("PUT", f"{bucket}?object-lock=", LOCK.format(mode, days)) == (200, "")
+
+    def encrypt(self, bucket):
+        """Make SSE-KMS a bucket's default encryption."""
+        assert self.ask("PUT", f"{bucket}?encryption=", ENCRYPTION) == (200, "")
 
     def add_account(self, name, rights):
         """Create an account with the same secret, which has only these rights."""
@@ -127,6 +137,7 @@ def running(folder, address=""):
     variables = {
         "ROOT_USER": USER,
         "ROOT_PASSWORD": server.secret,
+        "KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(secrets.token_bytes(32)).decode()}",
         "BROWSER": "off",
         "UPDATE": "off",
     }

@@ -3,12 +3,14 @@
 With CITADELLE_MIRROR_IMAGE, these tests need no cluster.
 """
 
+import hashlib
 import json
 import os
 import re
 import shutil
 import time
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from datetime import UTC, datetime
 from urllib.parse import quote
 from xml.etree import ElementTree
@@ -16,9 +18,13 @@ from xml.etree import ElementTree
 import pytest
 
 from citadelle.base.waiting import wait_until
+from citadelle.base.workspace import ROOT
+from citadelle.clients.oneoff.confined import Bind
+from citadelle.clients.oneoff.jobs import PROGRAMS_FOLDER
 from citadelle.deploy.images import image_build
 from tests.backup import _minio, _sftp
 from tests.backup._offsite import COPY, FOLDER, SECONDS, Site, encrypted
+from tests.backup._repository import PLACE
 
 # The manual of release 1.3.0 asked for these rights.
 RIGHTS = [
@@ -373,6 +379,63 @@ def test_earlier_files_get_a_stronger_lock(site, account):
         site.copy()
 
     assert {lock(site, name) for name in site.local()} == {("COMPLIANCE", 60)}
+
+
+@only_s3
+def test_bucket_under_sse_kms_takes_renews_and_gives_back_every_file(site):
+    """Its ETags are not MD5 sums. The first files were sent by 1.6.0, before its encryption."""
+    conf = site.conf / "rclone.conf"
+    conf.write_text(conf.read_text().replace("upload_cutoff = 0", ""))
+    site.copy()
+    site.use_account("basic")
+    site.server.encrypt(site.bucket)
+    site.add_archive("2020-01", 11 * MEBI)
+    site.add_backup(SECOND)
+    site.write(f"backup/main/{SECOND}/pg_data/vide", b"")
+    site.copy()
+    site.server.lock(site.bucket, "COMPLIANCE")
+    site.copy()
+    before = site.local()
+    for part in ("archive", "backup"):
+        shutil.rmtree(site.root / part)
+
+    assert site.command("fetch", "", "")["error"] == ""
+    assert site.local() == before
+    assert {lock(site, quote(name)) for name in before} == {("COMPLIANCE", 60)}
+
+
+@only_s3
+def test_object_keeps_the_md5_that_its_download_is_checked_against(site):
+    site.server.encrypt(site.bucket)
+    site.copy()
+    content = (site.root / BUNDLE).read_bytes()
+
+    found = site.rclone("md5sum", "--s3-server-side-encryption=aws:kms", f"{COPY}/{BUNDLE}")
+
+    assert found.split()[0] == hashlib.md5(content, usedforsecurity=False).hexdigest()
+
+
+@only_s3
+@pytest.mark.parametrize("keep_open", [True, False])
+def test_transfer_outlasts_the_addresses_of_its_name(site, keep_open):
+    """Without ``keep_open``, as for the other servers, the filter cuts its connection."""
+    bundle = site.add_backup(SECOND, 2 * MEBI)
+    container = site.container()
+    program = Bind(str(ROOT / "tests/backup/_rotating_name.py"), "/rotating.py", read_only=True)
+    pod = Bind(str(ROOT / "docker/pod"), f"{PROGRAMS_FOLDER}/pod", read_only=True)
+    rights, mounts = ["NET_ADMIN", "DAC_READ_SEARCH"], [*container.mounts, program, pod]
+    container = replace(container, network="bridge", user="0", rights=rights, mounts=mounts)
+    server = (site.server.address, site.server.port, site.link.port, keep_open)
+    upload = ["rclone", "--config=/etc/citadelle/rclone.conf", "--bwlimit=400k"]
+    upload += ["--retries=1", "--low-level-retries=2"]
+    upload += ["copyto", f"{PLACE}/{bundle}", f"{COPY}/{bundle}"]
+
+    output = container.run("python3", "/rotating.py", *map(str, server), *upload, seconds=SECONDS)
+
+    code, answers = map(int, output.split())
+    assert answers > 2
+    assert (code == 0) == keep_open
+    assert site.copied() == ({bundle: site.local()[bundle]} if keep_open else {})
 
 
 def test_archives_of_a_lost_repository_stay_locked_and_come_back(site):

@@ -41,6 +41,7 @@ class NamedServer:
     port: int
     virtual: str = ""
     relay: int = 0
+    keep_open: bool = False
 
 
 def relayed(s: Settings) -> dict[int, tuple[str, int]]:
@@ -55,8 +56,11 @@ def named_servers(topology: Topology, container: Container) -> list[NamedServer]
     if container.role is Role.IMPORT:
         rows = relayed(s).items()
         return [NamedServer(at, port, relay=relay) for relay, (at, port) in rows if is_name(at)]
+    # A copy's connections end with its transfer, which may outlast the address that a name had.
+    # The others last for days, and are cut so that they follow a server that has moved.
+    keep_open = container.role in (Role.MIRROR, Role.S3)
     servers = [
-        NamedServer(name, getattr(s, f"{prefix}_port"), _virtual(s, name))
+        NamedServer(name, getattr(s, f"{prefix}_port"), _virtual(s, name), keep_open=keep_open)
         for prefix in _prefixes(topology, container)
         if is_name(name := getattr(s, f"{prefix}_address"))
     ]

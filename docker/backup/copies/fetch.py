@@ -27,7 +27,7 @@ def fetch(kind: str, name: str, at: float | None) -> None:
     sources = places(kind, _chosen_folder(name, at), at)
     with tempfile.TemporaryDirectory() as info:
         for place in sources:
-            rclone.run("copy", "--ignore-times", rclone.INFO_FILES, place, info)
+            rclone.run("copy", "--ignore-times", rclone.IGNORE_ETAG, rclone.INFO_FILES, place, info)
         folders = file_list.folders(_fetched_stanzas(Path(info), at))
         for place in sources:
             options = rclone.only_below([*folders, DUMPS])

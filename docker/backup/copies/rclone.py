@@ -20,6 +20,10 @@ CONFIGURATION, AUTHORITY = "/etc/citadelle/rclone.conf", "/etc/citadelle/tls/ca-
 REMOTE = "copie:"
 COMMAND = ["rclone", f"--config={CONFIGURATION}", "--cache-dir=/tmp", "--log-level=ERROR"]
 INFO_FILES = "--include=/*/main*/*.info*"
+# A download is checked against the MD5 in the object's metadata, and never against its ETag. Under
+# SSE-KMS that is no MD5, even for an older object once its lock is renewed. An upload must not get
+# this option, which would then replace the bucket's own encryption and key.
+IGNORE_ETAG = "--s3-server-side-encryption=aws:kms"
 STAMP = re.compile(r"\d{8}-\d{6}")
 # rclone exits with this code when a folder does not exist.
 NO_SUCH_FOLDER = 3
@@ -108,7 +112,7 @@ def listing(place: str | Path, *filters: str) -> dict[str, File]:
 def download(place: str, folder: Path, *options: str) -> None:
     """Copy a place into a local folder, and print the progress."""
     statistics = ("--use-json-log", "--stats=2s", "--stats-log-level=ERROR")
-    argv = [*COMMAND, "copy", *statistics, *options, place, str(folder)]
+    argv = [*COMMAND, "copy", IGNORE_ETAG, *statistics, *options, place, str(folder)]
     last_message = ""
     with subprocess.Popen(argv, stderr=subprocess.PIPE, text=True) as process:
         for line in process.stderr or ():

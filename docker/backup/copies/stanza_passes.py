@@ -42,7 +42,7 @@ def copied_info(folder: str) -> dict[str, bytes]:
     """Return the info files of a copy. They pass through memory, hence the limit on their size."""
     names = rclone.listing(folder, rclone.INFO_FILES, "--max-size=16M")
     with tempfile.TemporaryDirectory() as local:
-        rclone.run_on(names, "copy", folder, local)
+        rclone.run_on(names, "copy", rclone.IGNORE_ETAG, folder, local)
         paths = (path for path in Path(local).glob("*/*/*") if path.is_file())
         return {str(path.relative_to(local)): path.read_bytes() for path in paths}
 

@@ -131,6 +131,14 @@ def test_old_address_expires_after_a_grace_period():
     assert str(old) not in server.rules([new], resolver.GRACE_SECONDS)
 
 
+def test_only_the_copies_keep_their_connections_to_an_old_address():
+    """S3 services rotate their addresses, whereas a log must follow a collector that has moved."""
+    resolving = dns_names.resolving(EVERYTHING).items()
+    keeping = {one.name for one, servers in resolving if any(s.keep_open for s in servers)}
+
+    assert keeping == {"backup1-mirror", "backup1-s3"}
+
+
 def test_only_new_names_are_checked(monkeypatch, tmp_path):
     """A DNS failure blocks a new name, but does not keep an existing cluster from starting."""
     cluster = factory.cluster(Home(tmp_path), SYSLOG_ADDRESS=NAME)

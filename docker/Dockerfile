@@ -2,9 +2,12 @@
 #   BASE      the base image (Debian 13), see citadelle/deploy/images/debian.py
 #   EDITION   when `invoke update` last took Debian's packages anew
 #   UID_*     the account of each role, from citadelle/model/topology/roles.py
-#   ETCD_MINIMUM, PGBACKREST_MINIMUM, PGBOUNCER_MINIMUM, POSTGRESQL_MINIMUM   the oldest ones to install
+#   ETCD_MINIMUM, PGBACKREST_MINIMUM, PGBOUNCER_MINIMUM   the oldest ones to install
 #   TESTING_MIRROR   a dated copy of Debian testing, if .env names one
 #   PG_MAJOR  the major version of the cluster's data
+#   PG_MAJORS   that one and the previous one, from citadelle/model/settings/majors.py
+#   PG_DEBIAN_MAJOR   the one of them that Debian 13 has, if any
+#   POSTGRESQL_MINIMUMS   the oldest version to install of each of the others
 #   PG_EXTENSIONS   packages of more extensions, by the end of their names
 # and a build context holding wheels/ (Patroni, built for this Python; hashes in
 # wheels/requirements.txt). Written without BuildKit-only syntax: an old engine builds it too.
@@ -184,16 +187,16 @@ RUN python3 -m venv --without-pip /opt/patroni \
 # This builds our PostgreSQL library. The development package is only unpacked for its headers, because
 # installing it would add another compiler, ten times the size.
 FROM forky AS extension
-ARG PG_MAJOR
+ARG PG_MAJORS
 RUN apt-get update && apt-get install -y gcc libc6-dev libkrb5-dev libssl-dev && cd /tmp \
- && for major in 17 ${PG_MAJOR}; do \
+ && for major in ${PG_MAJORS}; do \
       apt-get -o APT::Sandbox::User=root -t 'forky*' download postgresql-server-dev-${major} \
       && dpkg-deb -x postgresql-server-dev-${major}_*.deb / || exit; \
     done \
  && rm -rf /var/lib/apt/lists/*
 COPY extension/*.c extension/*.h /tmp/
 COPY extension/preload/read_hook.c /tmp/preload/
-RUN for major in 17 ${PG_MAJOR}; do \
+RUN for major in ${PG_MAJORS}; do \
       place=/tmp/lib/${major}/lib && mkdir -p $place \
       && gcc -O2 -Wall -Werror -fno-strict-aliasing -fPIC -shared -I/usr/include/postgresql/${major}/server \
            -o $place/announce.so /tmp/*.c \
@@ -205,32 +208,37 @@ FROM forky AS postgresql
 ARG UID_PG
 # trixie's pgBackRest 2.55 may fill the disk when it archives asynchronously.
 ARG PGBACKREST_MINIMUM
+ARG PG_DEBIAN_MAJOR
 # create_main_cluster is off because Patroni creates the data directory.
 RUN groupadd -g ${UID_PG} postgres \
  && useradd -r -u ${UID_PG} -g postgres -d /var/lib/citadelle postgres \
  && mkdir -p /etc/postgresql-common \
  && echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.conf \
- && apt-get update && apt-get install -y postgresql-17 postgresql-17-pgaudit python3 curl zstd \
-      postgresql-17-hypopg postgresql-17-pgvector age \
+ && apt-get update && apt-get install -y postgresql-common libpq5 python3 curl zstd age \
+ && for major in ${PG_DEBIAN_MAJOR}; do \
+      apt-get install -y postgresql-$major postgresql-$major-pgaudit postgresql-$major-hypopg \
+        postgresql-$major-pgvector || exit; \
+    done \
  && install-from-testing "pgbackrest (>= ${PGBACKREST_MINIMUM})" \
  && rm -rf /var/lib/apt/lists/* /etc/pgbackrest.conf \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/pgdata /var/log/citadelle
-# A later major version stands beside 17, which opens the data and the backups of before `invoke
-# upgrade`.
-ARG PG_MAJOR
-ARG POSTGRESQL_MINIMUM
-RUN if [ ${PG_MAJOR} = 18 ]; then apt-get update \
-      && apt-get satisfy -y -t 'forky*' "postgresql-18 (>= ${POSTGRESQL_MINIMUM})" \
-      && apt-get install -y -t 'forky*' postgresql-18-pgaudit postgresql-18-hypopg postgresql-18-pgvector \
-      && rm -rf /var/lib/apt/lists/*; \
-    fi
+# These are the major versions that Debian 13 lacks.
+ARG POSTGRESQL_MINIMUMS
+RUN [ -z "${POSTGRESQL_MINIMUMS}" ] || { apt-get update \
+      && for minimum in ${POSTGRESQL_MINIMUMS}; do \
+           server=postgresql-${minimum%%.*} \
+           && apt-get satisfy -y -t 'forky*' "$server (>= $minimum)" \
+           && apt-get install -y -t 'forky*' $server-pgaudit $server-hypopg $server-pgvector || exit; \
+         done \
+      && rm -rf /var/lib/apt/lists/*; }
 # These are the additional extensions of .env, for each major version in the image.
+ARG PG_MAJORS
 ARG PG_EXTENSIONS
 RUN [ -z "${PG_EXTENSIONS}" ] || { apt-get update \
-      && for name in ${PG_EXTENSIONS}; do \
-           apt-get install -y postgresql-17-$name || exit; \
-           [ ${PG_MAJOR} = 17 ] || apt-get install -y -t 'forky*' postgresql-${PG_MAJOR}-$name || exit; \
-         done \
+      && for name in ${PG_EXTENSIONS}; do for major in ${PG_MAJORS}; do \
+           if [ $major = "${PG_DEBIAN_MAJOR}" ]; then apt-get install -y postgresql-$major-$name; \
+           else apt-get install -y -t 'forky*' postgresql-$major-$name; fi || exit; \
+         done; done \
       && rm -rf /var/lib/apt/lists/*; }
 # Imported databases may use these libc locales (citadelle/model/parsing/locales.py). They are compiled
 # after every step that may upgrade libc.

@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+from citadelle.base.errors import CitadelleError
 from citadelle.base.progress import warn
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import Confined
 from citadelle.deploy import images
 from citadelle.deploy.images import freshness, indexes
 from citadelle.model.cluster import Cluster
-from citadelle.model.settings import Settings
+from citadelle.model.settings import Settings, majors
 from citadelle.observe.operations import upgrade_state
+
+
+def require_next(before: str, version: str) -> None:
+    """Raise CitadelleError if an upgrade skips a version: its image lacks the former programs."""
+    skipped = [int(one) for one in majors.MAJORS if int(before) < int(one) < int(version)]
+    if skipped:
+        raise CitadelleError(
+            f"Les images de PostgreSQL {version} n'ouvrent pas les données de PostgreSQL {before} "
+            f": lancez d'abord « invoke upgrade --to {min(skipped)} »."
+        )
 
 
 def missing_fixes(cluster: Cluster) -> str | None:

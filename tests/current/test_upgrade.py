@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 from functools import partial
 from unittest.mock import Mock
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -19,7 +21,9 @@ from citadelle.lab.load import load
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
+from citadelle.recovery.restore import side_copy
 from citadelle.recovery.upgrade import pg_upgrade, relaunch, upgrade
+from tests.operator import invoke
 from tests.resilience._clients import served
 
 # Clients stay connected for the whole load, since a new login could time out during the pause.
@@ -69,6 +73,18 @@ def remove_column_versions(arena: Cluster) -> None:
         postgres.run_sql(arena.topology, leader, AS_BEFORE, database=database)
 
 
+def version_restored_aside(cluster: Cluster, moment: datetime) -> str:
+    """Restore a moment beside the cluster, and return the major version that opens it."""
+    to = f"{moment:%Y-%m-%d %H:%M:%S}"
+    try:
+        done = invoke(cluster.home, "restore", "--aside", "--to", to, seconds=900)
+        assert done.returncode == 0, done.stdout + done.stderr
+        version = "SELECT current_setting('server_version_num')::int / 10000;"
+        return side_copy.copy_of(cluster).sql(version, cluster.settings.app_database).strip()
+    finally:
+        side_copy.drop(cluster)
+
+
 def test_unsafe_version_is_refused(arena: Cluster) -> None:
     """Debian's PostgreSQL 18 lacks fixes that its 17 has. The next tests disable this check."""
     with pytest.raises(CitadelleError, match="corrections"):
@@ -102,6 +118,7 @@ def test_version_changes_under_load(
     monkeypatch.setattr(load, "ANSWER_SECONDS", relaunch.HOLD_SECONDS)
     with served(arena, STAY_SECONDS) as (writers, readers):
         remove_column_versions(arena)
+        before = datetime.now(ZoneInfo(arena.settings.time_zone))
         upgrade.run(Cluster.load(arena.home), "18", Steps())
 
     after = Cluster.load(arena.home)
@@ -111,6 +128,7 @@ def test_version_changes_under_load(
     assert read(arena) == (*filled[:-1], 18)
     assert status.observe(after).problems() == []
     assert restore_drill.run(after, Steps()).problems == []
+    assert version_restored_aside(after, before) == "17"
 
 
 def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from citadelle.clients import engine
 from citadelle.deploy import images
-from citadelle.deploy.images import debian, package_source
+from citadelle.deploy.images import debian, naming, package_source
 from citadelle.deploy.images.dockerfile import Dockerfile
 from citadelle.machines.data_volumes import DATA
 
@@ -25,7 +25,7 @@ def build(cluster, start, name):
         **images.ARGUMENTS,
         "BASE": base,
         "EDITION": images.current_edition(),
-        "PG_MAJOR": cluster.settings.pg_major,
+        **naming.version_arguments(cluster.settings.pg_major),
         "PG_EXTENSIONS": "",
         "TESTING_MIRROR": cluster.settings.debian_testing_mirror,
         "REPORTS": REPORTS,

@@ -42,7 +42,6 @@ from citadelle.deploy.images.dockerfile import Dockerfile
 from citadelle.deploy.images.package_source import PackageSource
 from citadelle.model.cluster import Cluster
 from citadelle.model.settings import Settings
-from citadelle.model.settings.majors import MAJORS
 from citadelle.model.topology import Topology
 from citadelle.model.topology.inventory import HERE, LocatedName, Machine
 
@@ -337,10 +336,9 @@ def _adopt(cluster: Cluster, steps: Steps) -> list[str]:
 
 def _arguments(topology: Topology, base: str, edition: str) -> dict[str, str]:
     s = topology.settings
-    own = {"PG_MAJOR": s.pg_major, "PG_EXTENSIONS": " ".join(s.pg_extensions)}
+    own = naming.version_arguments(s.pg_major)
+    own["PG_EXTENSIONS"] = " ".join(s.pg_extensions)
     own["TESTING_MIRROR"] = s.debian_testing_mirror
-    if minimum := MAJORS[s.pg_major].minimum:
-        own["POSTGRESQL_MINIMUM"] = minimum
     return {**images.ARGUMENTS, **own, "BASE": base, "EDITION": edition}
 
 

@@ -42,7 +42,8 @@ ARGUMENTS = {
     "ETCD_MINIMUM": ETCD_MINIMUM,
     "PGBACKREST_MINIMUM": PGBACKREST_MINIMUM,
     "PGBOUNCER_MINIMUM": PGBOUNCER_MINIMUM,
-    "POSTGRESQL_MINIMUM": majors.MAJORS[majors.NEWEST].minimum,
+    # A build gets only those of its own versions, but raising any of them changes the tag.
+    "POSTGRESQL_MINIMUMS": " ".join(one.minimum for one in majors.MAJORS.values() if one.minimum),
 }
 # The edition belongs to the checkout, like docker/: each cluster gets it at its next `up` or
 # `roll`.
@@ -100,6 +101,18 @@ def suffix(s: Settings) -> str:
     major = "" if s.pg_major == DEBIAN_MAJOR else f"-pg{s.pg_major}"
     more = hashlib.sha256(" ".join(s.pg_extensions).encode()).hexdigest()[:8]
     return major + (f"-{more}" if s.pg_extensions else "")
+
+
+def version_arguments(major: str) -> dict[str, str]:
+    """Return the build arguments that choose the versions of PostgreSQL in an image."""
+    held = majors.held(major)
+    minimums = [majors.MAJORS[one].minimum for one in held if one != DEBIAN_MAJOR]
+    return {
+        "PG_MAJOR": major,
+        "PG_MAJORS": " ".join(held),
+        "PG_DEBIAN_MAJOR": DEBIAN_MAJOR if DEBIAN_MAJOR in held else "",
+        "POSTGRESQL_MINIMUMS": " ".join(minimums),
+    }
 
 
 def tag_of(image: str) -> str:

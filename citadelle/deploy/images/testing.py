@@ -15,8 +15,7 @@ from citadelle.deploy import images
 from citadelle.deploy.images import freshness, indexes, packages
 from citadelle.deploy.images.packages import Package
 from citadelle.model.cluster import Cluster
-from citadelle.model.settings import Settings
-from citadelle.model.settings.majors import MAJORS
+from citadelle.model.settings import Settings, majors
 
 VERIFIED = ROOT / "config" / "paquets-verifies.json"
 MANUAL = "docs/mises-a-jour.md, « Une copie datée de Debian testing »"
@@ -55,9 +54,11 @@ def _minimum_versions(s: Settings) -> dict[str, str]:
     if s.pg_packages == "pgdg":
         return found
     found |= {"pgbouncer": images.PGBOUNCER_MINIMUM, "pgbackrest": images.PGBACKREST_MINIMUM}
-    if s.pg_major != images.DEBIAN_MAJOR:
-        server = f"postgresql-{s.pg_major}"
-        found[server] = MAJORS[s.pg_major].minimum
+    for major in majors.held(s.pg_major):
+        if major == majors.DEBIAN:
+            continue
+        server = f"postgresql-{major}"
+        found[server] = majors.MAJORS[major].minimum
         found |= {f"{server}-{name}": "" for name in (*EXTENSIONS, *s.pg_extensions)}
     return found
 

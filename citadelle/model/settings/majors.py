@@ -23,6 +23,15 @@ MAJORS = {
     "17": Major(fixed=12, autovacuum_limit=("autovacuum_max_workers", 3)),
     "18": Major(fixed=7, autovacuum_limit=("autovacuum_worker_slots", 16), minimum="18.6"),
 }
-# Debian 13's own version, which every PostgreSQL image contains.
+# Debian 13's own version. The others come from Debian testing or from PGDG.
 DEBIAN = next(number for number, major in MAJORS.items() if not major.minimum)
 NEWEST = max(MAJORS, key=int)
+
+
+def held(number: str) -> list[str]:
+    """Return the versions in the images of this one: the previous one, if any, then itself.
+
+    The previous one is for `pg_upgrade`, and opens the backups that were taken before it.
+    """
+    up_to_this = sorted((one for one in MAJORS if int(one) <= int(number)), key=int)
+    return up_to_this[-2:]

@@ -16,9 +16,10 @@ from citadelle.clients import engine, locks, postgres
 from citadelle.clients.oneoff.confined import labels, owned
 from citadelle.clients.patroni import Patroni
 from citadelle.databases import collations
-from citadelle.deploy import compose, images
+from citadelle.deploy import compose
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import identifier
+from citadelle.model.settings import majors
 from citadelle.model.topology.roles import COPY
 from citadelle.observe import show
 from citadelle.recovery.restore import copies, table_load, table_role, target
@@ -120,8 +121,7 @@ def start(
         if not request.export:
             target.archive_pending_wal(cluster, request.to)
         plan = target.plan(copy.source, request.to, timeline=request.timeline, only=request.only)
-        # The images of any major version also contain Debian's default version.
-        known = (images.DEBIAN_MAJOR, cluster.settings.pg_major)
+        known = majors.held(cluster.settings.pg_major)
         target.refuse_version(plan, known, "les images du cluster ne l'ont pas")
     agreed(plan)
     engine.volumes.create(copy.volume, labels(cluster))

@@ -69,6 +69,7 @@ def with_version(cluster: Cluster, version: str) -> Cluster:
 
 def prepare_images(cluster: Cluster, new: Cluster, steps: Steps) -> None:
     """Build and send the new images; CitadelleError if they are vulnerable or lack a library."""
+    version_check.require_next(cluster.settings.pg_major, new.settings.pg_major)
     # Rebuild the vulnerable images of an earlier attempt: the mirror may have a fix by now.
     old = images.name(new.topology, "pg") in images.known() and version_check.missing_fixes(new)
     image_build.build(new, steps, anew=bool(old))

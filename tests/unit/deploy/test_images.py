@@ -92,6 +92,7 @@ def test_testing_s_packages_are_never_older_than_they_were() -> None:
     assert packages
     # pgBackRest's own package says which version of that library it needs.
     assert {*packages} - {"libxml2-16"} == {*re.findall(r"([\w-]+) \(>= \${\w+_MINIMUM}\)", recipe)}
+    assert '"$server (>= $minimum)"' in recipe
 
 
 def test_pooler_tracks_what_postgresql_announces() -> None:

@@ -12,18 +12,21 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from ipaddress import IPv4Address
 
 from pod import resolver
 
 ADDRESSES = [IPv4Address(f"192.0.2.{number}") for number in range(1, 21)]
 ANSWER_SECONDS = 0.5
+BYTES_PER_SECOND = 400_000
 
 
 def forward(source, sink):
-    """Pass one direction of a connection."""
+    """Pass one direction of a connection, slowly."""
     with contextlib.suppress(OSError):
         while block := source.recv(65536):
+            time.sleep(len(block) / BYTES_PER_SECOND)
             sink.sendall(block)
         sink.shutdown(socket.SHUT_WR)
 

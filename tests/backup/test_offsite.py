@@ -426,7 +426,7 @@ def test_transfer_outlasts_the_addresses_of_its_name(site, keep_open):
     rights, mounts = ["NET_ADMIN", "DAC_READ_SEARCH"], [*container.mounts, program, pod]
     container = replace(container, network="bridge", user="0", rights=rights, mounts=mounts)
     server = (site.server.address, site.server.port, site.link.port, keep_open)
-    upload = ["rclone", "--config=/etc/citadelle/rclone.conf", "--bwlimit=400k"]
+    upload = ["rclone", "--config=/etc/citadelle/rclone.conf"]
     upload += ["--retries=1", "--low-level-retries=2"]
     upload += ["copyto", f"{PLACE}/{bundle}", f"{COPY}/{bundle}"]
 

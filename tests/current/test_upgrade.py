@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import datetime
 from functools import partial
 from unittest.mock import Mock
-from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -73,11 +71,17 @@ def remove_column_versions(arena: Cluster) -> None:
         postgres.run_sql(arena.topology, leader, AS_BEFORE, database=database)
 
 
-def version_restored_aside(cluster: Cluster, moment: datetime) -> str:
+def now(cluster: Cluster) -> str:
+    """Return the primary's time, as `restore --to` takes it."""
+    local = f"now() AT TIME ZONE '{cluster.settings.time_zone}'"
+    query = f"SELECT to_char({local}, 'YYYY-MM-DD HH24:MI:SS');"
+    return postgres.run_sql(cluster.topology, str(Patroni(cluster).leader()), query).strip()
+
+
+def version_restored_aside(cluster: Cluster, moment: str) -> str:
     """Restore a moment beside the cluster, and return the major version that opens it."""
-    to = f"{moment:%Y-%m-%d %H:%M:%S}"
     try:
-        done = invoke(cluster.home, "restore", "--aside", "--to", to, seconds=900)
+        done = invoke(cluster.home, "restore", "--aside", "--to", moment, seconds=900)
         assert done.returncode == 0, done.stdout + done.stderr
         version = "SELECT current_setting('server_version_num')::int / 10000;"
         return side_copy.copy_of(cluster).sql(version, cluster.settings.app_database).strip()
@@ -114,11 +118,11 @@ def test_version_changes_under_load(
     arena: Cluster, filled: tuple[object, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Pooled clients wait without an error, and the data are intact and can be restored."""
+    before = now(arena)
     # Clients wait only as long as the poolers hold them (docs/mises-a-jour.md).
     monkeypatch.setattr(load, "ANSWER_SECONDS", relaunch.HOLD_SECONDS)
     with served(arena, STAY_SECONDS) as (writers, readers):
         remove_column_versions(arena)
-        before = datetime.now(ZoneInfo(arena.settings.time_zone))
         upgrade.run(Cluster.load(arena.home), "18", Steps())
 
     after = Cluster.load(arena.home)

@@ -18,7 +18,9 @@ from citadelle.lab.load import load
 from citadelle.model.cluster import Cluster
 from citadelle.observe import status
 from citadelle.observe.operations import upgrade_state
+from citadelle.recovery.restore import side_copy
 from citadelle.recovery.upgrade import pg_upgrade, relaunch, upgrade
+from tests.operator import invoke
 from tests.resilience._clients import served
 
 # Clients stay connected for the whole load, since a new login could time out during the pause.
@@ -68,6 +70,24 @@ def remove_column_versions(arena: Cluster) -> None:
         postgres.run_sql(arena.topology, leader, AS_BEFORE, database=database)
 
 
+def now(cluster: Cluster) -> str:
+    """Return the primary's time, as `restore --to` takes it."""
+    local = f"now() AT TIME ZONE '{cluster.settings.time_zone}'"
+    query = f"SELECT to_char({local}, 'YYYY-MM-DD HH24:MI:SS');"
+    return postgres.run_sql(cluster.topology, str(Patroni(cluster).leader()), query).strip()
+
+
+def version_restored_aside(cluster: Cluster, moment: str) -> str:
+    """Restore a moment beside the cluster, and return the major version that opens it."""
+    try:
+        done = invoke(cluster.home, "restore", "--aside", "--to", moment, seconds=900)
+        assert done.returncode == 0, done.stdout + done.stderr
+        version = "SELECT current_setting('server_version_num')::int / 10000;"
+        return side_copy.copy_of(cluster).sql(version, cluster.settings.app_database).strip()
+    finally:
+        side_copy.drop(cluster)
+
+
 def test_unsafe_version_is_refused(arena: Cluster) -> None:
     """Debian's PostgreSQL 18 lacks fixes that its 17 has. The next tests disable this check."""
     with pytest.raises(CitadelleError, match="corrections"):
@@ -97,6 +117,7 @@ def test_version_changes_under_load(
     arena: Cluster, filled: tuple[object, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Pooled clients wait without an error, and the data are intact and can be restored."""
+    before = now(arena)
     # Clients wait only as long as the poolers hold them (docs/mises-a-jour.md).
     monkeypatch.setattr(load, "ANSWER_SECONDS", relaunch.HOLD_SECONDS)
     announced = []
@@ -112,6 +133,7 @@ def test_version_changes_under_load(
     assert read(arena) == (*filled[:-1], 18)
     assert status.observe(after).problems() == []
     assert restore_drill.run(after, Steps()).problems == []
+    assert version_restored_aside(after, before) == "17"
 
 
 def test_application_s_mistake_stops_nothing(arena: Cluster, filled: tuple[object, ...]) -> None:

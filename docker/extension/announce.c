@@ -64,5 +64,6 @@ _PG_init(void)
 	keep_internal_tls();
 	keep_readers_from_writing();
 	define_secret_settings();
+	extend_subscriber_timeout();
 	ldap_password_hook = read_directory_password;
 }

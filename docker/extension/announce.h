@@ -95,6 +95,7 @@ extern void invalidate_slots_if_forced(void);
 extern void keep_internal_tls(void);
 extern void keep_readers_from_writing(void);
 extern void define_secret_settings(void);
+extern void extend_subscriber_timeout(void);
 
 /* For both kinds of pool: functions.c, pool.c, protocol.c, settings.c, temporary.c */
 extern void watch_functions(void);

@@ -53,8 +53,9 @@ citadelle_import:
     SELECT count(*) FILTER (WHERE NOT EXISTS (
         SELECT FROM pg_catalog.pg_stat_subscription AS w
         JOIN pg_catalog.pg_stat_activity AS a ON a.pid = w.pid
-        WHERE w.subid = s.oid AND w.worker_type = 'apply' AND w.received_lsn IS NOT NULL
-          AND (w.last_msg_receipt_time > now() - interval '2 min'
+        WHERE w.subid = s.oid AND w.worker_type = 'apply'
+          AND (w.received_lsn IS NOT NULL OR a.wait_event = 'LogicalApplyMain')
+          AND (greatest(w.last_msg_receipt_time, a.backend_start) > now() - interval '6 min'
             OR a.wait_event = 'LogicalSyncStateChange'))) AS stalled,
       coalesce(sum(e.apply_error_count + e.sync_error_count), 0)::float8 AS errors
     FROM pg_catalog.pg_subscription AS s

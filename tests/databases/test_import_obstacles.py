@@ -385,6 +385,31 @@ def test_lost_slot_ends_the_wait(pair):
     assert (pair.stalled(), pair.metrics()[0]) == ([BASE], 1)
 
 
+def test_import_gets_through_a_large_transaction_that_the_source_skips(pair):
+    """The source is silent meanwhile. The standbys' timeout is scaled down, like the view."""
+    pair.create(KEYED)
+    pair.there.sql(PREPARE)
+    pair.here.stop()
+    pair.here.start("-c shared_preload_libraries=announce -c wal_receiver_timeout=200ms")
+    try:
+        pair.begin()
+        pair.follow()
+        pair.here.sql("SELECT pg_reload_conf();")
+        pair.there.as_owner(
+            "CREATE MATERIALIZED VIEW v AS SELECT generate_series(1, 2000000) WITH NO DATA; "
+            f"REFRESH MATERIALIZED VIEW v; {DELETE}"
+        )
+
+        pair.follow()
+
+        assert pair.here.as_owner("SELECT id FROM t;") == "1"
+        assert (pair.stalled(), pair.metrics()) == ([], [0, 0])
+        assert pair.here.sql("SHOW wal_receiver_timeout;") == "200ms"
+    finally:
+        pair.here.stop()
+        pair.here.start()
+
+
 def test_each_subscription_takes_one_of_three_places(pair):
     pair.create(KEYED)
     pair.there.sql(PREPARE)

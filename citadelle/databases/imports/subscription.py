@@ -168,6 +168,8 @@ class Import:
             user=ACCOUNT,
             password=password,
             connect_timeout=10,
+            # The worker waits long for a source that is busy, so TCP notices one that is gone.
+            tcp_user_timeout=30_000,
             # Channel binding authenticates the server: an interceptor lacks the password (RFC 5802,
             # 6).
             sslmode="require",

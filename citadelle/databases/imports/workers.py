@@ -10,14 +10,16 @@ from citadelle.clients.postgres import run_sql
 from citadelle.model.topology import Topology
 
 SUBSCRIPTION = "citadelle_import"
-# Tells whether the subscription `s` hears from its source, which answers every five seconds even
-# when it is idle. The apply worker reads nothing while a table that was just copied catches up.
+# Tells whether the subscription `s` hears from its source, which answers every five minutes even
+# when it is idle (docker/extension/subscriber.c). A new worker may have to wait while the source
+# reads its WAL again. The apply worker reads nothing while a table that was just copied catches up.
 # docker/watch/queries.yml has the same condition.
 RECEIVES = """EXISTS (
   SELECT FROM pg_catalog.pg_stat_subscription AS w
   JOIN pg_catalog.pg_stat_activity AS a ON a.pid = w.pid
-  WHERE w.subid = s.oid AND w.worker_type = 'apply' AND w.received_lsn IS NOT NULL
-    AND (w.last_msg_receipt_time > now() - interval '2 min'
+  WHERE w.subid = s.oid AND w.worker_type = 'apply'
+    AND (w.received_lsn IS NOT NULL OR a.wait_event = 'LogicalApplyMain')
+    AND (greatest(w.last_msg_receipt_time, a.backend_start) > now() - interval '6 min'
       OR a.wait_event = 'LogicalSyncStateChange'))"""
 # A worker that fails is restarted every five seconds, so after an error only an older one counts.
 IMPORTS = f"""

@@ -6,7 +6,10 @@ import atexit
 import contextlib
 import difflib
 import gc
+import os
 import re
+import select
+import signal
 import sys
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
@@ -46,6 +49,23 @@ class InvokeProgram(Program):
     """Invoke with French help and parser errors, and exit code 2 for a mistyped task or option."""
 
     typed = program.INVOKE
+
+    def run(self, argv: list[str] | None = None, exit: bool = True) -> None:  # noqa: A002  # Invoke's name
+        """Run the program. Like other tools, it ends silently when nobody reads its output."""
+        try:
+            try:
+                super().run(argv, exit)
+            finally:
+                if sys.stdout:
+                    sys.stdout.flush()
+        except BrokenPipeError:
+            if not _is_output_closed():
+                raise
+            # Python flushes both outputs once more when it exits (manual, signal).
+            nowhere = os.open(os.devnull, os.O_WRONLY)
+            os.dup2(nowhere, sys.stdout.fileno())
+            os.dup2(nowhere, sys.stderr.fileno())
+            sys.exit(128 + signal.SIGPIPE)
 
     def parse_core(self, argv: list[str] | None) -> None:
         """Read the options that come before any task."""
@@ -108,6 +128,8 @@ class InvokeProgram(Program):
         try:
             super().execute()
         except Exit as end:
+            if isinstance(end.__context__, BrokenPipeError) and _is_output_closed():
+                raise end.__context__ from None
             end.message = end.message and program.rewrite_commands(end.message)
             raise
 
@@ -155,6 +177,13 @@ class CitadelleProgram(InvokeProgram):
     def list_flat(self) -> None:
         """Print the commands by topic."""
         usage.print_commands(self.collection, self.list_root or "")
+
+
+def _is_output_closed() -> bool:
+    """Tell whether the reader of standard output has gone, and not that of another pipe."""
+    poller = select.poll()
+    poller.register(sys.stdout, select.POLLERR | select.POLLHUP)
+    return bool(poller.poll(0))
 
 
 def translate_error(message: str, known: Iterable[str]) -> str:

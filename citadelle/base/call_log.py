@@ -36,6 +36,7 @@ _SQL_VERB = re.compile(
 )
 _PREFIX = f"{PACKAGE}/"
 _threads = threading.local()
+EXPECTED_ERRORS = (CitadelleError, OSError, KeyboardInterrupt)
 
 
 @dataclass
@@ -118,9 +119,12 @@ def errors_logged() -> Iterator[None]:
     """Log the error that ends the block, with the line that raised it."""
     try:
         yield
-    except (CitadelleError, OSError, KeyboardInterrupt) as error:
+    except EXPECTED_ERRORS as error:
+        text = redaction.error(error)
+        if isinstance(error, CitadelleError):
+            text = f"{type(error).__name__} : {redaction.own_words(str(error))}"
         frames = reversed(list(traceback.walk_tb(error.__traceback__)))
-        logger.error("erreur : %s [%s]", redaction.error(error), _place(frames, ("base/",)))
+        logger.error("erreur : %s [%s]", text, _place(frames, ("base/",)))
         raise
 
 

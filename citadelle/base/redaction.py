@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import functools
 import re
 
+from citadelle.base import own_phrases
 from citadelle.base.errors import CitadelleError
+from citadelle.base.workspace import ROOT
 
 HIDDEN = "[masqué]"
 # These fixed phrases are kept from any text.
@@ -30,6 +33,11 @@ CAUSES = re.compile(
 )
 # Citadelle's own messages quote a component only after a colon, a bracket or a quotation mark.
 HEADLINE = re.compile(r"(?:(?:pg|etcd|haproxy|pgbouncer)\d+ : )?(?:[\w ,.%-]|(?<=\w)')*")
+# A node's name and a line's number are kept wherever they are, and so are the variables of `.env`.
+PLACES = r"(?:pg|etcd|haproxy|pgbouncer|backup|watch)\d{1,2}|ligne \d{1,5}"
+# A number is kept if the phrase that follows it begins with a unit.
+QUANTITY = re.compile(r"\d{1,9}(?= (?:Mio|Gio|s|min|%)(?!\w))")
+PUNCTUATION = " \n«».,:;()"
 
 
 def error(raised: BaseException) -> str:
@@ -39,6 +47,41 @@ def error(raised: BaseException) -> str:
         return f"{kind} : {headline(str(raised))}"
     details = [getattr(raised, "sqlstate", None), *CAUSES.findall(str(raised))]
     return " ".join([kind, *dict.fromkeys(filter(None, details))])
+
+
+def own_words(message: str) -> str:
+    """Return one of Citadelle's messages on one line, without the values that it quotes.
+
+    The first call reads the code of every loaded module, so `error` does not use it.
+    """
+    kept = beginning_of(HEADLINE, message)
+    position = len(kept)
+    names = [found.span() for found in _known_names().finditer(message)]
+    for start, end in sorted([*own_phrases.spans(message), *names]):
+        if start > position:
+            kept += _value(message, position, start)
+        kept += message[max(start, position) : end]
+        position = max(position, end)
+    kept += _value(message, position, len(message))
+    return " ".join(kept.split())
+
+
+@functools.cache
+def _known_names() -> re.Pattern[str]:
+    example = (ROOT / ".env.example").read_text(encoding="utf-8")
+    variables = re.findall(r"^[A-Z][A-Z0-9_]+(?==)", example, re.MULTILINE)
+    return re.compile(rf"\b(?:{'|'.join([PLACES, *variables])})\b")
+
+
+def _value(message: str, start: int, end: int) -> str:
+    """Return what may be kept of the text between two of Citadelle's phrases."""
+    text = message[start:end]
+    value = text.strip(PUNCTUATION)
+    number = QUANTITY.match(message, end - len(value))
+    if not value or (number and number[0] == value):
+        return text
+    before, _, after = text.partition(value)
+    return before + with_causes("", value) + after
 
 
 def headline(message: str) -> str:

@@ -13,7 +13,7 @@ from invoke.collection import Collection
 from invoke.exceptions import Exit
 
 from citadelle.base import log_file, redaction
-from citadelle.base.call_log import logger
+from citadelle.base.call_log import EXPECTED_ERRORS, logger
 from citadelle.base.workspace import home, version
 from citadelle.commands.needs import CHANGES_WITHOUT_LOCK
 
@@ -49,6 +49,9 @@ def _recorded(task: str, body: Callable[..., object]) -> Callable[..., object]:
                 return body(*arguments, **options)
             except Exit as end:
                 outcome = f"code {end.code}"
+                # `handle_errors` has already logged the error that it turned into a message.
+                if end.message and not isinstance(end.__context__, EXPECTED_ERRORS):
+                    logger.error("message : %s", redaction.own_words(end.message))
                 raise
             except BaseException as error:
                 outcome = redaction.error(error)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO
 
 from citadelle.base.errors import CitadelleError
-from citadelle.base.redaction import HIDDEN, headline
+from citadelle.base.redaction import HIDDEN, own_words
 from citadelle.commands.shared import OS_ERRORS
 from citadelle.commands.support.parts import Reader
 from citadelle.model.settings import Settings
@@ -67,7 +67,7 @@ def collect(readers: Mapping[str, Reader]) -> Report:
         try:
             texts[name] = _as_text(readers[name]())
         except CitadelleError as error:
-            errors[name] = headline(str(error))
+            errors[name] = own_words(str(error))
         except Exception as error:  # noqa: BLE001  # a broken component may answer anything
             errors[name] = f"La lecture a échoué ({type(error).__name__})."
 

@@ -12,7 +12,7 @@ from citadelle.apply import applied
 from citadelle.apply.plan import planner
 from citadelle.base import log_file, release
 from citadelle.base.errors import CitadelleError
-from citadelle.base.redaction import HIDDEN, headline
+from citadelle.base.redaction import HIDDEN, headline, own_words
 from citadelle.clients import engine, etcd
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.prometheus import Prometheus
@@ -127,8 +127,8 @@ def _status(cluster: Cluster) -> object:
     whole, closed = seen.as_json(), seen.closed_databases or {}
     names = "healthy leader members etcd succession last_failover backups silent_machines"
     return _pick(whole, names) | {
-        "problems": [*map(headline, whole["problems"])],
-        "warnings": [*map(headline, whole["warnings"])],
+        "problems": [*map(own_words, whole["problems"])],
+        "warnings": [*map(own_words, whole["warnings"])],
         "full_disks": seen.full_disks,
         "closed_databases": {name: refusal.reason for name, refusal in closed.items()},
         "containers": seen.containers,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import importlib
 import os
 import stat
 import subprocess
@@ -10,7 +11,7 @@ import subprocess
 import psycopg
 import pytest
 
-from citadelle.base import call_log, log_file
+from citadelle.base import call_log, log_file, redaction
 from citadelle.base.call_log import ignoring, logger
 from citadelle.base.errors import CitadelleError
 from citadelle.base.workspace import Home
@@ -182,3 +183,50 @@ def test_debug_shows_any_command_without_the_values_of_its_options(home, positio
     assert "début : trace --since, Citadelle" in shown[0]
     assert "fin : code 2" in shown[-1]
     assert PLANTED not in "".join(shown)
+
+
+@pytest.mark.parametrize(
+    ("words", "kept"),
+    [
+        (["trace", "--kind", PLANTED], "« [masqué] » : attendu"),
+        (["logs", "--since", "1h", "--follow"], "--follow la suite : choisissez l'un."),
+        (["upgrade"], "Choisissez : --to VERSION [--rehearse], --keep ou --back."),
+    ],
+)
+def test_log_says_why_a_command_failed(home, words, kept):
+    done = operator.invoke(home, "--debug", *words)
+
+    [reason] = [line for line in done.stderr.splitlines()[:-1] if kept in line]
+    assert PLANTED not in reason
+
+
+@pytest.mark.parametrize(
+    ("message", "kept"),
+    [
+        (
+            f"« {PLANTED} » est déjà déclarée : prenez un autre nom.",
+            "« [masqué] » est déjà déclarée : prenez un autre nom.",
+        ),
+        (
+            f"Réplicas : toujours pas après 60 s (dernier état : {PLANTED} est mort, timed out).",
+            "Réplicas : toujours pas après 60 s (dernier état : [masqué] timed out).",
+        ),
+        (
+            "Réplicas : toujours pas après 60 s (dernier état : pg2, pg3).",
+            "Réplicas : toujours pas après 60 s (dernier état : pg2, pg3).",
+        ),
+        (
+            f".env : PG_PORT : « {PLANTED} » est déjà déclarée : prenez un autre nom. (ligne 67)",
+            ".env : PG_PORT : « [masqué] » est déjà déclarée : prenez un autre nom. (ligne 67)",
+        ),
+        (
+            "« 1850799 » est déjà déclarée : prenez un autre nom.",
+            "« [masqué] » est déjà déclarée : prenez un autre nom.",
+        ),
+    ],
+)
+def test_message_keeps_our_words_and_no_value(message, kept):
+    for module in ("base.waiting", "commands.db.transfers"):
+        importlib.import_module(f"citadelle.{module}")
+
+    assert redaction.own_words(message) == kept

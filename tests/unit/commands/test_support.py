@@ -101,7 +101,8 @@ def test_status_without_a_leader_quotes_no_component(monkeypatch):
     monkeypatch.setattr(parts.status, "observe", lambda _: seen)
     monkeypatch.setattr(parts.status, "operations_in_progress", lambda *_: [])
 
-    assert "pg1 ne démarre pas [masqué] No space left on device" in read("status.json")["problems"]
+    problems = read("status.json")["problems"]
+    assert "pg1 ne démarre pas ([masqué] No space left on device)" in problems
 
 
 def test_plan_has_no_value(monkeypatch):

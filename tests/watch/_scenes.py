@@ -60,8 +60,6 @@ class Scene:
     changes: Mapping[Series, str]
     alerts: tuple[str, ...] = field(default=())
     step_seconds: int = STEP_SECONDS
-    # Prometheus stores nothing from this sample on.
-    last_sample: int | None = None
 
 
 def logical(
@@ -233,8 +231,6 @@ SCENES = (
     Scene(
         "un membre coupé des deux autres", {series("etcd_server_has_leader", instance="etcd1"): "0"}
     ),
-    # This happens when Prometheus' disk is full: its stored samples soon become stale.
-    Scene("plus aucune mesure", {}, ("SupervisionAveugle",), last_sample=20),
     Scene(
         "disque d'etcd lent",
         {

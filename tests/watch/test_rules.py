@@ -105,8 +105,6 @@ def _samples(healthy, scene, minutes=MINUTES):
     for source, answers in [(one.source, row) for one, row in samples.items() if one.name == "up"]:
         if set(answers) & {0.0}:
             _end_series(samples, source, [i for i, value in enumerate(answers) if value == 0])
-    if scene.last_sample:
-        return {one: row[: scene.last_sample] for one, row in samples.items()}
     return samples
 
 
@@ -157,8 +155,8 @@ def _scene_test(healthy, scene):
 
 
 def test_every_alert_has_a_scene(rules):
-    """An alert that no test has seen fire cannot be trusted."""
-    known = {rule["alert"] for rule in _rules(rules) if "for" in rule}
+    """An alert that no test has seen fire cannot be trusted; test_full_disk.py plays one more."""
+    known = {rule["alert"] for rule in _rules(rules) if "for" in rule} - {"SupervisionAveugle"}
 
     assert known == {name for scene in SCENES for name in scene.alerts}
 

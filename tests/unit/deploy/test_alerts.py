@@ -59,6 +59,19 @@ def test_every_alert_links_to_its_runbook() -> None:
     assert ".Annotations.runbook" in render.files(topology, SENDER, "")["alertmanager.yml"]
 
 
+def test_no_alert_is_judged_by_a_blind_prometheus() -> None:
+    """It would announce an end. Each rule needs `held`, or else `or_fail`."""
+    (watcher,) = [c for c in CONTAINERS if c.role == "watch"]
+    heartbeat = {"ALERT_HEARTBEAT_ADDRESS": "192.0.2.25", "ALERT_HEARTBEAT_NAME": "collecteur"}
+    rules = render.files(factory.topology(**RECEIVERS | heartbeat), watcher, "")["alertes.yml"]
+    first, *other_groups = yaml.safe_load(rules)["groups"]
+    blind, *alerts = (rule for rule in first["rules"] if "alert" in rule)
+
+    assert blind["alert"] == "SupervisionAveugle"
+    assert [rule["alert"] for rule in alerts if "supervision:ecrit" not in rule["expr"]] == []
+    assert not any("alert" in rule for group in other_groups for rule in group["rules"])
+
+
 def test_path_of_the_webhook_is_hidden() -> None:
     """It often is the webhook's only secret."""
     settings = factory.topology(**RECEIVERS).settings

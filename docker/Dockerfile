@@ -304,12 +304,12 @@ RUN groupadd -g ${UID_WATCH} prometheus \
  && rm -rf /var/lib/apt/lists/* \
  # It stays empty: exporters mount other containers' volumes here, which may still be empty.
  && chown prometheus:prometheus /var/lib/citadelle
-COPY watch/measure watch/send /usr/local/bin/
+COPY watch/evaluate watch/measure watch/send /usr/local/bin/
 COPY watch/queries.yml /usr/local/share/citadelle/
 COPY watch/page /usr/local/share/citadelle/page
 RUN ln -s /usr/share/javascript/dygraphs /usr/local/share/citadelle/page/dygraphs
 USER prometheus
-ENTRYPOINT ["/usr/bin/prometheus", "--config.file=/etc/citadelle/prometheus.yml", \
+ENTRYPOINT ["/usr/local/bin/evaluate", "--config.file=/etc/citadelle/prometheus.yml", \
   "--web.config.file=/etc/citadelle/web.yml", "--web.user-assets=/usr/local/share/citadelle/page", \
   "--web.read-timeout=10s", \
   "--storage.tsdb.path=/var/lib/citadelle", "--storage.tsdb.retention.time=30d", \

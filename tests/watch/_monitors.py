@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import yaml
 
 from citadelle.base.waiting import wait_until
+from citadelle.base.workspace import ROOT
 from citadelle.clients import engine
 from citadelle.clients.oneoff.confined import UNLISTED
 from citadelle.deploy import images, render
@@ -46,9 +47,11 @@ for n in 1 2; do
   prometheus-alertmanager --config.file=/conf/watch$n-alerts.yml --storage.path=/tmp/alerts$n \
     --web.listen-address=127.0.0.1:930$n --cluster.listen-address=127.0.0.1:940$n \
     --cluster.peer=127.0.0.1:940$((3 - n)) --cluster.peer-timeout="$1" &
-  until prometheus --config.file=/conf/watch$n.yml --storage.tsdb.path=/watch$n/data \
+  mkdir /watch$n/data
+  until NODE=watch$n ALERTS_PORT=930$n sh /conf/watch$n-start \
+    --config.file=/conf/watch$n.yml --storage.tsdb.path=/watch$n/data \
     --web.listen-address=127.0.0.1:900$n --rules.alert.resend-delay="$2" \
-    --query.lookback-delta="$3" --rules.alert.for-grace-period=1s; do sleep 1; done &
+    --query.lookback-delta="$3" --rules.alert.for-grace-period=1s; do sleep 5; done &
 done
 wait
 """
@@ -75,17 +78,27 @@ def _shorten(mapping, *keys):
     mapping.update({key: _sooner(mapping[key]) for key in keys if key in mapping})
 
 
+def _write_start(folder, node):
+    """Copy the container's program, with this node's paths and without TLS."""
+    script = (ROOT / "docker/watch/evaluate").read_text(encoding="utf-8")
+    script = script.replace("/var/lib/citadelle", f"/{node}/data").replace("https:", "http:")
+    script = script.replace("--http.config.file=/etc/citadelle/amtool.yml", "")
+    (folder / f"{node}-start").write_text(f"echo $$ > /tmp/{node}.pid\n{script}", encoding="utf-8")
+
+
 def _write(folder, node):
     rules = rendered(node, "alertes.yml")
     for group in rules["groups"]:
         for rule in group["rules"]:
             _shorten(rule, "for", "keep_firing_for")
     sender = rendered(f"{node}-alerts", "alertmanager.yml")
+    sender["global"] = {"resolve_timeout": _sooner("5m")}
     _shorten(sender["route"], "group_wait", "group_interval")
     for receiver in sender["receivers"]:
         receiver.pop("email_configs", None)
         for webhook in receiver.get("webhook_configs", ()):
             webhook.update(url="http://127.0.0.1:8000/", http_config={})
+    _write_start(folder, node)
     senders = [{"targets": ["127.0.0.1:9301", "127.0.0.1:9302"]}]
     source = [{"targets": ["127.0.0.1:9100"], "labels": {"instance": "backup1"}}]
     prometheus = {
@@ -116,6 +129,15 @@ class Monitors:
         """Leave no room on a node's disk, and wait until it has said so."""
         told = self.told("SupervisionAveugle", node)
         self._sh('cat /dev/zero > "/$1/filler" || true', node)
+        self.expect("SupervisionAveugle", [*told, "firing"], node)
+
+    def crash(self, node):
+        """Fill a node's disk, and kill a Prometheus that must then write to start again."""
+        told = self.told("SupervisionAveugle", node)
+        script = """
+            kill -KILL "$(cat /tmp/$1.pid)"; sleep 1
+            rm -f /$1/data/chunks_head/*; cat /dev/zero > /$1/filler || true"""
+        self._sh(script, node)
         self.expect("SupervisionAveugle", [*told, "firing"], node)
 
     def free(self, node):

@@ -38,7 +38,8 @@ def test_end_is_announced_only_when_the_condition_has_ended(request, tmp_path):
         monitors.expect(LOST, ["firing", "resolved"])
         stays_firing(monitors, FORGOTTEN_SECONDS)
 
-        monitors.fill("watch2")
+        # Now no Prometheus repeats the alert.
+        monitors.crash("watch2")
         stays_firing(monitors, FORGOTTEN_SECONDS)
 
         # Its first rules run before it has read its sources again.

@@ -169,23 +169,46 @@ def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
             raise Exit("", code=1)
 
 
-@task(help={**JSON, "report": "Écrire dans ce fichier une archive (tar.gz) pour qui vous aide."})
-def doctor(_c: Context, json: bool = False, report: str | None = None) -> None:
+@task(
+    help={
+        **JSON,
+        "report": "Écrire dans ce fichier une archive (tar.gz) pour qui vous aide.",
+        "queries": "Lister les requêtes les plus coûteuses de tous les nœuds, sans leurs valeurs.",
+        "space": "Dire quand chaque disque sera plein, et quelles tables ont de la place à rendre.",
+    }
+)
+def doctor(
+    _c: Context,
+    json: bool = False,
+    report: str | None = None,
+    queries: bool = False,
+    space: bool = False,
+) -> None:
     """Dire quoi faire ensuite, le plus urgent d'abord, et pourquoi.
 
     Regarde l'état, les échéances, le primaire, chaque base et les poolers ; ne change rien.
     L'archive de --report n'a ni secret, ni SQL, ni donnée ; code 1 si elle est incomplète.
     """
+    if sum((report is not None, queries, space)) > 1:
+        raise Exit("erreur : --report, --queries et --space : choisissez l'un.", code=2)
     if report is not None:
         from citadelle.commands.support import command
 
         command.run(report, as_json=json)
+        return
+    if queries or space:
+        from citadelle.commands import doctor_lists
+
+        answer = doctor_lists.queries if queries else doctor_lists.space
+        with handle_errors("rien n'a été changé"):
+            answer(available_cluster(), as_json=json)
         return
 
     from citadelle.deploy import images
     from citadelle.machines import subnet
     from citadelle.observe import doctor as doctor_
     from citadelle.observe import doctor_facts, status
+    from citadelle.observe.doctor_advice import Advice, Urgency
 
     with handle_errors():
         cluster = available_cluster()
@@ -202,9 +225,9 @@ def doctor(_c: Context, json: bool = False, report: str | None = None) -> None:
         except CitadelleError as error:
             raise CitadelleError("\n".join(map(str, [*seen.causes, error]))) from None
         unkept = images.export_warnings(cluster) if cluster.topology.backup else ()
-        found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in unkept]
+        found += [Advice(Urgency.SOON, one) for one in unkept]
         overlaps = subnet.warnings(cluster, seen.silent)
-        found += [doctor_.Advice(doctor_.Urgency.SOON, one) for one in overlaps]
+        found += [Advice(Urgency.SOON, one) for one in overlaps]
         if json:
             write_json(
                 {"advice": [vars(one) | {"urgency": one.urgency.name.lower()} for one in found]}

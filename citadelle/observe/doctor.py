@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
-from enum import IntEnum
+from dataclasses import replace
 from itertools import product
 
 from rich.markup import escape
@@ -15,8 +14,15 @@ from citadelle.base.progress import console, printable
 from citadelle.databases.every_database import CLOSED
 from citadelle.model.drift import Effect, Repair
 from citadelle.model.parsing.quoting import entry, identifier, literal
-from citadelle.observe import notify_queue
-from citadelle.observe.doctor_facts import Facts, Row
+from citadelle.observe import (
+    doctor_bloat,
+    doctor_disks,
+    doctor_locks,
+    doctor_publications,
+    doctor_sequences,
+    notify_queue,
+)
+from citadelle.observe.doctor_advice import WAITING_SECONDS, Advice, Facts, Row, Urgency, full_pools
 from citadelle.observe.remedies import as_owner, as_superuser, terminate
 from citadelle.observe.snapshot import Status
 
@@ -45,35 +51,14 @@ USED_SEQUENCE, NEARLY_EXHAUSTED = 0.7, 0.99
 SPILLED_BYTES_PER_DAY = 20 * BYTES_PER_GIB
 # Blocks are 8 kB. The hit ratio is ignored below 80 GB read, while the cache may still be cold.
 READ_BLOCKS, CACHED = 10_000_000, 0.9
-WAITING_SECONDS = 1
-LOCK_WAIT_SECONDS = 10
 # A commit is on the primary and on one standby.
 COPIES = 2
-
-
-class Urgency(IntEnum):
-    """How soon the operator should act."""
-
-    NOW = 0
-    SOON = 1
-    LATER = 2
-
 
 HEADINGS = {
     Urgency.NOW: "[red]Tout de suite[/]",
     Urgency.SOON: "[yellow]Bientôt[/]",
     Urgency.LATER: "À l'occasion",
 }
-
-
-@dataclass(frozen=True)
-class Advice:
-    """An observation, its consequence and its remedy, all in French."""
-
-    urgency: Urgency
-    seen: str
-    reason: str = ""
-    remedy: str = ""
 
 
 def advise(status: Status, facts: Facts) -> list[Advice]:
@@ -138,13 +123,18 @@ def show(found: list[Advice]) -> None:
         if chosen := [advice for advice in found if advice.urgency == urgency]:
             console.print(f"\n{heading}")
         for advice in chosen:
-            lines = [f"  • {advice.seen}"]
-            lines += [f"    {advice.reason}"] if advice.reason else []
-            lines += [f"    → {advice.remedy}"] if advice.remedy else []
-            # Let the terminal wrap the lines, so that a command can be copied in one piece.
-            console.print(escape("\n".join(map(printable, lines))), soft_wrap=True)
+            show_one(advice)
     looked = f"{quantity(len(RULES), 'règle')} et l'état du cluster regardés"
     console.print(f"\n{quantity(len(found), 'conseil')} ; {looked}.")
+
+
+def show_one(advice: Advice) -> None:
+    """Print one piece of advice."""
+    lines = [f"  • {advice.seen}"]
+    lines += [f"    {advice.reason}"] if advice.reason else []
+    lines += [f"    → {advice.remedy}"] if advice.remedy else []
+    # Let the terminal wrap the lines, so that a command can be copied in one piece.
+    console.print(escape("\n".join(map(printable, lines))), soft_wrap=True)
 
 
 def _as_owner(sql: str, row: Row) -> str:
@@ -268,7 +258,8 @@ def _oldest_table(facts: Facts, database: str, kind: str) -> str:
 
 
 def _prepared(facts: Facts) -> Iterator[Advice]:
-    blocked = {row["base"] for row in _long_lock_waits(facts) if not row["pid"]}
+    queues = doctor_locks.long_waits(facts)
+    blocked = {row["base"] for row in queues if row["pid"] == doctor_locks.PREPARED}
     for row in facts["prepared"]:
         blocks = row["blocks"] and row["base"] in blocked
         if blocks or row["seconds"] > LONG_TRANSACTION_SECONDS or row["age"] > HELD_XID_AGE:
@@ -382,7 +373,7 @@ def _connections(facts: Facts) -> Iterator[Advice]:
 
 def _idle_transactions(facts: Facts) -> Iterator[Advice]:
     """Name the idle transactions, whatever their age, once clients wait for their connections."""
-    waiting = {row["base"] for row in facts["pools"] if int(row["maxwait"]) >= WAITING_SECONDS}
+    waiting = full_pools(facts)
     (server,) = facts["connections"]
     full = server["used"] > USED_CONNECTIONS * server["most"]
     for row in facts["holders"]:
@@ -396,27 +387,6 @@ def _idle_transactions(facts: Facts) -> Iterator[Advice]:
                 "Chacune garde une connexion, alors que d'autres clients en manquent.",
                 "faites-lui finir ses transactions ; pour annuler les plus anciennes, "
                 + terminate(row["pids"]),
-            )
-
-
-def _long_lock_waits(facts: Facts) -> Iterator[Row]:
-    """Yield the blockers that matter, each with whether clients also wait at a pooler."""
-    waiting = {row["base"] for row in facts["pools"] if int(row["maxwait"]) >= WAITING_SECONDS}
-    for row in facts["blockers"]:
-        if row["seconds"] >= LOCK_WAIT_SECONDS or row["base"] in waiting:
-            yield row | {"pool_is_full": row["base"] in waiting}
-
-
-def _blockers(facts: Facts) -> Iterator[Advice]:
-    for row in _long_lock_waits(facts):
-        if row["pid"]:  # a prepared transaction has its own rule
-            yield Advice(
-                Urgency.NOW if row["pool_is_full"] else Urgency.SOON,
-                f"Base {row['base']} : le processus {row['pid']} ({row['name']}, {row['state']}) "
-                f"retient {quantity(row['sessions'], 'session')} par un verrou, depuis "
-                f"{duration(row['seconds'])}",
-                "Chaque session retenue garde sa connexion.",
-                f"attendez sa fin ; pour l'annuler, {terminate([row['pid']])}",
             )
 
 
@@ -666,8 +636,10 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _lost,
     _drift,
     _stopped_archiving,
+    doctor_locks.blockers,
     _idle_transactions,
-    _blockers,
+    doctor_sequences.late_sequences,
+    doctor_publications.replica_identities,
     _prepared,
     _notifications,
     _unexamined,
@@ -688,12 +660,15 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _single_entries,
     _session_needs,
     _serializable,
+    doctor_disks.filling_disks,
     _tables,
+    doctor_bloat.bloat,
     _indexes,
     _partitioned_indexes,
     _detachments,
     _extensions,
     _sequences,
+    doctor_sequences.unchecked_sequences,
     _temporary_files,
     _cache_hit_ratio,
 )

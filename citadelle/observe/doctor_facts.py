@@ -1,26 +1,40 @@
 """Collect statistics for `invoke doctor` from the primary, its databases and the poolers.
 
-Only system views and functions are read, whatever names the application gave to its objects.
+Only system views and functions are read, whatever names the application gave to its objects. The
+one exception is doctor_sequences.sql, which reads keys with their owner's rights.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from typing import Any
 
+from citadelle.base.call_log import ignoring
+from citadelle.base.errors import CitadelleError
 from citadelle.clients import pgbackrest, postgres
-from citadelle.databases import declared, drift, every_database, extensions, kept_databases, state
+from citadelle.databases import (
+    declared,
+    drift,
+    every_database,
+    extensions,
+    kept_databases,
+    replica_identity,
+    state,
+)
 from citadelle.databases.imports import workers
 from citadelle.model.cluster import Cluster
 from citadelle.model.network import pools
 from citadelle.model.topology import Topology
-from citadelle.observe import notify_queue, pooling
+from citadelle.observe import (
+    doctor_bloat,
+    doctor_disks,
+    doctor_locks,
+    doctor_sequences,
+    notify_queue,
+    pooling,
+)
+from citadelle.observe.doctor_advice import Facts, Row
 from citadelle.observe.operations import restore_state
-
-Row = dict[str, Any]
-# This maps the name of each query below to its rows.
-Facts = dict[str, list[Row]]
 
 SERVER = {
     "databases": """
@@ -78,15 +92,7 @@ SERVER = {
         FROM pg_stat_activity WHERE backend_type = 'client backend'
             AND (state LIKE 'idle in transaction%' OR wait_event_type = 'Lock')
             AND state_change < now() - interval '1 s' GROUP BY 1, 2, 3 ORDER BY 4 DESC""",
-    # These sessions are at the head of a chain of lock waits; PID 0 is a prepared transaction.
-    "blockers": """
-        SELECT blocker AS pid, w.datname AS base, count(*) AS sessions, min(b.usename) AS name,
-            min(b.state) AS state,
-            extract(epoch FROM now() - min(w.state_change))::bigint AS seconds
-        FROM pg_stat_activity w, unnest(CASE WHEN w.wait_event_type = 'Lock'
-            THEN pg_blocking_pids(w.pid) END) AS blocker
-            LEFT JOIN pg_stat_activity b ON b.pid = blocker
-        WHERE b.wait_event_type IS DISTINCT FROM 'Lock' GROUP BY 1, 2 ORDER BY 3 DESC LIMIT 3""",
+    "lock_waits": doctor_locks.SESSIONS,
     "connections": """
         SELECT count(*) AS used, current_setting('max_connections')::int AS most
         FROM pg_stat_activity WHERE backend_type = 'client backend'""",
@@ -125,6 +131,8 @@ DATABASE = {
                 ORDER BY age(relfrozenxid) DESC, relpages DESC LIMIT 1)
             UNION ALL (SELECT 'multixact_age', oid FROM pg_class WHERE relkind IN ('r', 'm', 't')
                 ORDER BY mxid_age(relminmxid) DESC, relpages DESC LIMIT 1)) AS oldest""",
+    "bloat": doctor_bloat.QUERY,
+    "unidentified": f"{replica_identity.PUBLISHED} LIMIT 20",
     "libraries": extensions.BROKEN,
     "extensions": """
         SELECT name, installed_version AS installed, default_version AS available
@@ -167,12 +175,11 @@ DATABASE = {
     # sequence is judged by its statistics: reading the table could run the application's functions.
     "sequences": """
         WITH RECURSIVE sequence AS (
-            SELECT c.oid, format('%I.%I', schemaname, sequencename) AS name, last_value AS reached,
-                CASE WHEN cycle THEN NULL WHEN increment_by > 0 THEN max_value ELSE min_value END
+            SELECT seqrelid AS oid, seqrelid::regclass::text AS name, value::int8 AS reached,
+                CASE WHEN seqcycle THEN NULL WHEN seqincrement > 0 THEN seqmax ELSE seqmin END
                 AS bound
-            FROM pg_sequences JOIN pg_namespace n ON nspname = schemaname
-                JOIN pg_class c ON (relnamespace, relname) = (n.oid, sequencename)
-            WHERE last_value IS NOT NULL
+            FROM jsonb_each_text(current_setting('doctor.reached')::jsonb)
+                JOIN pg_sequence ON seqrelid = key::oid
         ), link AS (
             SELECT conrelid, child, confrelid, parent
             FROM pg_constraint, unnest(conkey, confkey) AS k (child, parent) WHERE contype = 'f'
@@ -211,7 +218,24 @@ DATABASE = {
             ORDER BY 2, 3 DESC, 1 DESC)
         ) AS counters WHERE used > 0 ORDER BY used DESC, 2 DESC LIMIT 10""",
 }
+# A sequence that has been read stays locked until the transaction ends, and thousands of them would
+# fill the table of locks that the applications share. So they are read in several transactions,
+# into a setting of the session. A value far from any bound is left out.
+READ_SEQUENCES = r"""
+SET doctor.reached = '{}';
+SELECT format($$SELECT WHERE set_config('doctor.reached', (SELECT (current_setting('doctor.reached')
+    ::jsonb || coalesce(jsonb_object_agg(seqrelid, reached), '{}'))::text
+    FROM pg_sequence, pg_sequence_last_value(seqrelid) AS reached WHERE seqrelid = ANY (%L)
+        AND abs(reached::numeric) > least(32767,
+            abs(CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END::numeric)) / 2
+    ), false) IS NULL$$, array_agg(seqrelid))
+FROM (SELECT seqrelid, row_number() OVER () / 500 AS batch
+    FROM pg_sequence JOIN pg_class ON oid = seqrelid WHERE relpersistence <> 't') AS sequences
+GROUP BY batch \gexec
+"""
 QUERY_SECONDS = 30
+# The keys of a database are read by many queries.
+KEYS_SECONDS = 180
 # The lock timeout avoids waiting for a sequence that a migration has locked.
 TIMEOUTS = f"SET statement_timeout = '{QUERY_SECONDS}s'; SET lock_timeout = '2s'; SET jit = off;"
 
@@ -244,6 +268,10 @@ def read(cluster: Cluster, primary: str) -> Facts:
     for row in found["libraries"]:
         found["lost"].append({"text": extensions.broken_message(s, row["base"], row["name"])})
     found["put_aside"] = [{"node": node} for node in restore_state.keeping_former(cluster)]
+    found["disks"] = []
+    if topology.present(topology.watch):
+        with ignoring(CitadelleError):  # `status` says that the monitoring gives no measure
+            found["disks"] = doctor_disks.read(cluster)
     return found
 
 
@@ -253,29 +281,50 @@ def of_postgresql(topology: Topology, primary: str, known: Collection[str]) -> F
     Each row of a database has its ``base``, and ``unseen`` has the databases that gave none.
     """
     found: Facts = json.loads(postgres.run_sql(topology, primary, _query(SERVER)))
+    found["blockers"] = doctor_locks.queues(found.pop("lock_waits"))
     kept = kept_databases.read(topology, primary)
     for row in found["databases"]:
         row.update(declared=row["name"] in known, kept_from=kept.get(row["name"], ""))
-    # The others have their own advice, and a session in a template would keep it from being copied.
-    names = [
-        row["name"]
-        for row in found["databases"]
-        if not row["invalid"] and (row["declared"] or not (row["closed"] or row["template"]))
-    ]
+    names = _examined(found["databases"], known)
     run = every_database.on_node(topology, primary, QUERY_SECONDS * (len(names) + 1))
-    answers = every_database.read(run, _query(DATABASE), names)
+    answers = every_database.read(run, _query(DATABASE, READ_SEQUENCES), names)
     found |= {kind: [] for kind in DATABASE}
     for name, output in answers.outputs.items():
         for kind, rows in json.loads(output).items():
             found[kind] += [row | {"base": name, "declared": name in known} for row in rows]
     found["unseen"] = [{"base": one.name, "reason": one.reason} for one in answers.unread]
-    return found
+    run = every_database.on_node(topology, primary, KEYS_SECONDS + QUERY_SECONDS * len(names))
+    keys = every_database.read(run, TIMEOUTS + doctor_sequences.SCRIPT, answers.outputs)
+    return found | doctor_sequences.facts_of(keys)
 
 
-def _query(queries: Mapping[str, str]) -> str:
+def bloat(
+    topology: Topology, primary: str, known: Collection[str]
+) -> tuple[list[Row], list[every_database.Unread]]:
+    """Return only the rows about bloat, and the databases that gave none."""
+    listed = postgres.run_sql(topology, primary, _query({"databases": SERVER["databases"]}))
+    names = _examined(json.loads(listed)["databases"], known)
+    run = every_database.on_node(topology, primary, QUERY_SECONDS * (len(names) + 1))
+    answers = every_database.read(run, _query({"bloat": doctor_bloat.QUERY}), names)
+    rows = []
+    for name, output in answers.outputs.items():
+        rows += [row | {"base": name} for row in json.loads(output)["bloat"]]
+    return rows, answers.unread
+
+
+def _examined(databases: list[Row], known: Collection[str]) -> list[str]:
+    # The others have their own advice, and a session in a template would keep it from being copied.
+    return [
+        row["name"]
+        for row in databases
+        if not row["invalid"] and (row["name"] in known or not (row["closed"] or row["template"]))
+    ]
+
+
+def _query(queries: Mapping[str, str], before: str = "") -> str:
     """Return SQL that prints the rows of all these queries as one line of JSON."""
     parts = ", ".join(
         f"'{name}', (SELECT coalesce(jsonb_agg(q), '[]') FROM ({query}) q)"  # noqa: S608  # ours
         for name, query in queries.items()
     )
-    return f"{TIMEOUTS} SELECT jsonb_build_object({parts});\n"
+    return f"{TIMEOUTS} {before} SELECT jsonb_build_object({parts});\n"

@@ -23,3 +23,8 @@ def as_owner(sql: str, database: str, *, declared: bool) -> str:
 def terminate(pids: Iterable[int]) -> str:
     """Return the command that ends these sessions of the primary."""
     return as_superuser("SELECT " + ", ".join(f"pg_terminate_backend({pid})" for pid in pids))
+
+
+def cancel(pids: Iterable[int]) -> str:
+    """Return the command that cancels the statements of these sessions, which stay open."""
+    return as_superuser("SELECT " + ", ".join(f"pg_cancel_backend({pid})" for pid in pids))

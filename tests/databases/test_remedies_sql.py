@@ -3,18 +3,16 @@
 Thresholds of time and size are lowered. test_remedies.py has the remedies that need a cluster.
 """
 
-import argparse
 import re
 import shlex
-from collections import defaultdict
 
 import pytest
 
 from citadelle.base.errors import CitadelleError
-from citadelle.clients import engine, postgres
 from citadelle.model.parsing.quoting import identifier
-from citadelle.observe import activity, doctor, doctor_facts, notify_queue
-from tests.databases._server import BASE, OWNER, Server, until
+from citadelle.observe import activity, doctor, doctor_locks, notify_queue
+from tests.databases._remedies import advised, commands, cure, run
+from tests.databases._server import BASE, Server, until
 
 TABLE = "CREATE TABLE t (n int, note text); INSERT INTO t VALUES (1), (2); CREATE INDEX i ON t (n);"
 PARTITIONS = """
@@ -27,36 +25,6 @@ SELECT indexrelid::regclass, indisvalid FROM pg_index WHERE indrelid >= 16384 OR
 READER, WRITER = "BEGIN; TABLE public.t", "BEGIN; UPDATE public.t SET n = n"
 TRANSACTIONS = "SELECT pg_current_xact_id();" * 200
 NOTIFY = "SELECT pg_notify('c', repeat('x', 7900));"
-
-
-def advised(server, rule):
-    return [*rule(defaultdict(list, doctor_facts.of_postgresql(server, "pg1", [BASE])))]
-
-
-def commands(advice):
-    return re.findall("« invoke psql (.*?) »", advice.remedy)
-
-
-def run(server, command):
-    """Let a shell split the options of `invoke psql`, and give them to psql as that task does."""
-    parser = argparse.ArgumentParser()
-    for option in ("--path", "--base", "--command"):
-        parser.add_argument(option)
-    given = parser.parse_args(server.sh(rf"printf '%s\0' {command}").split("\0")[:-1])
-    user = "" if given.path == "superuser" else OWNER
-    argv = postgres.psql_argv(server, database=given.base or "postgres", user=user)
-    engine.execute(server.name, *argv, f"--command={given.command}")
-
-
-def cure(server, rule, choice=None):
-    """Run a rule's commands, or one of its alternatives, until it is silent; return what it saw."""
-    until(lambda: advised(server, rule))
-    found = advised(server, rule)
-    for advice in found:
-        for command in commands(advice) if choice is None else [commands(advice)[choice]]:
-            run(server, command)
-    until(lambda: not advised(server, rule))
-    return "\n".join(advice.seen for advice in found)
 
 
 def interrupt(server, statement, obstacle, rule):
@@ -97,7 +65,7 @@ def test_prepared_transaction_is_blamed_and_not_the_standby(server, choice, rows
 
 
 def test_recent_prepared_transaction_is_named_only_if_it_blocks(server, monkeypatch):
-    monkeypatch.setattr(doctor, "LOCK_WAIT_SECONDS", 0)
+    monkeypatch.setattr(doctor_locks, "LOCK_WAIT_SECONDS", 0)
     server.as_owner(f"{TABLE} {WRITER}; PREPARE TRANSACTION 'a'; BEGIN; PREPARE TRANSACTION 'b'")
     server.hold(WRITER, "transactionid")
 
@@ -202,7 +170,6 @@ def test_no_session_is_to_be_ended_until_the_listener_is_known(server):
     [
         (doctor._transactions, "LONG_TRANSACTION_SECONDS"),
         (doctor._idle_transactions, "USED_CONNECTIONS"),
-        (doctor._blockers, "LOCK_WAIT_SECONDS"),
     ],
 )
 def test_forgotten_transaction_is_ended(server, monkeypatch, rule, threshold):

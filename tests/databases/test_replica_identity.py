@@ -6,6 +6,8 @@ With CITADELLE_PG_IMAGE, these tests need no cluster.
 import pytest
 
 from citadelle.databases import replica_identity
+from citadelle.observe import doctor_publications
+from tests.databases._remedies import cure
 from tests.databases._server import BASE
 
 TABLES = """
@@ -74,6 +76,14 @@ def test_only_published_tables_are_said_to_be_broken(server, content, count):
 
     assert published(server) == {*server.sql(REFUSED).splitlines()}
     assert len(published(server)) == count
+
+
+def test_doctor_names_a_table_that_is_created_later(server):
+    server.sql("CREATE PUBLICATION p FOR ALL TABLES")
+    server.as_owner('CREATE TABLE "Sans clé" AS SELECT 1 AS n')
+
+    assert 'public."Sans clé"' in cure(server, doctor_publications.replica_identities)
+    assert server.as_owner('DELETE FROM "Sans clé" RETURNING n') == "1"
 
 
 def test_empty_database_has_no_such_table(server):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -31,6 +32,11 @@ CREATE SEQUENCE {SCHEMA}.counter;
 CREATE TABLE {SCHEMA}.bill (id int DEFAULT nextval('{SCHEMA}.counter'));
 SELECT setval('{SCHEMA}.patient_id_seq', 2147000000), setval('{SCHEMA}.counter', 2147000000)
 """
+COPIED = f"""
+CREATE SCHEMA {SCHEMA};
+CREATE TABLE {SCHEMA}.visit (id serial PRIMARY KEY);
+INSERT INTO {SCHEMA}.visit VALUES (1), (2);
+SELECT pg_stat_force_next_flush()"""  # noqa: S608  # a name of ours
 
 
 @pytest.fixture
@@ -91,6 +97,41 @@ def test_names_idle_transactions_that_fill_a_pool(cluster: Cluster) -> None:
     assert "(idle in transaction)" in said
     assert "application oubli" in said
     assert "PGBOUNCER_POOL_SIZE" not in said
+
+
+@pytest.mark.ci
+def test_names_a_sequence_behind_its_table(cluster: Cluster) -> None:
+    with connect.connection(cluster, application.service(cluster)) as connection:
+        connection.execute(COPIED)
+        try:
+            said = " ".join(invoke(cluster.home, "doctor").stdout.split())
+        finally:
+            connection.execute(f"DROP SCHEMA {SCHEMA} CASCADE")
+
+    assert f"la séquence {SCHEMA}.visit_id_seq va donner 1," in said
+
+
+@pytest.mark.ci
+def test_lists_the_queries_of_every_node(cluster: Cluster) -> None:
+    with connect.connection(cluster, application.service(cluster)) as connection:
+        connection.execute("SELECT pg_sleep(0.1)")
+    done = invoke(cluster.home, "doctor", "--queries", "--json")
+
+    assert done.returncode == 0, done.stderr
+    found = json.loads(done.stdout)
+    assert {*found["since"]} == {*cluster.pg}
+    assert found["queries"][0]["seconds"] >= 0.1
+
+
+@pytest.mark.ci
+def test_lists_the_disk_of_every_node(cluster: Cluster) -> None:
+    """A table that has no statistics yet makes the exit code 1."""
+    if not cluster.topology.watch:
+        pytest.skip("sans supervision, aucun disque n'est mesuré")
+    found = json.loads(invoke(cluster.home, "doctor", "--space", "--json").stdout)
+
+    assert {row["node"] for row in found["disks"]} >= {*cluster.pg, *cluster.topology.backup}
+    assert [text for text in found["missing"] if "statistiques" not in text] == []
 
 
 def test_cluster_has_no_drift_of_its_own(cluster: Cluster, leader: str) -> None:

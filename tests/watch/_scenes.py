@@ -490,6 +490,12 @@ SCENES = (
         {series("node_filesystem_avail_bytes", instance="pg1"): "3"},
         ("DisquePresquePlein",),
     ),
+    # test_forecast.py plays the weeks that lead to this forecast.
+    Scene(
+        "dépôt plein dans dix jours",
+        {series("disque:jours_restants", instance="backup1"): "10"},
+        ("DisqueBientotPlein",),
+    ),
     Scene(
         "mémoire prise",
         {series("node_memory_MemAvailable_bytes", instance="pg1"): "3"},

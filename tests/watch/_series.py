@@ -26,7 +26,7 @@ JOBS = {
     "citadelle_(primary|repair|checksum|failover)|patroni_": "patroni",
     "pgbouncer_": "pgbouncer",
     "alertmanager_": "alertes",
-    "citadelle_|node_": "depot",
+    "citadelle_|node_|disque:": "depot",
 }
 SITES = {"pg1": "dc1", "pg2": "dc1", "pg3": "remote"}
 

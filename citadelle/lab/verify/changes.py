@@ -116,7 +116,12 @@ TABLE = {
     "citadelle/apply/nodes/*": "chaos:nodes chaos:roll chaos:repairs site:disks",
     "citadelle/apply/*": "lifecycle chaos:roll busy:changes busy:core compat",
     "citadelle/observe/operations/*": "chaos:takeover backup current life machines",
-    "citadelle/observe/doctor*": "e2e chaos:restraint databases:remedies databases:remedies_sql",
+    "citadelle/observe/doctor*": (
+        "e2e chaos:restraint databases:remedies databases:remedies_sql databases:doctor_bloat "
+        "databases:doctor_locks databases:doctor_queries databases:doctor_sequences "
+        "databases:replica_identity"
+    ),
+    "citadelle/commands/doctor_lists.py": "e2e:doctor",
     "citadelle/observe/remedies.py": "databases:remedies databases:remedies_sql",
     "citadelle/observe/notify_queue.py": "watch:diagnostic databases:remedies_sql",
     "citadelle/observe/*": "e2e watch chaos:restraint",

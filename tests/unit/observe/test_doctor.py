@@ -9,8 +9,7 @@ import pytest
 
 from citadelle.model.drift import Drift, Effect
 from citadelle.observe import doctor
-from citadelle.observe.doctor import Urgency
-from citadelle.observe.doctor_facts import Facts
+from citadelle.observe.doctor_advice import Advice, Facts, Urgency
 from tests.unit import factory
 from tests.unit.observe.test_status import replica, status_with
 
@@ -37,6 +36,11 @@ QUIET: Facts = {
     "put_aside": [],
     "holders": [],
     "blockers": [],
+    "bloat": [],
+    "disks": [],
+    "keys_ahead": [],
+    "keys_unread": [],
+    "unidentified": [],
     "lost": [],
     "logins": [],
     "needs": [],
@@ -74,11 +78,13 @@ QUIET: Facts = {
 WAITING = {"maxwait": "3", "cl_waiting": "12"}
 SESSIONS = {"base": "app", "name": "app_owner", "sessions": 20, "seconds": 4}
 IDLE = SESSIONS | {"locked": False, "pids": [41, 42], "application": "facturation"}
-BLOCKER = SESSIONS | {"pid": 41, "state": "idle in transaction"}
+BLOCKER = SESSIONS | {"pid": 41, "state": "idle in transaction", "heads": [41]}
+BLOCKER |= {"stopped": 20, "statements": []}
+DISK = {"node": "backup1", "content": "dépôt", "bytes": 1e12, "free": 2e11, "growth": 2e10}
 LOCKED_OUT = Drift("database", "app", "CONNECTION LIMIT", "0", "aucune", Effect.CLOSES)
 
 
-def advised(**rows: dict[str, Any]) -> list[doctor.Advice]:
+def advised(**rows: dict[str, Any]) -> list[Advice]:
     """Return the advice on a quiet server of which some rows differ."""
     changed = {name: [(QUIET[name] or [{}])[0] | row] for name, row in rows.items()}
     return [advice for rule in doctor.RULES for advice in rule(QUIET | changed)]
@@ -118,7 +124,9 @@ def test_quiet_server_needs_nothing() -> None:
         ({"sequences": {"used": 0.93}}, "93 %", Urgency.SOON),
         ({"sequences": {"column": "t.parent", "used": 0.9998}}, "colonne t.parent", Urgency.NOW),
         ({"drift": {"drift": LOCKED_OUT}}, "app, CONNECTION LIMIT : 0", Urgency.NOW),
-        ({"blockers": BLOCKER | {"seconds": 30}}, "41 (app_owner", Urgency.SOON),
+        ({"blockers": BLOCKER | {"seconds": 30}}, "41 (app_owner", Urgency.NOW),
+        ({"disks": DISK | {"days": 9.5}}, "(dépôt) : plein dans 9 jours", Urgency.SOON),
+        ({"disks": DISK | {"days": 40}}, "40 jours, à 20,0 Go par jour", Urgency.LATER),
         ({"spills": {"bytes": 10**11}}, "93 Gio", Urgency.LATER),
         ({"reads": {"cached": 10**7, "read": 10**8}}, "9 %", Urgency.LATER),
     ],

@@ -1,0 +1,96 @@
+"""Find the sequences that are behind their table, as after rows were copied in with their keys."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+
+from citadelle.base.numbers import count, quantity
+from citadelle.databases.every_database import Answers
+from citadelle.model.parsing.quoting import literal
+from citadelle.observe.doctor_advice import Advice, Facts, Row, Urgency
+from citadelle.observe.remedies import as_owner
+
+SCRIPT = Path(__file__).with_suffix(".sql").read_text(encoding="utf-8")
+# Insertions fail at once if the first value that is taken comes within this many.
+NEAR_VALUES = 1000
+# A sequence that has no bound of its own stops at that of its type.
+TYPE_BOUNDS = {bound for bits in (15, 31, 63) for bound in (2**bits - 1, -(2**bits))}
+# These are PostgreSQL's SQLSTATEs; its messages may quote a row.
+ERRORS = {
+    "55P03": "table verrouillée",
+    "42501": "droit refusé à son propriétaire, ou FORCE ROW LEVEL SECURITY",
+}
+
+
+def facts_of(answers: Answers) -> Facts:
+    """Return the keys that SCRIPT found ahead of their sequence, and those that it did not read."""
+    found: Facts = {"keys_ahead": [], "keys_unread": []}
+    for name, output in answers.outputs.items():
+        for line in filter(None, output.split("\n")):
+            row = json.loads(line) | {"base": name}
+            if "error" in row:
+                reason = ERRORS.get(row["error"], f"SQLSTATE {row['error']}")
+                found["keys_unread"].append(row | {"reason": reason})
+            else:
+                found["keys_ahead"].append(row)
+    for one in answers.unread:
+        found["keys_unread"].append({"base": one.name, "root": "", "reason": one.reason})
+    return found
+
+
+def late_sequences(facts: Facts) -> Iterator[Advice]:
+    """Name each sequence once, even if it feeds several tables or partitions."""
+    declared = {row["name"] for row in facts["databases"] if row["declared"]}
+    keys: dict[tuple[str, str], list[Row]] = defaultdict(list)
+    for row in facts["keys_ahead"]:
+        keys[row["base"], row["sequence"]].append(row)
+    for (base, sequence), rows in keys.items():
+        row = max(rows, key=lambda one: one["furthest"] * one["step"])
+        free = min((one["nearest"] - one["upcoming"]) // one["step"] for one in rows)
+        # A sample holds only some of the values that are taken.
+        is_urgent = free <= NEAR_VALUES or not row["is_indexed"]
+        reason = "Les insertions qui tombent sur un numéro déjà pris échouent (duplicate key)."
+        if not is_urgent:
+            reason = f"Dans {count(free)} numéros, une insertion échouera (duplicate key)."
+        is_owned = base in declared and not row["is_superuser"]
+        yield Advice(
+            Urgency.NOW if is_urgent else Urgency.SOON,
+            f"Base {base} : la séquence {sequence} va donner {count(row['upcoming'])}, alors que "
+            f"{row['root']}.{row['column']} contient déjà {count(row['furthest'])}",
+            f"Des lignes ont été copiées avec leur clé. {reason}",
+            as_owner(_setval(row), base, declared=is_owned),
+        )
+
+
+def _setval(row: Row) -> str:
+    """Return SQL that never moves the sequence back, whenever it is run."""
+    sequence, column = literal(row["sequence"]), row["column"]
+    if row["step"] > 0:
+        value, within = f"greatest(max({column}), nextval({sequence}))", "<="
+    else:
+        value, within = f"least(min({column}), nextval({sequence}))", ">="
+    sql = f"SELECT setval({sequence}, {value}::bigint) FROM {row['root']}"  # noqa: S608  # quoted
+    if row["bound"] not in TYPE_BOUNDS:
+        sql += f" WHERE {column} {within} {row['bound']}"
+    return sql
+
+
+def unchecked_sequences(facts: Facts) -> Iterator[Advice]:
+    """Say which tables were not compared with their sequences."""
+    tables: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for row in facts["keys_unread"]:
+        tables[row["base"], row["reason"]].add(row["root"])
+    for (base, reason), names in tables.items():
+        what = min(names) or "ses tables"
+        if len(names) > 1:
+            what += f" et de {quantity(len(names) - 1, 'autre table')}"
+        yield Advice(
+            Urgency.LATER,
+            f"Base {base} : les clés de {what} n'ont pas été lues ({reason})",
+            "Une séquence en retard sur ces clés ne serait pas nommée ici.",
+            "si des insertions y échouent (duplicate key), comparez la plus grande clé à sa "
+            "séquence",
+        )

@@ -277,7 +277,7 @@ COPY register /usr/local/sbin/
 # Patroni's own modules import ours, which fail here if what they replace has changed.
 RUN register && cd /opt/patroni/lib/python3.*/site-packages \
  && sed -i '$a import overrides.etcd3' patroni/dcs/etcd3.py \
- && sed -i '$a from overrides import api, logical, own_writes, promotion, rejoin, shutdown' patroni/api.py \
+ && sed -i '$a from overrides import api, follow, logical, own_writes, promotion, rejoin, shutdown' patroni/api.py \
  && /opt/patroni/bin/python3 -m compileall -q patroni \
  && /opt/patroni/bin/python3 -Ic 'import patroni.api, patroni.dcs.etcd3' \
  && install -d -m 0700 -o postgres -g postgres /var/lib/citadelle/unarchived \

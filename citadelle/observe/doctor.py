@@ -593,17 +593,6 @@ def _extensions(facts: Facts) -> Iterator[Advice]:
         )
 
 
-def _collations(facts: Facts) -> Iterator[Advice]:
-    for row in facts["collations"]:
-        refresh = f"ALTER DATABASE {identifier(row['name'])} REFRESH COLLATION VERSION"
-        yield Advice(
-            Urgency.NOW,
-            f"Base {row['name']} : ses index de textes suivent l'ordre d'une autre version d'ICU",
-            "Une recherche peut manquer des lignes, une contrainte d'unicité laisser des doublons.",
-            f"{as_superuser('REINDEX DATABASE', row['name'])}, puis {as_superuser(refresh)}",
-        )
-
-
 def _sequences(facts: Facts) -> Iterator[Advice]:
     # A serial column overflows together with its sequence: one piece of advice is enough.
     narrow = {(r["base"], r["name"], r["used"]) for r in facts["sequences"] if r["column"]}
@@ -647,7 +636,6 @@ RULES: tuple[Callable[[Facts], Iterator[Advice]], ...] = (
     _undeclared,
     _put_aside,
     _wraparound,
-    _collations,
     _slots,
     _feedback,
     _imports,

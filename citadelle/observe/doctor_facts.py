@@ -105,9 +105,6 @@ SERVER = {
             LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase
         WHERE EXISTS (SELECT FROM unnest(setconfig) AS one
             WHERE lower(one) = 'default_transaction_isolation=serializable') ORDER BY 1, 2""",
-    "collations": """
-        SELECT datname AS name FROM pg_database WHERE datallowconn AND datconnlimit <> -2
-            AND datcollversion <> pg_database_collation_actual_version(oid)""",
     "reads": """
         SELECT sum(blks_hit)::bigint AS cached, sum(blks_read)::bigint AS read
         FROM pg_stat_database""",

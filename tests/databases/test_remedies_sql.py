@@ -247,11 +247,6 @@ def test_abandoned_slot_is_dropped(server, monkeypatch, limit, words):
             f"ALTER DATABASE {identifier(BASE)} SET default_transaction_isolation = serializable",
             "Tous les rôles",
         ),
-        (
-            doctor._collations,
-            "RESET ROLE; UPDATE pg_database SET datcollversion = '1' WHERE oid >= 16384",
-            "ICU",
-        ),
     ],
 )
 def test_neglect_is_mended(server, rule, statement, words):

@@ -208,6 +208,16 @@ def case_unchanged_history_is_not_written():
     assert [call.args[1] for call in put.call_args_list] == ["[]"]
 
 
+def case_standby_follows_a_switchover_once_the_lock_is_taken():
+    """It stops waiting at the first sight of a leader, which is at its third look here."""
+    loop = MagicMock(**{"is_healthiest_node.return_value": False})
+    loop.dcs.get_cluster.side_effect = [MagicMock(leader=one) for one in (None, None, MagicMock())]
+    with patch("time.sleep") as sleep:
+        Ha.process_unhealthy_cluster(loop)
+    assert [call.args[0] < 1 for call in sleep.call_args_list] == [True, True]
+    loop.follow.assert_called_once()
+
+
 def case_quarantined_node_stops():
     """Patroni exits before it can start PostgreSQL."""
     with raises(SystemExit, "quarantaine"):

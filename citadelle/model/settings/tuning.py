@@ -24,6 +24,8 @@ CACHES = re.compile(
 # These are the share of the container's memory that all sessions may commit, as in
 # docker/postgres/governor.py, and the bytes that a process takes per byte that a setting grants it.
 PROMISED, OVERHEAD = 0.7, 1.5
+# A slot may only use the plugins that PostgreSQL is told to trust; these are its default.
+BUILT_IN_PLUGINS = ("pgoutput", "test_decoding")
 LOCKS = "max_locks_per_transaction"
 NEVER_BANNED = "credcheck.whitelist_auth_failure"
 
@@ -46,6 +48,8 @@ def local(s: Settings) -> dict[str, str]:
         users = (s.postgres_user, s.replicator_user, s.rewind_user, s.pgbouncer_auth_user)
         roles = (*users, s.monitoring_user, "citadelle_backup", chosen.get(NEVER_BANNED, ""))
         chosen[NEVER_BANNED] = ",".join(filter(None, roles))
+    if plugins := sorted({slot.plugin for slot in s.catalog.slots} - {*BUILT_IN_PLUGINS}):
+        chosen.setdefault("output_plugin_libraries", ", ".join((*BUILT_IN_PLUGINS, *plugins)))
     return chosen
 
 

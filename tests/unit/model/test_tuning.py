@@ -176,3 +176,17 @@ def test_usual_memory_settings_fit() -> None:
     s = factory.topology(PG_SETTINGS="work_mem=64MB; maintenance_work_mem=1GB").settings
 
     assert [*tuning.memory_warnings(s)] == []
+
+
+@pytest.mark.parametrize(
+    ("plugin", "trusted"),
+    [("test_decoding", None), ("wal2json", "pgoutput, test_decoding, wal2json")],
+)
+def test_plugin_of_a_declared_slot_is_trusted(plugin, trusted):
+    slots = f"{{un: {{role: cdc, plugin: {plugin}}}}}"
+    declared = (
+        f"databases: {{a: {{slots: {slots}}}}}\nroles: {{cdc: {{databases: {{a: read-only}}}}}}"
+    )
+    settings = factory.topology(databases=declared).settings
+
+    assert tuning.local(settings).get("output_plugin_libraries") == trusted

@@ -52,7 +52,6 @@ QUIET: Facts = {
     "identifiers": [{"name": "app", "age": 150_000_000, "multixact_age": 5, "reachable": True}],
     "unfrozen": [{"base": "app", "kind": "age", "name": "public.actes", "worker": 4242}],
     "feedback": [],
-    "collations": [],
     "slots": [{"name": "pg2", "active": True, "status": "reserved", "bytes": 16_000_000}],
     "arrivals": [{"name": "dossiers", "follows": True}],
     "transactions": [
@@ -105,7 +104,6 @@ def test_quiet_server_needs_nothing() -> None:
             "pg2 retient VACUUM",
             Urgency.SOON,
         ),
-        ({"collations": {"name": "app"}}, "ICU", Urgency.NOW),
         ({"slots": {"active": False, "bytes": 2**30}}, "1024 Mio", Urgency.SOON),
         ({"slots": {"status": "lost", "bytes": None}}, "a perdu", Urgency.SOON),
         ({"arrivals": {"follows": False}}, "dossiers", Urgency.NOW),

@@ -18,6 +18,7 @@ from typing import Any
 
 import yaml
 from patroni.dcs.etcd3 import AuthFailed, AuthNotEnabled, Etcd3, Etcd3Error, PatroniEtcd3Client
+from patroni.utils import Retry
 
 from overrides import filters, method, override, require
 
@@ -35,6 +36,9 @@ def _init_nearest(dcs: Etcd3, config: dict[str, Any], mpp: object) -> None:
     # Patroni would choose any etcd member. The first in its file is on this machine, if there is
     # one here, so the failure of another machine does not delay this node's promotion.
     dcs._client.set_base_uri(f"https://{config['hosts'][0]}")
+    # After a silent network, a random pause of up to 0.8 s could leave no time for the last attempt,
+    # and the primary would step down well before its retry_timeout.
+    dcs._retry.max_jitter = 0
     dcs._client.authenticate = partial(_authenticate, dcs)
     # `_request_login` updates this from etcd's answers. The token cannot be tested later, because
     # it is also unset while either thread logs in.
@@ -113,7 +117,8 @@ def _filtered_config(dcs: Etcd3, node: dict[str, Any]) -> object:
     return accepted
 
 
-require(Etcd3, "_client", "_name", "_CONFIG", "_MEMBERS", "retry")
+require(Etcd3, "_client", "_name", "_CONFIG", "_MEMBERS", "retry", "_retry")
+require(Retry, "max_jitter")
 require(PatroniEtcd3Client, "_token", "password", "call_rpc", "set_base_uri")
 _patroni_authenticate = method(PatroniEtcd3Client, "authenticate", "e934e12e820e")
 _patroni_init = override(Etcd3, "__init__", "32dbbea59253", _init_nearest)

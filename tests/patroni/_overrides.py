@@ -182,6 +182,11 @@ def _dcs(keys, **more):
     return dcs
 
 
+def case_attempts_follow_each_other_without_a_random_pause():
+    """The lease is refreshed with a copy of this object."""
+    assert {_dcs({})._retry.copy().sleeptime for _ in range(20)} == {0.1}
+
+
 def case_keys_are_filtered():
     """The filter applies through get_cluster(); patronictl alone sees /config unfiltered."""
     keys = {

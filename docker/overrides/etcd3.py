@@ -36,8 +36,8 @@ def _init_nearest(dcs: Etcd3, config: dict[str, Any], mpp: object) -> None:
     # Patroni would choose any etcd member. The first in its file is on this machine, if there is
     # one here, so the failure of another machine does not delay this node's promotion.
     dcs._client.set_base_uri(f"https://{config['hosts'][0]}")
-    # After a silent network, a random pause of up to 0.8 s could leave no time for the last attempt,
-    # and the primary would step down well before its retry_timeout.
+    # After a silent network, a random pause of up to 0.8 s could leave no time for the last
+    # attempt, and the primary would step down well before its retry_timeout.
     dcs._retry.max_jitter = 0
     dcs._client.authenticate = partial(_authenticate, dcs)
     # `_request_login` updates this from etcd's answers. The token cannot be tested later, because

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -120,7 +121,8 @@ class Etcd:
 
     def members(self) -> list[Member]:
         """Return every member of the topology."""
-        return [self.member(node) for node in self.topology.etcd]
+        with ThreadPoolExecutor(len(self.topology.etcd)) as pool:
+            return [*pool.map(self.member, self.topology.etcd)]
 
     def call(self, path: str, body: dict[str, object], nodes: Sequence[str] = ()) -> dict[str, Any]:
         """Send one ``/v3`` request to the first of ``nodes`` (default: the client's) to answer.

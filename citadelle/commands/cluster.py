@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -149,21 +148,12 @@ def destroy(_c: Context, yes: bool = False, images: bool = False, ca: str = "") 
 )
 def status_(_c: Context, json: bool = False, watch: bool = False) -> None:
     """Montrer nœuds, rôles, retards, adresses ; code 1 si malsain."""
-    from citadelle.apply.plan import planner
-    from citadelle.observe import drift, status
+    from citadelle.commands import snapshot
 
     with handle_errors():
         if watch:
             _watch(current_cluster())
-        cluster = available_cluster()
-        with ThreadPoolExecutor(3) as pool:
-            changed = pool.submit(drift.of_running, cluster)
-            health = status.health(cluster)
-            pending = pool.submit(planner.pending, cluster, health)
-            operations = pool.submit(status.operations_in_progress, cluster, health)
-            seen = status.observe(cluster, health, changed)
-        notes, by_sql = pending.result()
-        seen = replace(seen, pending=notes, catalog_drift=by_sql, operations=operations.result())
+        seen = snapshot.take(available_cluster())
         _print_status(seen, as_json=json)
         if not seen.healthy:
             raise Exit("", code=1)

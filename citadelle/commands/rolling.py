@@ -63,8 +63,6 @@ def drain_timeout(wait: int, terminate_after: str) -> DrainTimeout:
 )
 def plan(_c: Context, json: bool = False, history: bool = False) -> None:
     """Dire ce que ferait « invoke up », et ce qui a été changé à la main."""
-    from citadelle.apply import executor
-    from citadelle.apply.plan import planner
     from citadelle.model.env import migration
     from citadelle.observe import absence, drift
     from citadelle.pki.site import activation
@@ -79,6 +77,10 @@ def plan(_c: Context, json: bool = False, history: bool = False) -> None:
             console.print(plain(conversion_report()), soft_wrap=True)
         with ThreadPoolExecutor(1) as pool:
             runtime = pool.submit(drift.of_running, cluster)
+            # The servers work during these imports.
+            from citadelle.apply import executor
+            from citadelle.apply.plan import planner
+
             found = executor.prepare(cluster)
         actions, lost = found.actions, found.observed.lost
         changed = [*found.observed.drift, *runtime.result().drift]

@@ -21,7 +21,7 @@ from citadelle.clients import engine, postgres
 from citadelle.clients.etcd import QUARANTINE, RESTORED, RESTORING, SITE_LOST, Keys, Member
 from citadelle.clients.patroni import COMMITS_BLOCKED, PatroniState
 from citadelle.databases import access
-from citadelle.databases.dump.loader import LOADER
+from citadelle.databases.dump.load_state import LOADER
 from citadelle.model.problem import Problem, ProblemKind
 from citadelle.model.topology import Topology
 from citadelle.observe import disks

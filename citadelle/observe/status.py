@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 
 from citadelle import pki
 from citadelle.backup import backups, dump_archives, mirror, repository, vault
@@ -47,15 +48,15 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
     shown = ca.relative_to(SITE) if ca.is_relative_to(SITE) else ca
     # Inspect the containers first, so that later calls do not wait for an unreachable machine.
     found, silent = looked or containers.observe(cluster)
-    members, paused = Patroni(cluster).view()
     states = containers.states(cluster.topology, found, silent)
-    leader = next((m.name for m in members if m.is_leader), None)
-    starting = [m.name for m in members if m.state == PatroniState.STARTING]
-    voters, state = Etcd(cluster).members(), None
-    with ignoring(CitadelleError):  # etcd's problems are reported separately
-        state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None
     poolers = [pooler for pooler in cluster.pgbouncer if states[pooler] == "healthy"]
-    refusals = [*_refusals(cluster, poolers, leader)]
+    with ThreadPoolExecutor(1 + len(poolers)) as pool:
+        asked = pool.submit(_etcd_and_maintenance, cluster)
+        members, paused = Patroni(cluster).view()
+        leader = next((m.name for m in members if m.is_leader), None)
+        refusals = [*filter(None, pool.map(partial(_refusal, cluster, leader), poolers))]
+    voters, state = asked.result()
+    starting = [m.name for m in members if m.state == PatroniState.STARTING]
     logins = [one for one in refusals if one.kind is ProblemKind.POOLER_REFUSES_LOGIN]
     trouble = probe.application_trouble(cluster, leader) if logins and leader else None
     if trouble:  # the poolers are not at fault
@@ -78,6 +79,15 @@ def health(cluster: Cluster, looked: containers.Observation | None = None) -> St
         inspected=found,
         running=containers.images(cluster.topology, found),
     )
+
+
+def _etcd_and_maintenance(
+    cluster: Cluster,
+) -> tuple[list[etcd.Member], maintenance_state.Maintenance | None]:
+    voters, state = Etcd(cluster).members(), None
+    with ignoring(CitadelleError):  # etcd's problems are reported separately
+        state = maintenance_state.read(cluster) if any(one.healthy for one in voters) else None
+    return voters, state
 
 
 def operations_in_progress(cluster: Cluster, seen: Status) -> list[operations.Operation]:
@@ -206,17 +216,15 @@ def _failures(seen: Status) -> Iterator[Problem]:
     yield from diagnosis.startup_failures(seen.topology, seen.containers, seen.inspected)
 
 
-def _refusals(cluster: Cluster, poolers: Iterable[str], leader: str | None) -> Iterator[Problem]:
-    """Yield the poolers that accept no application, and why; logins need a primary to be tried."""
-    for pooler in poolers:
-        if not pgbouncer.listens(cluster.topology, pooler):
-            text = f"{pooler} : son port est fermé (« invoke restart {pooler} »)"
-            yield Problem(ProblemKind.POOLER_CLOSED, text, pooler)
-            continue
-        reason = connect.pooler_refusal(cluster, pooler) if leader else None
-        if reason:
-            text = f"{pooler} : l'application n'entre pas ({reason})"
-            yield Problem(ProblemKind.POOLER_REFUSES_LOGIN, text, pooler)
+def _refusal(cluster: Cluster, leader: str | None, pooler: str) -> Problem | None:
+    """Return why a pooler accepts no application; a login needs a primary to be tried."""
+    if not pgbouncer.listens(cluster.topology, pooler):
+        text = f"{pooler} : son port est fermé (« invoke restart {pooler} »)"
+        return Problem(ProblemKind.POOLER_CLOSED, text, pooler)
+    if leader and (reason := connect.pooler_refusal(cluster, pooler)):
+        text = f"{pooler} : l'application n'entre pas ({reason})"
+        return Problem(ProblemKind.POOLER_REFUSES_LOGIN, text, pooler)
+    return None
 
 
 def _cut_from_primary(runtime: drift.Runtime, leader: str) -> Iterator[str]:

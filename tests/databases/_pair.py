@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import yaml
 
 from citadelle.base.workspace import ROOT
-from citadelle.databases import imports, role_settings
-from citadelle.databases.imports import workers
+from citadelle.databases import role_settings
+from citadelle.databases.imports import subscription, workers
 from citadelle.model.catalog import Catalog, Database, Role
 from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing.quoting import conninfo, identifier, literal
@@ -25,7 +25,7 @@ wal_level = logical' >> postgresql.conf
 """
 
 
-class LocalImport(imports.Import):
+class LocalImport(subscription.Import):
     """An import whose source is in the same container, and whose log is a plain file."""
 
     def _dsn(self, name, _password):

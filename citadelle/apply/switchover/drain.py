@@ -26,7 +26,7 @@ from citadelle.base.progress import console, plain
 from citadelle.clients import pgbouncer, postgres
 from citadelle.clients.patroni import Patroni
 from citadelle.clients.pgbouncer import Connection, Database
-from citadelle.databases.dump.loader import LOADER
+from citadelle.databases.dump.load_state import LOADER
 from citadelle.model.cluster import Cluster
 from citadelle.model.parsing.quoting import entry
 from citadelle.observe.diagnosis import OVERFLOWED

@@ -35,11 +35,8 @@ def execute(
     """
     runner = None if user else reuse.runners.get(container)
     with call_log.call("moteur", f"exec {container} {argv[0]}") as logged:
-        if runner and runner.lock.acquire(blocking=False):
-            try:
-                code, output, errors = runner.run(argv, stdin or b"", seconds)
-            finally:
-                runner.lock.release()
+        if runner:
+            code, output, errors = runner.run(argv, stdin or b"", seconds)
         else:
             code, output, errors = _execute(container, argv, stdin, seconds, user)
         if code:

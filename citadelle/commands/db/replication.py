@@ -23,7 +23,7 @@ from citadelle.commands.shared import (
 )
 
 if TYPE_CHECKING:
-    from citadelle.databases.imports import Import
+    from citadelle.databases.imports.subscription import Import
     from citadelle.model.cluster import Cluster
 
 # An import that waits for its turn looks for a free place at this interval.
@@ -89,7 +89,8 @@ def db_import(
 
     Elle est copiée, puis suit chaque écriture. docs/migration.md dit comment la préparer.
     """
-    from citadelle.databases import comparison, imports
+    from citadelle.databases import comparison
+    from citadelle.databases.imports.statements import ACCOUNT
 
     with (
         handle_errors("une copie commencée continue, et la même commande la suit"),
@@ -106,7 +107,7 @@ def db_import(
                     "Aucun chemin vers l'autre serveur : IMPORT_ADDRESS dans .env, puis "
                     "« invoke up »."
                 )
-            password = ask_secret(f"Mot de passe de « {imports.ACCOUNT} », là-bas : ")
+            password = ask_secret(f"Mot de passe de « {ACCOUNT} », là-bas : ")
             if _has_place(found):
                 found.begin(source or name, password, declare_settings, warn)
             else:
@@ -187,7 +188,7 @@ def declare_settings(
 def _import_of(name: str) -> Import:
     """Return the import of a declared database, on the current primary."""
     from citadelle.clients.patroni import Patroni
-    from citadelle.databases.imports import Import
+    from citadelle.databases.imports.subscription import Import
 
     cluster = available_cluster()
     if name not in cluster.settings.databases:

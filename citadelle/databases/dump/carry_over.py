@@ -15,7 +15,7 @@ from citadelle.databases.comparison import listed
 from citadelle.databases.dump import dump_locales
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items
-from citadelle.databases.dump.loader import LOADER
+from citadelle.databases.dump.load_state import LOADER
 from citadelle.databases.dump.rewrite import Roles
 from citadelle.model.catalog import DBA, FILE, GROUP_PROFILES, Database, Profile, Role
 from citadelle.model.catalog.secret_settings import may_hold_key

@@ -32,8 +32,8 @@ from citadelle.databases.dump import (
 from citadelle.databases.dump.carry_over import CarryOver, Replacement
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
-from citadelle.databases.dump.load_state import KeptLoad, StoredOutcome, StoredRoles
-from citadelle.databases.dump.loader import LOADER, Run
+from citadelle.databases.dump.load_state import LOADER, SKIP, KeptLoad, StoredOutcome, StoredRoles
+from citadelle.databases.dump.loader import Run
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Rewriter, Roles, Step
 from citadelle.databases.dump.source import Source
@@ -469,7 +469,7 @@ class LoadJob:
         kept = load_state.kept_name(self.target.name)
         head = f"Les lignes sont copiées, et gardées dans « {kept} », mais ces ordres échouent :"
         raise ObstaclesError(
-            f"{self._listed(head, failures)}\nLa même commande avec {obstacles.SKIP} finit sans "
+            f"{self._listed(head, failures)}\nLa même commande avec {SKIP} finit sans "
             "rien recopier : une clé étrangère ou un CHECK violés arrivent NOT VALID, et ce qui "
             f"échoue va dans un fichier SQL à relire. « invoke db.drop {kept} » y renonce."
         )

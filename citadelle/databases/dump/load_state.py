@@ -11,11 +11,12 @@ from collections.abc import Sequence
 from typing import NotRequired, TypedDict
 
 from citadelle.clients.postgres import CHECKPOINT_SECONDS, run_sql
-from citadelle.databases.dump.loader import LOADER
-from citadelle.databases.dump.obstacles import SKIP
 from citadelle.model.parsing.quoting import literal
 from citadelle.model.topology import Topology
 
+# The name of the role (config/postgresql/pg_hba.conf.j2), and of the database during the load.
+LOADER = "citadelle_load"
+SKIP = "--skip-unsupported"
 # The database is recorded by its oid, which it keeps when it is renamed.
 NOTED = """
 SET client_min_messages = warning;

@@ -26,6 +26,7 @@ from citadelle.databases import accounts, role_settings
 from citadelle.databases.drift.live import DUMP_ROLE_COMMENT
 from citadelle.databases.dump import obstacles, player, recognise
 from citadelle.databases.dump.dump_text import Rows
+from citadelle.databases.dump.load_state import LOADER
 from citadelle.databases.dump.obstacles import Failure
 from citadelle.databases.dump.rewrite import Roles, Step
 from citadelle.databases.dump.statement import Statement
@@ -33,8 +34,6 @@ from citadelle.model.catalog.secret_settings import SecretSetting
 from citadelle.model.parsing.quoting import identifier, literal
 from citadelle.model.topology import Topology
 
-# The name of the role (config/postgresql/pg_hba.conf.j2), and of the database during the load.
-LOADER = "citadelle_load"
 # This group lets owners create objects, as OWNER TO requires; the dump's own grants come last.
 CREATORS = "citadelle_load_owners"
 # The empty database that a loaded one has replaced.

@@ -19,7 +19,8 @@ from citadelle.databases.dump import recognise
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.dump_text import Items, Rows
 from citadelle.databases.dump.load_job import LoadJob, Outcome, Report
-from citadelle.databases.dump.loader import LOADER, REPLACED
+from citadelle.databases.dump.load_state import LOADER
+from citadelle.databases.dump.loader import REPLACED
 from citadelle.databases.dump.source import Source
 from citadelle.databases.dump.statement import Statement
 from citadelle.deploy import render

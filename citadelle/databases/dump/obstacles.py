@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from citadelle.base.numbers import count, quantity
 from citadelle.databases import extensions
 from citadelle.databases.dump import dump_locales, player, recognise, rewrite
+from citadelle.databases.dump.load_state import SKIP
 from citadelle.databases.dump.statement import INSERT, Statement
 from citadelle.model.catalog import FILE
 from citadelle.model.settings import Settings
 
-SKIP = "--skip-unsupported"
 # The kinds of a failure, besides those of statement.py.
 REMARK, ROWS, DROP = "remark", "rows", "drop_one"
 # These SQLSTATEs say that a relation, a type, a function, a column or a schema does not exist.

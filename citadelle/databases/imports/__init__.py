@@ -5,13 +5,3 @@ source server (config/pod/import.conf.j2). Each row is written with the privileg
 owner. The source's answers are treated as data, and never become part of the SQL that runs here.
 The two servers' catalogs are compared to report what the copy lacks, and their tables to prove it.
 """
-
-from citadelle.databases.imports.statements import ACCOUNT
-from citadelle.databases.imports.subscription import Declare, Import, State
-
-__all__ = [
-    "ACCOUNT",
-    "Declare",
-    "Import",
-    "State",
-]

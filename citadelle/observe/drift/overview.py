@@ -55,9 +55,9 @@ def runtime(topology: Topology, among: Collection[str] | None = None) -> Runtime
     )
 
 
-def of_running(cluster: Cluster) -> Runtime:
+def of_running(cluster: Cluster, looked: containers.Observation | None = None) -> Runtime:
     """Read the proxies and the poolers that are healthy; a frozen one would delay the rest."""
-    states = containers.health(cluster)
+    states = containers.states(cluster.topology, *(looked or containers.observe(cluster)))
     return runtime(cluster.topology, [name for name, word in states.items() if word == "healthy"])
 
 

@@ -14,7 +14,7 @@ from citadelle.databases import declared, kept_databases, state
 from citadelle.databases.dump import loading, site_access
 from citadelle.databases.dump.dump_survey import Survey
 from citadelle.databases.dump.load_job import LoadJob, Outcome, Report
-from citadelle.databases.dump.loader import LOADER
+from citadelle.databases.dump.load_state import LOADER
 from citadelle.databases.dump.reader import DumpFile
 from citadelle.databases.state import DATABASE
 from citadelle.model.catalog import FILE, Database

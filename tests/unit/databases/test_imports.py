@@ -15,7 +15,8 @@ from invoke.context import Context
 from citadelle.base.errors import BusyError, CitadelleError
 from citadelle.base.workspace import ROOT, Home
 from citadelle.commands.db import replication
-from citadelle.databases.imports import Import, State, subscription, workers
+from citadelle.databases.imports import subscription, workers
+from citadelle.databases.imports.subscription import Import, State
 from citadelle.model import catalog_edit
 from citadelle.model.catalog.secret_settings import protected
 from tests.unit import factory

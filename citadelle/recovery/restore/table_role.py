@@ -18,11 +18,12 @@ from citadelle.clients.oneoff import namespace
 from citadelle.clients.postgres import run_sql
 from citadelle.databases import accounts, role_settings
 from citadelle.databases.dump import loader
+from citadelle.databases.dump.load_state import LOADER
 from citadelle.model.parsing.quoting import conninfo, identifier, literal
 from citadelle.model.topology import Topology
 
 # config/postgresql/pg_hba.conf.j2 admits this role from the loopback only.
-ROLE = f"{loader.LOADER}_table"
+ROLE = f"{LOADER}_table"
 ADMITTED = f"SELECT 1 FROM pg_hba_file_rules WHERE user_name = '{{{ROLE}}}' LIMIT 1;"  # noqa: S608  # ours
 # Ends the role's sessions, then lists the databases in which the application gave it something.
 RELEASE = rf"""

@@ -85,7 +85,7 @@ def test_bench(site, tmp_path, tables):
         bench.own("restore", "--aside", "--to", "dernier", "--yes")
         bench.own("restore", "--aside", "--to", "dernier", "--base=erp", "--table=t8", "--yes")
     finally:
-        operator.invoke(site.home, "restore.discard", "--yes")
+        operator.invoke(site.home, "restore.drop", "--yes")
         site.clear()
 
 

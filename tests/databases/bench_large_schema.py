@@ -67,7 +67,7 @@ def test_bench(site, tmp_path, tables):
         site.sql("ANALYZE;", "erp")
         plain = f"{tmp_path}/plain.sql"
         dump = ("pg_dump", bench.stock("erp", "pg_dump", "--no-owner", "-x", f"--file={plain}"))
-        load = ("psql", bench.stock("stock", *psql, f"--file={plain}"))
+        load = ("psql", bench.stock("stock", *psql, "--single-transaction", f"--file={plain}"))
         print(f"\n{tables} tables | pg_dump {dump[1]:.1f} s | psql {load[1]:.1f} s")
         site.task("db.drop", "stock", "--yes")
         bench.own("db.dump", "erp", f"--to={tmp_path}/erp.sql", against=dump)
@@ -83,6 +83,7 @@ def test_bench(site, tmp_path, tables):
         bench.own("backup")
         _masked_dump(bench, dump)
         bench.own("restore", "--aside", "--to", "dernier", "--yes")
+        site.task("restore.drop", "--yes")
         bench.own("restore", "--aside", "--to", "dernier", "--base=erp", "--table=t8", "--yes")
     finally:
         operator.invoke(site.home, "restore.drop", "--yes")

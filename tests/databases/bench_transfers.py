@@ -27,6 +27,7 @@ def measured(argv, environment):
     """Return a command's seconds, and the MiB of its largest process."""
     start = time.monotonic()
     said = subprocess.check_output([sys.executable, "-c", PEAK, *argv], env=environment)
+    print(said.decode(errors="replace"))
     return time.monotonic() - start, int(said.split()[-1]) // 1024
 
 

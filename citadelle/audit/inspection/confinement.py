@@ -32,7 +32,7 @@ SOCKETS = ("docker.sock", "containerd.sock", "podman.sock", "crio.sock")
 LOOSENED = ("unconfined", "label=disable", "label:disable")
 # The variables that the images and docker/compose.yaml.j2 define. None of them is secret.
 VARIABLES = {"PATH", "LANG", "DEBIAN_FRONTEND", "OPENSSL_CONF", "PGHOST", "PGCONNECT_TIMEOUT"}
-VARIABLES |= {"OUTSIDE_NAMES", "READ_HOOK"}
+VARIABLES |= {"OUTSIDE_NAMES", "READ_HOOK", "NODE", "ALERTS_PORT"}
 
 # One command reads everything. A process that exits between the listing and the read is skipped;
 # `parse_proc` checks that process 1 was read.

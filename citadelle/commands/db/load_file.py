@@ -51,6 +51,8 @@ KEPT = "Les lignes de « {} » sont déjà copiées : seuls les ordres en échec
 COMPRESSION = 20
 # A file smaller than this is read and loaded at once: what spares a long wait would only add to it.
 SMALL_BYTES = 1 << 20
+# The trial of one statement takes about as long as the load of this much of a file.
+TRIAL_BYTES = 10_000
 
 
 @dataclass(frozen=True)
@@ -184,7 +186,8 @@ def prepare(request: Request, job: LoadJob) -> None:
     space = Space.of(job.topology, job.leader, dump.size if dump.path.is_dir() else 0)
     space.require(dump.size if dump.kind is Kind.ARCHIVE else survey.size)
     # The trial of a script would be its whole load, which already lists every obstacle.
-    job.tried = request.check or survey.script or dump.size >= SMALL_BYTES
+    is_long = dump.size >= max(SMALL_BYTES, TRIAL_BYTES * len(survey.schema))
+    job.tried = request.check or survey.script or is_long
     if request.check or (job.tried and not survey.script):
         notes = try_schema(job)
         if request.check:

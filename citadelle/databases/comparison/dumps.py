@@ -9,7 +9,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 from citadelle.base.numbers import count
@@ -87,7 +87,7 @@ class Contents:
 
     checksums: dict[tuple[str, ...], Checksum] | None = None
     inventory: Inventory = field(default_factory=Inventory)
-    # The statements that define each object of the inventory.
+    # The statements that define each object of the inventory, copied without their parse trees.
     definitions: dict[str, list[Statement]] = field(default_factory=dict)
     # The major versions of the server and of pg_dump, in that order.
     versions: list[int] = field(default_factory=list)
@@ -167,7 +167,7 @@ class Contents:
             elif mention.use is Use.OWNER and target_kind != "SCHEMA":
                 sets_owner = True
         if statement.kind not in NO_DEFINITION and not sets_owner:
-            self.definitions.setdefault(self._object, []).append(statement)
+            self.definitions.setdefault(self._object, []).append(replace(statement))
 
     def _add_privilege(self, privilege: Privilege) -> None:
         description = privilege.described(self._schema)

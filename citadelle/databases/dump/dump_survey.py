@@ -163,7 +163,8 @@ class Reading:
 
     def _keep(self, *items: Statement | Rows) -> None:
         if not (self.found.script or self.after_rows):
-            self.found.schema += items
+            # A copy has no parse tree, which takes many times the memory of the text.
+            self.found.schema += map(replace, items)
 
     def _meta_command(self, one: Statement) -> None:
         found = self.found

@@ -296,7 +296,7 @@ class LoadJob:
             if self.survey.script:
                 items = self.items(report)
             else:
-                items = (statement for statement in self.survey.schema)
+                items = (replace(item) for item in self.survey.schema)
             with closing(items):
                 run.play(self.topology, self.leader, rewriter.steps(items))
         failures = [
@@ -434,7 +434,7 @@ class LoadJob:
             every = rewriter.steps(items)
             for step in left_out.only(every, again) if again else every:
                 if self.trusted and isinstance(step, Step) and not _of_large_object(step):
-                    played.append(step)
+                    played.append(replace(step, statement=replace(step.statement)))
                 yield step
             report("index, contraintes et statistiques")
 
